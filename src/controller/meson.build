@@ -12,6 +12,7 @@ core_sources += files(
     'keyspace_close.c',
     'meta_position.c',
     'propagation.c',
+    'mutant_settings.c',
     'reconcile.c',
     'repair.c',
     'retire.c',

@@ -8,6 +8,7 @@
  * All of them act only on committed metadata. */
 #include "controller/controller.h"
 #include "controller/integrity.h"
+#include "controller/mutant_settings.h"
 #include "controller/users.h"
 #include "meta/functions.h"
 #include "meta/region_option.h"
@@ -140,131 +141,6 @@ static struct paxos_config paxos_config_of(struct server *s)
     };
 }
 
-/* Enables the deliberate bug `m` in the shard's configuration. The simulator uses such
- * mutants to test that its checkers detect them. */
-static void break_rule(struct shard_config *c, enum mutant m)
-{
-    bool *const bugs[] = {
-        [MUTANT_commit_quorum_one_short] = &c->raft.bug_commit_quorum_one_short,
-        [MUTANT_vote_before_durable] = &c->raft.bug_vote_before_durable,
-        [MUTANT_commit_old_term] = &c->raft.bug_commit_old_term,
-        [MUTANT_stale_read_round] = &c->raft.bug_stale_read_round,
-        [MUTANT_lease_through_transfer] = &c->raft.bug_lease_through_transfer,
-        [MUTANT_snapshot_drops_config] = &c->raft.bug_snapshot_drops_config,
-        [MUTANT_vote_shorter_log] = &c->raft.bug_vote_shorter_log,
-        [MUTANT_doubtful_counts] = &c->raft.bug_doubtful_counts,
-        [MUTANT_apply_unlimited] = &c->bug_apply_unlimited,
-        [MUTANT_partial_read] = &c->bug_partial_read,
-        [MUTANT_partial_checkpoint] = &c->bug_partial_checkpoint,
-        [MUTANT_ack_before_durable] = &c->raft.bug_ack_before_durable,
-        [MUTANT_joint_one_majority] = &c->raft.bug_joint_one_majority,
-        [MUTANT_no_truncate] = &c->raft.bug_no_truncate,
-        [MUTANT_vote_bare_index] = &c->raft.bug_vote_bare_index,
-        [MUTANT_elect_majority] = &c->raft.bug_elect_majority,
-        [MUTANT_ack_counts_self] = &c->raft.bug_ack_counts_self,
-        [MUTANT_reboot_ignored] = &c->raft.bug_reboot_ignored,
-        [MUTANT_quiet_never_wakes] = &c->raft.bug_quiet_never_wakes,
-        [MUTANT_epoch_elects] = &c->raft.bug_epoch_elects,
-        [MUTANT_old_epoch_accepted] = &c->raft.bug_old_epoch_accepted,
-        [MUTANT_shown_forgotten] = &c->raft.bug_shown_forgotten,
-        [MUTANT_learners_slow_elections] = &c->raft.bug_learners_slow_elections,
-        [MUTANT_inflight_fixed] = &c->raft.bug_inflight_fixed,
-        [MUTANT_diverged_serves] = &c->bug_diverged_serves,
-        [MUTANT_verdict_unsaved] = &c->bug_verdict_unsaved,
-        [MUTANT_digest_late] = &c->bug_digest_late,
-        [MUTANT_lock_unlogged] = &c->lock_bugs.unlogged,
-        [MUTANT_lock_unproved] = &c->lock_bugs.unproved,
-        [MUTANT_lock_shortens] = &c->lock_bugs.shortens,
-        [MUTANT_lock_restarts] = &c->lock_bugs.restarts,
-        [MUTANT_lock_stale_remainder] = &c->lock_bugs.stale_remainder,
-        [MUTANT_lock_forgets] = &c->lock_bugs.forgets,
-        [MUTANT_snapshot_range_same] = &c->bug_range_same,
-        [MUTANT_site_range_same] = &c->bug_range_same,
-        [MUTANT_snapshot_range_resent] = &c->bug_range_resent,
-        [MUTANT_site_halves] = &c->bugs.halves,
-        [MUTANT_site_unnamed] = &c->bugs.unnamed,
-        [MUTANT_site_last_wins] = &c->bugs.last_wins,
-        [MUTANT_site_recounts] = &c->bugs.recounts,
-        [MUTANT_site_one_dot] = &c->bugs.one_dot,
-        [MUTANT_site_runs_ahead] = &c->bugs.runs_ahead,
-        [MUTANT_site_unreplayed] = &c->bugs.unreplayed,
-        [MUTANT_site_leaves_behind] = &c->bugs.leaves_behind,
-        [MUTANT_site_sweeps_by_time] = &c->bugs.sweeps_by_time,
-        [MUTANT_site_removes_all] = &c->bugs.removes_all,
-        [MUTANT_site_own_elements_lost] = &c->bugs.own_elements_lost,
-        [MUTANT_site_forgets_early] = &c->bugs.forgets_early,
-        [MUTANT_site_never_restores] = &c->bugs.never_restores,
-        [MUTANT_site_never_extends] = &c->bugs.never_extends,
-        [MUTANT_site_extends_once] = &c->bugs.extends_once,
-        [MUTANT_script_lists_part] = &c->bug_lists_part,
-        [MUTANT_script_lists_locked] = &c->bug_lists_locked,
-        [MUTANT_site_drops_rows] = &c->bugs.drops_rows,
-        [MUTANT_site_ignores_rules] = &c->bugs.ignores_rules,
-        [MUTANT_site_hides_deletes] = &c->bugs.hides_deletes,
-        [MUTANT_site_unbudgeted] = &c->bugs.unbudgeted,
-        [MUTANT_site_mass_unscanned] = &c->bugs.mass_unscanned,
-        [MUTANT_site_mass_unreset] = &c->bugs.mass_unreset,
-        [MUTANT_site_unwaited] = &c->bugs.unwaited,
-        [MUTANT_relay_nothing] = &c->causal.bug_relay_nothing,
-        [MUTANT_relay_unused] = &c->causal.bug_relay_unused,
-        [MUTANT_relay_dead] = &c->causal.bug_relay_dead,
-        [MUTANT_relay_stalled] = &c->causal.bug_relay_stalled,
-        [MUTANT_sites_window] = &c->causal.bug_window,
-        [MUTANT_sites_asks_buffered] = &c->causal.bug_asks_buffered,
-        [MUTANT_site_joins_early] = &c->bugs.joins_early,
-        [MUTANT_stream_revives] = &c->data_bugs.stream_revives,
-        [MUTANT_stream_sleeps] = &c->data_bugs.stream_sleeps,
-        [MUTANT_copy_unordered] = &c->data_bugs.copy_unordered,
-        [MUTANT_member_kept] = &c->data_bugs.member_kept,
-        [MUTANT_chunks_half_cut] = &c->data_bugs.chunks_half_cut,
-        [MUTANT_script_stays] = &c->data_bugs.script_stays,
-        [MUTANT_script_undone] = &c->data_bugs.script_undone,
-        [MUTANT_script_halves] = &c->data_bugs.script_halves,
-        [MUTANT_txn_unheld] = &c->txn_bugs.unheld,
-        [MUTANT_txn_unmarked] = &c->txn_bugs.unmarked,
-        [MUTANT_txn_overwrite] = &c->txn_bugs.overwrite,
-        [MUTANT_txn_read_here] = &c->txn_bugs.read_here,
-        [MUTANT_txn_look] = &c->txn_bugs.look,
-        [MUTANT_txn_free_read] = &c->txn_bugs.free_read,
-        [MUTANT_txn_undone] = &c->txn_bugs.undone,
-        [MUTANT_txn_unproved] = &c->txn_bugs.unproved,
-        [MUTANT_sites_new_writer] = &c->causal.bug_new_writer,
-        [MUTANT_sites_no_holes] = &c->causal.bug_no_holes,
-        [MUTANT_sites_causal_order] = &c->causal.bug_causal_order,
-        [MUTANT_sites_later_time] = &c->causal.bug_later_time,
-        [MUTANT_sites_before_durable] = &c->causal.bug_before_durable,
-        [MUTANT_sites_settled_there] = &c->causal.bug_settled_there,
-        [MUTANT_sites_settled_here] = &c->causal.bug_settled_here,
-        [MUTANT_sites_settled_clocks] = &c->causal.bug_settled_clocks,
-    };
-    static const enum paxos_rule rules[] = {
-        [MUTANT_paxos_promise] = RULE_PROMISE,
-        [MUTANT_paxos_base] = RULE_BASE,
-        [MUTANT_paxos_highest] = RULE_HIGHEST,
-        [MUTANT_paxos_agreed] = RULE_AGREED,
-        [MUTANT_paxos_survey_recent] = RULE_SURVEY_RECENT,
-        [MUTANT_paxos_survey_chosen] = RULE_SURVEY_CHOSEN,
-        [MUTANT_paxos_both_sets] = RULE_BOTH_SETS,
-        [MUTANT_paxos_sweep] = RULE_SWEEP,
-        [MUTANT_paxos_sweep_writes] = RULE_SWEEP_WRITES,
-        [MUTANT_paxos_census] = RULE_CENSUS_EMPTY,
-        [MUTANT_paxos_expiry] = RULE_EXPIRY_AGREED,
-        [MUTANT_paxos_element_version] = RULE_ELEMENT_VERSION,
-        [MUTANT_paxos_state_merges] = RULE_STATE_REPLACES,
-        [MUTANT_paxos_backup_stale] = RULE_CATCH_UP,
-        [MUTANT_paxos_ancestry] = RULE_ANCESTRY,
-        [MUTANT_paxos_in_doubt] = RULE_IN_DOUBT,
-        [MUTANT_paxos_rivals] = RULE_RIVALS,
-        [MUTANT_paxos_refused_write] = RULE_REFUSED_WRITE,
-        [MUTANT_paxos_unfair] = RULE_ROUND_ROBIN,
-        [MUTANT_paxos_fixed_timers] = RULE_FOLLOWS_RTT,
-        [MUTANT_paxos_late_repair] = RULE_READ_REPAIRS,
-    };
-
-    if (m < sizeof rules / sizeof *rules) c->paxos.without = rules[m];
-    if (m < sizeof bugs / sizeof *bugs && bugs[m] != NULL) *bugs[m] = true;
-}
-
 struct shard_config reconcile_shard_config(struct server *s, struct group_id group)
 {
     const struct server_limits *l = &s->config.limits;
@@ -299,23 +175,12 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
         .snapshot_small_bytes = l->snapshot_small_bytes,
         .dedup_max = l->dedup_max,
         .dedup_keep_ns = l->dedup_keep_ns,
-        .bug_once_unlogged = s->config.mutant == MUTANT_once_unlogged ||
-                             s->config.mutant == MUTANT_paxos_once,
-        .bug_position_index = s->config.mutant == MUTANT_position_index ||
-                              s->config.mutant == MUTANT_wait_counts_replaced,
-        .bug_part_is_whole = s->config.mutant == MUTANT_part_is_whole,
-        .tree_bugs = {.early = s->config.mutant == MUTANT_trees_early,
-                      .born = s->config.mutant == MUTANT_trees_born,
-                      .unburied = s->config.mutant == MUTANT_trees_unburied},
-        .bug_expires_alone = s->config.mutant == MUTANT_expires_alone,
-        .bug_received_kept = s->config.mutant == MUTANT_received_kept,
         .on_effect = meta ? reconcile_effect : NULL,
         .on_reset = meta ? reconcile_reset : NULL,
         .ctx = s,
         .clock_skew_ms = (int64_t)l->max_clock_skew_ms,
         .causal = causal_config_of(s),
         .paxos = paxos_config_of(s),
-        .bug_never_closed = s->config.mutant == MUTANT_never_closed,
         .raft =
             {
                 .self = s->identity.server,
@@ -335,10 +200,9 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
                 .seed = prng_next(&s->prng),
                 .mem = s->mem,
                 .boot = s->config.boot,
-                .bug_cut_past_followers = s->config.mutant == MUTANT_cut_past_followers,
             },
     };
-    break_rule(&c, s->config.mutant);
+    mutant_settings_apply(&c, s->config.mutant);
     return c;
 }
 

@@ -1,0 +1,101 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Reads and validates the RDB files of Redis and Valkey. The reader does no I/O: the
+ * caller maps the whole file into memory.
+ *
+ *   file    "REDIS" and 4 digits, or "VALKEY" and 3 digits; records; 0xFF; u64 CRC64 of
+ *           all preceding bytes, or 0 if the server has checksums turned off
+ *   record  an opcode and its data, or else a type, a key and a value (value.h). Opcodes
+ *           before a key give its expiry time, idle time and access frequency.
+ *
+ *      struct rdb_file f;
+ *      rdb_file_open(&f, bytes, mem);
+ *      while (rdb_file_next(&f, &record) && record.kind != RDB_END)
+ *          ...
+ *      if (f.error.text[0] != 0) ...
+ *      rdb_file_close(&f);
+ *
+ * The reader decodes every value completely and checks it against the limits that hold in
+ * all keyspace modes. Memory use depends on the largest element of a collection and on
+ * the pending entries of one consumer group, but not on the size of a file or a key. */
+#pragma once
+
+#include "data/stream/stream_tree.h"
+
+enum {
+    RDB_ERROR_TEXT = 320,
+    /* A larger collection is restored in parts of about this size. A string is passed on
+     * in pieces of about this size. */
+    RDB_PART_BYTES = 256 << 10,
+    RDB_PART_ELEMENTS = 4096,
+};
+
+struct rdb_error {
+    uint64_t offset; /* The position in the file at which the problem was found. */
+    /* The cause and the remedy. Contains only printable ASCII, and no key names. */
+    char text[RDB_ERROR_TEXT];
+};
+
+enum rdb_record_kind {
+    RDB_KEY = 1,
+    RDB_FUNCTION, /* `value` is the source code of a library, for FUNCTION LOAD. */
+    RDB_AUX,      /* `key` and `value` describe the file, such as "redis-ver" "7.0.15". */
+    RDB_END,      /* The file is complete, and its checksum is correct or absent. */
+};
+
+/* The bytes in a record are valid until the next call of rdb_file_next(). */
+struct rdb_record {
+    enum rdb_record_kind kind;
+    uint64_t offset; /* The position of the record in the file. */
+    struct bytes key;
+    /* For RDB_KEY: the encoded value, as a slice of the file. key.h decodes it. */
+    struct bytes value;
+
+    /* The remaining fields are for RDB_KEY. */
+    uint64_t database;
+    int64_t expiry_ms; /* A positive Unix time, or 0 if the key has no TTL. */
+    int64_t idle_s;    /* -1 if the file does not have it. */
+    int32_t frequency; /* -1 if the file does not have it. */
+    enum item_type type;
+    bool has_field_ttls;
+    /* The size of a collection, as RESTORE ... AT counts it. For a stream, that is its
+     * entries, groups and consumers, and twice its pending entries. */
+    uint64_t elements;
+    uint64_t length;  /* The decoded size of the string, or of all elements, in bytes. */
+    uint64_t longest; /* The size of the longest name or value in a collection. */
+    /* For key.h: the RDB type (enum dump_kind), and the counters of a stream. */
+    uint16_t encoding;
+    struct stream_head head;
+};
+
+/* Reports that the bytes before `offset` have been read. The caller can release their
+ * pages and show progress. The bytes must stay readable, as they do in a mapped file
+ * after MADV_DONTNEED. Called about once per megabyte, also within a large value. */
+typedef void rdb_progress(void *ctx, uint64_t offset);
+
+struct rdb_file {
+    /* The caller may set these fields after rdb_file_open(). */
+    rdb_progress *progress;
+    void *ctx;
+    /* Skips the checksum and the search for duplicates, for a file that was validated. */
+    bool validated;
+
+    uint32_t version;  /* Set by the first rdb_file_next(). */
+    bool has_checksum; /* Set with RDB_END. */
+    struct rdb_error error;
+
+    /* The remaining fields are private. */
+    struct bytes all;
+    struct mem *mem;
+    uint64_t offset, summed, crc, database;
+    struct buf key, text, names;
+};
+
+/* Starts reading the file with the contents `all`. */
+void rdb_file_open(struct rdb_file *f, struct bytes all, struct mem *mem);
+/* Reads the next record. Returns false and sets f->error if the file is truncated or
+ * corrupt, or contains data that sennit cannot store. If the problem is in the value of a
+ * key, record->kind is then RDB_KEY, and record->key and record->database are set.
+ * Otherwise record->kind is 0. Do not call again after false or RDB_END. */
+MUST_USE bool rdb_file_next(struct rdb_file *f, struct rdb_record *record);
+/* Frees the memory of the reader. */
+void rdb_file_close(struct rdb_file *f);

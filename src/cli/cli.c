@@ -34,6 +34,7 @@ static const struct command commands[] = {
     {"backup", "back up a running cluster to a directory, or verify a backup",
      command_backup},
     {"restore", "restore a backup into a running cluster", command_restore},
+    {"import", "import an RDB file, or migrate from a running Redis", command_import},
     {"bench", "measure the throughput and latency of sennit or Redis", command_bench},
 };
 enum { COMMANDS = sizeof commands / sizeof commands[0] };
@@ -175,7 +176,7 @@ static int take_target(struct target *t, const char *server,
     return 0;
 }
 
-enum { OPTIONS_MAX = 32 };
+enum { OPTIONS_MAX = 40 };
 
 static int take_word(const struct grammar *g, const struct option *options, size_t n,
                      const char *word, struct words *out)

@@ -50,6 +50,12 @@ bool credentials_imply_tls(const struct credential_options *o)
            o->sni != NULL;
 }
 
+bool credentials_is_valid_sni(const char *name)
+{
+    /* OpenSSL would take a leading dot to mean any name in that domain. */
+    return strlen(name) <= CONFIG_HOST_MAX && name[0] != '.';
+}
+
 static int load_tls(struct credential_options *o, struct credentials *out)
 {
     const char *variable = credentials_imply_tls(o) ? NULL
@@ -69,8 +75,7 @@ static int load_tls(struct credential_options *o, struct credentials *out)
     }
     o->tls = variable != NULL || credentials_imply_tls(o);
     if (!o->tls) return 0;
-    /* OpenSSL would take a leading dot to mean any name in that domain. */
-    if (o->sni != NULL && (strlen(o->sni) > CONFIG_HOST_MAX || o->sni[0] == '.'))
+    if (o->sni != NULL && !credentials_is_valid_sni(o->sni))
         return usage_error("--sni must be a host name of at most %d bytes",
                            CONFIG_HOST_MAX);
     out->sni = o->sni;

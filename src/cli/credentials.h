@@ -25,6 +25,8 @@ struct credential_options {
 
 /* Returns whether the options include --tls or any other TLS option. */
 bool credentials_imply_tls(const struct credential_options *o);
+/* Returns whether `name` may be given to --sni. */
+bool credentials_is_valid_sni(const char *name);
 /* Removes the variables of all options from the environment. */
 void credentials_unset_variables(void);
 /* Returns the value of an environment variable without surrounding white space, or NULL

@@ -85,6 +85,7 @@ bool link_to(struct link *l, uint32_t at)
     l->is_denied = false;
     l->at = at;
     if (l->database != 0 && !say_database(l)) lose(l);
+    if (l->open && l->prepare != NULL && !l->prepare(l)) lose(l);
     return l->open;
 }
 

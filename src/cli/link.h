@@ -24,6 +24,10 @@ struct link {
     uint32_t n_servers, at;
     unsigned timeout_ms;
     unsigned database; /* Database to SELECT on every new connection. */
+    /* If not NULL, prepares every new connection with link_ask(), after the SELECT. Returns
+     * false on failure. Set this after link_open(), and then call link_reconnect(). */
+    bool (*prepare)(struct link *l);
+    void *context; /* For `prepare`. */
     bool open;
     /* The last failure is caused by the credentials or by a missing permission, so waiting
      * does not help. */

@@ -48,3 +48,4 @@ cli_sources = files(
     'up/up.c',
 )
 subdir('bench')
+subdir('migrate')

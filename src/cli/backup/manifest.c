@@ -86,6 +86,36 @@ uint32_t manifest_keyspace(const struct manifest *m, struct bytes name)
     return i;
 }
 
+struct bytes manifest_option(const char *policy, const char *option)
+{
+    while (*policy != 0) {
+        const size_t name_len = strcspn(policy, " ");
+        const char *value = policy + name_len + (policy[name_len] == ' ');
+        const size_t len = strcspn(value, " ");
+        if (name_len == strlen(option) && memcmp(policy, option, name_len) == 0)
+            return (struct bytes){(const uint8_t *)value, len};
+        policy = value + len + (value[len] == ' ');
+    }
+    return BYTES_OF("");
+}
+
+bool manifest_has_prefix(const struct manifest_keyspace_entry *k)
+{
+    return manifest_option(k->policy, "DATABASE").len == 0 &&
+           strcmp(k->name, "default") != 0;
+}
+
+struct bytes manifest_key_prefix(struct bytes key)
+{
+    const size_t tagged = key.len > 0 && key.at[0] == '{';
+    const size_t rest = key.len - tagged;
+    const size_t most = rest < MANIFEST_NAME_MAX + 1 ? rest : MANIFEST_NAME_MAX + 1;
+    const uint8_t *colon = most > 0 ? memchr(key.at + tagged, ':', most) : NULL;
+
+    if (colon == NULL) return BYTES_OF("");
+    return (struct bytes){key.at + tagged, (size_t)(colon - key.at) - tagged};
+}
+
 /* ---- writing ---- */
 
 static unsigned long long ull(uint64_t v)

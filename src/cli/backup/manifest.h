@@ -75,6 +75,15 @@ struct manifest_shard *manifest_add_shard(struct manifest *m);
 /* Returns the index of keyspace `name`, or m->n_keyspaces if there is no such
  * keyspace. */
 uint32_t manifest_keyspace(const struct manifest *m, struct bytes name);
+/* Returns the value of `option`, such as "ACK", in a policy. Returns an empty text if the
+ * policy lacks the option. */
+struct bytes manifest_option(const char *policy, const char *option);
+/* Returns whether keyspace `k` holds the keys that start with its name, unlike `default`
+ * and the keyspace of a numbered database. */
+bool manifest_has_prefix(const struct manifest_keyspace_entry *k);
+/* Returns the text before the first ':' of `key`, which selects the keyspace with that
+ * name if one exists. Returns an empty text if the key has no such prefix. */
+struct bytes manifest_key_prefix(struct bytes key);
 
 /* Appends the manifest's text, including the final checksum, to `out`. */
 void manifest_print(const struct manifest *m, struct buf *out);

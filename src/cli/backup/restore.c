@@ -15,6 +15,7 @@
 #include <string.h>
 
 #include "base/hex.h"
+#include "base/text.h"
 #include "cli/backup/load.h"
 #include "cli/backup/metadata.h"
 #include "host/os/memory.h"
@@ -134,26 +135,19 @@ static bool may_begin(struct run *r)
 
 /* ---- checking that the restore can succeed ---- */
 
-/* Returns the number that follows `option` (such as " ACK ") in a policy, or 0 if there
- * is no number. */
+/* Returns the value of `option` in a policy, or 0 if that value is not a number. */
 static unsigned number_of(const char *policy, const char *option)
 {
-    const char *at = strstr(policy, option);
-    unsigned n = 0;
+    int64_t n;
 
-    return at != NULL && sscanf(at + strlen(option), "%u", &n) == 1 ? n : 0;
+    return parse_i64(manifest_option(policy, option), &n) ? (unsigned)n : 0;
 }
 
 /* Returns whether a keyspace other than `default` has the DATABASE option. Such a
  * keyspace holds a whole database, and its name is not a key prefix. */
 static bool is_numbered(const struct manifest_keyspace_entry *k)
 {
-    return strstr(k->policy, " DATABASE ") != NULL && strcmp(k->name, "default") != 0;
-}
-
-static bool has_prefix(const struct manifest_keyspace_entry *k)
-{
-    return !is_numbered(k) && strcmp(k->name, "default") != 0;
+    return !manifest_has_prefix(k) && strcmp(k->name, "default") != 0;
 }
 
 /* Returns the database to SELECT for the keys of `k`. Keyspaces with a prefix are in the
@@ -162,8 +156,9 @@ static unsigned database_of(const struct run *r, const struct manifest_keyspace_
 {
     const uint32_t at = manifest_keyspace(&r->before, BYTES_OF("default"));
 
-    if (has_prefix(k) && at < r->before.n_keyspaces) k = &r->before.keyspaces[at];
-    return number_of(k->policy, " DATABASE ");
+    if (manifest_has_prefix(k) && at < r->before.n_keyspaces)
+        k = &r->before.keyspaces[at];
+    return number_of(k->policy, "DATABASE");
 }
 
 /* Returns whether the keys of `k` can be restored into their original database, where
@@ -174,13 +169,15 @@ static bool gets_its_database(const struct run *r,
     for (uint32_t i = 0; i < r->before.n_keyspaces; i++) {
         const struct manifest_keyspace_entry *there = &r->before.keyspaces[i];
         const bool same = database_of(r, k) == database_of(r, there) &&
-                          has_prefix(k) == has_prefix(there);
-        if (strcmp(k->name, there->name) == 0 ? same : !same || has_prefix(k)) continue;
+                          manifest_has_prefix(k) == manifest_has_prefix(there);
+        if (strcmp(k->name, there->name) == 0 ? same : !same || manifest_has_prefix(k))
+            continue;
         problem(
             "keyspace %s is %sdatabase %u in the backup, but %s is %sdatabase %u in this "
             "cluster; resolve the mismatch with SWAPDB or `sennit keyspace drop`",
-            k->name, has_prefix(k) ? "a prefix in " : "", database_of(r, k), there->name,
-            has_prefix(there) ? "a prefix in " : "", database_of(r, there));
+            k->name, manifest_has_prefix(k) ? "a prefix in " : "", database_of(r, k),
+            there->name, manifest_has_prefix(there) ? "a prefix in " : "",
+            database_of(r, there));
         return false;
     }
     return true;
@@ -271,7 +268,7 @@ static bool can_be_finished(struct run *r)
             return false;
     for (uint32_t i = 0; i < r->manifest.n_keyspaces; i++) {
         const struct manifest_keyspace_entry *k = &r->manifest.keyspaces[i];
-        const unsigned acks = number_of(policy_in_force(r, k), " ACK ");
+        const unsigned acks = number_of(policy_in_force(r, k), "ACK");
         if (!is_wanted(r, i)) continue;
         if (acks >= n) {
             problem("keyspace %s needs %u servers for each write (ACK %u), but this "
@@ -290,20 +287,13 @@ static bool can_be_finished(struct run *r)
  * otherwise "default". */
 static struct bytes keyspace_of(const struct run *r, struct bytes key)
 {
-    const size_t tagged = key.len > 0 && key.at[0] == '{';
-    const struct bytes rest = {key.at + tagged, key.len - tagged};
-    const size_t most = rest.len < MANIFEST_NAME_MAX + 1 ? rest.len
-                                                         : MANIFEST_NAME_MAX + 1;
-    const uint8_t *colon = most > 0 ? memchr(rest.at, ':', most) : NULL;
-    if (colon == NULL) return BYTES_OF("default");
-
-    const struct bytes name = {rest.at, (size_t)(colon - rest.at)};
+    const struct bytes name = manifest_key_prefix(key);
     const uint32_t at = manifest_keyspace(&r->manifest, name);
     const bool comes = at < r->manifest.n_keyspaces && is_wanted(r, at) &&
-                       has_prefix(&r->manifest.keyspaces[at]);
+                       manifest_has_prefix(&r->manifest.keyspaces[at]);
     const uint32_t old = manifest_keyspace(&r->before, name);
     const bool there = old < r->before.n_keyspaces &&
-                       has_prefix(&r->before.keyspaces[old]);
+                       manifest_has_prefix(&r->before.keyspaces[old]);
     return comes || there ? name : BYTES_OF("default");
 }
 

@@ -1,0 +1,44 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Validates an RDB file and loads it into the target cluster. `sennit import FILE` and the
+ * import from a running server share this code.
+ *
+ *    1. Read the whole file, and check that the cluster can store every key (validate.h).
+ *    2. Unless `overwrite` is set, compare the keys that already exist with the file.
+ *    3. Load the function libraries, then the keys (cli/backup/load.h).
+ *
+ * Nothing is written before step 3. Every step can be repeated, so an interrupted import
+ * is resumed by running it again. */
+#pragma once
+
+#include "cli/migrate/target.h"
+
+struct import_request {
+    int fd;           /* A regular file that is open for reading. It is not closed. */
+    const char *name; /* Names the file in messages. */
+    bool overwrite, dry_run;
+    /* Also load keys and hash fields that have expired. The keyspaces must be mirrors. */
+    bool keep_expired;
+    /* The next two functions may be NULL. If one returns false, the import stops without a
+     * message of its own. */
+    /* Called about every 100 ms, except while the import waits for a reply. */
+    bool (*tick)(void *context);
+    /* Called once, after step 1 and not in a dry run. May use and refresh the target, for
+     * example to flush keyspaces. */
+    bool (*validated)(void *context);
+    void *context;
+};
+
+struct import_result {
+    uint64_t imported; /* Keys that were written, or would be written in a dry run. */
+    uint64_t already_present, expired, libraries;
+    uint64_t bytes; /* Size of the file. */
+    double seconds;
+};
+
+/* Validates and loads the file. Shows progress on a terminal. On failure, prints the error
+ * and returns false. Leaves t->link in any database. */
+MUST_USE bool import_load(struct import_target *t, const struct import_request *request,
+                          struct import_result *out);
+/* Prints the result to stdout, as text or as --json asks. */
+void import_print_result(const struct import_options *options,
+                         const struct import_result *result);

@@ -1,0 +1,6 @@
+cli_sources += files(
+    'import.c',
+    'loader.c',
+    'options.c',
+    'target.c',
+)

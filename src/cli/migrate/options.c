@@ -1,0 +1,190 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the help text and the option parser of `sennit import`. */
+#include "cli/migrate/options.h"
+
+#include <stdio.h>
+#include <string.h>
+
+#include "base/text.h"
+#include "host/tls/client_context.h"
+
+static const char help[] =
+    "usage: sennit import [options] FILE\n"
+    "       sennit import --from HOST:PORT [--follow] [options]\n"
+    "       sennit import --from HOST:PORT --compare|--switch|--rollback [options]\n"
+    "\n"
+    "  Imports the keys and functions of Redis or Valkey into a running cluster,\n"
+    "  from an RDB file or from a running server. FILE may be - for the standard\n"
+    "  input. The whole file is checked first, and nothing is written if any key\n"
+    "  cannot be stored. Expired keys are skipped. To resume an interrupted import,\n"
+    "  run the same command again.\n"
+    "\n"
+    "  --db N=KEYSPACE          put database N into this keyspace, or into the\n"
+    "                           database with this number; may be repeated\n"
+    "                           (default: database N goes to database N)\n"
+    "  --overwrite              replace existing keys and function libraries\n"
+    "  --dry-run                only check whether the import would succeed\n"
+    "  --spool-dir DIR          directory for a temporary copy of a snapshot or\n"
+    "                           a pipe (default: TMPDIR, or else /var/tmp)\n"
+    "  --json                   print the result as JSON\n" HELP_SERVER "\n"
+    "Import from a running server:\n"
+    "  --from HOST:PORT         the Redis or Valkey server; imports one snapshot\n"
+    "  --follow                 after the snapshot, keep applying the server's writes\n"
+    "  --compare                list the keys that differ between the two sides\n"
+    "  --switch                 stop the server's writes and make sennit writable\n"
+    "  --rollback               undo --switch, until the first write to sennit\n"
+    "  --from-user NAME         user to log in as at the Redis server\n"
+    "  --from-password-file FILE\n"
+    "                           file that contains that user's password; or set\n"
+    "                           SENNIT_FROM_PASSWORD to the password\n"
+    "  --from-tls               connect with TLS; implied by the next four options\n"
+    "  --from-cacert FILE       authorities to trust (default: those of the system)\n"
+    "  --from-cert FILE         client certificate, if the server requires one\n"
+    "  --from-key FILE          its private key, unless the key is in the same file\n"
+    "  --from-sni NAME          name to verify, instead of the host in the address\n"
+    "\n"
+    "example: import a file, and put its database 1 under the prefix cache:\n"
+    "  sennit import --server 10.0.0.9:6379 --db 1=cache dump.rdb\n";
+
+/* The options as they were typed. */
+struct given {
+    const char *from;
+    struct credential_options login;
+    struct words databases;
+    bool follow, switches, compare, rollback;
+};
+
+void import_print_help(void)
+{
+    fputs(help, stdout);
+}
+
+static int read_rule(const char *text, struct import_options *out)
+{
+    const char *equals = strchr(text, '=');
+    int64_t source;
+
+    if (equals == NULL || equals[1] == 0 || strlen(equals + 1) > MANIFEST_NAME_MAX ||
+        !parse_i64((struct bytes){(const uint8_t *)text, (size_t)(equals - text)},
+                   &source) ||
+        source < 0)
+        return usage_error("import: --db must be a database number, '=' and a keyspace, "
+                           "such as --db 1=cache");
+    for (int i = 0; i < out->n_rules; i++)
+        if (out->rules[i].source == (uint64_t)source)
+            return usage_error("import: --db names database %lld twice",
+                               (long long)source);
+    struct database_rule *rule = &out->rules[out->n_rules++];
+    rule->source = (uint64_t)source;
+    snprintf(rule->destination, sizeof rule->destination, "%s", equals + 1);
+    return 0;
+}
+
+static int read_source_password(const char *file, struct secret *out)
+{
+    const char *variable = environment_value("SENNIT_FROM_PASSWORD");
+    struct config_error why;
+
+    if (file != NULL)
+        return secret_load(file, out, &why)
+                   ? 0
+                   : usage_error("--from-password-file: %s", why.text);
+    if (variable == NULL) return 0;
+    if (strlen(variable) > sizeof out->at)
+        return usage_error("SENNIT_FROM_PASSWORD is too long: at most %zu bytes",
+                           sizeof out->at);
+    out->len = strlen(variable);
+    memcpy(out->at, variable, out->len);
+    return 0;
+}
+
+static int read_source(const struct given *g, struct target *out)
+{
+    static struct credentials credentials;
+    const struct credential_options *o = &g->login;
+    char why[1024];
+
+    if (!endpoint_parse(bytes_of_str(g->from), &out->server))
+        return usage_error("import: --from must be HOST:PORT, such as 127.0.0.1:6379");
+    out->credentials = &credentials;
+    credentials.user = o->user;
+    credentials.sni = o->sni;
+    if (o->sni != NULL && !credentials_is_valid_sni(o->sni))
+        return usage_error("--from-sni must be a host name of at most %d bytes",
+                           CONFIG_HOST_MAX);
+    if (credentials_imply_tls(o)) {
+        credentials.tls = tls_client_context(o->cacert, o->cert, o->key, why, sizeof why);
+        if (credentials.tls == NULL) return usage_error("%s", why);
+    }
+    return read_source_password(o->password_file, &credentials.password);
+}
+
+static int read_file_action(const struct given *g, const struct words *files,
+                            struct import_options *out)
+{
+    if (g->follow || g->switches || g->compare || g->rollback || g->login.user != NULL ||
+        g->login.password_file != NULL || credentials_imply_tls(&g->login))
+        return usage_error("import: missing --from HOST:PORT, the address of the Redis "
+                           "server; see `sennit import --help`");
+    if (files->n == 0)
+        return usage_error("import: missing FILE or --from; see `sennit import --help`");
+    if (files->n > 1) return usage_error("import: too many arguments: expected one file");
+    out->action = IMPORT_FILE;
+    out->file = files->all[0];
+    return 0;
+}
+
+static int read_server_action(const struct given *g, const struct words *files,
+                              struct import_options *out)
+{
+    if (files->n > 0) return usage_error("import: use either FILE or --from, not both");
+    if (g->follow + g->switches + g->compare + g->rollback > 1)
+        return usage_error("import: use only one of --follow, --compare, --switch and "
+                           "--rollback");
+    out->action = g->follow     ? IMPORT_FOLLOW
+                  : g->switches ? IMPORT_SWITCH
+                  : g->compare  ? IMPORT_COMPARE
+                  : g->rollback ? IMPORT_ROLLBACK
+                                : IMPORT_SNAPSHOT;
+    if (out->dry_run && out->action != IMPORT_SNAPSHOT)
+        return usage_error(
+            "import: --dry-run works only with FILE, or with --from alone");
+    return read_source(g, &out->source);
+}
+
+int import_options_read(int n, const char *const *args, struct import_options *out)
+{
+    struct given g = {0};
+    const struct option options[] = {
+        {"--db", .values = &g.databases, .wants = "N=KEYSPACE"},
+        {"--overwrite", .set = &out->overwrite},
+        {"--dry-run", .set = &out->dry_run},
+        {"--spool-dir", .value = &out->spool_dir, .wants = "a directory"},
+        {"--json", .set = &out->json},
+        {"--from", .value = &g.from, .wants = "HOST:PORT"},
+        {"--follow", .set = &g.follow},
+        {"--switch", .set = &g.switches},
+        {"--compare", .set = &g.compare},
+        {"--rollback", .set = &g.rollback},
+        {"--from-user", .value = &g.login.user, .wants = "a name"},
+        {"--from-password-file", .value = &g.login.password_file, .wants = "a file"},
+        {"--from-tls", .set = &g.login.tls},
+        {"--from-cacert", .value = &g.login.cacert, .wants = "a file"},
+        {"--from-cert", .value = &g.login.cert, .wants = "a file"},
+        {"--from-key", .value = &g.login.key, .wants = "a file"},
+        {"--from-sni", .value = &g.login.sni, .wants = "a host name"}};
+    const struct grammar grammar = {"import", options, sizeof options / sizeof *options,
+                                    &out->target};
+    struct words files;
+
+    *out = (struct import_options){.target = target_default(),
+                                   .spool_dir = environment_value("TMPDIR")};
+    /* /tmp is often in memory, and a snapshot is as large as the data. */
+    if (out->spool_dir == NULL) out->spool_dir = "/var/tmp";
+    int wrong = read_words(&grammar, n, args, &files);
+    for (int i = 0; wrong == 0 && i < g.databases.n; i++)
+        wrong = read_rule(g.databases.all[i], out);
+    if (wrong != 0) return wrong;
+    return g.from == NULL ? read_file_action(&g, &files, out)
+                          : read_server_action(&g, &files, out);
+}

@@ -1,0 +1,39 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Parses the command line of `sennit import`, and holds its help text. */
+#pragma once
+
+#include "cli/backup/manifest.h"
+#include "cli/cli.h"
+
+enum import_action {
+    IMPORT_FILE = 1, /* FILE */
+    IMPORT_SNAPSHOT, /* --from alone */
+    IMPORT_FOLLOW,
+    IMPORT_SWITCH,
+    IMPORT_COMPARE,
+    IMPORT_ROLLBACK,
+};
+
+/* One value of --db. */
+struct database_rule {
+    uint64_t source;
+    /* The name of a keyspace, or the number of a database. */
+    char destination[MANIFEST_NAME_MAX + 1];
+};
+
+struct import_options {
+    enum import_action action;
+    struct target target; /* The sennit cluster. */
+    struct target source; /* The Redis server of --from. Not set for IMPORT_FILE. */
+    const char *file;     /* For IMPORT_FILE. "-" is the standard input. */
+    /* The directory for the temporary copy of a snapshot or a pipe. Never NULL. */
+    const char *spool_dir;
+    struct database_rule rules[CLI_ARGS_MAX];
+    int n_rules;
+    bool overwrite, dry_run, json;
+};
+
+/* Prints the help text to stdout. */
+void import_print_help(void);
+/* Parses the arguments into *out. Returns 0, or 2 after printing a usage error. */
+int import_options_read(int n, const char *const *args, struct import_options *out);

@@ -1,0 +1,178 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Reads the keyspaces of the cluster that an import writes to, and resolves --db. */
+#include "cli/migrate/target.h"
+
+#include <stdio.h>
+#include <string.h>
+
+#include "base/text.h"
+
+const char *target_mode_name(enum target_mode mode)
+{
+    static const char *const names[] = {[TARGET_RAFT] = "raft",
+                                        [TARGET_PRIMARY] = "primary",
+                                        [TARGET_MULTI] = "multi",
+                                        [TARGET_PAXOS] = "paxos"};
+
+    return names[mode];
+}
+
+static struct target_keyspace keyspace_read(const struct manifest_keyspace_entry *k)
+{
+    const struct bytes evict = manifest_option(k->policy, "EVICT");
+    struct target_keyspace out = {
+        .mode = TARGET_RAFT,
+        .exists = true,
+        .has_prefix = manifest_has_prefix(k),
+        .strict = bytes_equal_nocase(manifest_option(k->policy, "STRICT"), "yes"),
+        .evicts = evict.len > 0 && !bytes_equal_nocase(evict, "none") &&
+                  !bytes_equal_nocase(evict, "noeviction")};
+    int64_t database;
+
+    memcpy(out.name, k->name, sizeof out.name);
+    for (enum target_mode mode = TARGET_RAFT; mode <= TARGET_PAXOS; mode++)
+        if (bytes_equal_nocase(manifest_option(k->policy, "MODE"),
+                               target_mode_name(mode)))
+            out.mode = mode;
+    if (parse_i64(manifest_option(k->policy, "DATABASE"), &database))
+        out.database = (unsigned)database % TARGET_DATABASES;
+    if (!parse_size(manifest_option(k->policy, "MAXMEMORY"), &out.max_memory))
+        out.max_memory = 0;
+    return out;
+}
+
+/* Adds an entry for each numbered database that has no keyspace yet. */
+static void add_missing_databases(struct import_target *t, uint32_t fallback)
+{
+    for (unsigned database = 0; database < TARGET_DATABASES; database++) {
+        if (t->of_database[database] != UINT32_MAX) continue;
+        struct target_keyspace *k = &t->keyspaces[t->n_keyspaces];
+        *k = t->keyspaces[fallback];
+        snprintf(k->name, sizeof k->name, "db%u", database);
+        k->database = database;
+        k->exists = false;
+        k->keys = 0;
+        t->of_database[database] = t->n_keyspaces++;
+    }
+}
+
+static size_t keyspaces_size(const struct import_target *t)
+{
+    return (t->layout.n_keyspaces + TARGET_DATABASES) * sizeof *t->keyspaces;
+}
+
+static bool keyspaces_build(struct import_target *t)
+{
+    const struct manifest *m = &t->layout;
+    const uint32_t fallback = manifest_keyspace(m, BYTES_OF("default"));
+
+    if (fallback == m->n_keyspaces) {
+        problem("the cluster has no keyspace 'default' yet; see `sennit status`");
+        return false;
+    }
+    t->keyspaces = mem_zero(t->mem, keyspaces_size(t));
+    t->n_keyspaces = m->n_keyspaces;
+    memset(t->of_database, 0xff, sizeof t->of_database);
+    for (uint32_t i = 0; i < m->n_keyspaces; i++)
+        t->keyspaces[i] = keyspace_read(&m->keyspaces[i]);
+    for (uint32_t i = 0; i < m->n_keyspaces; i++) {
+        struct target_keyspace *k = &t->keyspaces[i];
+        if (k->has_prefix)
+            k->database = t->keyspaces[fallback].database;
+        else
+            t->of_database[k->database] = i;
+    }
+    for (uint32_t i = 0; i < m->n_shards; i++) {
+        t->keyspaces[m->shards[i].keyspace].keys += m->shards[i].keys;
+        t->keyspaces[m->shards[i].keyspace].n_shards++;
+    }
+    add_missing_databases(t, fallback);
+    return true;
+}
+
+static bool resolve_rule(const struct import_target *t, const struct database_rule *rule,
+                         struct destination *out)
+{
+    const struct bytes name = bytes_of_str(rule->destination);
+    const uint32_t at = manifest_keyspace(&t->layout, name);
+    int64_t number;
+
+    *out = (struct destination){0};
+    if (at < t->layout.n_keyspaces) {
+        out->database = t->keyspaces[at].database;
+        if (t->keyspaces[at].has_prefix)
+            snprintf(out->prefix, sizeof out->prefix, "%s:", rule->destination);
+        return true;
+    }
+    if (parse_i64(name, &number) && number >= 0 && number < TARGET_DATABASES) {
+        out->database = (unsigned)number;
+        return true;
+    }
+    problem("--db %llu=%s: the cluster has no keyspace with this name; create it with "
+            "`sennit keyspace create`, or give a database number from 0 to %d",
+            (unsigned long long)rule->source, rule->destination, TARGET_DATABASES - 1);
+    return false;
+}
+
+static void keyspaces_free(struct import_target *t)
+{
+    if (t->keyspaces != NULL) mem_free(t->mem, t->keyspaces, keyspaces_size(t));
+    t->keyspaces = NULL;
+    t->n_keyspaces = 0;
+    manifest_free(&t->layout);
+}
+
+bool import_target_refresh(struct import_target *t)
+{
+    keyspaces_free(t);
+    if ((!t->link.open && !link_reconnect(&t->link)) ||
+        !link_layout(&t->link, t->mem, &t->layout)) {
+        problem("%s", t->link.error);
+        return false;
+    }
+    if (!keyspaces_build(t)) return false;
+    for (int i = 0; i < t->options->n_rules; i++)
+        if (!resolve_rule(t, &t->options->rules[i], &t->destinations[i])) return false;
+    return true;
+}
+
+bool import_target_open(struct import_target *t, const struct import_options *options,
+                        struct mem *mem)
+{
+    *t = (struct import_target){
+        .options = options, .mem = mem, .layout = manifest_new(mem)};
+    if (link_open(&t->link, &options->target, LINK_TIMEOUT_MS))
+        return import_target_refresh(t);
+    problem("%s", t->link.error);
+    return false;
+}
+
+void import_target_close(struct import_target *t)
+{
+    link_close(&t->link);
+    keyspaces_free(t);
+}
+
+bool import_target_map(const struct import_target *t, uint64_t source,
+                       struct destination *out)
+{
+    for (int i = 0; i < t->options->n_rules; i++) {
+        if (t->options->rules[i].source != source) continue;
+        *out = t->destinations[i];
+        return true;
+    }
+    *out = (struct destination){.database = (unsigned)source};
+    return source < TARGET_DATABASES;
+}
+
+const struct target_keyspace *import_target_keyspace(const struct import_target *t,
+                                                     unsigned database, struct bytes key)
+{
+    const struct bytes prefix = manifest_key_prefix(key);
+    const uint32_t n = t->layout.n_keyspaces;
+    const uint32_t at = prefix.len > 0 ? manifest_keyspace(&t->layout, prefix) : n;
+
+    if (at < n && t->keyspaces[at].has_prefix && t->keyspaces[at].database == database)
+        return &t->keyspaces[at];
+    return &t->keyspaces[t->of_database[database]];
+}

@@ -1,0 +1,69 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The cluster that an import writes to: its connection, its keyspaces, and the mapping of
+ * the source's databases to those keyspaces.
+ *
+ * Without --db, database N of the source goes to database N, and a key's prefix selects
+ * its keyspace as usual. `--db 1=cache` selects the database of the keyspace `cache`. If
+ * that keyspace is selected by a prefix, every key of database 1 also gets the prefix
+ * "cache:". */
+#pragma once
+
+#include "cli/link.h"
+#include "cli/migrate/options.h"
+
+enum { TARGET_DATABASES = 16 };
+
+enum target_mode { TARGET_RAFT = 1, TARGET_PRIMARY, TARGET_MULTI, TARGET_PAXOS };
+
+struct target_keyspace {
+    char name[MANIFEST_NAME_MAX + 1];
+    unsigned database;
+    enum target_mode mode;
+    bool has_prefix; /* Holds the keys that start with the name and ':'. */
+    /* False for a numbered database without a keyspace. The first write creates that
+     * keyspace with the options of `default`, which this struct then describes. */
+    bool exists;
+    bool strict, evicts;
+    uint64_t max_memory; /* 0 means unlimited. */
+    uint64_t keys;       /* Number of keys at the last refresh. */
+    uint32_t n_shards;
+};
+
+/* Where the keys of one source database go. */
+struct destination {
+    unsigned database;
+    char prefix[MANIFEST_NAME_MAX + 2]; /* Put before every key. May be empty. */
+};
+
+struct import_target {
+    const struct import_options *options;
+    struct mem *mem;
+    struct link link;
+    struct manifest layout; /* The existing keyspaces and their shards. */
+    /* First the keyspaces of `layout` in the same order, then those that do not exist. */
+    struct target_keyspace *keyspaces;
+    uint32_t n_keyspaces;
+    /* For each database, the index of the keyspace that holds keys without a prefix. */
+    uint32_t of_database[TARGET_DATABASES];
+    struct destination destinations[CLI_ARGS_MAX]; /* One for each of options->rules. */
+};
+
+/* Connects to options->target, reads the keyspaces and resolves --db. On failure, prints
+ * the error and returns false. Call import_target_close() in either case. */
+MUST_USE bool import_target_open(struct import_target *t,
+                                 const struct import_options *options, struct mem *mem);
+/* Reads the keyspaces again, which invalidates pointers to them. On failure, prints the
+ * error and returns false. */
+MUST_USE bool import_target_refresh(struct import_target *t);
+void import_target_close(struct import_target *t);
+
+/* Finds the destination of a database of the source. Returns false if the number is 16 or
+ * more and has no --db. */
+MUST_USE bool import_target_map(const struct import_target *t, uint64_t source,
+                                struct destination *out);
+/* Returns the keyspace of `key` in a database of the target. `key` includes the prefix of
+ * its destination. */
+const struct target_keyspace *import_target_keyspace(const struct import_target *t,
+                                                     unsigned database, struct bytes key);
+/* Returns the mode's name, such as "raft". */
+const char *target_mode_name(enum target_mode mode);

@@ -99,6 +99,7 @@ static void follow_keyspace(struct server *s, const struct meta_keyspace *k,
     if (is_new && k->state != KEYSPACE_ACTIVE) return;
     scratch->len = 0;
     policy_encode(scratch, &k->policy);
+    policy_encode_extension(scratch, &k->policy);
     regions_encode(scratch, &k->policy);
     const uint64_t hash = hash64(buf_bytes(scratch));
     if (is_new) {

@@ -17,6 +17,7 @@
 #include "peer/clocks.h"
 #include "peer/probe.h"
 #include "shard/corruption.h"
+#include "shard/evict/limit.h"
 
 enum {
     PLAN_MS = 200,
@@ -333,6 +334,7 @@ static void follow_changes(struct server *s)
         if (gs->shard == NULL && placed_here(s, target))
             make_replica(s, target->group, target);
         if (meta_has_sites(&s->meta, target)) sites_follow(s, gs, target);
+        if (gs->shard != NULL) shard_read_limit(gs->shard);
         group_state_retry(s, gs);
     }
     /* The metadata change may have moved keys between shards, so route the waiting

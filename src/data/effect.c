@@ -15,6 +15,7 @@ static bool flags_fit(enum effect_kind kind, uint8_t flags)
                flags == (EFFECT_CREATED | EFFECT_ORDERED);
     case EFFECT_ADD: return (flags & ~EFFECT_CREATED) == 0;
     case EFFECT_CLEAR:
+        if ((flags & ~EFFECT_ELEMENTS) == EFFECT_EVICTED) return true;
         if ((flags & EFFECT_EXPIRED) != 0 && (flags & EFFECT_ABSENT) != 0) return false;
         return (flags &
                 ~(EFFECT_EXPIRED | EFFECT_SYSTEM | EFFECT_ABSENT | EFFECT_ELEMENTS)) == 0;

@@ -93,6 +93,7 @@ enum effect_flag {
     EFFECT_ELEMENTS = 64, /* On CLEAR: the key was a collection. */
     /* On a PUT that creates a hash: store the insertion order (hash_order.h). */
     EFFECT_ORDERED = 128,
+    EFFECT_EVICTED = 128, /* On CLEAR: the leader has evicted the key. */
 };
 
 enum item_type {

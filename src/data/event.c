@@ -156,6 +156,10 @@ void event_effect(struct events *all, const struct effect *e)
         put(all, EVENT_EXPIRED, "expired", e->key);
         return;
     }
+    if (e->kind == EFFECT_CLEAR && (e->flags & EFFECT_EVICTED) != 0) {
+        put(all, EVENT_EVICTED, "evicted", e->key);
+        return;
+    }
     if (all->call == NULL || (e->flags & EFFECT_SYSTEM) != 0) return;
     struct change *c = change_of(all, e->key, (e->flags & EFFECT_CREATED) != 0);
     const enum command_id id = all->call->command->id;

@@ -24,10 +24,9 @@ enum event_flag {
     EVENT_HASH = 1 << 4,
     EVENT_ZSET = 1 << 5,
     EVENT_EXPIRED = 1 << 6,
-    /* Bits 7 and 9 stand for the letters e (evicted) and d (module) of
-     * notify-keyspace-events. The setting accepts both letters, but they have no effect,
-     * because sennit has no eviction and no modules. */
+    EVENT_EVICTED = 1 << 7,
     EVENT_STREAM = 1 << 8,
+    /* Bit 9 stands for the letter d (module), which is accepted but has no effect. */
     EVENT_NEW = 1 << 10,
     EVENT_BY_KEY = 1 << 11,  /* Publish on __keyspace@N__:key. */
     EVENT_BY_NAME = 1 << 12, /* Publish on __keyevent@N__:name. */

@@ -84,6 +84,7 @@ enum system_kind {
     SYSTEM_AGREED = 7,
     /* Marks a deleted collection whose storage pages are not all freed yet. */
     SYSTEM_DEAD = 8,
+    SYSTEM_SIZE = 9, /* The shard's data size (src/shard/evict/size.h). */
     SYSTEM_KIND_END,
 };
 enum { SYSTEM_KEY_MAX = 256, SYSTEM_META_MAX = 32, SYSTEM_VALUE_MAX = 8 * 1024 };
@@ -256,6 +257,11 @@ struct view {
     /* Calls run(arg). Returns false if the call was cut short because it needed a corrupt
      * page or large value (base/unwind.h). NULL if the view has no stored data. */
     bool (*guard)(void *ctx, void (*run)(const void *arg), const void *arg);
+    /* Gets a key's access frequency or idle time from the access history, or with `sets`
+     * replaces it. Returns an error if the keyspace's EVICT option does not record that
+     * value. May be NULL. */
+    enum error_code (*access)(void *ctx, struct bytes key, bool frequency, bool sets,
+                              uint64_t *value);
     /* The shard is in MODE paxos, which limits the size of collections, and has no
      * streams and no strings in chunks. */
     bool in_paxos;

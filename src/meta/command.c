@@ -64,9 +64,8 @@ static void reply_why(struct reply *reply, struct buf *why)
     reply_error(reply, (const char *)why->at);
 }
 
-/* Returns an error text if the keyspace options `p` need a feature that this release
- * lacks, or that not all servers support yet (the cluster's feature level). Otherwise
- * returns NULL. */
+/* Returns an error text if the keyspace options `p` need a feature that not all servers
+ * support yet (the cluster's feature level). Otherwise returns NULL. */
 static const char *not_yet(const struct meta *m, const struct policy *p)
 {
     if (p->mode == MODE_MULTI && m->cluster.feature < META_FEATURE_MULTI)
@@ -81,9 +80,13 @@ static const char *not_yet(const struct meta *m, const struct policy *p)
     if (p->n_regions > 0 && m->cluster.feature < META_FEATURE_REGIONS)
         return "BADPOLICY REGIONS is not available until all servers run a version that "
                "supports it";
-    if (p->maxmemory_bytes > 0)
-        return "BADPOLICY MAXMEMORY of a keyspace is not available in this version; use "
-               "0, and limit the whole server with --memory";
+    if ((p->maxmemory_bytes > 0 || p->evict != EVICT_NONE) &&
+        m->cluster.feature < META_FEATURE_EVICT)
+        return "BADPOLICY MAXMEMORY and EVICT are not available until all servers run a "
+               "version that supports them";
+    if (p->mirror && m->cluster.feature < META_FEATURE_MIRROR)
+        return "BADPOLICY MIRROR is not available until all servers run a version that "
+               "supports it";
     return NULL;
 }
 
@@ -431,7 +434,8 @@ static void on_info(const struct meta *m, const struct meta_judge *judge,
     const uint8_t database = meta_database_of(m, k);
     const bool tells_database = p->numbered ||
                                 (k->id == KEYSPACE_DEFAULT && database != 0);
-    reply_map(reply, info_pairs(p) + tells_database + (p->n_regions > 0 ? 2 : 0));
+    reply_map(reply, info_pairs(p) + tells_database + (p->n_regions > 0 ? 2 : 0) +
+                         (p->evict != EVICT_NONE) + p->mirror);
     reply_bulk_str(reply, "name");
     reply_bulk(reply, meta_text_bytes(&k->name));
     reply_pair_str(reply, "mode", policy_mode_name(p->mode));
@@ -447,6 +451,9 @@ static void on_info(const struct meta *m, const struct meta_judge *judge,
     if (ordered) reply_pair_str(reply, "read", policy_read_name(p->read));
     if (ordered) reply_pair_uint(reply, "maxlag", p->maxlag_ms);
     reply_pair_uint(reply, "maxmemory", p->maxmemory_bytes);
+    if (p->evict != EVICT_NONE)
+        reply_pair_str(reply, "evict", policy_evict_name(p->evict));
+    if (p->mirror) reply_pair_str(reply, "mirror", "yes");
 }
 
 static const struct subcommand {

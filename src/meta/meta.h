@@ -114,6 +114,8 @@ enum {
     /* The region of a server, the REGIONS option, and more than
      * META_REPLICAS_LEVEL_3_MAX servers in a list of a shard's record. */
     META_FEATURE_REGIONS = 4,
+    META_FEATURE_EVICT = 4,  /* The keyspace options MAXMEMORY and EVICT. */
+    META_FEATURE_MIRROR = 4, /* The keyspace option MIRROR. */
     /* The maximum number of servers. Every server is a member of the Raft group that
      * stores the cluster metadata, so the limit is that of a Raft group. */
     META_SERVERS_MAX = RAFT_PEERS_MAX,

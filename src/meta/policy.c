@@ -26,6 +26,7 @@ enum option {
     OPTION_STRICT,
     OPTION_MAXMEMORY,
     OPTION_EVICT,
+    OPTION_MIRROR,
     OPTION_SCRIPT,
     OPTION_DATABASE,
     OPTION_END,
@@ -136,12 +137,32 @@ static const struct policy_option options[OPTION_END] = {
          "REQUEST."},
     [OPTION_MAXMEMORY] =
         {"MAXMEMORY", UINT8_MAX, "",
-         "Reserved for a memory limit per keyspace. This version accepts only 0. "
-         "Limit the whole server with `--memory` instead."},
+         "The limit on the data size of one replica of the keyspace; 0 means unlimited. "
+         "Other values require MODE raft or primary.\n\n"
+         "The data size consists of keys, values, collection pages and 64 bytes per "
+         "key, whether they are in memory or on disk. Each shard gets a part of the "
+         "limit in proportion to its hash slots.\n\n"
+         "Above the limit, the leader deletes keys according to EVICT. Above 105 % of "
+         "the limit, writes that add data wait for that, and fail with OOM if no key "
+         "can be evicted."},
     [OPTION_EVICT] =
         {"EVICT", UINT8_MAX, "",
-         "Reserved for an eviction policy. Keys are never evicted in this version, "
-         "so a server at its memory limit refuses writes."},
+         "Which keys are deleted when the keyspace exceeds MAXMEMORY. Values other than "
+         "`none` require MODE raft or primary.\n\n"
+         "- `none`: no keys.\n"
+         "- `lru`: the least recently used keys.\n"
+         "- `lfu`: the least frequently used keys.\n"
+         "- `lrm`: the least recently modified keys.\n"
+         "- `random`: any keys.\n"
+         "- `volatile-lru`, `volatile-lfu`, `volatile-lrm`, `volatile-random`: the same, "
+         "but only keys with a TTL.\n"
+         "- `volatile-ttl`: the keys that expire first.\n\n"
+         "The names of Redis, such as `noeviction` and `allkeys-lru`, also work."},
+    [OPTION_MIRROR] =
+        {"MIRROR", UINT8_MAX, "",
+         "With `yes`, the keyspace follows another database, as during `sennit import "
+         "--follow`. Writes of other clients fail with READONLY, and keys are removed "
+         "neither by expiry nor by eviction."},
     [OPTION_SCRIPT] =
         {"SCRIPT", IN(MULTI), "MODE multi",
          "The Lua source of the merge function. CONFLICT merge requires this "
@@ -162,7 +183,21 @@ static const char *const durability_names[] = {NULL, "fsync", "memory"};
 static const char *const failover_names[] = {NULL, "auto", "manual"};
 static const char *const conflict_names[] = {NULL, "crdt", "lww", "siblings", "merge"};
 static const char *const survive_names[] = {NULL, "zone", "region", "none"};
-static const char *const strict_names[] = {NULL, "no", "yes"};
+static const char *const boolean_names[] = {NULL, "no", "yes"};
+static const struct {
+    const char *name, *redis_name;
+} evict_names[EVICT_END] = {
+    [EVICT_NONE] = {"none", "noeviction"},
+    [EVICT_LRU] = {"lru", "allkeys-lru"},
+    [EVICT_LFU] = {"lfu", "allkeys-lfu"},
+    [EVICT_LRM] = {"lrm", "allkeys-lrm"},
+    [EVICT_RANDOM] = {"random", "allkeys-random"},
+    [EVICT_VOLATILE_LRU] = {"volatile-lru", "volatile-lru"},
+    [EVICT_VOLATILE_LFU] = {"volatile-lfu", "volatile-lfu"},
+    [EVICT_VOLATILE_LRM] = {"volatile-lrm", "volatile-lrm"},
+    [EVICT_VOLATILE_RANDOM] = {"volatile-random", "volatile-random"},
+    [EVICT_VOLATILE_TTL] = {"volatile-ttl", "volatile-ttl"},
+};
 static_assert(sizeof mode_names / sizeof *mode_names == MODE_END, "a name per mode");
 static_assert(sizeof read_names / sizeof *read_names == READ_END, "a name per read");
 static_assert(sizeof durability_names / sizeof *durability_names == DURABILITY_END, "");
@@ -202,6 +237,30 @@ const char *policy_conflict_name(enum policy_conflict conflict)
 {
     check(conflict >= CONFLICT_CRDT && conflict < CONFLICT_END);
     return conflict_names[conflict];
+}
+
+const char *policy_evict_name(enum evict_policy evict)
+{
+    check(evict < EVICT_END);
+    return evict_names[evict].name;
+}
+
+const char *policy_evict_redis_name(enum evict_policy evict)
+{
+    check(evict < EVICT_END);
+    return evict_names[evict].redis_name;
+}
+
+bool policy_evict_parse(struct bytes name, enum evict_policy *out)
+{
+    for (enum evict_policy evict = EVICT_NONE; evict < EVICT_END; evict++) {
+        if (!bytes_equal_nocase(name, evict_names[evict].name) &&
+            !bytes_equal_nocase(name, evict_names[evict].redis_name))
+            continue;
+        *out = evict;
+        return true;
+    }
+    return false;
 }
 
 struct policy policy_default(enum policy_mode mode)
@@ -262,6 +321,15 @@ static bool take_name(enum option o, const char *const *names, uint8_t n_names,
     return false;
 }
 
+static bool take_yes_or_no(enum option o, struct bytes value, bool *out, struct buf *why)
+{
+    uint8_t name = 0;
+
+    if (!take_name(o, boolean_names, 3, value, &name, why)) return false;
+    *out = name == 2;
+    return true;
+}
+
 static bool take_number(enum option o, int64_t least, int64_t most, struct bytes value,
                         int64_t *out, struct buf *why)
 {
@@ -296,14 +364,13 @@ static bool take_ack(struct policy *p, struct bytes value, struct buf *why)
     return true;
 }
 
-static bool take_evict(struct bytes value, struct buf *why)
+static bool take_evict(struct policy *p, struct bytes value, struct buf *why)
 {
-    if (bytes_equal_nocase(value, "none")) return true;
-    if (bytes_equal_nocase(value, "lru"))
-        buf_putf(why, "BADPOLICY EVICT lru is not available in this version; use none");
-    else
-        buf_putf(why, "BADPOLICY EVICT '%.*s' is not known; use none", shown(value),
-                 (const char *)value.at);
+    if (policy_evict_parse(value, &p->evict)) return true;
+    buf_putf(why, "BADPOLICY EVICT '%.*s' is not known; use none", shown(value),
+             (const char *)value.at);
+    for (int i = 1; i < EVICT_END; i++)
+        buf_putf(why, "%s %s", i + 1 == EVICT_END ? " or" : ",", evict_names[i].name);
     return false;
 }
 
@@ -378,15 +445,13 @@ static bool take_option(struct policy *p, enum option o, struct bytes value,
         return true;
     case OPTION_ACK: return take_ack(p, value, why);
     case OPTION_MAXMEMORY: return take_maxmemory(p, value, why);
-    case OPTION_EVICT: return take_evict(value, why);
+    case OPTION_EVICT: return take_evict(p, value, why);
+    case OPTION_MIRROR: return take_yes_or_no(o, value, &p->mirror, why);
     case OPTION_CONFLICT:
         if (!take_name(o, conflict_names, CONFLICT_END, value, &name, why)) return false;
         p->conflict = (enum policy_conflict)name;
         return true;
-    case OPTION_STRICT:
-        if (!take_name(o, strict_names, 3, value, &name, why)) return false;
-        p->strict = name == 2;
-        return true;
+    case OPTION_STRICT: return take_yes_or_no(o, value, &p->strict, why);
     case OPTION_SCRIPT: return take_script(p, value, why);
     case OPTION_MODE: return true;
     case OPTION_END: break;
@@ -432,6 +497,8 @@ static bool take_mode(struct policy *p, bool create, struct bytes value, struct 
     p->numbered = old.numbered;
     p->database = old.database;
     p->maxmemory_bytes = old.maxmemory_bytes;
+    p->evict = old.evict;
+    p->mirror = old.mirror;
     return true;
 }
 
@@ -516,6 +583,13 @@ static bool script_fits(const struct policy *p, struct buf *why)
 
 bool policy_is_consistent(const struct policy *p, struct buf *why)
 {
+    if (has_no_leader(p->mode) && (p->maxmemory_bytes > 0 || p->evict != EVICT_NONE)) {
+        buf_putf(why,
+                 "BADPOLICY %s requires MODE primary or raft; in MODE %s, limit the data "
+                 "with TTLs",
+                 p->evict != EVICT_NONE ? "EVICT" : "MAXMEMORY", mode_names[p->mode]);
+        return false;
+    }
     if (p->mode == MODE_PRIMARY && p->read == READ_LINEARIZABLE) {
         buf_putf(why, "BADPOLICY READ linearizable requires MODE raft");
         return false;
@@ -681,11 +755,13 @@ void policy_print(struct buf *out, const struct policy *p)
     if (p->mode == MODE_MULTI)
         buf_putf(out, " DURABILITY %s CONFLICT %s STRICT %s",
                  durability_names[p->durability], policy_conflict_name(p->conflict),
-                 strict_names[1 + p->strict]);
+                 boolean_names[1 + p->strict]);
     if (ordered)
         buf_putf(out, " READ %s MAXLAG %llu", policy_read_name(p->read),
                  (unsigned long long)p->maxlag_ms);
     buf_putf(out, " MAXMEMORY %llu", (unsigned long long)p->maxmemory_bytes);
+    if (p->evict != EVICT_NONE) buf_putf(out, " EVICT %s", policy_evict_name(p->evict));
+    if (p->mirror) buf_putf(out, " MIRROR yes");
     if (p->numbered) buf_putf(out, " DATABASE %u", p->database);
     if (p->script.len > 0) buf_put(out, " SCRIPT ", 8);
     buf_put(out, p->script.at, p->script.len);
@@ -763,4 +839,34 @@ bool policy_decode(struct cursor *in, struct policy *out)
     *out = p;
     *in = c;
     return true;
+}
+
+/* The first byte of the extension. The encoded REGIONS option never begins with it. */
+enum { EXTENSION_TAG = 255 };
+
+bool policy_has_extension(const struct policy *p)
+{
+    return p->evict != EVICT_NONE || p->mirror;
+}
+
+void policy_encode_extension(struct buf *out, const struct policy *p)
+{
+    if (!policy_has_extension(p)) return;
+    buf_put_u8(out, EXTENSION_TAG);
+    buf_put_u8(out, (uint8_t)p->evict);
+    buf_put_u8(out, p->mirror);
+}
+
+bool policy_decode_extension(struct cursor *in, struct policy *p)
+{
+    struct cursor c = *in;
+    uint8_t tag, evict, mirror;
+
+    if (!get_u8(&c, &tag) || tag != EXTENSION_TAG) return true;
+    if (!get_u8(&c, &evict) || evict >= EVICT_END) return false;
+    if (!get_u8(&c, &mirror) || mirror > 1) return false;
+    p->evict = (enum evict_policy)evict;
+    p->mirror = mirror == 1;
+    *in = c;
+    return policy_has_extension(p);
 }

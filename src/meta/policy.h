@@ -30,6 +30,37 @@ enum policy_conflict {
  * region vote; with SURVIVE_REGION all replicas vote. */
 enum policy_survive { SURVIVE_ZONE = 0, SURVIVE_REGION, SURVIVE_END };
 
+/* The values of the EVICT option. The numbers are stored in the cluster metadata. */
+enum evict_policy {
+    EVICT_NONE = 0,
+    EVICT_LRU,
+    EVICT_LFU,
+    EVICT_LRM, /* Least recently modified. */
+    EVICT_RANDOM,
+    /* These policies evict only keys that have a TTL. */
+    EVICT_VOLATILE_LRU,
+    EVICT_VOLATILE_LFU,
+    EVICT_VOLATILE_LRM,
+    EVICT_VOLATILE_RANDOM,
+    EVICT_VOLATILE_TTL,
+    EVICT_END
+};
+
+static inline bool evict_is_lru(enum evict_policy evict)
+{
+    return evict == EVICT_LRU || evict == EVICT_VOLATILE_LRU;
+}
+
+static inline bool evict_is_lfu(enum evict_policy evict)
+{
+    return evict == EVICT_LFU || evict == EVICT_VOLATILE_LFU;
+}
+
+static inline bool evict_is_volatile(enum evict_policy evict)
+{
+    return evict >= EVICT_VOLATILE_LRU;
+}
+
 enum {
     POLICY_REGIONS_MAX = 16,
     POLICY_REGION_NAME_MAX = 64,
@@ -60,7 +91,9 @@ struct policy {
     enum policy_survive survive;
     uint16_t shards;
     uint64_t maxlag_ms;
-    uint64_t maxmemory_bytes;
+    uint64_t maxmemory_bytes; /* The limit on one replica's data size; 0 means none. */
+    enum evict_policy evict;
+    bool mirror; /* The keyspace follows another database, which is its only writer. */
     enum policy_conflict conflict;
     bool strict;
     /* The DATABASE option was given: the keyspace holds all keys of that database, and
@@ -114,7 +147,21 @@ const char *policy_durability_name(enum policy_durability durability);
 const char *policy_failover_name(enum policy_failover failover);
 /* Returns the name of a CONFLICT value. */
 const char *policy_conflict_name(enum policy_conflict conflict);
-/* Appends the binary form of the policy, without DATABASE, REGIONS and SURVIVE. */
+/* Returns the name of an EVICT value, such as "lru". */
+const char *policy_evict_name(enum evict_policy evict);
+/* Returns the name that Redis uses for an EVICT value, such as "allkeys-lru". */
+const char *policy_evict_redis_name(enum evict_policy evict);
+/* Parses either name of an EVICT value. Returns false if the name is unknown. */
+MUST_USE bool policy_evict_parse(struct bytes name, enum evict_policy *out);
+/* Appends the binary form of the policy, without DATABASE, REGIONS, SURVIVE, EVICT and
+ * MIRROR. */
 void policy_encode(struct buf *out, const struct policy *p);
 /* Reads the output of policy_encode(). Returns false if the input is malformed. */
 MUST_USE bool policy_decode(struct cursor *in, struct policy *out);
+/* Returns whether EVICT or MIRROR differs from its default. */
+bool policy_has_extension(const struct policy *p);
+/* Appends the binary form of EVICT and MIRROR, or nothing if both have their defaults. */
+void policy_encode_extension(struct buf *out, const struct policy *p);
+/* Reads the output of policy_encode_extension(), if that comes next in `in`. Returns false
+ * if the input is malformed. */
+MUST_USE bool policy_decode_extension(struct cursor *in, struct policy *p);

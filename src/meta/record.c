@@ -150,10 +150,12 @@ void record_put_keyspace(struct buf *effects, const struct meta_keyspace *k, boo
     policy_encode(&v, &k->policy);
     /* Omit the database fields when they are unused, so that version 0.1.0 can read the
      * record. */
-    if (k->policy.numbered || k->policy.database != 0 || k->policy.n_regions > 0) {
+    if (k->policy.numbered || k->policy.database != 0 || k->policy.n_regions > 0 ||
+        policy_has_extension(&k->policy)) {
         buf_put_u8(&v, k->policy.numbered);
         buf_put_u8(&v, k->policy.database);
     }
+    policy_encode_extension(&v, &k->policy);
     regions_encode(&v, &k->policy);
     put(effects, key_of_name(key, &k->name), &v, fresh);
 }
@@ -325,6 +327,7 @@ bool record_keyspace_decode(struct bytes in, struct meta_keyspace *out)
     if (!meta_name_good(meta_text_bytes(&v.name))) return false;
     if (!policy_decode(&c, &v.policy)) return false;
     if (cursor_left(&c) > 0 && !get_database(&c, &v.policy)) return false;
+    if (!policy_decode_extension(&c, &v.policy)) return false;
     if (cursor_left(&c) > 0 && !regions_decode(&c, &v.policy)) return false;
     if (cursor_left(&c) != 0) return false;
     v.state = (enum meta_keyspace_state)state;

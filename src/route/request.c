@@ -114,6 +114,8 @@ enum error_code request_refusal_error(const struct server *s, enum shard_refusal
     case SHARD_LONELY: return ERROR_NOQUORUM;
     case SHARD_NO_ROOM: return out_of_space_error(s);
     case SHARD_NO_MEMORY: return ERROR_FULL_MEMORY;
+    case SHARD_OVER_LIMIT: return ERROR_OOM;
+    case SHARD_VALUE_OVER_LIMIT: return ERROR_OOM_VALUE;
     case SHARD_DAMAGED: return ERROR_READONLY;
     case SHARD_CORRUPT: return ERROR_CORRUPT;
     case SHARD_DEDUP_FULL: return ERROR_REQUEST_FULL;
@@ -128,6 +130,7 @@ enum error_code request_refusal_error(const struct server *s, enum shard_refusal
     case SHARD_PARKED:
     case SHARD_THROTTLED:
     case SHARD_AWAITS_MEMORY:
+    case SHARD_EVICTING:
     case SHARD_BUSY: break;
     }
     return ERROR_NONE;

@@ -25,6 +25,7 @@ core_sources += files(
     'catch_up/snapshot_receiver.c',
     'catch_up/snapshot_sender.c',
     'evict/history.c',
+    'evict/limit.c',
     'multi/conflict_log.c',
     'multi/site.c',
     'multi/site_admit.c',

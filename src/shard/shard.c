@@ -3,6 +3,7 @@
  * shard_end_iteration() produces all of the replica's output. */
 #include "shard/absent_keys.h"
 #include "shard/corruption.h"
+#include "shard/evict/limit.h"
 #include "shard/multi/site.h"
 #include "shard/repair.h"
 
@@ -233,6 +234,7 @@ void shard_begin(struct shard *s, struct instant now)
     raft_restored(s->raft);
     if (s->config.bug_verdict_unsaved) raft_set_verdict(s->raft, RAFT_VERDICT_NONE);
     restore_whole(s);
+    shard_read_limit(s);
 }
 
 /* ---- events ---- */

@@ -122,6 +122,11 @@ enum shard_refusal {
     /* A command may add data, and waiting would not free memory for it. The client gets
      * the error FULL. */
     SHARD_NO_MEMORY,
+    /* A command may add data, and waits until eviction has freed space (evict/admit.h). */
+    SHARD_EVICTING,
+    /* Like SHARD_EVICTING, but no key can be evicted. The client gets the error OOM. */
+    SHARD_OVER_LIMIT,
+    SHARD_VALUE_OVER_LIMIT, /* One value exceeds the shard's limit. The client gets OOM. */
     /* This replica is the group's only voter, and its log is corrupt or incomplete. The
      * client gets the error READONLY. */
     SHARD_DAMAGED,
@@ -165,6 +170,9 @@ struct shard_counts {
     uint64_t swept;
     uint64_t hits, misses; /* Key lookups by read commands. */
     uint64_t expired;      /* Expired keys that this server removed as leader. */
+    uint64_t evicted;      /* Keys that this server evicted as leader. */
+    /* Writes that had to wait for eviction, and writes that were refused with OOM. */
+    uint64_t evict_waits, evict_refusals;
     /* Snapshots that this server began to send, sent again from the start because the
      * receiver had restarted, and installed. */
     uint64_t snapshots_sent, snapshots_restarted, snapshots_installed;
@@ -290,6 +298,13 @@ struct txn_bugs {
     bool unproved;
 };
 
+/* Deliberate eviction bugs for the simulator, which context/mutant.def describes. All are
+ * false in production. */
+struct evict_bugs {
+    bool on_follower, unlogged, pages_uncounted, rollback_counted, claimed, without_ttl;
+    bool ignores_staged, ignores_dead, never_waits, untracked;
+};
+
 /* Returns how many bytes may accumulate before a checkpoint: `data_part`, clamped to
  * between `least` and 4 times `least`. A checkpoint rewrites most pages of the store even
  * if few keys have changed, so a larger store waits for more changes. The upper limit
@@ -374,6 +389,7 @@ struct shard_config {
     struct tree_bugs tree_bugs;
     struct data_bugs data_bugs;
     struct txn_bugs txn_bugs;
+    struct evict_bugs evict_bugs;
 };
 
 struct shard;
@@ -473,6 +489,7 @@ struct shard_request {
      * commands that may add data (CF_DENYOOM). */
     bool log_low;
     bool log_behind; /* Too much of the WAL is waiting for the disk: all writes wait. */
+    bool no_touch;   /* CLIENT NO-TOUCH: reads do not count as accesses to keys. */
     bool clock_off;  /* This server's clock is wrong: refuse last-writer-wins writes. */
     /* MODE paxos: run this read as a write that changes nothing, which makes a majority
      * agree on the state that is read. This is needed, for example, when the other

@@ -168,6 +168,14 @@ struct shard_hold {
     struct store_export *copy;
 };
 
+/* The keyspace options that concern eviction (evict/limit.h). */
+struct shard_limit {
+    enum evict_policy policy;
+    bool mirror;
+    uint64_t maxmemory_bytes; /* This shard's part of MAXMEMORY; 0 if there is none. */
+    uint64_t share_bytes;     /* The value of shard_set_evict_share(). */
+};
+
 enum shard_job_kind {
     SHARD_JOB_NONE = 0,
     SHARD_JOB_CHECKPOINT,
@@ -296,6 +304,13 @@ struct shard {
     struct log_index tidying;
     /* Where the scan over request ids continues; 0 at the start. */
     struct key_place dedup_at;
+
+    /* ---- eviction (evict/) ---- */
+    struct shard_limit limit;
+    /* The leader's state of eviction; NULL unless this leader maintains the data size. */
+    struct eviction *eviction;
+    struct history *history;     /* The keys' access history, or NULL. */
+    struct shard_access *access; /* The state of evict/access.c, or NULL. */
 
     struct shard_locks locks;
     /* The current reply depends on who holds a lock, so a majority must confirm this

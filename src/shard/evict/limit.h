@@ -1,0 +1,35 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The limit on a shard's data size, and the keyspace options from which it follows.
+ *
+ * The data size is the sum of these parts, in bytes:
+ *
+ *  for each key    64, the length of the key, and the length of its stored value. The
+ *                  stored value of a collection is its header and root page.
+ *  for each page   The length of the page, until the page is swept. Large elements that
+ *                  are stored apart count as pages.
+ *
+ * System items, the log and the storage engine's overhead are not counted. */
+#pragma once
+
+#include "shard/shard.h"
+
+/* Reads MAXMEMORY, EVICT and MIRROR from the cluster metadata. Call this when the metadata
+ * has changed, and then call shard_end_iteration(). */
+void shard_read_limit(struct shard *s);
+/* Sets the limit for a keyspace that has an eviction policy but no MAXMEMORY. 0 means
+ * unlimited. Call shard_end_iteration() afterwards. */
+void shard_set_evict_share(struct shard *s, uint64_t bytes);
+/* Returns the limit that the leader enforces, or 0 if there is none. */
+uint64_t shard_data_limit(const struct shard *s);
+/* Returns the keyspace's EVICT option. */
+enum evict_policy shard_evict_policy(const struct shard *s);
+
+struct shard_size {
+    /* Includes the changes that reads on this replica see, also uncommitted ones. */
+    uint64_t bytes;
+    /* False while the background count runs, in which case `bytes` is too low. Also false,
+     * with `bytes` 0, if the keyspace has neither MAXMEMORY nor EVICT. */
+    bool is_complete;
+};
+/* Returns the data size of any replica. */
+struct shard_size shard_data_size(struct shard *s);

@@ -9,23 +9,30 @@
  *
  * sennit writes only the plain kinds, which Redis 4.0 and later can read: 0 string, 1
  * list, 2 set, 4 hash and 5 sorted set. A collection starts with its number of elements.
- * sennit also reads the compact kinds that Redis 2.6 to 7.2 use for small collections.
+ * sennit also reads the compact kinds that Redis 2.6 and later use for small collections.
  * stream_dump.h describes streams.
  *
  * A hash with field TTLs is written as kind 24 of Redis 7.4: u64 earliest expiry time,
  * the number of fields, then the fields. Each field is preceded by a length that is 0 for
  * no TTL, or else its expiry time minus the earliest plus 1. Kind 25 is only read: the
- * same u64, then a listpack with the name, value and expiry time of each field. */
+ * same u64, then a listpack with the name, value and expiry time of each field. Kinds
+ * 22 and 23 are the same without the u64, and their times are absolute. Valkey's kind 22
+ * has the number of fields, then each name, value and i64 expiry time or -1. */
 #pragma once
 
 #include "data/collection/ordered_walk.h"
 
 enum {
-    DUMP_VERSION_MAX = 12,
+    /* The newest RDB versions whose types sennit knows. Valkey's own versions start at
+     * 80. */
+    DUMP_VERSION_REDIS = 14,
+    DUMP_VERSION_VALKEY = 80,
     DUMP_TAIL = 2 + 8,
+    UNDUMP_CAUSE_MAX = 320,
 };
 
-/* The first byte of a payload. The numbers are Redis' RDB types. */
+/* The first byte of a payload, or of a record in a file. The numbers are Redis' RDB types
+ * and opcodes. */
 enum dump_kind {
     KIND_STRING = 0,
     KIND_LIST = 1,
@@ -33,6 +40,9 @@ enum dump_kind {
     KIND_ZSET_TEXT = 3,
     KIND_HASH = 4,
     KIND_ZSET = 5,
+    KIND_MODULE_EARLY = 6,
+    KIND_MODULE = 7,
+    KIND_HASH_ZIPMAP = 9,
     KIND_LIST_ZIP = 10,
     KIND_SET_INTS = 11,
     KIND_ZSET_ZIP = 12,
@@ -45,9 +55,38 @@ enum dump_kind {
     KIND_STREAM_COUNTED = 19,
     KIND_SET_PACK = 20,
     KIND_STREAM_ACTIVE = 21,
+    KIND_HASH_TIMED_EARLY = 22, /* Of the release candidates of Redis 7.4. */
+    KIND_HASH_TIMED_PACK_EARLY = 23,
     KIND_HASH_TIMED = 24,
     KIND_HASH_TIMED_PACK = 25,
+    KIND_STREAM_IDMP = 26,
+    KIND_STREAM_NACK = 27,
+    KIND_ARRAY = 28,
+
+    OPCODE_KEY_META = 243,
+    OPCODE_SLOT_INFO = 244,
+    OPCODE_FUNCTION = 245,
+    OPCODE_FUNCTION_EARLY = 246,
+    OPCODE_MODULE_AUX = 247,
+    OPCODE_IDLE = 248,
+    OPCODE_FREQUENCY = 249,
+    OPCODE_AUX = 250,
+    OPCODE_TABLE_SIZES = 251,
+    OPCODE_EXPIRY_MS = 252,
+    OPCODE_EXPIRY_S = 253,
+    OPCODE_DATABASE = 254,
+    OPCODE_END = 255,
+
+    /* Is added to a byte whose meaning in Valkey differs from that in Redis. */
+    KIND_VALKEY = 256,
+    KIND_VALKEY_HASH_TIMED = KIND_VALKEY + 22,
+    OPCODE_SLOT_IMPORT = KIND_VALKEY + 243,
+    /* Only for dump_put_tail(): a stream that Valkey must refuse (stream_dump.h). */
+    KIND_STREAM_AMBIGUOUS = 512,
 };
+
+/* Returns whether `kind` is a hash with field TTLs. */
+bool dump_has_field_ttls(enum dump_kind kind);
 
 /* Returns `crc` updated with the bytes `b`, using Redis' CRC64. */
 uint64_t crc64(uint64_t crc, struct bytes b);
@@ -61,6 +100,17 @@ void dump_put_head(struct buf *out, const struct collection *c, enum item_type t
                    uint64_t count);
 /* Appends a length, which may be a count or the length of a following string. */
 void dump_put_length(struct buf *out, uint64_t len);
+/* Appends a string without compression. */
+void dump_put_string(struct buf *out, struct bytes s);
+
+/* Buffers a list of items, because the payload needs their count before the items. */
+struct dump_counted {
+    struct buf all;
+    uint64_t n;
+};
+/* Appends the count and the items. Frees the buffer, so that `items` is empty again. */
+void dump_put_counted(struct buf *out, struct dump_counted *items);
+
 /* Appends a score as a binary double. */
 void dump_put_score(struct buf *out, double score);
 /* Appends the RDB version and the checksum that end a DUMP payload. `crc` is the checksum
@@ -99,6 +149,9 @@ struct undumped {
      * element's key in the collection's tree and then its value, both length-prefixed.
      * The caller creates and frees this buffer. */
     struct buf value;
+    /* Empty, unless the payload is valid but sennit cannot store it. The text then names
+     * the type or feature. */
+    char unsupported[UNDUMP_CAUSE_MAX];
 };
 
 /* Decodes a payload that has passed undump_is_whole(). Returns an error code if the

@@ -4,7 +4,7 @@
  *
  *   file    "REDIS" and 4 digits, or "VALKEY" and 3 digits; records; 0xFF; u64 CRC64 of
  *           all preceding bytes, or 0 if the server has checksums turned off
- *   record  an opcode and its data, or else a type, a key and a value (value.h). Opcodes
+ *   record  an opcode and its data, or else a type, a key and a value (dump.h). Opcodes
  *           before a key give its expiry time, idle time and access frequency.
  *
  *      struct rdb_file f;
@@ -16,17 +16,21 @@
  *
  * The reader decodes every value completely and checks it against the limits that hold in
  * all keyspace modes. Memory use depends on the largest element of a collection and on
- * the pending entries of one consumer group, but not on the size of a file or a key. */
+ * the pending entries of one consumer group, but not on the size of a file or a key.
+ * For that reason, the search for duplicate names covers only the first RDB_NAMES_MAX
+ * elements of a collection, and duplicate keys are not detected. */
 #pragma once
 
+#include "data/rdb/dump.h"
 #include "data/stream/stream_tree.h"
 
 enum {
-    RDB_ERROR_TEXT = 320,
+    RDB_ERROR_TEXT = UNDUMP_CAUSE_MAX,
     /* A larger collection is restored in parts of about this size. A string is passed on
      * in pieces of about this size. */
     RDB_PART_BYTES = 256 << 10,
     RDB_PART_ELEMENTS = 4096,
+    RDB_NAMES_MAX = 1 << 19,
 };
 
 struct rdb_error {
@@ -62,14 +66,15 @@ struct rdb_record {
     uint64_t elements;
     uint64_t length;  /* The decoded size of the string, or of all elements, in bytes. */
     uint64_t longest; /* The size of the longest name or value in a collection. */
-    /* For key.h: the RDB type (enum dump_kind), and the counters of a stream. */
-    uint16_t encoding;
+    /* For key.h: the RDB type, and the counters of a stream. */
+    enum dump_kind encoding;
     struct stream_head head;
 };
 
 /* Reports that the bytes before `offset` have been read. The caller can release their
  * pages and show progress. The bytes must stay readable, as they do in a mapped file
- * after MADV_DONTNEED. Called about once per megabyte, also within a large value. */
+ * after MADV_DONTNEED. Called about once per megabyte, also within a large value. The
+ * functions of key.h read a value again, so `offset` can be lower than before. */
 typedef void rdb_progress(void *ctx, uint64_t offset);
 
 struct rdb_file {
@@ -86,7 +91,8 @@ struct rdb_file {
     /* The remaining fields are private. */
     struct bytes all;
     struct mem *mem;
-    uint64_t offset, summed, crc, database;
+    uint64_t offset, summed, reported, crc, database;
+    uint64_t libraries, library_bytes;
     struct buf key, text, names;
 };
 
@@ -97,5 +103,7 @@ void rdb_file_open(struct rdb_file *f, struct bytes all, struct mem *mem);
  * key, record->kind is then RDB_KEY, and record->key and record->database are set.
  * Otherwise record->kind is 0. Do not call again after false or RDB_END. */
 MUST_USE bool rdb_file_next(struct rdb_file *f, struct rdb_record *record);
+/* Reports to f->progress that the bytes before `read` have been read. For key.h. */
+void rdb_file_advance(struct rdb_file *f, const uint8_t *read);
 /* Frees the memory of the reader. */
 void rdb_file_close(struct rdb_file *f);

@@ -12,12 +12,22 @@ enum {
     END = 0xFF,
 };
 
-/* Returns the size of the length field that follows a listpack item of `len` bytes. All
- * thresholds but the first are one less than a power of two. That is lower than
- * necessary, but must match Redis. */
+/* Returns the size of the back-length of an item of `len` bytes, in the long form. */
 static uint32_t tail_bytes(size_t len)
 {
     return len < 128 ? 1 : len < 16383 ? 2 : len < 2097151 ? 3 : len < 268435455 ? 4 : 5;
+}
+
+/* Returns whether the back-length of an item of `len` bytes has two forms. */
+static bool is_ambiguous(size_t len)
+{
+    return len == 16383 || len == 2097151 || len == 268435455;
+}
+
+/* Returns byte `i`, counted from 1, of the back-length `len` in `n` bytes. */
+static uint8_t tail_byte(size_t len, uint32_t i, uint32_t n)
+{
+    return (uint8_t)(len >> 7 * (n - i) | (i > 1 ? 0x80 : 0));
 }
 
 struct listpack listpack_new(struct mem *mem)
@@ -34,7 +44,8 @@ static void item_end(struct listpack *p, size_t start)
     const uint32_t n = tail_bytes(len);
 
     for (uint32_t i = 1; i <= n; i++)
-        buf_put_u8(&p->bytes, (uint8_t)(len >> 7 * (n - i) | (i > 1 ? 0x80 : 0)));
+        buf_put_u8(&p->bytes, tail_byte(len, i, n));
+    p->has_ambiguous_item |= is_ambiguous(len);
     p->items++;
 }
 
@@ -131,13 +142,25 @@ static bool get_item(struct listpack_reader *r, struct bytes *out)
            give_number(r, v, out);
 }
 
+/* Reads and checks the back-length of an item of `len` bytes. */
+static bool get_tail(struct cursor *in, size_t len)
+{
+    uint32_t n = tail_bytes(len);
+    struct bytes tail;
+
+    /* The long form is the short form with a zero in front. */
+    if (is_ambiguous(len) && cursor_left(in) > 0 && in->at[0] != 0) n--;
+    if (!get_bytes(in, n, &tail)) return false;
+    for (uint32_t i = 1; i <= n; i++)
+        if (tail.at[i - 1] != tail_byte(len, i, n)) return false;
+    return true;
+}
+
 bool listpack_get(struct listpack_reader *r, struct bytes *out)
 {
     const uint8_t *start = r->in.at;
-    struct bytes tail;
 
-    return get_item(r, out) &&
-           get_bytes(&r->in, tail_bytes((size_t)(r->in.at - start)), &tail);
+    return get_item(r, out) && get_tail(&r->in, (size_t)(r->in.at - start));
 }
 
 bool listpack_get_number(struct listpack_reader *r, int64_t *out)

@@ -4,11 +4,17 @@
  *
  *   listpack  u32 total bytes, u16 item count (65535 means at least that many), the
  *             items, 0xFF
- *   item      an integer or a string, then the size of that encoding in groups of 7
- *             bits, which allows reading backwards
+ *   item      an integer or a string, then its "back-length": the size of that encoding
+ *             in groups of 7 bits, which allows reading backwards
  *   integer   0 and 7 bits; 110 and 13 bits; or 0xF1 to 0xF4 and 2, 3, 4 or 8 bytes
  *   string    a length, then the bytes. The length is 10 and 6 bits; 1110 and 12 bits;
- *             or 0xF0 and u32 */
+ *             or 0xF0 and u32
+ *
+ * An item is "ambiguous" if its encoding has 2^14 - 1, 2^21 - 1 or 2^28 - 1 bytes, as a
+ * string of 16378 bytes does. Redis 8.8 and Valkey 9.1 write the back-length of such an
+ * item in a short form, and earlier releases use one more byte. Each release crashes on
+ * the other form, and such a string has no other encoding. sennit reads both forms and
+ * writes the long form. */
 #pragma once
 
 #include "base/buf.h"
@@ -20,6 +26,7 @@ struct listpack {
     /* The encoded listpack. The caller of listpack_new() must free this buffer. */
     struct buf bytes;
     uint64_t items;
+    bool has_ambiguous_item;
 };
 
 /* Returns a new, empty listpack. */

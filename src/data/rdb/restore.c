@@ -17,13 +17,15 @@ static void read_large(void *ctx, const struct element *element, struct buf *out
 
 /* put_stream() and put_elements() append a collection's DUMP payload to `out`. They
  * return false if they stopped early because the payload exceeded `most` bytes. */
-static bool put_stream(struct elements *e, uint64_t most, struct buf *out)
+static bool put_stream(struct elements *e, uint64_t most, struct buf *out,
+                       enum dump_kind *tail)
 {
     struct stream_dump d;
 
     stream_dump_open(&d, &e->c, read_large, e);
     stream_dump_part(&d, most, UINT32_MAX, out);
     stream_dump_close(&d);
+    *tail = d.tail;
     return d.done == elements_count(e);
 }
 
@@ -45,10 +47,10 @@ static bool put_elements(struct elements *e, uint64_t most, struct buf *out)
     return left == 0;
 }
 
-/* Appends the payload of the collection in args[1]. Returns false after replying with an
- * error. */
+/* Appends the payload of the collection in args[1]. Sets *tail to the argument for
+ * dump_put_tail(). Returns false after replying with an error. */
 static bool put_collection(const struct command_call *call, enum item_type type,
-                           struct buf *out)
+                           struct buf *out, enum dump_kind *tail)
 {
     /* Use only half of the free memory, because the payload is copied into the reply. */
     const uint64_t room = mem_left(out->mem) / 2 + REPLY_BYTES_FREE;
@@ -56,8 +58,9 @@ static bool put_collection(const struct command_call *call, enum item_type type,
     struct elements e;
 
     if (!elements_open(&e, call, call->args[1], type)) return false;
-    const bool whole = type == ITEM_STREAM ? put_stream(&e, most, out)
+    const bool whole = type == ITEM_STREAM ? put_stream(&e, most, out, tail)
                                            : put_elements(&e, most, out);
+    if (type != ITEM_STREAM) *tail = out->at[0];
     elements_close(&e);
     if (!whole) eval_refuse(call, most == room ? ERROR_REPLY_MEMORY : ERROR_REPLY_LONG);
     return whole;
@@ -72,9 +75,9 @@ static bool reply_has_room(const struct command_call *call, uint64_t bytes)
 }
 
 static bool put_value(const struct command_call *call, const struct item *item,
-                      struct buf *out)
+                      struct buf *out, enum dump_kind *tail)
 {
-    if (!item_is_string(item->type)) return put_collection(call, item->type, out);
+    if (!item_is_string(item->type)) return put_collection(call, item->type, out, tail);
     const uint64_t len = eval_value_len(call, item);
     if (!reply_has_room(call, len)) return false;
     dump_put_type(out, ITEM_STRING);
@@ -86,13 +89,14 @@ static bool put_value(const struct command_call *call, const struct item *item,
 void eval_dump(const struct command_call *call)
 {
     struct buf out = scratch_new(call);
+    enum dump_kind tail = KIND_STRING;
     struct item item;
 
     if (!eval_key_find(call, call->args[1], &item)) {
         reply_null(call->reply);
-    } else if (put_value(call, &item, &out) &&
+    } else if (put_value(call, &item, &out, &tail) &&
                reply_has_room(call, out.len + DUMP_TAIL)) {
-        dump_put_tail(&out, out.at[0], crc64(0, buf_bytes(&out)));
+        dump_put_tail(&out, tail, crc64(0, buf_bytes(&out)));
         reply_bulk(call->reply, buf_bytes(&out));
     }
     buf_free(&out);
@@ -200,19 +204,19 @@ static bool has_element(struct elements *e, uint64_t rank, struct bytes field,
  * part for the collection `e`. `at` is the number of elements in the earlier parts, so
  * `e` must normally have exactly that many. A hash with field TTLs may have fewer,
  * because fields may have expired. For such a hash, the first field of `part` must
- * instead sort after all existing fields, because parts arrive in the order of the hash's
- * tree. */
+ * instead be absent. */
 static bool follows(const struct elements *e, const struct undumped *part, uint64_t at)
 {
     struct cursor in = cursor_of(buf_bytes(&part->value));
+    struct element element;
     struct bytes first;
 
     if (!part->timed) return elements_count(e) == at;
     return elements_count(e) <= at && get_blob(&in, &first) &&
-           tree_rank(&e->c.tree, first) == collection_count(&e->c, e->type);
+           !tree_find(&e->c.tree, first, &element);
 }
 
-/* Adds one part of a large collection that a backup restore sends in several RESTORE
+/* Adds one part of a large collection that a restore or import sends in several RESTORE
  * calls, and replies OK. A part may be sent twice. If the collection already has the
  * part's elements, nothing changes, and the reply is the collection's number of
  * elements. */
@@ -300,6 +304,9 @@ void eval_restore(const struct command_call *call)
     struct undumped u = {.now = call->now, .value = scratch_new(call)};
     const enum error_code o = restore(call, &u);
 
-    if (o != ERROR_NONE) eval_refuse(call, o);
+    if (u.unsupported[0] != 0)
+        reply_errorf(call->reply, "ERR Bad data format: %s", u.unsupported);
+    else if (o != ERROR_NONE)
+        eval_refuse(call, o);
     buf_free(&u.value);
 }

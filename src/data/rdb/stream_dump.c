@@ -5,41 +5,32 @@
 
 #include "data/rdb/listpack.h"
 
-/* Buffers a list of items, because the payload needs their count before the items. */
-struct counted {
-    struct buf all;
-    uint64_t n;
-};
-
-static struct counted counted_new(const struct stream_dump *d)
+static struct dump_counted counted_new(const struct stream_dump *d)
 {
-    return (struct counted){.all = buf_new(d->c->tree.own.mem)};
-}
-
-static void put_counted(struct buf *out, struct counted *c)
-{
-    dump_put_length(out, c->n);
-    buf_put(out, c->all.at, c->all.len);
-    buf_free(&c->all);
+    return (struct dump_counted){.all = buf_new(d->c->tree.own.mem)};
 }
 
 static void put_string(struct stream_dump *d, struct buf *out, struct bytes s)
 {
-    dump_put_length(out, s.len);
-    buf_put(out, s.at, s.len);
+    dump_put_string(out, s);
     d->bytes += s.len;
 }
 
-static void put_id(struct buf *out, struct stream_id id)
+void stream_dump_id(struct buf *out, struct stream_id id)
 {
     dump_put_length(out, id.ms);
     dump_put_length(out, id.seq);
 }
 
-static void put_raw_id(struct stream_dump *d, struct buf *out, struct stream_id id)
+void stream_dump_raw_id(struct buf *out, struct stream_id id)
 {
     store_u64be(buf_extend(out, sizeof id.ms), id.ms);
     store_u64be(buf_extend(out, sizeof id.seq), id.seq);
+}
+
+static void put_raw_id(struct stream_dump *d, struct buf *out, struct stream_id id)
+{
+    stream_dump_raw_id(out, id);
     d->bytes += STREAM_RAW_ID;
 }
 
@@ -104,6 +95,21 @@ static void add_entry(struct stream_dump *d, struct node *n, struct bytes shapes
     d->done++;
 }
 
+/* Replaces the first item of a node, which is the number of its entries, with the same
+ * number as a string. stream_dump.h explains why. */
+static void spell_count(struct node *n)
+{
+    enum { OLD_END = LISTPACK_HEAD + 2 };
+    struct listpack pack = listpack_new(n->pack.bytes.mem);
+    char text[I64_TEXT_MAX];
+
+    listpack_put(&pack,
+                 (struct bytes){(const uint8_t *)text, format_i64(text, n->entries)});
+    buf_put(&pack.bytes, n->pack.bytes.at + OLD_END, n->pack.bytes.len - OLD_END);
+    buf_free(&n->pack.bytes);
+    n->pack.bytes = pack.bytes;
+}
+
 /* Appends the next batch of stream entries as one listpack, which Redis calls a node.
  * Returns false if no entry is left. */
 static bool put_node(struct stream_dump *d, struct bytes shapes, struct buf *out)
@@ -117,6 +123,10 @@ static bool put_node(struct stream_dump *d, struct bytes shapes, struct buf *out
         add_entry(d, &n, shapes);
     if (n.entries > 0) {
         n.pack.bytes.at[LISTPACK_HEAD] = n.entries;
+        if (n.pack.has_ambiguous_item) {
+            spell_count(&n);
+            d->tail = KIND_STREAM_AMBIGUOUS;
+        }
         dump_put_length(out, STREAM_RAW_ID);
         put_raw_id(d, out, n.id);
         put_string(d, out, listpack_end(&n.pack));
@@ -130,15 +140,16 @@ static void put_entries(struct stream_dump *d, struct buf *out)
 {
     const struct stream_head head = stream_head_decode(d->c->head);
     const uint64_t before = d->done;
-    struct counted nodes = counted_new(d);
+    struct dump_counted nodes = counted_new(d);
 
     while (has_room(d) && d->done < head.length && put_node(d, head.shapes, &nodes.all))
         nodes.n++;
-    put_counted(out, &nodes);
+    dump_put_counted(out, &nodes);
     dump_put_length(out, d->done - before);
-    put_id(out, head.last);
-    put_id(out, stream_first(&d->c->tree, (struct stream_key){.part = PART_ENTRIES}));
-    put_id(out, head.deleted);
+    stream_dump_id(out, head.last);
+    stream_dump_id(out,
+                   stream_first(&d->c->tree, (struct stream_key){.part = PART_ENTRIES}));
+    stream_dump_id(out, head.deleted);
     dump_put_length(out, head.added);
 }
 
@@ -179,10 +190,11 @@ static void put_pending(struct stream_dump *d, struct stream_key key, struct buf
     dump_put_length(out, p.deliveries);
 }
 
-static void put_consumer(struct stream_dump *d, struct counted *pending, struct buf *out)
+static void put_consumer(struct stream_dump *d, struct dump_counted *pending,
+                         struct buf *out)
 {
     const struct stream_consumer c = stream_consumer_decode(d->consumers.element.value);
-    struct counted ids = counted_new(d);
+    struct dump_counted ids = counted_new(d);
 
     put_string(d, out, d->consumers.at.consumer);
     buf_put_u64(out, (uint64_t)c.seen_ms);
@@ -196,23 +208,23 @@ static void put_consumer(struct stream_dump *d, struct counted *pending, struct 
     }
     if (has_room(d)) leave(&d->owned, &d->in_consumer);
     pending->n += ids.n;
-    put_counted(out, &ids);
+    dump_put_counted(out, &ids);
 }
 
 static void put_group(struct stream_dump *d, struct buf *out)
 {
     const struct stream_group g = stream_group_decode(d->groups.element.value);
-    struct counted pending = counted_new(d), consumers = counted_new(d);
+    struct dump_counted pending = counted_new(d), consumers = counted_new(d);
 
     put_string(d, out, d->groups.at.group);
-    put_id(out, g.last);
+    stream_dump_id(out, g.last);
     dump_put_length(out, (uint64_t)g.read);
     for (; has_room(d) && enter(d, &d->consumers, &d->owned, &d->in_consumer);
          consumers.n++)
         put_consumer(d, &pending, &consumers.all);
     if (has_room(d)) leave(&d->consumers, &d->in_group);
-    put_counted(out, &pending);
-    put_counted(out, &consumers);
+    dump_put_counted(out, &pending);
+    dump_put_counted(out, &consumers);
 }
 
 /* ---- Parts ---- */
@@ -252,8 +264,9 @@ void stream_dump_close(struct stream_dump *d)
 void stream_dump_part(struct stream_dump *d, uint64_t bytes_max, uint32_t elements_max,
                       struct buf *out)
 {
-    struct counted groups = counted_new(d);
+    struct dump_counted groups = counted_new(d);
 
+    d->tail = d->kind;
     d->bytes = 0;
     d->bytes_max = bytes_max;
     d->done_max = d->done + elements_max;
@@ -261,7 +274,7 @@ void stream_dump_part(struct stream_dump *d, uint64_t bytes_max, uint32_t elemen
     put_entries(d, out);
     for (; has_room(d) && enter(d, &d->groups, &d->consumers, &d->in_group); groups.n++)
         put_group(d, &groups.all);
-    put_counted(out, &groups);
+    dump_put_counted(out, &groups);
     /* If this part still has space, the whole stream has been written, so mark all
      * elements of the stream's tree as done. Counting alone could fall short, because a
      * tree received from another server could contain elements that the iterators never

@@ -14,7 +14,14 @@
  *
  * An ID is two lengths, and a raw ID is two u64be. Kind 15 lacks the starred fields, and
  * kind 19 lacks the field with two stars. sennit writes kind 19, which Redis 7.0 can
- * read, unless that would lose an active time.
+ * read, unless that would lose an active time. Kind 26 ends with the state of XADD IDMP:
+ * two settings, the producers with their IDs, and two counters. Kind 27 also ends each
+ * group with the IDs that XNACK released. sennit reads both kinds if that state is unused.
+ *
+ * Redis 8.8 and Valkey 9.1 would load a node with an ambiguous item (listpack.h) and then
+ * crash. sennit makes them refuse such a payload, in two ways that earlier releases
+ * accept. The node's number of live entries is a string, which Redis 8.8 refuses. The
+ * payload's RDB version is 0, which Valkey 9 refuses.
  *
  * Each part is a valid stream payload with some of the elements; entries come first.
  * Every part repeats the stream's IDs and counters, and any group and consumer that the
@@ -35,6 +42,7 @@ struct stream_dump {
     stream_dump_read *read;
     void *ctx;
     enum dump_kind kind;
+    enum dump_kind tail; /* The argument of dump_put_tail() for the latest part. */
     /* Number of elements of the stream's tree (entries, groups, consumers and pending
      * entries) that have been dumped so far. */
     uint64_t done;
@@ -47,6 +55,10 @@ struct stream_dump {
      * elements (`done`) reaches `done_max`. */
     uint64_t bytes, bytes_max, done_max;
 };
+
+/* These two functions append an ID, or a raw ID. */
+void stream_dump_id(struct buf *out, struct stream_id id);
+void stream_dump_raw_id(struct buf *out, struct stream_id id);
 
 /* Starts dumping the stream `c`. */
 void stream_dump_open(struct stream_dump *d, const struct collection *c,

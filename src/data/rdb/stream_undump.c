@@ -1,14 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Decodes a stream from a DUMP payload (stream_dump.h). A valid payload has ascending
+/* Decodes a stream in the RDB format (stream_dump.h). A valid stream has ascending
  * IDs, correct counts and exactly one consumer for each pending entry. */
 #include "base/hash.h"
+#include "base/omap.h"
+#include "data/collection/elements.h"
 #include "data/rdb/listpack.h"
 #include "data/rdb/stream_dump.h"
 #include "data/rdb/undump.h"
 
 struct reader {
     struct reading *r;
-    struct cursor *in;
     enum dump_kind kind;
     /* The stream's length, last ID and other counters. While entries are being read, the
      * values cover only the entries read so far. */
@@ -22,13 +23,14 @@ struct reader {
 
 static bool put(struct reader *s, const struct stream_key *key, struct bytes value)
 {
-    stream_key_encode(&s->r->key, key);
-    return undump_put(s->r, value);
+    return undump_fits(s->r, "a stream entry", value.len, ELEMENT_MAX,
+                       ERROR_STRING_LONG) &&
+           s->r->sink->stream(s->r, key, value);
 }
 
-static bool get_id(struct cursor *in, struct stream_id *id)
+static bool get_id(struct reading *r, struct stream_id *id)
 {
-    return undump_count(in, &id->ms) && undump_count(in, &id->seq);
+    return undump_length(r, &id->ms) && undump_length(r, &id->seq);
 }
 
 static struct stream_id raw_id(struct bytes raw)
@@ -101,22 +103,20 @@ static bool take_entry(struct reader *s, struct node *node)
 
     const struct stream_id id = {node->id.ms + (uint64_t)ms,
                                  node->id.seq + (uint64_t)seq};
-    if (!stream_id_less(s->head.last, id)) return false;
+    if (!stream_id_less(s->head.last, id))
+        return undump_corrupt(s->r, "the IDs of a stream do not ascend");
     if (s->head.length++ == 0) s->first = id;
     s->head.last = id;
     return put(s, &(struct stream_key){.part = PART_ENTRIES, .id = id},
                buf_bytes(&s->value));
 }
 
-static bool take_node(struct reader *s)
+static bool take_entries(struct reader *s, struct stream_id id, struct bytes pack)
 {
-    struct node node;
-    struct bytes b;
+    struct node node = {.id = id};
     int64_t zero;
 
-    if (!undump_next(s->r, &s->room, &b) || b.len != STREAM_RAW_ID) return false;
-    node.id = raw_id(b);
-    if (!undump_next(s->r, &s->room, &b) || !listpack_open(&node.items, b) ||
+    if (!listpack_open(&node.items, pack) ||
         !listpack_get_number(&node.items, &node.live) ||
         !listpack_get_number(&node.items, &node.deleted) ||
         !listpack_get_number(&node.items, &node.names) ||
@@ -128,19 +128,35 @@ static bool take_node(struct reader *s)
     return node.live == 0 && node.deleted == 0;
 }
 
+static bool take_node(struct reader *s)
+{
+    struct reading *r = s->r;
+    const uint8_t *start = r->in.at;
+    struct bytes b;
+
+    if (!undump_next(r, &s->room, &b)) return false;
+    if (b.len != STREAM_RAW_ID) return undump_corrupt(r, "a stream node has no ID");
+    const struct stream_id id = raw_id(b);
+    if (!undump_next(r, &s->room, &b)) return false;
+    if (!take_entries(s, id, b)) return undump_corrupt(r, "a stream node is invalid");
+    return r->sink->node == NULL ||
+           r->sink->node(r, (struct bytes){start, (size_t)(r->in.at - start)});
+}
+
 static bool take_head(struct reader *s)
 {
+    struct reading *r = s->r;
     struct stream_head *head = &s->head;
     const struct stream_id top = head->last;
     /* The stream's first ID according to the payload. The value is read but ignored,
      * because the entries determine the first ID. */
     struct stream_id first;
 
-    if (!undump_count(s->in, &head->added) || head->added != head->length) return false;
-    if (!get_id(s->in, &head->last) || stream_id_less(head->last, top)) return false;
-    if (s->kind != KIND_STREAM &&
-        (!get_id(s->in, &first) || !get_id(s->in, &head->deleted) ||
-         !undump_count(s->in, &head->added)))
+    if (!undump_length(r, &head->added) || !get_id(r, &head->last)) return false;
+    if (head->added != head->length || stream_id_less(head->last, top))
+        return undump_corrupt(r, "a stream's length or last ID contradicts its entries");
+    if (s->kind != KIND_STREAM && (!get_id(r, &first) || !get_id(r, &head->deleted) ||
+                                   !undump_length(r, &head->added)))
         return false;
     return put(s, &(struct stream_key){.part = PART_HEAD},
                stream_head_encode(&s->value, head));
@@ -151,18 +167,19 @@ static bool take_head(struct reader *s)
 static bool get_name(struct reader *s, struct buf *room, struct bytes *name)
 {
     return undump_next(s->r, room, name) &&
-           undump_fits(s->r, name->len, STREAM_NAME_MAX, ERROR_X_NAME_LONG);
+           undump_fits(s->r, "the name of a consumer or group", name->len,
+                       STREAM_NAME_MAX, ERROR_X_NAME_LONG);
 }
 
-static bool get_time(struct cursor *in, int64_t *ms)
+static bool get_pending(struct reading *r, struct bytes *raw, struct stream_pending *p)
 {
-    return listpack_get_signed(in, sizeof *ms, ms);
+    return undump_bytes(r, STREAM_RAW_ID, raw) && undump_time(r, &p->delivered_ms) &&
+           undump_length(r, &p->deliveries);
 }
 
-static bool get_pending(struct cursor *in, struct bytes *raw, struct stream_pending *p)
+static bool mismatch(struct reader *s)
 {
-    return get_bytes(in, STREAM_RAW_ID, raw) && get_time(in, &p->delivered_ms) &&
-           undump_count(in, &p->deliveries);
+    return undump_corrupt(s->r, "a pending entry does not have exactly one consumer");
 }
 
 static bool note_pending(struct reader *s)
@@ -170,23 +187,24 @@ static bool note_pending(struct reader *s)
     struct stream_pending p;
     struct bytes raw;
 
-    if (!get_pending(s->in, &raw, &p)) return false;
+    if (!get_pending(s->r, &raw, &p)) return false;
     void **slot = omap_slot(s->unowned, hash64(raw));
-    if (*slot != NULL) return false;
+    if (*slot != NULL) return mismatch(s);
     *slot = (void *)(uintptr_t)raw.at;
-    return undump_fits(s->r, sizeof *slot, mem_left(s->r->mem), ERROR_WRITE_MEMORY);
+    return undump_fits(s->r, "the index of pending entries", sizeof *slot,
+                       mem_left(s->r->mem), ERROR_WRITE_MEMORY);
 }
 
 static bool take_owned(struct reader *s, struct stream_key key)
 {
     struct stream_pending p = {.consumer = key.consumer};
-    struct cursor noted = *s->in;
+    struct reading noted = {.in = s->r->in};
     struct bytes raw, same;
 
-    if (!get_bytes(s->in, STREAM_RAW_ID, &raw)) return false;
-    noted.at = omap_remove(s->unowned, hash64(raw));
-    if (noted.at == NULL || !get_pending(&noted, &same, &p) || !bytes_equal(raw, same))
-        return false;
+    if (!undump_bytes(s->r, STREAM_RAW_ID, &raw)) return false;
+    noted.in.at = omap_remove(s->unowned, hash64(raw));
+    if (noted.in.at == NULL || !get_pending(&noted, &same, &p) || !bytes_equal(raw, same))
+        return mismatch(s);
     key.part = PART_PENDING;
     key.id = raw_id(raw);
     return put(s, &key, stream_pending_encode(&s->value, &p));
@@ -198,11 +216,11 @@ static bool take_consumer(struct reader *s, struct bytes group)
     struct stream_consumer c;
     uint64_t n;
 
-    if (!get_name(s, &s->room, &key.consumer) || !get_time(s->in, &c.seen_ms))
+    if (!get_name(s, &s->room, &key.consumer) || !undump_time(s->r, &c.seen_ms))
         return false;
     c.active_ms = c.seen_ms;
-    if (s->kind == KIND_STREAM_ACTIVE && !get_time(s->in, &c.active_ms)) return false;
-    if (!put(s, &key, stream_consumer_encode(&s->value, &c)) || !undump_count(s->in, &n))
+    if (s->kind >= KIND_STREAM_ACTIVE && !undump_time(s->r, &c.active_ms)) return false;
+    if (!put(s, &key, stream_consumer_encode(&s->value, &c)) || !undump_items(s->r, &n))
         return false;
     for (; n > 0; n--)
         if (!take_owned(s, key)) return false;
@@ -214,10 +232,18 @@ static bool take_each(struct reader *s, bool (*take)(struct reader *s))
 {
     uint64_t n;
 
-    if (!undump_count(s->in, &n)) return false;
+    if (!undump_items(s->r, &n)) return false;
     for (; n > 0; n--)
         if (!take(s)) return false;
     return true;
+}
+
+/* XNACK leaves a pending entry without a consumer, which sennit cannot represent. */
+static bool refuse_released(struct reader *s)
+{
+    return undump_unsupported(s->r,
+                              "pending entries that XNACK has released are not "
+                              "supported; claim or acknowledge them, then save again");
 }
 
 static bool take_group(struct reader *s)
@@ -226,25 +252,50 @@ static bool take_group(struct reader *s)
     struct stream_group g;
     uint64_t n;
 
-    if (!get_name(s, &s->group_room, &key.group) || !get_id(s->in, &g.last)) return false;
+    if (!get_name(s, &s->group_room, &key.group) || !get_id(s->r, &g.last)) return false;
     uint64_t read = (uint64_t)stream_added_upto(&s->head, s->first, g.last);
-    if (s->kind != KIND_STREAM && !undump_count(s->in, &read)) return false;
+    if (s->kind != KIND_STREAM && !undump_length(s->r, &read)) return false;
     g.read = (int64_t)read;
     if (!put(s, &key, stream_group_encode(&s->value, &g)) ||
-        !take_each(s, note_pending) || !undump_count(s->in, &n))
+        !take_each(s, note_pending) || !undump_items(s->r, &n))
         return false;
     for (; n > 0; n--)
         if (!take_consumer(s, key.group)) return false;
-    return omap_count(s->unowned) == 0;
+    if (s->kind >= KIND_STREAM_NACK && !take_each(s, refuse_released)) return false;
+    return omap_count(s->unowned) == 0 || mismatch(s);
+}
+
+/* Reads the state of XADD IDMP, which sennit does not have. Only the default settings and
+ * the two statistics counters may be dropped. */
+static bool take_idempotence(struct reading *r)
+{
+    enum { DEFAULT_SECONDS = 100, DEFAULT_SIZE = 100 };
+    uint64_t seconds, size, producers, added, duplicates;
+
+    if (!undump_length(r, &seconds) || !undump_length(r, &size) ||
+        !undump_items(r, &producers))
+        return false;
+    if (producers > 0)
+        return undump_unsupported(r, "the message IDs that XADD IDMP tracks are not "
+                                     "supported; stop using IDMP, wait until the IDs "
+                                     "expire, then save again");
+    if (seconds != DEFAULT_SECONDS || size != DEFAULT_SIZE)
+        return undump_unsupported(r,
+                                  "the IDMP settings of a stream are not supported; run "
+                                  "XCFGSET key IDMP-DURATION %d IDMP-MAXSIZE %d, then "
+                                  "save again",
+                                  DEFAULT_SECONDS, DEFAULT_SIZE);
+    return undump_length(r, &added) && undump_length(r, &duplicates);
 }
 
 bool undump_stream(struct reading *r, enum dump_kind kind)
 {
-    struct reader s = {.r = r, .in = &r->in, .kind = kind, .unowned = omap_new(r->mem)};
+    struct reader s = {.r = r, .kind = kind, .unowned = omap_new(r->mem)};
 
     s.room = s.group_room = s.node_shape = s.shape = s.value = buf_new(r->mem);
     const bool good = take_each(&s, take_node) && take_head(&s) &&
-                      take_each(&s, take_group);
+                      take_each(&s, take_group) &&
+                      (kind < KIND_STREAM_IDMP || take_idempotence(r));
     buf_free(&s.room);
     buf_free(&s.group_room);
     buf_free(&s.node_shape);

@@ -6,8 +6,9 @@
 #include "base/text.h"
 #include "data/eval.h"
 #include "data/rdb/dump.h"
+#include "data/rdb/file_writer.h"
 
-enum { DUMP_LIBRARY = 245, SHOWN_MAX = 128 };
+enum { SHOWN_MAX = 128 };
 
 /* ---- LIST, STATS ---- */
 
@@ -141,10 +142,7 @@ void eval_function_dump(const struct command_call *call)
 
     if (!has_room(call)) return;
     for (uint32_t i = 0; i < set->n; i++) {
-        const struct bytes code = set->libraries[i]->code;
-        buf_put_u8(&out, DUMP_LIBRARY);
-        dump_put_length(&out, code.len);
-        buf_put(&out, code.at, code.len);
+        rdb_put_function(&out, set->libraries[i]->code);
     }
     dump_put_tail(&out, KIND_STRING, crc64(0, buf_bytes(&out)));
     reply_bulk(call->reply, buf_bytes(&out));
@@ -179,7 +177,7 @@ bool function_undump(struct scripts *s, struct bytes payload, struct functions *
     uint8_t kind;
     bool good = true;
     while (good && get_u8(&in, &kind)) {
-        if (kind != DUMP_LIBRARY)
+        if (kind != OPCODE_FUNCTION)
             good = refuse(why, "given type is not a function");
         else if (!undump_string(&in, &room, &code))
             good = refuse(why, "Failed loading library payload");

@@ -144,7 +144,8 @@ void dump_out_read(struct dump_out *d, uint64_t len, struct buf *out)
         const size_t before = d->run.len;
         put_next(d);
         if (d->ended)
-            dump_put_tail(&d->run, d->made.at[0], d->crc);
+            dump_put_tail(
+                &d->run, d->type == ITEM_STREAM ? d->stream.tail : d->made.at[0], d->crc);
         else
             d->crc = crc64(d->crc,
                            (struct bytes){d->run.at + before, d->run.len - before});

@@ -22,6 +22,7 @@ fuzz_targets = [
     ['effect', 'effect_fuzz.c'],
     ['raft_msg', 'raft_msg_fuzz.c'],
     ['ranges', 'ranges_fuzz.c'],
+    ['replication', ['replication_fuzz.c', '../../src/cli/migrate/stream.c']],
     ['resp', 'resp_fuzz.c'],
     ['script', 'script_fuzz.c'],
     ['users', 'users_fuzz.c'],

@@ -1,0 +1,85 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Fuzzes the decoder of a Redis master's replication stream. The events, the snapshot and
+ * the commands must not depend on how the input is split into reads. */
+#include "cli/migrate/stream.h"
+#include "mem_test_alloc.h"
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+struct replica {
+    struct stream_decoder decoder;
+    struct resp_parser parser;
+    struct buf unread, commands;
+    struct buf *trace; /* Receives everything that was decoded. */
+};
+
+/* Parses the buffered commands. Returns false after a protocol error. */
+static bool parse_commands(struct replica *r)
+{
+    for (;;) {
+        struct resp_parsed parsed;
+        const enum resp_result result = stream_parse_command(
+            &r->parser, buf_bytes(&r->commands), &parsed);
+        if (result == RESP_MORE) return true;
+        buf_put_u8(r->trace, (uint8_t)result);
+        if (result != RESP_COMMAND) return false;
+        check(parsed.n_args > 0 && parsed.used <= r->commands.len);
+        buf_put_varint(r->trace, parsed.used);
+        for (uint32_t i = 0; i < parsed.n_args; i++)
+            buf_put_blob(r->trace, parsed.args[i]);
+        buf_cut_front(&r->commands, parsed.used);
+    }
+}
+
+/* Decodes the unread input. Returns false if decoding cannot continue. */
+static bool decode(struct replica *r)
+{
+    struct cursor in = cursor_of(buf_bytes(&r->unread));
+    enum stream_event event;
+    struct bytes data;
+
+    while ((event = stream_decode(&r->decoder, &in, &data)) != STREAM_MORE) {
+        if (event == STREAM_SNAPSHOT_DATA) {
+            buf_put(r->trace, data.at, data.len);
+        } else if (event == STREAM_COMMAND_DATA) {
+            buf_put(&r->commands, data.at, data.len);
+            if (!parse_commands(r)) return false;
+        } else {
+            buf_putf(r->trace, "<%d %s %llu>", (int)event, r->decoder.id,
+                     (unsigned long long)r->decoder.offset);
+            if (event == STREAM_REFUSED || event == STREAM_BROKEN) return false;
+        }
+    }
+    check(cursor_left(&in) < STREAM_LINE_MAX);
+    buf_cut_front(&r->unread, r->unread.len - cursor_left(&in));
+    return true;
+}
+
+static void run(struct bytes input, size_t step, struct buf *trace)
+{
+    struct replica r = {
+        .unread = buf_new(trace->mem), .commands = buf_new(trace->mem), .trace = trace};
+
+    resp_parser_init(&r.parser, trace->mem);
+    for (size_t at = 0; at < input.len; at += step) {
+        buf_put(&r.unread, input.at + at, input.len - at < step ? input.len - at : step);
+        if (!decode(&r)) break;
+    }
+    resp_parser_free(&r.parser);
+    buf_free(&r.unread);
+    buf_free(&r.commands);
+}
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    struct mem mem = mem_for_test();
+    struct buf whole = buf_new(&mem), split = buf_new(&mem);
+
+    run((struct bytes){data, size}, size, &whole);
+    run((struct bytes){data, size}, 1 + size % 47, &split);
+    check(bytes_equal(buf_bytes(&whole), buf_bytes(&split)));
+    buf_free(&whole);
+    buf_free(&split);
+    check(mem.used == 0);
+    return 0;
+}

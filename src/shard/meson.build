@@ -41,6 +41,8 @@ core_sources += files(
     'multi/site_records.c',
     'multi/site_remote.c',
     'multi/site_state.c',
+    'multi/site_state_merge.c',
+    'multi/site_state_sender.c',
     'multi/site_tombstones.c',
     'multi/site_versions.c',
     'multi/site_write.c',

@@ -1,0 +1,173 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Full state transfer between sites. A site is one server's replica of a MODE multi
+ * shard. If a site needs entries that no other site's log still has, it fetches another
+ * site's whole state. The receiver keeps serving reads and writes meanwhile [M12].
+ *
+ * The receiver merges a checkpoint of each site into a separate store. The local log
+ * after the local checkpoint is then replayed into that store. Finally the new store
+ * replaces the old one, between two entries. Until then clients see nothing of the
+ * transfer, and a crash changes nothing. Merging into the live store would be wrong: a
+ * new write could replace versions that its version vector does not cover.
+ *
+ * From feature level 4, the checkpoint's records (site_records.h) cross in a catch-up
+ * session (catch_up/session.h), which sends only the ranges that differ from the
+ * receiver's checkpoint. The first record is the sender's saved replication state.
+ *
+ *      SUMMARIES  u8 kind, u64 transfer number, varint 0 or 1 + number of writers, the
+ *                 receiver's u64 writer ids (until the sender replies), session message
+ *      EDITS      u8 kind, u64 transfer number, varint 0, session message
+ *
+ * Below that level, the receiver requests one part of the checkpoint at a time:
+ *
+ *      WANT   u8 kind, u64 transfer number, varint records received so far, u8 (1: done)
+ *      PART   u8 kind, u64 transfer number, varint records before this part, u8 (1: last
+ *             part), in the first part a blob with the sender's saved replication
+ *             state, then the records
+ *
+ * The sender keeps its checkpoint open until a WANT reports that the transfer is done, or
+ * until the receiver's messages stop.
+ *
+ * Both ends build, merge and replay in steps, within the server's budget (site_budget.h).
+ * site_state_step() does that work. site_state_on_iteration() starts the storage jobs.
+ *
+ * This header is private to the files site_state*.c. site.h has their public functions. */
+#pragma once
+
+#include "shard/catch_up/session.h"
+#include "shard/multi/site.h"
+#include "shard/multi/site_records.h"
+
+enum {
+    /* These message kinds are higher than all those in causal.h, so that the first byte of
+     * a message distinguishes the two protocols. */
+    STATE_WANT = 0x40,
+    STATE_PART,
+    STATE_SUMMARIES,
+    STATE_EDITS,
+    SEND_UNITS = 2, /* The cost of reading a cell for another replica (site_budget.h). */
+};
+
+/* The steps in which a replica fetches another replica's whole state. The "merged store"
+ * is a temporary store that receives the data of both replicas, and finally replaces the
+ * "live store" that serves clients. */
+enum state_step {
+    /* Delete the temporary store that an earlier transfer attempt left behind. */
+    STATE_CLEARS = 0,
+    STATE_MARKS, /* Wait until this replica has written a checkpoint of its own data. */
+    /* Receive and merge the sender's keys and elements. */
+    STATE_TAKES,
+    /* Add to the temporary store the keys and elements that only this replica has. */
+    STATE_ADDS,
+    STATE_ADDS_SYSTEM, /* Add this replica's system items, such as request ids. */
+    STATE_KEEPS, /* Write the temporary store with both replicas' merged data to disk. */
+    /* Replay this replica's log entries after its checkpoint into the temporary store. */
+    STATE_REPLAYS,
+    /* Replace the store that serves clients with the temporary store. */
+    STATE_SWITCHES,
+};
+
+struct site_receiver {
+    enum state_step step;
+    struct server_id from;
+    uint64_t number, taken;
+    bool ended;
+    struct instant asked, heard;
+    struct store *next, *own;
+    /* Replication state (version vector and table of writers) of the merged data
+     * (`joined`), of this replica's checkpoint (`ours`), and of the sender's checkpoint
+     * (`theirs`). */
+    struct causal *joined, *ours, *theirs;
+    struct writers writers; /* The table to which the received records refer. */
+    /* From feature level 4, the session and its two scans of this replica's checkpoint.
+     * The session remains after the last record, for the final report. */
+    struct catch_up *session;
+    struct site_records old[2];
+    struct cell_walk at; /* Position of the scan over this replica's own checkpoint. */
+    /* Last entry of this replica's log that the new, merged store (`next`) contains. */
+    struct log_index applied;
+    struct term applied_term;
+    struct cell mine, other;
+    /* Hash of the last merged key for which one of the two replicas had a write that the
+     * other lacked. Only such a key can have a new conflict between data types. */
+    uint64_t new_key;
+    struct buf room, whole;
+    /* The items of the received part that are not merged yet (`items`), the buffer that
+     * holds them, and whether the part is the last one. `part` is NULL between parts. */
+    struct cursor items;
+    struct block *part;
+    bool is_last;
+    /* Position of the scan over the system items of this replica's checkpoint. */
+    struct key_place system_from;
+    uint32_t system_skip;
+    /* Bytes of the entry after `applied` that are already replayed. */
+    size_t replayed;
+    bool caught_up; /* The last replay step reached the end of the durable log. */
+    struct kv_job *job;
+    bool loads; /* The next entry to replay must be read from the WAL. */
+    /* The new, merged store has caught up with the log once, and a checkpoint of it was
+     * requested. Requests may now be paused for the final switch to that store. */
+    bool near;
+    /* The transfer has failed, and is aborted as soon as none of its storage jobs
+     * runs. */
+    bool failed;
+};
+
+/* Returns the value of the server's work counter at which a step that starts now ends. */
+static inline uint64_t site_step_end(const struct shard *s)
+{
+    return s->config.budget->work + site_budget_step(s);
+}
+
+/* Returns whether the step that ends at the counter value `end` may continue. */
+static inline bool site_is_in_step(const struct shard *s, uint64_t end)
+{
+    return s->config.budget->work < end;
+}
+
+/* ---- site_state.c ---- */
+
+/* Opens a store that stays at the current checkpoint, even after newer checkpoints are
+ * written. */
+struct store *site_state_open_store(const struct shard *s, uint32_t bits, bool *found);
+/* Replaces the contents of `out` with the first three fields of a message. */
+void site_state_put_head(struct buf *out, uint8_t kind, uint64_t number, uint64_t count);
+/* Sends the session's next messages, each after the bytes that `head` contains. */
+void site_state_send_session(struct shard *s, struct catch_up *session,
+                             struct server_id to, struct buf *head);
+/* Lets the session work for one step. */
+void site_state_step_session(struct shard *s, struct catch_up *session);
+
+/* ---- site_state_sender.c ---- */
+
+/* Handles a request (STATE_WANT) for the next part of this replica's state. Only one
+ * replica is served at a time, because each transfer keeps old pages allocated in the
+ * storage engine. */
+void site_sender_on_want(struct shard *s, struct server_id from, uint64_t number,
+                         uint64_t taken, bool all);
+/* Handles STATE_SUMMARIES. `listed` is 0, or 1 + the number of writer ids in `in`. Returns
+ * false if the message is malformed. */
+bool site_sender_on_summaries(struct shard *s, struct server_id from, uint64_t number,
+                              uint64_t listed, struct cursor *in);
+/* Returns whether site_sender_step() can make progress. Accepts NULL. */
+bool site_sender_can_work(const struct site_sender *g);
+/* Does one step of the sender's work. */
+void site_sender_step(struct shard *s, struct site_sender *g);
+/* Returns when the sender needs an event loop iteration, or 0 for never. */
+struct instant site_sender_wake(const struct site_sender *g);
+/* Sends the messages that are due, or ends a transfer that has failed or timed out. */
+void site_sender_on_iteration(struct shard *s, struct site_sender *g);
+/* Ends the transfer and frees the sender. */
+void site_sender_end(struct shard *s, struct site_sender *g);
+
+/* ---- site_state_merge.c ---- */
+
+/* Merges the next record of `in` into the new store. Returns false if the record is
+ * malformed. */
+bool site_merge_record(struct shard *s, struct site_receiver *t, struct cursor *in);
+/* Copies the keys and elements that only this replica has to the new store that the state
+ * transfer builds. All other keys and elements were merged when they arrived from the
+ * sender. */
+void site_merge_own_cells(struct shard *s, struct site_receiver *t);
+/* Copies the shard's internal records (system items), such as request ids, to the new
+ * store that the state transfer builds. */
+void site_merge_system_items(struct shard *s, struct site_receiver *t);

@@ -1,0 +1,203 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The sender of a state transfer in MODE multi. See site_state.h. */
+#include "shard/multi/site_state.h"
+#include "store/corruption.h"
+
+enum {
+    PART_BYTES = 512 * 1024,
+    /* Maximum collection elements per message of a state transfer. A receiver below
+     * feature level 4 merges a message in one event loop iteration. */
+    PART_ELEMENTS = 2000,
+};
+
+struct site_sender {
+    struct server_id to;
+    uint64_t number;
+    struct store *store;
+    struct cells *cells; /* Has the checkpoint's table of writers. */
+    struct site_records records;
+    /* From feature level 4, the session, and the table of writers for its records. */
+    struct catch_up *session;
+    struct writers writers;
+    struct cell_walk before; /* The position in `records` of the last part. */
+    /* Number of records before the next part and before the last part. */
+    uint64_t given, given_before;
+    struct instant asked;
+    /* The next message, and the number of collection elements in that message. */
+    struct buf part;
+    uint32_t elements;
+    size_t last_at; /* Offset in `part` of the byte that marks the last part. */
+    bool fills;     /* The message was requested and is not complete yet. */
+};
+
+void site_sender_end(struct shard *s, struct site_sender *g)
+{
+    catch_up_free(g->session);
+    site_records_free(&g->records);
+    writers_free(&g->writers);
+    store_free(g->store);
+    cells_free(g->cells);
+    buf_free(&g->part);
+    mem_free(s->config.mem, g, sizeof *g);
+    s->site->sender = NULL;
+}
+
+static void begin_part(struct site_sender *g)
+{
+    struct buf *out = &g->part;
+
+    g->before = g->records.at;
+    g->given_before = g->given;
+    g->elements = 0;
+    g->fills = true;
+    site_state_put_head(out, STATE_PART, g->number, g->given);
+    g->last_at = out->len;
+    buf_put_u8(out, 0);
+    if (g->given == 0) buf_put_blob(out, site_saved(store_base(g->store).extra));
+}
+
+/* Adds one step's items to the requested part, and sends the part if it is complete. */
+static void fill_part(struct shard *s, struct site_sender *g)
+{
+    struct cell_found cell;
+
+    for (const uint64_t end = site_step_end(s); g->fills && site_is_in_step(s, end);) {
+        if (!site_records_put(&g->records, &g->part, &cell)) {
+            g->part.at[g->last_at] = 1;
+            g->fills = false;
+            break;
+        }
+        site_budget_spend(s, SEND_UNITS + cell.bytes.value.len / SITE_UNIT_BYTES);
+        g->elements += cell.name.type != ITEM_STRING;
+        g->given++;
+        g->fills = g->part.len < PART_BYTES && g->elements < PART_ELEMENTS;
+    }
+    if (g->fills) return;
+    site_send(s, g->to, buf_bytes(&g->part));
+    if (s->config.counts != NULL) s->config.counts->snapshot_bytes_sent += g->part.len;
+}
+
+/* Starts sending the checkpoint. Returns NULL while the checkpoint is only partly written;
+ * the receiver will ask again. */
+static struct site_sender *sender_new(struct shard *s, struct server_id to,
+                                      uint64_t number)
+{
+    struct term term;
+    bool found;
+
+    if (store_mixed(s->store, &term).v != 0) return NULL;
+    struct site_sender *g = s->site->sender = mem_zero(s->config.mem, sizeof *g);
+    g->to = to;
+    g->number = number;
+    g->part = buf_new(s->config.mem);
+    g->store = site_state_open_store(s, 0, &found);
+    const struct store_base base = store_base(g->store);
+    g->cells = site_cells(s, &base);
+    g->records = site_records_new(s->config.mem, g->store,
+                                  (struct cell_format){&g->cells->writers, s->site->lww});
+    g->writers = writers_new(s->config.mem);
+    site_note_lacked_deletes(s);
+    if (s->config.counts != NULL) s->config.counts->snapshots_sent++;
+    return g;
+}
+
+void site_sender_on_want(struct shard *s, struct server_id from, uint64_t number,
+                         uint64_t taken, bool all)
+{
+    struct site *site = s->site;
+    struct site_sender *g = site->sender;
+
+    if (g != NULL && g->to.v != from.v) return;
+    if (g != NULL && (g->number != number || all)) {
+        site_sender_end(s, g);
+        g = NULL;
+    }
+    if (all) return;
+    /* Ignore a request to continue a transfer that this replica does not know. */
+    if (g == NULL && taken == 0) g = sender_new(s, from, number);
+    if (g == NULL || g->session != NULL) return;
+    g->asked = s->now;
+    /* The receiver asks again for the part that was sent last, so that message was lost.
+     * Rewind the scan to send the part again. */
+    if (taken == g->given_before && g->given > 0) {
+        g->records.at = g->before;
+        g->given = g->given_before;
+    }
+    if (taken != g->given) return;
+    begin_part(g);
+}
+
+/* Starts the sender's session, given the receiver's writer ids. Returns false if an id is
+ * repeated. */
+static bool begin_sending(struct shard *s, struct site_sender *g, struct bytes ids)
+{
+    for (size_t i = 0; i < ids.len / sizeof(uint64_t); i++)
+        if (writers_place(&g->writers, load_u64le(ids.at + i * sizeof(uint64_t))) != i)
+            return false;
+    site_records_add_writers(&g->writers, &g->cells->writers);
+    g->records.writers = &g->writers;
+    g->records.first = site_saved(store_base(g->store).extra);
+    g->session = catch_up_new(s, &(struct catch_up_config){
+                                     .peer = g->to,
+                                     .seed = g->number,
+                                     .is_sender = true,
+                                     .records = site_records_source(&g->records),
+                                 });
+    return true;
+}
+
+bool site_sender_on_summaries(struct shard *s, struct server_id from, uint64_t number,
+                              uint64_t listed, struct cursor *in)
+{
+    struct site_sender *g = s->site->sender;
+    struct bytes ids = {NULL, 0};
+
+    if (listed > cursor_left(in) ||
+        (listed > 0 && !get_bytes(in, (size_t)(listed - 1) * sizeof(uint64_t), &ids)))
+        return false;
+    if (g != NULL && g->to.v != from.v) return true;
+    if (g == NULL || g->number != number || g->session == NULL) {
+        if (listed == 0) return true;
+        if (g != NULL) site_sender_end(s, g);
+        g = sender_new(s, from, number);
+        if (g == NULL) return true;
+    }
+    if ((g->session != NULL || begin_sending(s, g, ids)) &&
+        catch_up_receive(g->session, (struct bytes){in->at, cursor_left(in)}))
+        return true;
+    site_sender_end(s, g);
+    return false;
+}
+
+bool site_sender_can_work(const struct site_sender *g)
+{
+    return g != NULL && (g->session != NULL ? catch_up_can_work(g->session) : g->fills);
+}
+
+void site_sender_on_iteration(struct shard *s, struct site_sender *g)
+{
+    if (g->session == NULL) {
+        if (s->now.ns > g->asked.ns + catch_up_patience_ns(s, g->to))
+            site_sender_end(s, g);
+    } else if (catch_up_state(g->session) != CATCH_UP_RUNNING ||
+               store_failures(g->store) > 0) {
+        /* The scan skips a corrupt key, which the receiver would take for a delete. */
+        site_sender_end(s, g);
+    } else {
+        site_state_put_head(&g->part, STATE_EDITS, g->number, 0);
+        site_state_send_session(s, g->session, g->to, &g->part);
+    }
+}
+
+void site_sender_step(struct shard *s, struct site_sender *g)
+{
+    if (g->session != NULL)
+        site_state_step_session(s, g->session);
+    else
+        fill_part(s, g);
+}
+
+struct instant site_sender_wake(const struct site_sender *g)
+{
+    return g->session != NULL ? catch_up_wake(g->session) : (struct instant){0};
+}

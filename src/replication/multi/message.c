@@ -203,6 +203,14 @@ static bool on_beat(struct causal *c, struct causal_peer *p, struct cursor *in,
 
 /* ---- ASK and CUT ---- */
 
+/* Returns whether every peer has reported that its log lacks the missing entries. */
+static bool are_all_cut(const struct causal *c)
+{
+    for (uint32_t i = 0; i < c->n_peers; i++)
+        if (!c->peers[i].cut) return false;
+    return true;
+}
+
 /* Returns how long an entry that peer `p` has must be missing here before `p` is asked for
  * the entry. Asking a distant peer sends entries across the link a second time if they are
  * merely waiting for that link. So a distant peer is asked late if the entry's usual source
@@ -218,6 +226,7 @@ static uint64_t patience_ns(const struct causal *c, const struct causal_peer *p)
     if (writer == NULL) return usual;
     if (writer->relay.v != 0)
         return causal_beat_ns(c) * (p->cut ? RELAY_TRANSFER_BEATS : SOURCE_BEATS);
+    if (are_all_cut(c)) return 0; /* The entry cannot be in transit. */
     if (!writer->up || writer->cut) return usual;
     return usual + causal_beat_ns(c) * (writer == p ? 1 : SOURCE_BEATS);
 }

@@ -42,7 +42,9 @@ static void translate_writers(struct site_records *r, struct cell_found *cell)
 
 bool site_records_put(struct site_records *r, struct buf *out, struct cell_found *cell)
 {
-    if (!store_next_cell(r->store, &r->at, &r->whole, cell)) return false;
+    r->has_ended = !store_next_cell(r->store, &r->at, &r->whole, cell);
+    if (r->has_ended) return false;
+    r->count++;
     store_cell_catch_up(r->store, cell, r->format, &r->whole);
     if (r->writers != NULL) translate_writers(r, cell);
     buf_put_u8(out, (uint8_t)cell->name.type);

@@ -20,6 +20,8 @@ struct site_records {
     struct writers *writers;
     struct bytes first; /* A record that precedes the cells, or empty. */
     struct cell_walk at;
+    uint64_t count; /* The number of cells that were read. */
+    bool has_ended;
     struct cell cell;
     struct buf record, whole, meta, packed;
 };

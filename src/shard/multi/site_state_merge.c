@@ -117,7 +117,7 @@ bool site_merge_record(struct shard *s, struct site_receiver *t, struct cursor *
     if (type != ITEM_STRING && !get_blob(in, &our.name.field)) return false;
     if (!get_blob(in, &their.meta) || !get_blob(in, &their.value)) return false;
     if (our.key.len > KEY_MAX || their.value.len > VALUE_MAX) return false;
-    (void)store_cell(t->own, our.key, our.name, &t->whole, &our.bytes);
+    t->shared += store_cell(t->own, our.key, our.name, &t->whole, &our.bytes);
     catch_up(s, t, &our);
     t->taken++;
     site_budget_spend(s, join_units(their));
@@ -128,9 +128,12 @@ void site_merge_own_cells(struct shard *s, struct site_receiver *t)
 {
     struct cell_found our;
     struct cell_bytes there;
+    /* The scan for the range summaries has counted this replica's cells. If the sender has
+     * sent as many of them, none is left. That is usual for a replica that was down. */
+    const bool are_all_merged = t->old[0].has_ended && t->old[0].count == t->shared;
 
     for (const uint64_t end = site_step_end(s); site_is_in_step(s, end);) {
-        if (!store_next_cell(t->own, &t->at, &t->whole, &our)) {
+        if (are_all_merged || !store_next_cell(t->own, &t->at, &t->whole, &our)) {
             t->step = STATE_ADDS_SYSTEM;
             t->system_from = system_kind_place(0);
             return;

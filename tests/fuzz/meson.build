@@ -23,6 +23,7 @@ fuzz_targets = [
     ['raft_msg', 'raft_msg_fuzz.c'],
     ['ranges', 'ranges_fuzz.c'],
     ['replication', ['replication_fuzz.c', '../../src/cli/migrate/stream.c']],
+    ['rdb_file', 'rdb_file_fuzz.c'],
     ['resp', 'resp_fuzz.c'],
     ['script', 'script_fuzz.c'],
     ['users', 'users_fuzz.c'],

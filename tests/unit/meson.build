@@ -60,6 +60,7 @@ unit_tests = [
     ['data/keys/generic', ['data/naive_view.c', 'data/keys/generic_test.c']],
     ['data/collection/geohash', ['data/collection/geohash_test.c']],
     ['data/keys/scan', ['data/naive_view.c', 'data/keys/scan_test.c']],
+    ['data/rdb/file', ['data/rdb/file_test.c']],
     ['data/script/script', ['data/naive_view.c', 'data/script/script_test.c']],
     ['data/stream/stream', ['data/naive_view.c', 'data/stream/stream_test.c']],
     ['data/string/string', ['data/naive_view.c', 'data/string/string_test.c']],

@@ -1,0 +1,297 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the reader of RDB files with files that no server writes: corrupt, oversized and
+ * of other versions. tests/system/test_rdb_versions.py reads the files of real servers. */
+#include "unit.h"
+
+#include <stdio.h>
+
+#include "data/rdb/file_writer.h"
+#include "data/rdb/key.h"
+#include "mem_test_alloc.h"
+
+#define NO_CHECKSUM "\xff\0\0\0\0\0\0\0\0"
+#define HEADER "REDIS0012"
+/* A stream without entries and groups, as in the kinds 19 and later. */
+#define EMPTY_STREAM "\0\0\0\0\0\0\0\0\0\0"
+
+struct result {
+    struct mem mem;
+    struct rdb_file f;
+    struct rdb_record key; /* The last key. Its name is no longer valid. */
+    uint64_t keys, parts, bytes, reports, offset;
+    size_t peak;
+};
+
+static void note_memory(struct result *r)
+{
+    if (r->mem.used > r->peak) r->peak = r->mem.used;
+}
+
+static void progress(void *ctx, uint64_t offset)
+{
+    struct result *r = ctx;
+
+    assert_true(offset <= r->offset + (1 << 20));
+    r->offset = offset;
+    r->reports++;
+    note_memory(r);
+}
+
+static bool take_piece(void *ctx, struct bytes piece)
+{
+    struct result *r = ctx;
+
+    r->parts++;
+    r->bytes += piece.len;
+    note_memory(r);
+    return true;
+}
+
+static bool take_part(void *ctx, struct bytes payload, uint64_t before)
+{
+    const struct result *r = ctx;
+
+    assert_true(undump_is_whole(payload));
+    assert_int_equal(before, r->parts * RDB_PART_ELEMENTS);
+    return take_piece(ctx, payload);
+}
+
+/* Reads a file and all its values. Returns whether the file is valid. */
+static bool read_file(struct bytes file, struct result *r)
+{
+    struct rdb_record record;
+    bool good;
+
+    *r = (struct result){.mem = mem_for_test()};
+    rdb_file_open(&r->f, file, &r->mem);
+    r->f.progress = progress;
+    r->f.ctx = r;
+    while ((good = rdb_file_next(&r->f, &record)) && record.kind != RDB_END) {
+        if (record.kind != RDB_KEY) continue;
+        r->keys++;
+        r->key = record;
+        r->parts = r->bytes = 0;
+        assert_true(record.type == ITEM_STRING
+                        ? rdb_key_string(&r->f, &record, take_piece, r)
+                        : rdb_key_parts(&r->f, &record, take_part, r));
+    }
+    note_memory(r);
+    rdb_file_close(&r->f);
+    assert_int_equal(r->mem.used, 0);
+    return good;
+}
+
+static void expect_refusal(struct bytes file, uint64_t offset, const char *cause)
+{
+    struct result r;
+
+    assert_false(read_file(file, &r));
+    if (strstr(r.f.error.text, cause) == NULL)
+        fail_msg("expected '%s' in '%s'", cause, r.f.error.text);
+    assert_int_equal(r.f.error.offset, offset);
+    assert_in_range(r.peak, 0, 20 * file.len + 4096);
+}
+#define REFUSED(file, offset, cause) expect_refusal(BYTES_OF(file), offset, cause)
+
+static void end_file(struct buf *file)
+{
+    rdb_put_end(file, crc64(0, buf_bytes(file)));
+}
+
+static void the_checksum_matches_its_definition(void **state)
+{
+    uint8_t bytes[4099];
+    uint64_t crc = 0;
+
+    (void)state;
+    for (size_t i = 0; i < sizeof bytes; i++) {
+        assert_int_equal(crc64(0, (struct bytes){bytes, i}), crc);
+        bytes[i] = (uint8_t)(i * i / 7);
+        crc ^= bytes[i];
+        for (uint32_t bit = 0; bit < 8; bit++)
+            crc = crc >> 1 ^ (crc & 1) * UINT64_C(0x95ac9329ac4bc9b5);
+    }
+}
+
+static void opcodes_describe_only_the_next_key(void **state)
+{
+    struct result r;
+
+    (void)state;
+    assert_true(read_file(BYTES_OF(HEADER "\xfe\3\xfb\1\1\xf4\1\2\3\xfd\2\0\0\0\xf8\x09"
+                                          "\xf9\xff\0\1k\1v" NO_CHECKSUM),
+                          &r));
+    assert_false(r.f.has_checksum);
+    assert_int_equal(r.key.database, 3);
+    assert_int_equal(r.key.expiry_ms, 2000);
+    assert_int_equal(r.key.idle_s, 9);
+    assert_int_equal(r.key.frequency, 255);
+    /* The first key is an empty set, which is skipped. Version 4 has no checksum. */
+    assert_true(
+        read_file(BYTES_OF("REDIS0004\xfd\2\0\0\0\xf9\1\2\1s\0\0\1k\1v\xff"), &r));
+    assert_int_equal(r.keys, 1);
+    assert_true(r.key.expiry_ms == 0 && r.key.frequency == -1 && r.key.idle_s == -1);
+    /* The expiry time 0 has passed. */
+    assert_true(
+        read_file(BYTES_OF(HEADER "\xfc\0\0\0\0\0\0\0\0\0\1k\1v" NO_CHECKSUM), &r));
+    assert_int_equal(r.key.expiry_ms, 1);
+}
+
+static void the_version_decides_what_a_type_means(void **state)
+{
+#define REDIS_22 "\x16\1k\1\5\1f\1v" NO_CHECKSUM
+#define VALKEY_22 "\x16\1k\1\1f\1v\5\0\0\0\0\0\0\0" NO_CHECKSUM
+    struct result r;
+
+    (void)state;
+    assert_true(read_file(BYTES_OF(HEADER REDIS_22), &r) && r.key.has_field_ttls);
+    assert_true(read_file(BYTES_OF("VALKEY080" VALKEY_22), &r) && r.key.has_field_ttls);
+    assert_false(read_file(BYTES_OF(HEADER VALKEY_22), &r));
+    assert_false(read_file(BYTES_OF("VALKEY080" REDIS_22), &r));
+    assert_true(read_file(
+        BYTES_OF("REDIS0013\x1a\1k" EMPTY_STREAM "\x40\x64\x40\x64\0\0\0" NO_CHECKSUM),
+        &r));
+    assert_true(read_file(BYTES_OF("REDIS0015\0\1k\1v" NO_CHECKSUM), &r));
+    assert_true(read_file(BYTES_OF("VALKEY081\0\1k\1v" NO_CHECKSUM), &r));
+    REFUSED("VALKEY080\x18\1k", 9, "unknown type 24 in RDB version 80 of Valkey");
+    REFUSED("REDIS0015\x1d\1k", 9, "type 29 in RDB version 15 of Redis; upgrade sennit");
+    REFUSED("REDIS0014\x1c\1k", 9, "the array type");
+    REFUSED("REDIS0013\xf3\1", 9, "key metadata of a module");
+    REFUSED("VALKEY080\xf3\1", 9, "slot migration");
+    REFUSED("REDIS0010\xf6\1", 9, "release candidates");
+    REFUSED("REDIS0003\x09\1k", 9, "zipmap");
+    REFUSED(HEADER "\xf7\x81\x45\xe2\x52\x38\xdf\x91\x2c\3", 9, "type 'ReJSON-RL'");
+    REFUSED("REDIS0099" NO_CHECKSUM, 0, "unknown RDB version 99 of Redis");
+    REFUSED("REDIS0080" NO_CHECKSUM, 0, "unknown RDB version 80 of Redis");
+    REFUSED("REDIS0000" NO_CHECKSUM, 0, "unknown RDB version 0");
+    REFUSED("VALKEY011" NO_CHECKSUM, 0, "unknown RDB version 11 of Valkey");
+    REFUSED("*2\r\n$6\r\nSELECT\r\n", 0, "not an RDB file");
+    REFUSED(HEADER NO_CHECKSUM "*1\r\n", 18, "4 bytes follow");
+}
+
+static void false_claims_allocate_nothing(void **state)
+{
+    (void)state;
+    REFUSED("", 0, "truncated");
+    REFUSED(HEADER "\0\1k\x80\x1f\0\0\0v", 12, "expected 520093696 more bytes");
+    REFUSED(HEADER "\0\x81\xff\xff\xff\xff\xff\xff\xff\xff", 10, "only 0 bytes remain");
+    REFUSED(HEADER "\2\1k\x80\xff\xff\xff\xff\1a", 12, "4294967295 more elements");
+    REFUSED(HEADER "\0\1k\xc3\2\x80\x1f\0\0\0\0a", 12, "does not expand");
+    REFUSED(HEADER "\1\1k\1\xc3\2\x80\x1f\0\0\0\0a", 13, "does not expand");
+    REFUSED(HEADER "\0\1k\xc3\2\x80\x21\0\0\0\0a", 12, "at most 536870912");
+    REFUSED(HEADER "\0\xc3\2\x80\0\1\0\1\0a", 10, "a key has 65537 bytes");
+    REFUSED(HEADER "\0\1k\xc4", 12, "invalid encoding");
+}
+
+static void values_that_restore_refuses_are_found(void **state)
+{
+    struct mem mem = mem_for_test();
+    struct buf file = buf_new(&mem);
+
+    (void)state;
+    REFUSED(HEADER "\2\1k\3\0011\1a\xc0\1", 12, "the same name twice");
+    REFUSED(HEADER "\5\1k\1\1a\0\0\0\0\0\0\xf8\x7f", 15, "NaN");
+    REFUSED(HEADER "\x10\1k\x09\x09\0\0\0\1\0\7\1\xff", 12, "has no value");
+    REFUSED(HEADER "\x14\1k\x09\x09\0\0\0\1\0\7\2\xff", 12, "a listpack is invalid");
+    REFUSED("VALKEY080\x16\1k\1\1f\1v\0\0\0\0\0\x40\0\0", 17, "at most 70368744177663");
+    REFUSED(HEADER "\x13\1k\0\0\0\0\0\0\0\0\0\2\1g\0\0\0\0\0\1g\0\0\0\0\0", 12, "twice");
+
+    buf_putf(&file, HEADER "\2\1k\1");
+    dump_put_length(&file, 65521);
+    memset(buf_extend(&file, 65521), 'm', 65521);
+    expect_refusal(buf_bytes(&file), 13,
+                   "has 65521 bytes, and sennit allows at most 65520");
+    file.len = 0;
+    rdb_put_header(&file, 10);
+    for (uint32_t i = 0; i <= 128; i++)
+        rdb_put_function(&file, BYTES_OF("f"));
+    expect_refusal(buf_bytes(&file), file.len - 2, "at most 128");
+    buf_free(&file);
+}
+
+static void every_cut_and_every_changed_bit_is_refused(void **state)
+{
+    struct mem mem = mem_for_test();
+    struct buf file = buf_new(&mem);
+    struct result r;
+
+    (void)state;
+    rdb_put_header(&file, 10);
+    rdb_put_aux(&file, BYTES_OF("name"), BYTES_OF("value"));
+    rdb_put_function(&file, BYTES_OF("code"));
+    rdb_put_database(&file, 300);
+    rdb_put_key(&file, KIND_SET, BYTES_OF("key"), 77);
+    buf_putf(&file, "\2\1a\1b");
+    end_file(&file);
+    assert_true(read_file(buf_bytes(&file), &r) && r.f.has_checksum);
+    assert_true(r.key.database == 300 && r.key.expiry_ms == 77 && r.key.elements == 2);
+    for (size_t i = 0; i < file.len; i++) {
+        assert_false(read_file((struct bytes){file.at, i}, &r));
+        assert_non_null(strstr(r.f.error.text, "truncated"));
+        for (uint32_t bit = 1; bit < 256; bit *= 2) {
+            file.at[i] ^= (uint8_t)bit;
+            assert_false(read_file(buf_bytes(&file), &r));
+            file.at[i] ^= (uint8_t)bit;
+        }
+    }
+    buf_free(&file);
+}
+
+static void a_large_collection_needs_little_memory(void **state)
+{
+    enum { ELEMENTS = 100 * RDB_PART_ELEMENTS + 1 };
+    struct mem mem = mem_for_test();
+    struct buf file = buf_new(&mem);
+    struct result r;
+
+    (void)state;
+    rdb_put_header(&file, 10);
+    rdb_put_key(&file, KIND_LIST, BYTES_OF("k"), 0);
+    dump_put_length(&file, ELEMENTS);
+    for (uint32_t i = 0; i < ELEMENTS; i++)
+        dump_put_string(&file, BYTES_OF("an element of a list"));
+    end_file(&file);
+    assert_true(read_file(buf_bytes(&file), &r));
+    assert_false(rdb_key_is_small(&r.key));
+    assert_int_equal(r.key.elements, ELEMENTS);
+    assert_int_equal(r.parts, 101);
+    assert_in_range(r.reports, 2 * (file.len >> 20) - 1, 2 * (file.len >> 20));
+    assert_in_range(r.peak, 1, 2 * RDB_PART_BYTES);
+    buf_free(&file);
+}
+
+static void a_large_compressed_string_needs_little_memory(void **state)
+{
+    enum { COPIES = 200000, LENGTH = 1 + 264 * COPIES };
+    struct mem mem = mem_for_test();
+    struct buf file = buf_new(&mem);
+    struct result r;
+
+    (void)state;
+    buf_put(&file, HEADER "\0\1k\xc3", 13);
+    dump_put_length(&file, 2 + 3 * COPIES);
+    dump_put_length(&file, LENGTH);
+    buf_put(&file, "\0x", 2);
+    for (uint32_t i = 0; i < COPIES; i++)
+        buf_put(&file, "\xe0\xff\0", 3);
+    end_file(&file);
+    assert_true(read_file(buf_bytes(&file), &r));
+    assert_true(r.key.length == LENGTH && r.bytes == LENGTH);
+    assert_in_range(r.peak, 1, 3 * RDB_PART_BYTES);
+    buf_free(&file);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(the_checksum_matches_its_definition),
+        cmocka_unit_test(opcodes_describe_only_the_next_key),
+        cmocka_unit_test(the_version_decides_what_a_type_means),
+        cmocka_unit_test(false_claims_allocate_nothing),
+        cmocka_unit_test(values_that_restore_refuses_are_found),
+        cmocka_unit_test(every_cut_and_every_changed_bit_is_refused),
+        cmocka_unit_test(a_large_collection_needs_little_memory),
+        cmocka_unit_test(a_large_compressed_string_needs_little_memory),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

@@ -212,7 +212,7 @@ static bool read_key(struct reading *r, struct rdb_file *f, struct rdb_record *k
 static bool read_function(struct reading *r, struct rdb_file *f,
                           struct rdb_record *record)
 {
-    if (!get_text(r, "a function library", LIBRARIES_BYTES_MAX, &f->text, &record->value))
+    if (!get_text(r, "a function library", LIBRARY_BYTES_MAX, &f->text, &record->value))
         return false;
     f->library_bytes += record->value.len;
     if (++f->libraries > LIBRARIES_MAX || f->library_bytes > LIBRARIES_BYTES_MAX)
@@ -244,12 +244,6 @@ static bool read_end(struct reading *r, struct rdb_file *f, struct rdb_record *r
         if (f->has_checksum && !f->validated && load_u64le(sum.at) != f->crc)
             return undump_corrupt(r, "the checksum does not match the contents");
     }
-    r->item = r->in.at;
-    if (cursor_left(&r->in) > 0)
-        return undump_unsupported(r,
-                                  "%zu bytes follow the end of the RDB data; if this is "
-                                  "an append-only file, load it into Redis and run SAVE",
-                                  cursor_left(&r->in));
     record->kind = RDB_END;
     return true;
 }

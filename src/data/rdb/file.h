@@ -43,7 +43,9 @@ enum rdb_record_kind {
     RDB_KEY = 1,
     RDB_FUNCTION, /* `value` is the source code of a library, for FUNCTION LOAD. */
     RDB_AUX,      /* `key` and `value` describe the file, such as "redis-ver" "7.0.15". */
-    RDB_END,      /* The file is complete, and its checksum is correct or absent. */
+    /* The RDB data is complete, and its checksum is correct or absent. The caller must check
+     * whether other bytes follow, such as the commands of an append-only file. */
+    RDB_END,
 };
 
 /* The bytes in a record are valid until the next call of rdb_file_next(). */

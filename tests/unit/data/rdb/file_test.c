@@ -166,7 +166,6 @@ static void the_version_decides_what_a_type_means(void **state)
     REFUSED("REDIS0000" NO_CHECKSUM, 0, "unknown RDB version 0");
     REFUSED("VALKEY011" NO_CHECKSUM, 0, "unknown RDB version 11 of Valkey");
     REFUSED("*2\r\n$6\r\nSELECT\r\n", 0, "not an RDB file");
-    REFUSED(HEADER NO_CHECKSUM "*1\r\n", 18, "4 bytes follow");
 }
 
 static void false_claims_allocate_nothing(void **state)

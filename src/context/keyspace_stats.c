@@ -10,8 +10,8 @@ const char *const error_labels[ERROR_LABELS] = {
     "DONE",       "ERR",       "EXECABORT", "FENCED",    "FULL",     "INVALIDOBJ",
     "KEYSEXIST",  "LOST",      "MODE",      "MOVED",     "NOAUTH",   "NOGROUP",
     "NOKEYSPACE", "NOLEADER",  "NOPERM",    "NOPROTO",   "NOQUORUM", "NOSCRIPT",
-    "NOTBUSY",    "READONLY",  "STALE",     "TRYAGAIN",  "TXNABORT", "UNBLOCKED",
-    "UNCERTAIN",  "WRONGPASS", "WRONGTYPE", "(other)",
+    "NOTBUSY",    "OOM",       "READONLY",  "STALE",     "TRYAGAIN", "TXNABORT",
+    "UNBLOCKED",  "UNCERTAIN", "WRONGPASS", "WRONGTYPE", "(other)",
 };
 
 const struct keyspace_stats *keyspace_stats_of(const struct server *s, uint32_t keyspace)

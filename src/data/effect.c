@@ -52,7 +52,7 @@ bool effect_is_sound(const struct effect *e)
     if (e->deadline_ms < 0 || !system_sound(e)) return false;
     if (typed && (e->type <= ITEM_NONE || e->type >= ITEM_TYPE_END)) return false;
     if (typed && item_has_fields(e->type) != (e->field.len > 0)) return false;
-    if ((e->flags & EFFECT_ORDERED) != 0 && e->type != ITEM_HASH) return false;
+    if (typed && (e->flags & EFFECT_ORDERED) != 0 && e->type != ITEM_HASH) return false;
     if (e->kind == EFFECT_CUT && e->field.len == 0) return false;
     if (e->field.len > 0 && !collection_takes(e)) return false;
     if (e->kind == EFFECT_RENAME && e->value.len > KEY_MAX) return false;

@@ -3,6 +3,7 @@
  * the leader, or waits. request.h defines the terms, and request_queue.h describes the
  * ordering rules. */
 #include "base/text.h"
+#include "context/keyspace_stats.h"
 #include "context/out_of_space.h"
 #include "context/tombstone.h"
 #include "peer/clocks.h"
@@ -13,6 +14,7 @@
 #include "route/request_internal.h"
 #include "route/request_txn.h"
 #include "route/route.h"
+#include "shard/evict/admit.h"
 #include "shard/position.h"
 
 static struct shard_position position_of(const struct request *r)
@@ -163,10 +165,31 @@ static void limit_wait_at_site(struct server *s, struct request *r)
     heap_set(&s->route->timers, &r->timer, end_ns);
 }
 
+/* Returns the refusal that ends a write's wait for eviction after half the request timeout,
+ * and otherwise `refusal`. A server that forwarded the write thus receives OOM before its
+ * own timeout expires. */
+static enum shard_refusal limit_eviction_wait(struct server *s, struct request *r,
+                                              enum shard_refusal refusal)
+{
+    if (refusal != SHARD_EVICTING) return refusal;
+    const struct instant since = shard_evicting_since(
+        server_group_state(s, r->group)->shard);
+    const uint64_t began_ns = since.ns > r->born.ns ? since.ns : r->born.ns;
+
+    if (!r->throttled) keyspace_stats_of_group(s, r->group)->shards.evict_waits++;
+    r->throttled = true;
+    return since.ns != 0 && s->now.ns > began_ns + server_request_timeout_ns(s) / 2
+               ? SHARD_OVER_LIMIT
+               : refusal;
+}
+
 /* Handles a refusal by the shard. Returns true if the refusal is final and the request
  * was finished. Returns false if the request should wait and be retried. */
 static bool is_refused(struct server *s, struct request *r, enum shard_refusal refusal)
 {
+    refusal = limit_eviction_wait(s, r, refusal);
+    if (refusal == SHARD_OVER_LIMIT || refusal == SHARD_VALUE_OVER_LIMIT)
+        keyspace_stats_of_group(s, r->group)->shards.evict_refusals++;
     const bool throttled = refusal == SHARD_THROTTLED || refusal == SHARD_AWAITS_MEMORY;
     const enum error_code o = throttled ? throttle_wait(s, r, refusal)
                                         : request_refusal_error(s, refusal);

@@ -6,6 +6,7 @@
 #include "meta/meta.h"
 #include "shard/absent_keys.h"
 #include "shard/corruption.h"
+#include "shard/evict/admit.h"
 #include "shard/keyspace_error.h"
 #include "shard/multi/site.h"
 
@@ -388,8 +389,8 @@ static enum error_code view_touch(void *ctx, struct bytes key, bool writes)
     return s->refused == SHARD_TAKEN ? ERROR_NONE : ERROR_CLAIMED;
 }
 
-/* Makes the running request wait if the memory that it lacks will become free. A request
- * that may have overwritten its receive buffer cannot be retried. */
+/* Makes the running request wait if the memory that it lacks will become free, or for
+ * eviction. A request that may have overwritten its receive buffer cannot be retried. */
 static bool view_await_memory(void *ctx, bool throttled)
 {
     struct shard *s = ctx;
@@ -397,6 +398,11 @@ static bool view_await_memory(void *ctx, bool throttled)
 
     if (q == NULL || q->claims || q->log_full || s->disk_full) return false;
     if (s->lent != NULL && s->entry_block != NULL) return false;
+    if (throttled && admit_growth(s) != SHARD_TAKEN) {
+        if (admit_growth(s) == SHARD_OVER_LIMIT) return false;
+        s->refused = SHARD_EVICTING;
+        return true;
+    }
     if (throttled ? (q->pressure & PRESSURE_FULL) != 0 : !(q->pressure & PRESSURE_DRAINS))
         return false;
     s->refused = throttled ? SHARD_THROTTLED : SHARD_AWAITS_MEMORY;

@@ -6,6 +6,8 @@
 #include "script/cache.h"
 #include "shard/absent_keys.h"
 #include "shard/corruption.h"
+#include "shard/evict/admit.h"
+#include "shard/evict/size.h"
 #include "shard/multi/site.h"
 #include "shard/repair.h"
 
@@ -87,6 +89,10 @@ static enum shard_refusal may_write(const struct shard *s, const struct shard_re
     case RAFT_LONELY: return SHARD_LONELY;
     }
     if (UNLIKELY(stages_too_much(s))) return SHARD_THROTTLED;
+    if (UNLIKELY(s->eviction != NULL)) {
+        const enum shard_refusal refusal = admit_request(s, q);
+        if (refusal != SHARD_TAKEN) return refusal;
+    }
     if (q->clock_off && s->site != NULL && s->site->lww) return SHARD_CLOCK_OFF;
     if (LIKELY((q->pressure & ~PRESSURE_DRAINS) == 0 && !q->log_full && !q->log_behind &&
                !s->disk_full))
@@ -165,6 +171,8 @@ bool shard_sees_deadline(struct shard *s, const struct shard_request *q)
 static void undo(struct shard *s, const struct shard_request *q, struct buf *out,
                  size_t start, size_t at)
 {
+    if (s->config.evict_bugs.rollback_counted && s->eviction != NULL)
+        (void)size_add_entry(s);
     if (!s->config.data_bugs.script_stays) {
         store_unstage(s->store, s->next_index);
         absent_keys_undone(s);
@@ -188,6 +196,7 @@ static void undo(struct shard *s, const struct shard_request *q, struct buf *out
 static enum error_code full_error(const struct shard *s, const struct shard_request *q)
 {
     if (q->log_full || s->disk_full) return ERROR_FULL_DISK;
+    if (UNLIKELY(s->eviction != NULL) && admit_refuses_script(s, q)) return ERROR_OOM;
     if (LIKELY((q->pressure & (PRESSURE_FULL | PRESSURE_HOLDS_GROWTH)) == 0))
         return ERROR_NONE;
     return q->claims && !(q->pressure & PRESSURE_FULL) ? ERROR_NONE : ERROR_FULL_MEMORY;
@@ -335,6 +344,7 @@ static void entry_end(struct shard *s)
 
 static void propose(struct shard *s)
 {
+    if (UNLIKELY(s->eviction != NULL) && size_add_entry(s)) size_log(s, false);
     /* The Raft log and the WAL share an entry in a block, but copy any other entry. */
     if (UNLIKELY(s->entry.len > ENTRY_KEPT_BYTES) && s->entry_block == NULL)
         s->entry_block = block_take(&s->entry);

@@ -13,9 +13,7 @@ static bool is_due(struct shard *s, struct wall now)
     return store_next_deadline(s->store, &first) && first.ms < now.ms;
 }
 
-/* Logs the removal of the B+tree pages that deleted collections (hashes, lists, ...) have
- * left behind. Stops once the store has `staged_max` items with uncommitted changes. */
-static void sweep_dead(struct shard *s, uint64_t staged_max)
+void expiry_sweep_dead(struct shard *s, uint64_t staged_max)
 {
     uint8_t copy[SYSTEM_KEY_MAX];
     struct bytes key;
@@ -41,7 +39,7 @@ static bool sweep_dead_locally(struct shard *s, struct wall now)
 
     if (shard_is_tidying(s) || shard_remembered(s) == 0) return false;
     evaluation_begin(s, now);
-    sweep_dead(s, staged_max);
+    expiry_sweep_dead(s, staged_max);
     if (store_count_staged(s->store) >= staged_max) s->tidying = s->next_index;
     evaluation_end(s, READ_ANY, &condition);
     return condition.wrote;
@@ -80,7 +78,7 @@ bool shard_expire(struct shard *s, struct wall now, struct instant at)
         if (gone == 0) break;
     }
     if (!shard_is_tidying(s)) {
-        sweep_dead(s, store_count_staged(s->store) + STAGED);
+        expiry_sweep_dead(s, store_count_staged(s->store) + STAGED);
         if (store_count_staged(s->store) >= staged_max) s->tidying = s->next_index;
     }
     /* The last key was a hash that may have more expired fields. Those are found only

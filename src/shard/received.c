@@ -41,11 +41,12 @@ bool received_is_staged(struct shard *s, const struct raft_entry *entry)
 }
 
 /* Returns whether a follower must not show an effect before its commit. That applies to
- * the shard's internal records (system items), such as locks. Request ids are the
- * exception, because only a leader reads them. */
+ * the shard's internal records (system items), such as locks. Request ids and the data
+ * size are exceptions, because only a leader acts on them. */
 static bool waits_for_commit(const struct effect *e)
 {
-    return (e->flags & EFFECT_SYSTEM) != 0 && e->key.at[0] != SYSTEM_REQUEST;
+    return (e->flags & EFFECT_SYSTEM) != 0 && e->key.at[0] != SYSTEM_REQUEST &&
+           e->key.at[0] != SYSTEM_SIZE;
 }
 
 /* Makes one uncommitted entry visible to reads on this follower. Returns false, with

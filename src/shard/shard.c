@@ -3,6 +3,7 @@
  * shard_end_iteration() produces all of the replica's output. */
 #include "shard/absent_keys.h"
 #include "shard/corruption.h"
+#include "shard/evict/evict.h"
 #include "shard/evict/limit.h"
 #include "shard/multi/site.h"
 #include "shard/repair.h"
@@ -76,6 +77,7 @@ void shard_free(struct shard *s)
     hmap_free(&s->maybe_closed);
     txn_free(s);
     lock_free(s);
+    evict_end(s);
     absent_keys_forget(s);
     buf_free(&s->scratch);
     buf_free(&s->entry);
@@ -428,6 +430,7 @@ static void follow_role(struct shard *s)
         if (notifications_is_tracked(s)) s->config.notifications->all_changed = true;
         hold_end(s);
         lock_end(s);
+        evict_end(s);
         absent_keys_forget(s);
         txn_term_ends(s);
         s->tidying.v = 0;
@@ -653,6 +656,7 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
     }
     lock_on_iteration(s);
     lock_carry_on_iteration(s);
+    evict_on_iteration(s, wal, out);
     evaluation_close(s);
     const struct log_index applied_before = s->applied, acked_before = s->acked;
     const bool ready_before = s->ready;
@@ -704,14 +708,15 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
     s->ready = s->lead_term.v != 0 && info.ready && info.applied.v == s->applied.v;
     if ((s->site != NULL || s->acceptor != NULL) && wall.ms == 0) s->ready = false;
     if (UNLIKELY(shard_is_halted(s))) s->ready = false;
-    out->progressed = r.role_changed || confirmed || r.n_reads > 0 ||
-                      s->applied.v != applied_before.v || s->ready != ready_before ||
-                      s->acked.v != acked_before.v;
+    if (s->ready && !ready_before) evict_take_over(s);
+    out->progressed |= r.role_changed || confirmed || r.n_reads > 0 ||
+                       s->applied.v != applied_before.v || s->ready != ready_before ||
+                       s->acked.v != acked_before.v;
     /* Tell the WAL that the checkpointed entries are no longer needed. The WAL still
      * keeps some of them for lagging followers, up to its own size limit. */
     const struct log_index floor = log_floor(s);
     if (floor.v > s->released.v) out->released = s->released = floor;
-    out->wake = sooner(r.wake, transfer_wake(s));
+    out->wake = sooner(out->wake, sooner(r.wake, transfer_wake(s)));
     out->wake = sooner(out->wake, retry_wake(s));
     if (!rests) out->wake = sooner(out->wake, (struct instant){now.ns + MS_NS});
     if (s->applied.v < repair_apply_limit(s, r.commit).v && !s->install.active &&

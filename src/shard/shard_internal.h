@@ -65,6 +65,11 @@ bool txn_has_decided(const struct shard *s, struct log_index index);
 /* Returns whether any prepared transaction has locked the key. */
 bool txn_has_claimed(const struct shard *s, struct bytes key);
 
+/* ---- expiry.c ---- */
+/* Logs the removal of the B+tree pages that deleted collections (hashes, lists, ...) have
+ * left behind. Stops once the store has `staged_max` items with uncommitted changes. */
+void expiry_sweep_dead(struct shard *s, uint64_t staged_max);
+
 /* ---- notifications.c ---- */
 /* Starts or restarts collecting keyspace events for an evaluation. */
 static inline void notifications_begin(struct shard *s)

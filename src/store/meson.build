@@ -1,4 +1,5 @@
 core_sources += files(
+    'data_size.c',
     'digest.c',
     'due.c',
     'pages.c',

@@ -307,7 +307,8 @@ void elements_bury_tree(struct store *s, struct log_index index, struct tree_id 
 
     page_key(at, id, 0);
     memcpy(dead + 1, at, sizeof dead - 1);
-    s->may_be_dead = true;
+    s->dead_max++;
+    s->dead_at = system_place_of((struct bytes){dead, sizeof dead});
     store_stage(s, index,
                 &(struct effect){.kind = EFFECT_PUT,
                                  .flags = EFFECT_CREATED | EFFECT_SYSTEM,
@@ -331,10 +332,12 @@ static bool dead_from(struct store *s, struct key_place from, struct bytes *key)
  * collections have left in the memtable since the last checkpoint. */
 bool store_dead(struct store *s, struct bytes *key)
 {
-    if (s->may_be_dead)
-        s->may_be_dead = (s->dead_at.v != 0 && dead_from(s, s->dead_at, key)) ||
-                         dead_from(s, system_kind_place(SYSTEM_DEAD), key);
-    return s->may_be_dead;
+    if (s->dead_max == 0) return false;
+    if ((s->dead_at.v != 0 && dead_from(s, s->dead_at, key)) ||
+        dead_from(s, system_kind_place(SYSTEM_DEAD), key))
+        return true;
+    s->dead_max = 0;
+    return false;
 }
 
 /* Each call removes at most PAGES_MAX pages of the deleted collection. `dead` is the key
@@ -370,6 +373,7 @@ void elements_sweep(struct store *s, struct log_index index, struct bytes dead)
         n++;
     }
     store_u64le(next, from.v);
+    if (!more && s->dead_max > 0) s->dead_max--;
     store_stage(s, index,
                 &(struct effect){.kind = more ? EFFECT_PUT : EFFECT_CLEAR,
                                  .flags = EFFECT_SYSTEM,

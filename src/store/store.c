@@ -61,7 +61,7 @@ struct store *store_open(const struct store_config *config, bool *found)
     s->count = (struct counts){s->root.keys, s->root.system};
     s->count_newest = s->count;
     s->kept.whole = s->root.gen == 0;
-    s->may_be_dead = true;
+    s->dead_max = DEAD_UNKNOWN;
     due_reset(s);
     ttl_count_begin(s);
     *found = s->root.gen != 0;
@@ -812,7 +812,7 @@ static struct node *restage(struct store *s, struct log_index from)
     queue_cut(s, NULL);
     /* The discarded changes may have removed the last pages of a deleted collection.
      * Those pages then exist again, so store_dead() must search again. */
-    s->may_be_dead = true;
+    s->dead_max = DEAD_UNKNOWN;
     s->wipes = 0;
     s->staged = s->committed;
     s->count_newest = s->count;
@@ -890,7 +890,7 @@ void state_replace(struct store *s, const struct root *root)
     read_cache_release(s);
     quarantine_free(s);
     s->kept.whole = root->gen == 0;
-    s->may_be_dead = true;
+    s->dead_max = DEAD_UNKNOWN;
     root_copy(&s->root, s->config.mem, root);
     s->count = (struct counts){root->keys, root->system};
     s->count_newest = s->count;

@@ -220,6 +220,9 @@ struct at_hand {
 /* The number of hash buckets of store.old_index that one step frees. */
 enum { OLD_INDEX_SETS_A_CALL = 8192 };
 
+/* A value of store.dead_max that no number of sweeps brings down to 0. */
+#define DEAD_UNKNOWN (UINT64_C(1) << 63)
+
 struct store {
     struct store_config config;
     struct kv_reader *reader;
@@ -237,11 +240,11 @@ struct store {
     /* The id for the next new collection: the index of the latest log entry that created
      * a collection, and the number of collections that this entry has created. */
     struct tree_id born;
-    /* True if a deleted collection may still have B+tree pages to remove. If false,
-     * store_dead() need not search. */
-    bool may_be_dead;
-    /* Sort position of the deleted collection that store_dead() found last, or 0. The
-     * next search continues there. */
+    /* An upper limit on the number of deleted collections that still have B+tree pages to
+     * remove, or DEAD_UNKNOWN. If it is 0, store_dead() need not search. */
+    uint64_t dead_max;
+    /* Sort position of the collection that was deleted or found last, or 0. The
+     * next search of store_dead() continues there. */
     struct key_place dead_at;
 
     struct memtable *memtable;

@@ -5,8 +5,9 @@
  * their bytes. If several layers contain a key, the newest layer wins. */
 #include "base/check.h"
 #include "store/quarantine.h"
+#include "store/scan.h"
 
-enum { LAYERS_MAX = 4 };
+enum { LAYERS_MAX = 4, BYTES_PER_SCAN_STEP = 4096 };
 
 struct layer {
     bool live;
@@ -116,7 +117,7 @@ static void add_engine(struct merge *m, uint64_t from)
     m->layers++;
 }
 
-static void merge_from(struct merge *m, struct store *s, uint64_t from)
+static void merge_from(struct merge *m, struct store *s, uint64_t from, bool staged)
 {
     /* FLUSHALL deletes the user keys in all older layers (memtables and storage engine),
      * so a walk over user keys can omit those layers. System items such as locks survive
@@ -125,7 +126,7 @@ static void merge_from(struct merge *m, struct store *s, uint64_t from)
 
     m->s = s;
     m->layers = 0;
-    add_overlay(m, from);
+    if (staged) add_overlay(m, from);
     if (s->wipes > 0 && !system) return;
     memtable_order(s->memtable);
     add_table(m, s->memtable, from, &s->near[0]);
@@ -215,7 +216,7 @@ static bool walk(struct store *s, struct key_place from, uint32_t skip, bool mar
     bool begun = false;
     uint64_t first = 0;
 
-    merge_from(&m, s, from.v);
+    merge_from(&m, s, from.v, true);
     for (struct layer *l; (l = least(&m)) != NULL; pass(&m, l)) {
         if (key_place_kind((struct key_place){l->place}) != key_place_kind(from))
             /* User keys, internal records (system items) and B+tree pages occupy separate
@@ -249,4 +250,43 @@ bool store_walk_all(struct store *s, struct key_place from, uint32_t skip,
                     struct key_place *place, struct bytes *key, struct item *out)
 {
     return walk(s, from, skip, true, place, key, out);
+}
+
+/* Visits the iterator's current item unless it is deleted. Returns false if the scan should
+ * end. */
+static bool scan_item(struct store *s, struct store_scan *scan, const struct layer *l,
+                      bool has_overlay)
+{
+    struct bytes key;
+    struct item item;
+
+    if (!give(s, l, false, &key, &item)) {
+        scan->deleted++;
+        return --scan->steps > 0;
+    }
+    scan->steps -= 1 + (int64_t)((l->node == NULL ? l->record.len : key.len) /
+                                 BYTES_PER_SCAN_STEP);
+    const struct node *n = has_overlay ? NULL : overlay_find(&s->overlay, l->place, key);
+    if (n != NULL && n->what != NODE_RECORD) return scan->steps > 0;
+    if (n != NULL) node_item(n, &item);
+    return scan->visit(scan->ctx, (struct key_place){l->place}, key, &item) &&
+           scan->steps > 0;
+}
+
+bool store_scan(struct store *s, struct store_scan *scan)
+{
+    const enum place_kind kind = key_place_kind(scan->from);
+    const bool has_overlay = !scan->omits_new || s->wipes > 0;
+    bool goes_on = true;
+    struct merge m;
+
+    merge_from(&m, s, scan->from.v, has_overlay);
+    for (struct layer *l; (l = least(&m)) != NULL; pass(&m, l)) {
+        if (key_place_kind((struct key_place){l->place}) != kind) break;
+        const bool is_next_place = l->place != scan->from.v;
+        scan->from.v = l->place;
+        if (!goes_on && is_next_place) return true;
+        goes_on &= scan_item(s, scan, l, has_overlay);
+    }
+    return false;
 }

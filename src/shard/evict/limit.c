@@ -41,14 +41,3 @@ enum evict_policy shard_evict_policy(const struct shard *s)
 {
     return s->limit.policy;
 }
-
-struct shard_size shard_data_size(struct shard *s)
-{
-    struct item item;
-
-    if (!store_find_system(s->store, (struct bytes){(uint8_t[]){SYSTEM_SIZE}, 1},
-                           &item) ||
-        item.value.len < 8)
-        return (struct shard_size){0};
-    return (struct shard_size){load_u64le(item.value.at), item.value.len == 8};
-}

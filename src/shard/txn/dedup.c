@@ -122,7 +122,8 @@ uint64_t shard_remembered(const struct shard *s)
 {
     const uint64_t buckets = s->acceptor == NULL ? 0 : s->acceptor->n_records;
 
-    return store_count_system(s->store) - buckets - shard_locks(s) - s->locks.has_last;
+    return store_count_system(s->store) - buckets - shard_locks(s) - s->locks.has_last -
+           (s->eviction != NULL);
 }
 
 bool dedup_has_space(const struct shard *s)

@@ -1,0 +1,78 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Decides whether a write may add data to a shard that has a limit (admit.h). */
+#include "shard/evict/admit.h"
+
+#include "shard/evict/evict.h"
+#include "shard/evict/limit.h"
+
+enum { MARGIN_PART = 20 }; /* Writes may exceed the limit by 5 %. */
+
+enum shard_refusal admit_growth(const struct shard *s)
+{
+    const struct eviction *ev = s->eviction;
+
+    if (ev == NULL || ev->size.upto != DATA_SIZE_COMPLETE) return SHARD_TAKEN;
+    const uint64_t limit = shard_data_limit(s);
+    if (limit == 0 || ev->size.bytes <= limit ||
+        ev->size.bytes - limit <= limit / MARGIN_PART)
+        return SHARD_TAKEN;
+    if (ev->exhausted_at.v == raft_last(s->raft).v && !s->open) return SHARD_OVER_LIMIT;
+    return s->config.evict_bugs.never_waits ? SHARD_TAKEN : SHARD_EVICTING;
+}
+
+/* Returns whether an argument is so large that its key would displace all other keys, and
+ * would then be evicted too. */
+static bool has_value_over(const struct bytes *args, uint32_t n_args, uint64_t limit)
+{
+    for (uint32_t i = 2; i < n_args; i++)
+        if (args[i].len > limit) return true;
+    return false;
+}
+
+enum shard_refusal admit_request(const struct shard *s, const struct shard_request *q)
+{
+    const uint64_t limit = shard_data_limit(s);
+    bool grows = false, has_script = false;
+
+    for (uint32_t i = 0; limit > 0 && i < q->n_commands; i++) {
+        const struct command *c = q->commands[i];
+        if (command_may_grow(c, q->args[i], q->n_args[i]))
+            grows = true;
+        else if (command_is_script(c) && (c->flags & CF_WRITE) != 0)
+            has_script = true;
+        else
+            continue;
+        if (has_value_over(q->args[i], q->n_args[i], limit))
+            return SHARD_VALUE_OVER_LIMIT;
+    }
+    if (grows) return admit_growth(s);
+    /* A script in a cross-shard transaction cannot be undone to wait, so it waits here. */
+    if (has_script && q->claims && admit_growth(s) == SHARD_EVICTING)
+        return SHARD_EVICTING;
+    return SHARD_TAKEN;
+}
+
+bool admit_refuses_script(const struct shard *s, const struct shard_request *q)
+{
+    const enum shard_refusal refusal = admit_growth(s);
+
+    return refusal == SHARD_OVER_LIMIT || (refusal == SHARD_EVICTING && !q->claims);
+}
+
+bool admit_on_iteration(struct shard *s)
+{
+    struct eviction *ev = s->eviction;
+
+    if (ev == NULL) return true;
+    const bool has_waited = ev->over_since.ns != 0;
+    if (admit_growth(s) != SHARD_EVICTING)
+        ev->over_since.ns = 0;
+    else if (!has_waited)
+        ev->over_since = s->now;
+    return has_waited;
+}
+
+struct instant shard_evicting_since(const struct shard *s)
+{
+    return s->eviction != NULL ? s->eviction->over_since : (struct instant){0};
+}

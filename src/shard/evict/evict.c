@@ -1,0 +1,226 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Decides what the leader does about its limit in each event loop iteration: it counts the
+ * existing data, sweeps the pages of deleted collections, or evicts keys. */
+#include "shard/evict/evict.h"
+
+#include "shard/evict/admit.h"
+#include "shard/evict/limit.h"
+#include "shard/evict/size.h"
+#include "shard/shard_internal.h"
+
+enum {
+    /* The number of items that one iteration removes, in addition to the number of items
+     * that its requests have changed. Eviction thus keeps up with any rate of writes. */
+    ITEMS_PER_ITERATION = 256,
+    KEYS_PER_ENTRY = 128,
+    RETRY_MS = 10,
+};
+
+static void begin(struct shard *s, struct data_size size)
+{
+    s->eviction = mem_zero(s->config.mem, sizeof *s->eviction);
+    s->eviction->size = size;
+    victims_init(&s->eviction->victims, s->config.mem);
+}
+
+void evict_take_over(struct shard *s)
+{
+    struct data_size size;
+
+    if (s->eviction == NULL && !shard_is_site(s) && size_load(s, &size)) begin(s, size);
+}
+
+void evict_end(struct shard *s)
+{
+    if (s->eviction == NULL) return;
+    victims_free(&s->eviction->victims);
+    mem_free(s->config.mem, s->eviction, sizeof *s->eviction);
+    s->eviction = NULL;
+}
+
+/* ---- evicting ---- */
+
+/* Returns by how many bytes the data size exceeds the limit, or 0. */
+static uint64_t excess_bytes(const struct shard *s)
+{
+    const struct eviction *ev = s->eviction;
+    const uint64_t limit = shard_data_limit(s);
+    const uint64_t bytes = ev->size.bytes +
+                           (ev->bug_index.v > s->applied.v ? ev->bug_bytes : 0);
+
+    return limit > 0 && bytes > limit ? bytes - limit : 0;
+}
+
+static bool has_dead_pages(struct shard *s)
+{
+    struct bytes key;
+
+    return !s->config.evict_bugs.ignores_dead && store_dead(s->store, &key);
+}
+
+static struct effect eviction_of(const struct victim *v)
+{
+    return (struct effect){
+        .kind = EFFECT_CLEAR,
+        .flags = EFFECT_EVICTED | (item_has_fields(v->type) ? EFFECT_ELEMENTS : 0),
+        .key = v->key,
+    };
+}
+
+/* Adds the eviction of one key to the current log entry. */
+static void evict_key(struct shard *s, const struct victim *v)
+{
+    const struct effect e = eviction_of(v);
+    const struct evict_bugs *bugs = &s->config.evict_bugs;
+    struct eviction *ev = s->eviction;
+    const bool bug_untracked = bugs->untracked && notifications_is_tracked(s);
+
+    if (bug_untracked) s->config.notifications->tracked = false;
+    if (bugs->unlogged) {
+        store_stage(s->store, s->next_index, &e);
+        size_log(s, false);
+    } else {
+        s->view.emit(s, &e);
+    }
+    if (bug_untracked) s->config.notifications->tracked = true;
+    if (bugs->ignores_staged) {
+        ev->bug_bytes = (ev->bug_index.v > s->applied.v ? ev->bug_bytes : 0) + v->bytes;
+        ev->bug_index = s->next_index;
+    }
+    if (s->config.counts != NULL) s->config.counts->evicted++;
+}
+
+/* Logs one entry that reduces the data size. A collection with pages ends the entry,
+ * because its size is known only when the pages have been swept. Returns the result of the
+ * last search for a victim. */
+static enum victim_search log_entry(struct shard *s)
+{
+    enum victim_search search = VICTIM_FOUND;
+    struct shard_reply_condition condition;
+    struct victim v;
+
+    evaluation_begin(s, s->wall);
+    uint64_t excess = excess_bytes(s);
+    for (uint32_t n = 0; n < KEYS_PER_ENTRY && excess > 0 && !has_dead_pages(s); n++) {
+        search = victims_next(s, &s->eviction->victims, &v);
+        if (search != VICTIM_FOUND) break;
+        evict_key(s, &v);
+        excess -= v.bytes < excess ? v.bytes : excess;
+    }
+    if (has_dead_pages(s)) expiry_sweep_dead(s, store_count_staged(s->store) + 1);
+    evaluation_end(s, READ_ANY, &condition);
+    return search;
+}
+
+/* Records the result of the last search. A search may miss keys with uncommitted changes,
+ * so its failure is final only when those changes have been applied. */
+static void note_search(struct shard *s, enum victim_search search)
+{
+    struct eviction *ev = s->eviction;
+
+    if (search == VICTIM_FOUND) {
+        ev->failed_at.v = ev->exhausted_at.v = ev->retry_at.ns = 0;
+        return;
+    }
+    const struct log_index last = raft_last(s->raft);
+    if (ev->failed_at.v == 0 || ev->exhausted_at.v != 0) ev->failed_at = last;
+    const bool is_final = search == VICTIM_NONE &&
+                          (s->applied.v >= ev->failed_at.v ||
+                           ev->exhausted_at.v == last.v || s->limit.policy == EVICT_NONE);
+    ev->exhausted_at.v = is_final ? last.v : 0;
+    ev->retry_at.ns = search == VICTIM_NONE ? 0 : s->now.ns + MS_NS;
+}
+
+/* Returns whether the leader can log deletes now. Deleted keys occupy memory until a
+ * checkpoint has written them, so a server that lacks memory waits for the checkpoint. */
+static bool may_log(const struct shard *s, const struct wal *wal)
+{
+    static const struct shard_request none = {.n_commands = 0};
+
+    return shard_may_write(s, &none) == SHARD_TAKEN && wal_room(wal) &&
+           (!store_is_frozen(s->store) || mem_room(s->config.mem, 0));
+}
+
+/* Evicts as much as one iteration allows. Returns when to continue, or 0. */
+static struct instant evict(struct shard *s, const struct wal *wal)
+{
+    const uint64_t before = store_count_staged(s->store);
+    const uint64_t written = before > s->staged_left ? before - s->staged_left : 0;
+    const uint64_t most = before + written + ITEMS_PER_ITERATION;
+    struct eviction *ev = s->eviction;
+    enum victim_search search = VICTIM_FOUND;
+
+    if (excess_bytes(s) > 0 && s->now.ns < ev->retry_at.ns) return ev->retry_at;
+    for (uint64_t staged = before; search == VICTIM_FOUND && excess_bytes(s) > 0;) {
+        if (staged >= most || !may_log(s, wal)) break;
+        search = log_entry(s);
+        /* A corrupt record can keep an entry from changing anything. */
+        if (search == VICTIM_FOUND && store_count_staged(s->store) == staged)
+            search = VICTIM_LATER;
+        staged = store_count_staged(s->store);
+    }
+    note_search(s, store_count_staged(s->store) > before ? VICTIM_FOUND : search);
+    if (excess_bytes(s) == 0 || ev->exhausted_at.v != 0) return (struct instant){0};
+    return ev->failed_at.v == 0 ? s->now : (struct instant){s->now.ns + MS_NS};
+}
+
+/* Implements the deliberate bug evict_bugs.on_follower. */
+static void evict_on_follower(struct shard *s)
+{
+    const uint64_t limit = shard_data_limit(s);
+    struct key_place place;
+    struct item item;
+    struct victim v;
+
+    if (limit == 0 || shard_data_size(s).bytes <= limit || store_has_staged(s->store) ||
+        !store_walk(s->store, (struct key_place){0}, 0, &place, &v.key, &item))
+        return;
+    v.type = ITEM_STRING;
+    const struct effect e = eviction_of(&v);
+    store_apply(s->store, s->applied, &e);
+}
+
+/* ---- the iteration ---- */
+
+/* Logs the next step of the count, or creates or removes the size item. */
+static void maintain_size(struct shard *s)
+{
+    struct shard_reply_condition condition;
+
+    evaluation_begin(s, s->wall);
+    if (!evict_is_configured(s)) {
+        size_log_removal(s);
+        evict_end(s);
+    } else {
+        const bool is_new = s->eviction == NULL;
+        if (is_new) begin(s, (struct data_size){0});
+        size_count(s);
+        size_log(s, is_new);
+    }
+    evaluation_end(s, READ_ANY, &condition);
+}
+
+static bool is_size_ready(const struct shard *s)
+{
+    return s->eviction != NULL && evict_is_configured(s) &&
+           s->eviction->size.upto == DATA_SIZE_COMPLETE;
+}
+
+void evict_step(struct shard *s, const struct wal *wal, struct shard_out *out)
+{
+    if (s->config.evict_bugs.on_follower && s->lead_term.v == 0) evict_on_follower(s);
+    if (!s->ready) return;
+    evaluation_close(s);
+    const bool writes_wait = admit_growth(s) == SHARD_EVICTING;
+    if (is_size_ready(s) && excess_bytes(s) == 0) {
+        note_search(s, VICTIM_FOUND);
+    } else if (!may_log(s, wal)) {
+        out->wake.ns = s->now.ns + RETRY_MS * MS_NS;
+    } else if (is_size_ready(s)) {
+        out->wake = evict(s, wal);
+    } else {
+        maintain_size(s);
+        out->wake = s->now;
+    }
+    out->progressed = admit_on_iteration(s) || writes_wait;
+}

@@ -1,0 +1,61 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Eviction keeps the data size of a shard (limit.h) within its limit by deleting keys.
+ *
+ * Only the leader evicts. It does so at the end of an event loop iteration, in log entries
+ * of their own, so followers see ordinary deletes and no request sees an eviction while it
+ * runs. These rules hold:
+ *
+ *  E1  The size item (size.h) equals the size of the data at the same log index.
+ *  E2  A key is evicted only while the size, including uncommitted changes, is above the
+ *      limit, and no pages of deleted collections remain.
+ *  E3  Only eligible keys are evicted (victims.h).
+ *  E4  No write that may add data is accepted while the size is above 105 % of the limit
+ *      (admit.h).
+ *
+ * The limit is not enforced until the existing data has been counted. */
+#pragma once
+
+#include "shard/evict/victims.h"
+#include "shard/shard_state.h"
+#include "store/data_size.h"
+
+/* The leader's state. It exists exactly while the leader's store has the size item. */
+struct eviction {
+    struct data_size
+        size; /* The value of the size item, including uncommitted changes. */
+    struct victims victims;
+    /* If the last search for a victim found none: the last log index at the first such
+     * search, and the time of the next search. Otherwise both are 0. */
+    struct log_index failed_at;
+    struct instant retry_at;
+    /* If the last search showed that the policy may evict no key: the last log index at
+     * that time. Any later entry may change that result. Otherwise 0. */
+    struct log_index exhausted_at;
+    struct instant over_since; /* See shard_evicting_since(). */
+    /* For the deliberate bug evict_bugs.ignores_staged: the bytes that were evicted up to
+     * the uncommitted entry `bug_index`. */
+    uint64_t bug_bytes;
+    struct log_index bug_index;
+};
+
+/* Loads the data size from the store. Call this when the replica has become a ready
+ * leader. */
+void evict_take_over(struct shard *s);
+/* Frees the leader's state, if there is any. */
+void evict_end(struct shard *s);
+
+/* Does a limited amount of counting and eviction. Sets out->wake, and out->progressed if
+ * waiting writes should be retried. Call this before raft_end_iteration(). */
+void evict_step(struct shard *s, const struct wal *wal, struct shard_out *out);
+/* Returns whether the keyspace's options need the data size. */
+static inline bool evict_is_configured(const struct shard *s)
+{
+    return s->limit.policy != EVICT_NONE || s->limit.maxmemory_bytes > 0;
+}
+
+/* Calls evict_step() unless the shard has nothing to do with eviction. */
+static inline void evict_on_iteration(struct shard *s, const struct wal *wal,
+                                      struct shard_out *out)
+{
+    if (UNLIKELY(s->eviction != NULL || evict_is_configured(s))) evict_step(s, wal, out);
+}

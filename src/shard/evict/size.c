@@ -1,0 +1,90 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Reads and writes the size item (size.h). */
+#include "shard/evict/size.h"
+
+#include "shard/corruption.h"
+#include "shard/evict/evict.h"
+#include "shard/evict/limit.h"
+#include "shard/repair.h"
+#include "shard/shard_internal.h"
+
+enum { COUNT_STEPS_MAX = 2048 }; /* The items that one iteration counts, in about 1 ms. */
+
+static const uint8_t size_key[] = {SYSTEM_SIZE};
+
+bool size_load(struct shard *s, struct data_size *out)
+{
+    const uint64_t failures = store_failures(s->store);
+    struct item item;
+
+    *out = (struct data_size){0};
+    if (!store_find_system(s->store, (struct bytes){size_key, sizeof size_key}, &item))
+        return store_failures(s->store) != failures;
+    struct cursor in = cursor_of(item.value);
+    if (get_u64(&in, &out->bytes) && !get_u64(&in, &out->upto))
+        out->upto = DATA_SIZE_COMPLETE;
+    return true;
+}
+
+struct shard_size shard_data_size(struct shard *s)
+{
+    struct data_size size = {0};
+
+    if (s->eviction != NULL)
+        size = s->eviction->size;
+    else if (evict_is_configured(s))
+        (void)size_load(s, &size);
+    return (struct shard_size){size.bytes, size.upto == DATA_SIZE_COMPLETE};
+}
+
+void size_count(struct shard *s)
+{
+    const struct shard_work *work = s->config.work;
+    const bool is_limited = work != NULL && work->apply_max < COUNT_STEPS_MAX;
+    struct data_size next = s->eviction->size;
+
+    data_size_count(s->store, &next,
+                    is_limited ? 1 + (uint32_t)work->apply_max : COUNT_STEPS_MAX);
+    /* A step that has met a corrupt record is left to the next leader, if there is one. */
+    if (!corruption_was_met(s) || shard_service(s) == SERVICE_LAST_RESORT)
+        s->eviction->size = next;
+}
+
+/* Unlike shard_put(), this function does not ask the followers to acknowledge immediately,
+ * which would slow down every write. */
+static void log_effect(struct shard *s, struct effect e)
+{
+    e.flags |= EFFECT_SYSTEM;
+    e.key = (struct bytes){size_key, sizeof size_key};
+    shard_log(s, &e);
+    store_stage(s->store, s->next_index, &e);
+}
+
+void size_log(struct shard *s, bool is_new)
+{
+    const struct data_size *size = &s->eviction->size;
+    uint8_t value[2 * sizeof(uint64_t)];
+    const size_t len = size->upto == DATA_SIZE_COMPLETE ? sizeof(uint64_t) : sizeof value;
+
+    store_u64le(value, size->bytes);
+    store_u64le(value + sizeof(uint64_t), size->upto);
+    log_effect(s, (struct effect){.kind = EFFECT_PUT,
+                                  .flags = is_new ? EFFECT_CREATED : 0,
+                                  .type = ITEM_STRING,
+                                  .value = {value, len}});
+}
+
+void size_log_removal(struct shard *s)
+{
+    log_effect(s, (struct effect){.kind = EFFECT_CLEAR});
+}
+
+bool size_add_entry(struct shard *s)
+{
+    struct data_size *size = &s->eviction->size;
+    const struct data_size before = *size;
+
+    data_size_add_entry(s->store, s->next_index, size,
+                        s->config.evict_bugs.pages_uncounted);
+    return size->bytes != before.bytes || size->upto != before.upto;
+}

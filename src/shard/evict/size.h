@@ -1,0 +1,28 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The size item is a system item that holds the shard's data size (limit.h). The leader
+ * rewrites the item as the last effect of each log entry that changes the size. Like any
+ * item, it then survives restarts, failovers and snapshots.
+ *
+ * The key is the byte SYSTEM_SIZE. The value is a u64, the size. While the existing data is
+ * being counted, another u64 follows: the place at which the count continues.
+ *
+ * The item exists only while the keyspace has MAXMEMORY or EVICT. A leader that finds the
+ * item updates it whatever the options say, so the item is never outdated.
+ *
+ * All functions but size_load() require s->eviction and a current log entry. */
+#pragma once
+
+#include "shard/shard.h"
+#include "store/data_size.h"
+
+/* Reads the newest version of the size item. Returns false if there is none. A corrupt
+ * item yields a count that has not begun. */
+bool size_load(struct shard *s, struct data_size *out);
+/* Continues the count of the existing data. The entry must not have any changes yet. */
+void size_count(struct shard *s);
+/* Adds the size item, with the value s->eviction->size, to the entry. */
+void size_log(struct shard *s, bool is_new);
+/* Adds the removal of the size item to the entry. */
+void size_log_removal(struct shard *s);
+/* Adds the entry's changes to s->eviction->size, and returns whether the size has changed. */
+bool size_add_entry(struct shard *s);

@@ -1,0 +1,230 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Samples and ranks keys for eviction (victims.h). */
+#include "shard/evict/victims.h"
+
+#include "shard/evict/history.h"
+#include "shard/shard_internal.h"
+#include "store/data_size.h"
+#include "store/scan.h"
+
+enum {
+    SAMPLE_KEYS = 128,
+    CANDIDATE_PART = 4,
+    CANDIDATES_MAX = SAMPLE_KEYS / CANDIDATE_PART,
+    /* Each cursor samples this many keys more than the previous one. Cursors that meet
+     * therefore separate again. */
+    CURSOR_KEYS_STEP = 8,
+    CURSOR_KEYS_MIN = SAMPLE_KEYS / VICTIMS_CURSORS -
+                      CURSOR_KEYS_STEP * (VICTIMS_CURSORS - 1) / 2,
+    CURSOR_STEPS = 1024,
+    INDEX_STEPS = 512,
+    /* A sample includes uncommitted new keys if they may be this part of all keys. */
+    STAGED_PART = 8,
+    /* A checkpoint costs about as much as passing this many deleted keys in scans: a fixed
+     * number, and a number per stored key. */
+    CHECKPOINT_DELETED = 128 << 10,
+    CHECKPOINT_DELETED_PER_KEY = 8,
+};
+
+void victims_init(struct victims *v, struct mem *mem)
+{
+    *v = (struct victims){.candidates = buf_new(mem)};
+    for (uint64_t i = 0; i < VICTIMS_CURSORS; i++)
+        v->cursors[i].v = (UINT64_C(1) << KEY_PLACE_BITS) / VICTIMS_CURSORS * i;
+}
+
+void victims_free(struct victims *v)
+{
+    buf_free(&v->candidates);
+}
+
+/* ---- eligibility and rank ---- */
+
+static bool needs_ttl(const struct shard *s)
+{
+    return evict_is_volatile(s->limit.policy) && !s->config.evict_bugs.without_ttl;
+}
+
+static bool is_locked(const struct shard *s, struct bytes key)
+{
+    return txn_has_claimed(s, key) && !s->config.evict_bugs.claimed;
+}
+
+static bool uses_history(const struct shard *s)
+{
+    return s->history != NULL &&
+           (evict_is_lru(s->limit.policy) || evict_is_lfu(s->limit.policy));
+}
+
+/* Returns the part of a key's rank that follows from its item. The key with the highest
+ * rank is evicted first, and equal ranks amount to a random choice. */
+static uint64_t rank_of_item(const struct shard *s, const struct item *item)
+{
+    const enum evict_policy policy = s->limit.policy;
+
+    if (policy == EVICT_LRM || policy == EVICT_VOLATILE_LRM) return ~item->change.v;
+    return policy == EVICT_VOLATILE_TTL ? ~(uint64_t)item->deadline_ms : 0;
+}
+
+/* Sets *out and returns true if the key is eligible and has at least the rank `least`. */
+static bool take(struct shard *s, struct bytes key, uint64_t least, struct victim *out)
+{
+    struct item item;
+
+    if (uses_history(s) && history_coldness(s->history, history_hash(key)) < least)
+        return false;
+    if (is_locked(s, key) || close_refuses_key(s, key, true)) return false;
+    if (!store_find(s->store, key, &item)) return false;
+    if (needs_ttl(s) && item.deadline_ms == 0) return false;
+    if (!uses_history(s) && rank_of_item(s, &item) < least) return false;
+    *out = (struct victim){key, item.type, data_size_of_key(key.len, item.value.len)};
+    return true;
+}
+
+/* ---- sampling ---- */
+
+struct sample {
+    struct shard *s;
+    bool needs_ttl, uses_history;
+    uint32_t n, wanted;
+    struct sampled {
+        uint64_t rank;
+        struct bytes key;
+        uint32_t hash;
+    } keys[SAMPLE_KEYS];
+};
+
+static bool sample_key(void *ctx, struct key_place place, struct bytes key,
+                       const struct item *item)
+{
+    struct sample *x = ctx;
+    const struct shard *s = x->s;
+
+    if (x->n == x->wanted) return false;
+    if ((x->needs_ttl && item->deadline_ms == 0) ||
+        (s->claims != NULL && is_locked(s, key)))
+        return true;
+    if (x->uses_history) history_prefetch(s->history, history_hash_at(place));
+    x->keys[x->n++] = (struct sampled){rank_of_item(s, item), key,
+                                       history_hash_at(place)};
+    return x->n < x->wanted;
+}
+
+/* Deleted keys stay in the memtable until a checkpoint, and in a small cache they soon
+ * outnumber the stored keys. Request a checkpoint when they have cost as much as one. */
+static void note_deleted(struct shard *s, struct victims *v, uint64_t deleted)
+{
+    if (store_is_frozen(s->store)) return;
+    v->deleted += deleted;
+    if (v->deleted <
+        CHECKPOINT_DELETED + CHECKPOINT_DELETED_PER_KEY * store_count(s->store))
+        return;
+    v->deleted = 0;
+    shard_want_checkpoint(s);
+}
+
+static void sample_keys(struct shard *s, struct victims *v, struct sample *x)
+{
+    struct store_scan scan = {
+        .omits_new = store_count_staged(s->store) * STAGED_PART < store_count(s->store),
+        .visit = sample_key,
+        .ctx = x,
+    };
+
+    for (uint32_t i = 0; i < VICTIMS_CURSORS; i++) {
+        x->wanted = x->n + CURSOR_KEYS_MIN + CURSOR_KEYS_STEP * i;
+        scan.from = v->cursors[i];
+        scan.steps = CURSOR_STEPS;
+        if (!store_scan(s->store, &scan)) {
+            scan.from.v = 0;
+            if (x->n < x->wanted && !store_scan(s->store, &scan)) scan.from.v = 0;
+        }
+        v->cursors[i] = scan.from;
+    }
+    note_deleted(s, v, scan.deleted);
+}
+
+/* Sets `best` to the `n` keys of the sample with the highest ranks, highest first. */
+static void select_best(const struct sample *x, const struct sampled **best, uint32_t n)
+{
+    for (uint32_t i = 0; i < x->n; i++) {
+        const struct sampled *k = &x->keys[i];
+        if (i >= n && k->rank <= best[n - 1]->rank) continue;
+        uint32_t at = i < n ? i : n - 1;
+        for (; at > 0 && best[at - 1]->rank < k->rank; at--)
+            best[at] = best[at - 1];
+        best[at] = k;
+    }
+}
+
+static void find_candidates(struct shard *s, struct victims *v)
+{
+    const struct sampled *best[CANDIDATES_MAX];
+    struct sample x;
+
+    x.s = s;
+    x.needs_ttl = needs_ttl(s);
+    x.uses_history = uses_history(s);
+    x.n = 0;
+    if (x.uses_history) (void)history_advance(s->history, store_count(s->store), s->now);
+    sample_keys(s, v, &x);
+    for (uint32_t i = 0; x.uses_history && i < x.n; i++)
+        x.keys[i].rank = history_coldness(s->history, x.keys[i].hash);
+
+    const uint32_t n = (x.n + CANDIDATE_PART - 1) / CANDIDATE_PART;
+    select_best(&x, best, n);
+    v->candidates.len = v->next = 0;
+    for (uint32_t i = 0; i < n; i++) {
+        buf_put_u64(&v->candidates, best[i]->rank);
+        buf_put_blob(&v->candidates, best[i]->key);
+    }
+}
+
+/* ---- the search ---- */
+
+static bool take_candidate(struct shard *s, struct victims *v, struct victim *out)
+{
+    struct cursor in = cursor_of(buf_bytes(&v->candidates));
+    struct bytes key;
+    uint64_t rank;
+    bool found = false;
+
+    if (v->next == v->candidates.len) return false;
+    in.at += v->next;
+    while (!found && get_u64(&in, &rank) && get_blob(&in, &key))
+        found = take(s, key, rank, out);
+    v->next = v->candidates.len - cursor_left(&in);
+    return found;
+}
+
+/* Takes the key that expires first. The index also lists hashes of which only a field has a
+ * TTL. Such a hash is not eligible, and hides the keys after it, as a locked key does. */
+static enum victim_search take_from_index(struct shard *s, struct victim *out)
+{
+    uint32_t steps = INDEX_STEPS;
+    struct bytes key;
+
+    if (!store_due(s->store, (struct wall){INT64_MAX}, &steps, &key))
+        return steps > 0 ? VICTIM_NONE : VICTIM_LATER;
+    if (take(s, key, 0, out)) return VICTIM_FOUND;
+    return store_ttls(s->store).keys == 0 ? VICTIM_NONE : VICTIM_LATER;
+}
+
+enum victim_search victims_next(struct shard *s, struct victims *v, struct victim *out)
+{
+    if (s->limit.policy == EVICT_NONE || store_count(s->store) == 0) return VICTIM_NONE;
+    if (needs_ttl(s) && (s->limit.policy == EVICT_VOLATILE_TTL || v->from_index > 0)) {
+        const enum victim_search search = take_from_index(s, out);
+        if (search == VICTIM_NONE)
+            v->from_index = 1;
+        else if (v->from_index > 0)
+            v->from_index--;
+        if (search != VICTIM_LATER) return search;
+    }
+    if (take_candidate(s, v, out)) return VICTIM_FOUND;
+    find_candidates(s, v);
+    if (take_candidate(s, v, out)) return VICTIM_FOUND;
+    if (!needs_ttl(s)) return VICTIM_LATER;
+    v->from_index = CANDIDATES_MAX;
+    return take_from_index(s, out);
+}

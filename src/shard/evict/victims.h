@@ -1,0 +1,47 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Chooses the keys to evict, which are called victims.
+ *
+ * A key is eligible unless a transaction has locked it, or its prefix is moving to another
+ * keyspace. Under a volatile policy, the key must also have a TTL. Locks and request ids
+ * are system items, not keys, so they are never evicted.
+ *
+ * The leader scans a sample of eligible keys, and keeps the coldest quarter as candidates.
+ * A candidate is checked again when it is needed, and is dropped if it has been used since
+ * the scan. The sample comes from several cursors that circle through the key order. One
+ * cursor would not do, because keys with the same hash tag are adjacent and may all be hot.
+ *
+ * If a sample has no key with a TTL, the volatile policies take the keys that expire first
+ * from the store's expiry index. volatile-ttl always prefers that index. */
+#pragma once
+
+#include "shard/shard.h"
+
+enum { VICTIMS_CURSORS = 4 };
+
+struct victims {
+    struct key_place cursors[VICTIMS_CURSORS];
+    /* The candidates, coldest first, each as a u64 rank and a blob, the key. Those before
+     * offset `next` have been used. */
+    struct buf candidates;
+    size_t next;
+    uint32_t from_index; /* The number of victims to take from the expiry index next. */
+    /* The deleted keys that scans have passed since the last requested checkpoint. */
+    uint64_t deleted;
+};
+
+struct victim {
+    struct bytes key; /* Valid until the next call of victims_next(). */
+    enum item_type type;
+    uint64_t bytes; /* The key's data size, without the pages of a collection. */
+};
+
+enum victim_search {
+    VICTIM_FOUND = 1,
+    VICTIM_LATER, /* No key was found, but another search may find one. */
+    VICTIM_NONE,  /* The policy may evict none of the committed keys. */
+};
+
+void victims_init(struct victims *v, struct mem *mem);
+void victims_free(struct victims *v);
+/* Searches for the next key to evict, with a limited amount of work. */
+enum victim_search victims_next(struct shard *s, struct victims *v, struct victim *out);

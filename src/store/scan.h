@@ -1,0 +1,27 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Visits a run of adjacent items with one search. store_walk() searches all layers again
+ * for each item, and has no limit on the deleted items that it passes. */
+#pragma once
+
+#include "store/store.h"
+
+struct store_scan {
+    /* Where the scan begins. Afterwards, where the next scan continues. A scan stays within
+     * the user keys or within the pages. */
+    struct key_place from;
+    /* The remaining work. Each item takes one step, also a deleted one. A long key or a
+     * large value that is read from the storage engine takes more. */
+    int64_t steps;
+    /* Omit items that have only an uncommitted version, which saves sorting the overlay. */
+    bool omits_new;
+    uint64_t deleted; /* Increased by the number of deleted items that were passed. */
+    /* Returns false to end the scan. The arguments are valid until the next lookup or
+     * change, neither of which visit() may make. */
+    bool (*visit)(void *ctx, struct key_place place, struct bytes key,
+                  const struct item *item);
+    void *ctx;
+};
+
+/* Calls scan->visit() for the newest version of each item, and stops only between two
+ * places. Returns false if the scan has passed the last item. */
+bool store_scan(struct store *s, struct store_scan *scan);

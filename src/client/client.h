@@ -312,6 +312,8 @@ void observe_reads(struct server *s, struct client_ctx *c, const struct command 
 /* These two functions execute SELECT and SWAPDB. */
 void database_select(struct server *s, struct client *c, struct bytes number);
 void database_swap(struct server *s, struct client *c, const struct bytes *args);
+/* Executes MIRROR SWAPDB. */
+void database_swap_mirror(struct server *s, struct client *c, const struct bytes *args);
 /* Returns the database that the client's next command uses. */
 static inline uint8_t client_database(const struct client *c)
 {

@@ -54,7 +54,27 @@ void database_swap(struct server *s, struct client *c, const struct bytes *args)
         client_ctx_error_code(s, &c->client_ctx,
                               s->meta.founded ? ERROR_DB_VERSION : ERROR_NOLEADER);
     else
-        keyspace_swap(s, &c->client_ctx, databases);
+        keyspace_swap(s, &c->client_ctx,
+                      &(struct meta_command){.kind = META_COMMAND_SWAP,
+                                             .databases = {databases[0], databases[1]}});
+}
+
+void database_swap_mirror(struct server *s, struct client *c, const struct bytes *args)
+{
+    uint8_t first, second;
+
+    if (!c->client_ctx.imports)
+        client_ctx_error_code(s, &c->client_ctx, ERROR_NOT_IMPORT);
+    else if (database_read(args[2], &first) != ERROR_NONE ||
+             database_read(args[3], &second) != ERROR_NONE)
+        client_ctx_error_code(s, &c->client_ctx, ERROR_DB_INDEX);
+    else if (meta_keyspace_named(&s->meta, args[4]) == NULL)
+        client_ctx_error_code(s, &c->client_ctx, ERROR_NOKEYSPACE);
+    else
+        keyspace_swap(s, &c->client_ctx,
+                      &(struct meta_command){.kind = META_COMMAND_SWAP_MIRROR,
+                                             .databases = {first, second},
+                                             .name = args[4]});
 }
 
 /* ---- the lookup, which is a task with an empty reply ---- */

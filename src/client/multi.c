@@ -206,6 +206,7 @@ static void exec_submit(struct server *s, struct client *c)
         .dedup = client_ctx_dedup(&c->client_ctx),
         .caller = c->queue_asks_caller ? caller_encode(s, &c->client_ctx)
                                        : (struct bytes){NULL, 0},
+        .imports = c->client_ctx.imports,
         .n_watches = c->client_ctx.n_watches,
         .n_commands = c->n_queued,
     };

@@ -32,6 +32,7 @@ void session_reset(struct server *s, struct client *c)
     auth_begin(s, c);
     c->client_ctx.reply_off = c->reply_skip_next = false;
     c->client_ctx.no_evict = c->no_touch = false;
+    c->client_ctx.imports = false;
     c->client_ctx.shown = SHOWN_NOTHING;
     c->client_ctx.session = false;
     c->client_ctx.n_positions = 0;
@@ -142,6 +143,7 @@ static void other(struct server *s, struct client *c, const struct command *comm
     case COMMAND_WATCH: watch_command(s, c, command, args, n_args); return;
     case COMMAND_SELECT: database_select(s, c, args[1]); return;
     case COMMAND_SWAPDB: database_swap(s, c, args); return;
+    case COMMAND_MIRROR_SWAPDB: database_swap_mirror(s, c, args); return;
     case COMMAND_WAIT: wait_begin(s, &c->client_ctx, args); return;
     case COMMAND_WAITAOF: waitaof_begin(s, &c->client_ctx, args); return;
     case COMMAND_MONITOR: monitor_begin(s, &c->client_ctx); return;
@@ -255,6 +257,7 @@ bool session_waits_for_all(const struct client *c, const struct command *command
     case COMMAND_SHUTDOWN:
     case COMMAND_WAITAOF:
     case COMMAND_SWAPDB:
+    case COMMAND_MIRROR_SWAPDB:
     case COMMAND_FAILOVER:
     case COMMAND_KEYSPACE_CREATE:
     case COMMAND_KEYSPACE_ALTER:

@@ -108,11 +108,29 @@ static void unknown_command(struct server *s, struct client *c, const struct byt
     buf_free(&text);
 }
 
+/* Replies to the handshake of a Redis replica, and returns whether `name` is part of it.
+ * After a live migration, the old Redis server is configured as a replica of sennit, which
+ * makes it read-only. After NOMASTERLINK, Redis keeps its data and retries once a second.
+ * After any other error, Redis retries immediately. */
+static bool reply_replica(struct server *s, struct client *c, struct bytes name)
+{
+    if (bytes_equal_nocase(name, "replconf"))
+        client_ctx_simple(s, &c->client_ctx, "OK");
+    else if (bytes_equal_nocase(name, "psync"))
+        client_ctx_error(s, &c->client_ctx,
+                         "NOMASTERLINK PSYNC is not supported: a Redis server can't "
+                         "replicate from sennit; copy the data with `sennit export`");
+    else
+        return false;
+    return true;
+}
+
 void unknown_reply(struct server *s, struct client *c, const struct bytes *args,
                    uint32_t n_args)
 {
     const struct command *container;
 
+    if (reply_replica(s, c, args[0])) return;
     for (size_t i = 0; i < sizeof absent / sizeof *absent; i++)
         if (reply_absent(s, c, &absent[i], args, n_args)) return;
     (void)command_find(args, n_args, &container);

@@ -196,7 +196,8 @@ void keyspace_change(struct server *s, struct client_ctx *c,
                      uint32_t n_args);
 /* Runs SWAPDB for a client, and replies when the other servers have applied the
  * change. */
-void keyspace_swap(struct server *s, struct client_ctx *c, const uint8_t databases[2]);
+void keyspace_swap(struct server *s, struct client_ctx *c,
+                   const struct meta_command *order);
 /* Records a refused keyspace creation, if the metadata effect `e` that was just applied
  * contains one. */
 void keyspaces_note(struct server *s, const struct effect *e);

@@ -168,14 +168,13 @@ static const struct task_kind change_kind = {
     .end = change_end,
 };
 
-void keyspace_swap(struct server *s, struct client_ctx *c, const uint8_t databases[2])
+void keyspace_swap(struct server *s, struct client_ctx *c,
+                   const struct meta_command *order)
 {
-    const struct meta_command order = {.kind = META_COMMAND_SWAP,
-                                       .databases = {databases[0], databases[1]}};
     struct change *w = task_new(s, c, &change_kind);
 
     w->kind = SWAP;
-    task_call(s, &w->task, request_meta_command(s, c->resp, &order));
+    task_call(s, &w->task, request_meta_command(s, c->resp, order));
     task_start(s, &w->task);
 }
 

@@ -694,7 +694,8 @@ void reconcile_evaluate(struct server *s, struct server_id from, const struct by
         meta_database_make(&s->meta, &judge, o.databases[0], change, reply);
         return;
     case META_COMMAND_SWAP:
-        meta_database_swap(&s->meta, o.databases, change, reply);
+    case META_COMMAND_SWAP_MIRROR:
+        meta_database_swap(&s->meta, o.databases, o.name, change, reply);
         return;
     case META_COMMAND_FORCE:
     case META_COMMAND_HOME:

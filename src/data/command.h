@@ -214,6 +214,8 @@ struct command_call {
     /* Whether the command may emit effects. If false, as on a follower, an expired key
      * reads as absent but is not deleted. */
     bool may_write;
+    /* An import sent the command (CLIENT IMPORT), so no key or hash field is expired. */
+    bool imports;
     /* Maximum number of keys that one SCAN or RANDOMKEY call examines. The limit for KEYS
      * is a multiple of this. */
     uint32_t steps_max;
@@ -250,6 +252,12 @@ struct command_call {
      * surrounding EXEC. This happens, for example, when sennit aborts a script. */
     bool *stopped;
 };
+
+/* Returns the time against which the command compares expiry times. */
+static inline struct wall call_expiry_time(const struct command_call *call)
+{
+    return call->imports ? (struct wall){0} : call->now;
+}
 
 /* Returns the current size of the reply in bytes. The size includes a large value that
  * `far` refers to and that is not copied into the reply buffer. */

@@ -32,7 +32,7 @@ bool eval_key_find(const struct command_call *call, struct bytes key, struct ite
     const struct view *view = call->view;
 
     if (LIKELY(view->find(view->ctx, key, out))) {
-        if (LIKELY(!item_is_over(out, call->now))) return true;
+        if (LIKELY(!item_is_over(out, call_expiry_time(call)))) return true;
         if (call->may_write) emit_expiry(view, key, out, call->now);
     }
     if (UNLIKELY(call->events != NULL)) event_miss(call, key);
@@ -446,7 +446,7 @@ static void run_command(const void *arg)
     const struct command_call *call = arg;
     const struct command *c = call->command;
 
-    check(call->may_write || !(c->flags & CF_WRITE));
+    check(call->may_write || !(c->flags & CF_WRITE) || command_is_script(c));
 
     check(command_arity_ok(c, call->n_args) || (c->flags & CF_FANOUT));
     if (!keys_fit(call)) {

@@ -84,7 +84,8 @@ enum system_kind {
     SYSTEM_AGREED = 7,
     /* Marks a deleted collection whose storage pages are not all freed yet. */
     SYSTEM_DEAD = 8,
-    SYSTEM_SIZE = 9, /* The shard's data size (src/shard/evict/size.h). */
+    SYSTEM_SIZE = 9,    /* The shard's data size (src/shard/evict/size.h). */
+    SYSTEM_MIRROR = 10, /* The position of an import (src/shard/mirror.h). */
     SYSTEM_KIND_END,
 };
 enum { SYSTEM_KEY_MAX = 256, SYSTEM_META_MAX = 32, SYSTEM_VALUE_MAX = 8 * 1024 };
@@ -239,6 +240,8 @@ struct view {
     struct error_keyspace (*keyspace)(void *ctx);
     /* Evaluates LOCK and FENCE. NULL if the shard does not support locks. */
     void (*lock)(void *ctx, const struct command_call *call);
+    /* Evaluates the MIRROR commands. May be NULL. */
+    void (*mirror)(void *ctx, const struct command_call *call);
     /* Called when a script or SORT accesses a key that is not among the request's
      * arguments. Returns ERROR_NONE, or the reason why the command must stop. */
     enum error_code (*touch)(void *ctx, struct bytes key, bool writes);

@@ -10,6 +10,7 @@ core_sources += files(
     'item.c',
     'keyless.c',
     'lock.c',
+    'mirror.c',
     'number.c',
     'synopsis.c',
     'collection/batch.c',

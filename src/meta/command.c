@@ -236,12 +236,13 @@ static const struct meta_keyspace *named(const struct meta *m, struct bytes name
 
 /* Returns whether changing a keyspace's options from `a` to `b` affects the Raft
  * membership or quorum rules of its shards. Such a change takes effect only after each
- * shard has changed its Raft configuration. */
+ * shard has changed its Raft configuration. MIRROR counts too, because the new
+ * configuration makes every later leader follow the new value (shard/mirror.h). */
 static bool targets_differ(const struct policy *a, const struct policy *b)
 {
     return a->mode != b->mode || a->ack != b->ack || a->durability != b->durability ||
            a->failover != b->failover || a->replicas != b->replicas ||
-           a->learners != b->learners || !regions_equal(a, b);
+           a->learners != b->learners || !regions_equal(a, b) || a->mirror != b->mirror;
 }
 
 /* Updates the shard records of a keyspace whose options changed from `old` to `now`, if
@@ -549,10 +550,21 @@ static bool may_swap(const struct meta *m, uint32_t database, struct reply *repl
 }
 
 void meta_database_swap(const struct meta *m, const uint32_t databases[2],
-                        struct meta_change *out, struct reply *reply)
+                        struct bytes first, struct meta_change *out, struct reply *reply)
 {
+    const bool imports = first.len > 0;
+
     if (!may_swap(m, databases[0], reply) || !may_swap(m, databases[1], reply)) return;
-    for (uint32_t i = 0; i < 2; i++) {
+    for (uint32_t i = 0; i < m->n_keyspaces; i++) {
+        const uint8_t database = meta_database_of(m, m->keyspaces[i]);
+        if (database != databases[0] && database != databases[1]) continue;
+        if (m->keyspaces[i]->policy.mirror == imports) continue;
+        reply_error(reply, error_row(imports ? ERROR_NOT_MIRROR : ERROR_MIRROR)->text);
+        return;
+    }
+    const bool is_done = imports &&
+                         meta_keyspace_named(m, first) != m->databases[databases[0]];
+    for (uint32_t i = 0; i < 2 && !is_done; i++) {
         if (m->databases[databases[i]] == NULL) continue;
         struct meta_keyspace k = *m->databases[databases[i]];
         k.policy.database = (uint8_t)databases[1 - i];

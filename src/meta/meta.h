@@ -451,9 +451,10 @@ void meta_alter(const struct meta *m, const struct meta_judge *judge,
 void meta_database_make(const struct meta *m, const struct meta_judge *judge,
                         uint32_t database, struct meta_change *out, struct reply *reply);
 /* Evaluates SWAPDB. Replies with the id of keyspace `default`, so that the caller can
- * wait for completion in the same way as after a KEYSPACE ALTER of that keyspace. */
+ * wait for completion in the same way as after a KEYSPACE ALTER of that keyspace. For
+ * MIRROR SWAPDB, `first` names the keyspace that must be in databases[0]; else it is empty. */
 void meta_database_swap(const struct meta *m, const uint32_t databases[2],
-                        struct meta_change *out, struct reply *reply);
+                        struct bytes first, struct meta_change *out, struct reply *reply);
 /* Appends to `out` the metadata updates that make the keyspace `old` active and create
  * its shards. The keyspace need not be in `m` yet. */
 void meta_activate(const struct meta *m, const struct meta_judge *judge,

@@ -159,7 +159,7 @@ static const struct policy_option options[OPTION_END] = {
          "- `volatile-ttl`: the keys that expire first.\n\n"
          "The names of Redis, such as `noeviction` and `allkeys-lru`, also work."},
     [OPTION_MIRROR] =
-        {"MIRROR", UINT8_MAX, "",
+        {"MIRROR", IN(RAFT) | IN(PRIMARY), "MODE primary or raft",
          "With `yes`, the keyspace follows another database, as during `sennit import "
          "--follow`. Writes of other clients fail with READONLY, and keys are removed "
          "neither by expiry nor by eviction."},

@@ -49,7 +49,8 @@ enum fanout_kind {
     FAN_LOCKS,
     FAN_DBSIZE,
     FAN_RANDOMKEY,
-    FAN_FLUSH
+    FAN_FLUSH,
+    FAN_MIRROR, /* MIRROR WRITTEN and MIRROR RESET, which add up the shards' replies. */
 };
 
 struct fanout_shard {
@@ -65,6 +66,7 @@ struct fanout {
     enum command_id command;
     enum fanout_kind kind;
     uint8_t database; /* The client's database. */
+    bool imports;     /* The client has sent CLIENT IMPORT ON. */
     /* Holds a copy of the command's arguments. `args` points into this buffer. */
     struct buf text;
     struct bytes *args;
@@ -141,7 +143,8 @@ static void shards_list(struct server *s, struct fanout *f, uint32_t from,
                         const struct meta_keyspace *only)
 {
     const struct meta *m = &s->meta;
-    const bool tells_keys = f->kind != FAN_FLUSH && f->kind != FAN_LOCKS;
+    const bool tells_keys = f->kind != FAN_FLUSH && f->kind != FAN_LOCKS &&
+                            f->kind != FAN_MIRROR;
 
     f->shards = mem_alloc(s->mem, m->n_shards * sizeof *f->shards);
     uint32_t n = 0;
@@ -203,15 +206,16 @@ static void part_submit(struct server *s, struct fanout *f, const struct bytes *
      * version. Other replies are parsed here as RESP2. */
     const uint8_t resp = f->kind == FAN_LOCKS ? f->task.resp : 2;
     struct request *r = request_new(s, FORWARD_COMMANDS, shard->group, resp);
-    struct forward head = {.kind = FORWARD_COMMANDS, .resp = resp, .n_commands = 1};
+    struct forward head = {
+        .kind = FORWARD_COMMANDS, .resp = resp, .imports = f->imports, .n_commands = 1};
 
     if (f->kind != FAN_FLUSH && f->kind != FAN_DBSIZE)
         head.caller = caller_encode(s, f->task.answer->client_ctx);
     forward_encode(&r->body, &head);
     forward_put_command(&r->body, args, n_args);
-    r->writes = f->kind == FAN_FLUSH;
+    r->writes = (command_row(f->command)->flags & CF_WRITE) != 0;
     r->reads_only = !r->writes;
-    r->at_leader = f->kind == FAN_LOCKS;
+    r->at_leader = f->kind == FAN_LOCKS || f->kind == FAN_MIRROR || f->imports;
     r->read = shard->read;
     r->maxlag_ms = shard->maxlag_ms;
     task_call(s, &f->task, r);
@@ -279,6 +283,7 @@ static void part_begin(struct server *s, struct fanout *f)
             part_submit(s, f, f->kind == FAN_DBSIZE ? &dbsize : &randomkey, 1);
         return;
     case FAN_FLUSH: flush_submit(s, f); return;
+    case FAN_MIRROR: part_submit(s, f, f->args, f->n_args); return;
     }
 }
 
@@ -631,6 +636,25 @@ static bool flush_begin(struct server *s, struct fanout *f)
             return task_fail(&f->task, named ? ERROR_NOKEYSPACE : ERROR_NOLEADER);
     }
     shards_list(s, f, 0, only);
+    /* The shards check this too, but by then the earlier shards would be empty. */
+    for (uint32_t i = 0; i < f->n_shards; i++)
+        if (keyspace_of_group(&s->meta, f->shards[i].group)->policy.mirror != f->imports)
+            return task_fail(&f->task, f->imports ? ERROR_NOT_MIRROR : ERROR_MIRROR);
+    return false;
+}
+
+/* Prepares MIRROR WRITTEN keyspace or MIRROR RESET keyspace. */
+static bool mirror_begin(struct server *s, struct fanout *f)
+{
+    const struct meta_keyspace *only = meta_keyspace_named(&s->meta, f->args[2]);
+
+    if (s->meta.cluster.feature < META_FEATURE_MIRROR)
+        return task_fail(&f->task, ERROR_IMPORT_VERSION);
+    if (only == NULL || only->state != KEYSPACE_ACTIVE)
+        return task_fail(&f->task, ERROR_NOKEYSPACE);
+    if (only->policy.mode != MODE_RAFT && only->policy.mode != MODE_PRIMARY)
+        return task_fail(&f->task, ERROR_NOT_MIRROR);
+    shards_list(s, f, 0, only);
     return false;
 }
 
@@ -669,6 +693,9 @@ static bool fanout_prepare(struct server *s, struct fanout *f)
     case FAN_FLUSH:
         if (flush_begin(s, f)) return true;
         break;
+    case FAN_MIRROR:
+        if (mirror_begin(s, f)) return true;
+        break;
     case FAN_KEYS: return keys_begin(s, f);
     case FAN_DBSIZE:
     case FAN_RANDOMKEY: shards_list(s, f, 0, NULL); break;
@@ -686,6 +713,8 @@ static enum fanout_kind kind_of(enum command_id command)
     case COMMAND_KEYS: return FAN_KEYS;
     case COMMAND_LOCK_LIST: return FAN_LOCKS;
     case COMMAND_DBSIZE: return FAN_DBSIZE;
+    case COMMAND_MIRROR_WRITTEN:
+    case COMMAND_MIRROR_RESET: return FAN_MIRROR;
     case COMMAND_RANDOMKEY: return FAN_RANDOMKEY;
     }
     check(command == COMMAND_FLUSHALL || command == COMMAND_FLUSHDB ||
@@ -743,6 +772,7 @@ static bool fanout_step(struct server *s, struct task *t)
     case FAN_SCAN:
     case FAN_KEYS:
     case FAN_LOCKS: return walk_step(s, f);
+    case FAN_MIRROR:
     case FAN_DBSIZE: return dbsize_step(s, f);
     case FAN_RANDOMKEY: return randomkey_step(s, f);
     case FAN_FLUSH: break;
@@ -777,7 +807,9 @@ void fanout_begin(struct server *s, struct client_ctx *c, const struct command *
     f->command = command->id;
     f->kind = kind;
     f->database = c->database;
-    const bool all = kind == FAN_FLUSH || kind == FAN_RANDOMKEY || kind == FAN_LOCKS;
+    f->imports = c->imports;
+    const bool all = kind == FAN_FLUSH || kind == FAN_RANDOMKEY || kind == FAN_LOCKS ||
+                     kind == FAN_MIRROR;
     f->slots = all ? (struct slot_range){0, SLOTS} : slots;
     f->text = buf_new(s->mem);
     f->keys = buf_new(s->mem);

@@ -194,6 +194,7 @@ struct client_ctx {
     bool awaits_space;         /* A request waits until its reply fits (reply_flow.h). */
     bool has_input;            /* Further commands have arrived and await parsing. */
     bool send_blocked; /* The socket accepts no more bytes until the client reads. */
+    bool imports;      /* CLIENT IMPORT is on. */
     bool no_evict;     /* CLIENT NO-EVICT is on. */
 
     /* The next fields track the client's unfinished requests, and the log positions that

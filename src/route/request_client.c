@@ -49,6 +49,7 @@ static struct request *request_of_command(struct server *s, struct client_ctx *c
     const struct forward f = {.kind = FORWARD_COMMANDS,
                               .resp = c->resp,
                               .dedup = client_ctx_dedup(c),
+                              .imports = c->imports,
                               .caller = command_asks_caller(command)
                                             ? caller_encode(s, c)
                                             : (struct bytes){NULL, 0},
@@ -58,7 +59,7 @@ static struct request *request_of_command(struct server *s, struct client_ctx *c
     r->origin = FROM_CLIENT;
     r->writes = (command->flags & CF_WRITE) != 0;
     r->reads_only = !r->writes;
-    r->at_leader = (command->flags & CF_LOCK) != 0;
+    r->at_leader = (command->flags & CF_LOCK) != 0 || c->imports;
     const uint64_t patience_ms = shard_patience(command, args, n_args);
     r->waits = patience_ms > 0;
     r->deadline.ns += patience_ms * MS_NS;
@@ -123,6 +124,7 @@ static inline enum shard_refusal run_here(struct server *s, const struct call_he
         .caller = UNLIKELY(c->restricted) && command_reaches_keys(call->command)
                       ? caller_of_client(s, c)
                       : NULL,
+        .imports = c->imports,
         .writer.client = request_client_id(c),
         .lent = s->route->lent,
         .lent_at = s->route->lent_at,

@@ -25,8 +25,10 @@ void decoded_free(struct server *s, struct decoded *d)
 
 bool decode(struct server *s, struct forward f, struct decoded *d)
 {
-    *d = (struct decoded){
-        .n = f.n_commands, .n_watches = f.n_watches, .caller = f.caller};
+    *d = (struct decoded){.n = f.n_commands,
+                          .n_watches = f.n_watches,
+                          .caller = f.caller,
+                          .imports = f.imports};
     struct forward count = f;
     struct forward_watch w;
     for (uint32_t i = 0; i < f.n_watches; i++)
@@ -173,6 +175,7 @@ struct shard_request shard_request_of(struct server *s, const struct decoded *d,
         .exec = r->kind == FORWARD_EXEC,
         .outbox = route_outbox(s),
         .caller = caller_of(s, d, r),
+        .imports = d->imports,
         .writer = writer_of(r),
         .lent = s->route->lent,
         .lent_at = s->route->lent_at,

@@ -8,6 +8,7 @@
 #include "shard/corruption.h"
 #include "shard/evict/admit.h"
 #include "shard/keyspace_error.h"
+#include "shard/mirror.h"
 #include "shard/multi/site.h"
 
 static bool shows_uncommitted(const struct shard *s)
@@ -432,6 +433,7 @@ void evaluation_open(struct shard *s)
         .database = view_database,
         .keyspace = view_keyspace,
         .lock = lock_run,
+        .mirror = mirror_run,
         .touch = view_touch,
         .await_memory = view_await_memory,
         .may_list = listing_check,

@@ -8,6 +8,7 @@
 #include "shard/corruption.h"
 #include "shard/evict/admit.h"
 #include "shard/evict/size.h"
+#include "shard/mirror.h"
 #include "shard/multi/site.h"
 #include "shard/repair.h"
 
@@ -152,7 +153,7 @@ bool shard_sees_deadline(struct shard *s, const struct shard_request *q)
     struct wall first;
     /* In MODE multi each replica treats a key as absent once its expiry time has passed,
      * without first logging a removal. */
-    if (s->site != NULL) return false;
+    if (s->site != NULL || s->limit.mirror) return false;
     if (!store_next_deadline(s->store, &first) || first.ms >= q->now.ms) return false;
 
     for (uint32_t i = 0; i < q->n_commands; i++) {
@@ -253,8 +254,15 @@ static bool refuse_too_large(struct shard *s, const struct shard_request *q,
     return true;
 }
 
-bool evaluation_run_commands(struct shard *s, const struct shard_request *q,
-                             struct reply *reply, bool may_write_now)
+/* Returns whether the reply at offset `at` is an error that undoes an import's transaction
+ * (M3 in mirror.h). */
+static bool fails_import(const struct shard_request *q, const struct buf *out, size_t at)
+{
+    return q->imports && (q->exec || q->claims) && at < out->len && out->at[at] == '-';
+}
+
+static bool run_commands(struct shard *s, const struct shard_request *q,
+                         struct reply *reply, bool may_write_now)
 {
     const uint64_t from = command_reply_bytes(reply, q->far);
     s->request = q;
@@ -276,6 +284,7 @@ bool evaluation_run_commands(struct shard *s, const struct shard_request *q,
             .far = q->far,
             .reply_from = from,
             .may_write = may_write_now,
+            .imports = q->imports,
             .steps_max = 4096,
             .strict = s->site != NULL && s->site->strict,
             .many_write = s->site != NULL,
@@ -289,6 +298,7 @@ bool evaluation_run_commands(struct shard *s, const struct shard_request *q,
         s->reads_at.ms = (q->commands[i]->flags & CF_WRITE) != 0 ? 0 : q->now.ms;
         if (UNLIKELY(s->events != NULL)) event_next_command(s->events);
         command_run(&call);
+        stopped |= fails_import(q, reply->out, at);
         /* A command in a shared entry stops only to wait for memory, and has then changed
          * nothing. The entry's other requests must not be undone. */
         if (UNLIKELY(stopped) && s->shares)
@@ -306,6 +316,30 @@ bool evaluation_run_commands(struct shard *s, const struct shard_request *q,
     s->request = NULL;
     if (UNLIKELY(s->events != NULL) && !may_write_now) notifications_hold(s, false);
     return !stopped;
+}
+
+/* Runs a request that the rules in mirror.h concern. */
+static bool run_in_mirror(struct shard *s, const struct shard_request *q,
+                          struct reply *reply, bool may_write_now)
+{
+    const enum error_code refusal = shard_mirror_refusal(s, q);
+    const uint64_t before = s->view.entry_bytes(s);
+
+    if (refusal != ERROR_NONE) {
+        shard_reply_error(s, reply, refusal, NULL);
+        return false;
+    }
+    if (!run_commands(s, q, reply, may_write_now && q->imports == s->limit.mirror))
+        return false;
+    if (s->view.entry_bytes(s) != before) mirror_note_effects(s, q);
+    return true;
+}
+
+bool evaluation_run_commands(struct shard *s, const struct shard_request *q,
+                             struct reply *reply, bool may_write_now)
+{
+    return UNLIKELY(mirror_is_involved(s, q)) ? run_in_mirror(s, q, reply, may_write_now)
+                                              : run_commands(s, q, reply, may_write_now);
 }
 
 bool evaluation_run(struct shard *s, const struct shard_request *q, struct reply *reply,
@@ -674,6 +708,8 @@ enum shard_refusal evaluation_may_run(struct shard *s, const struct shard_reques
 {
     enum shard_refusal refusal = may_serve(s);
     if (refusal == SHARD_TAKEN) refusal = may_see(s, q);
+    if (refusal == SHARD_TAKEN && UNLIKELY(mirror_is_involved(s, q)))
+        refusal = mirror_may_run(s, q);
     if (refusal != SHARD_TAKEN) return refusal;
     if (close_refuses(s, q)) return SHARD_CLOSED;
     if (calls_stale_function(s, q)) return SHARD_BEHIND;
@@ -790,7 +826,7 @@ enum shard_refusal shard_watch(struct shard *s, const struct shard_request *q,
     const enum shard_refusal ends = watched_may_end(s, q);
     if (ends != SHARD_TAKEN) return ends;
     evaluation_begin(s, q->now);
-    for (uint32_t i = 0; s->site == NULL && i < q->n_watches; i++)
+    for (uint32_t i = 0; s->site == NULL && !s->limit.mirror && i < q->n_watches; i++)
         (void)command_expire(&s->view, q->watches[i].key, q->now);
     const bool lost = watches_lost(s, q);
     for (uint32_t i = 0; i < q->n_watches; i++)

@@ -3,14 +3,15 @@
  * pages of deleted collections, and of old request ids, a limited amount per entry. */
 #include "data/collection/field_ttl.h"
 #include "shard/corruption.h"
-#include "shard/shard_internal.h"
+#include "shard/mirror.h"
 
 enum { STAGED = 200 }; /* The number of changed items at which an entry is complete. */
 
 static bool is_due(struct shard *s, struct wall now)
 {
     struct wall first;
-    return store_next_deadline(s->store, &first) && first.ms < now.ms;
+    return !mirror_keeps_expired(s) && store_next_deadline(s->store, &first) &&
+           first.ms < now.ms;
 }
 
 void expiry_sweep_dead(struct shard *s, uint64_t staged_max)
@@ -66,7 +67,7 @@ bool shard_expire(struct shard *s, struct wall now, struct instant at)
     }
     /* A key expires only when `now` is after its expiry time, so look for expiry times up
      * to 1 ms before `now`. */
-    const struct wall due = {now.ms - 1};
+    const struct wall due = {mirror_keeps_expired(s) ? 0 : now.ms - 1};
     if (shard_remembered(s) == 0 && !store_due(s->store, due, &steps, &key))
         return is_due(s, now);
 

@@ -12,6 +12,7 @@ core_sources += files(
     'follower_read.c',
     'listing.c',
     'memory_use.c',
+    'mirror.c',
     'notifications.c',
     'position.c',
     'received.c',

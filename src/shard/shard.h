@@ -378,6 +378,9 @@ struct shard_config {
     /* Simulator bug: the shard serves key prefixes that are moving to another
      * keyspace. */
     bool bug_never_closed;
+    struct mirror_bugs { /* The mutants mirror_* (context/mutant.def). */
+        bool unchecked, expires, unfenced, untracked;
+    } mirror_bugs;
     /* Bug: a script may list keys although other shards can contain matching keys. */
     bool bug_lists_part;
     bool bug_lists_locked; /* Bug: a script's KEYS ignores transaction locks. */
@@ -483,6 +486,7 @@ struct shard_request {
     /* Reply like EXEC: with an array of replies, or with null if a watched key has
      * changed. */
     bool exec;
+    bool imports;     /* The client has sent CLIENT IMPORT ON (mirror.h). */
     uint8_t pressure; /* Bits of enum shard_pressure. */
     bool log_full;    /* The disk has no space for the WAL: refuse all writes. */
     /* Applies only if `log_full` is set: a little disk space is left, so refuse only
@@ -836,6 +840,11 @@ bool shard_is_tidying(const struct shard *s);
  * These are mainly request ids and closed key prefixes. While any exist, the server must
  * call shard_expire() to remove old request ids, even if no key has a TTL. */
 uint64_t shard_remembered(const struct shard *s);
+/* Returns the error for a client's write to a mirror or an import's write to another shard
+ * (mirror.h), or ERROR_NONE. A client's script may run in a mirror, where its write
+ * commands fail. */
+enum error_code shard_mirror_refusal(const struct shard *s,
+                                     const struct shard_request *q);
 /* Returns whether a background job of the storage engine, such as a checkpoint, is
  * running for this shard. */
 bool shard_busy(const struct shard *s);

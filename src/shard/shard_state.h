@@ -276,6 +276,9 @@ struct shard {
         struct instant at;
         struct log_index applied;
     } moments[2];
+    /* A term in which this leader has found that it need not record clients' writes
+     * (mirror.h). */
+    struct term untracked_term;
     struct log_index cleared; /* The last entry that may have deleted a key. */
     /* Maps the hash of a watched, absent key to its struct absent_key. */
     struct hmap absent_keys;

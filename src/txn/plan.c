@@ -68,6 +68,7 @@ struct plan *plan_new(struct server *s, const struct client_ctx *c, bool exec)
     p->limits = p->level_4 ? &limits_4 : &limits_3;
     p->resp = c->resp;
     p->exec = exec;
+    p->imports = c->imports;
     p->database = c->database;
     p->watches = buf_new(s->mem);
     p->watched_in = buf_new(s->mem);
@@ -348,6 +349,9 @@ static void put_planned(struct plan *p, enum joining how, plan_fn *planner,
     planner(p, call, &(struct reply){&told, p->resp});
     store_u32le(p->joins.at + begun - sizeof(uint32_t),
                 (uint32_t)((p->joins.len - begun) / sizeof(uint32_t)));
+    /* An import's transaction must not commit with a failed command (shard/mirror.h). */
+    if (p->imports && p->exec && !p->unknown && told.len > 0 && told.at[0] == '-')
+        p->failure = ERROR_IMPORT_FAILED;
     if (how != JOIN_STREAMS) buf_put_blob(&p->joins, buf_bytes(&told));
     buf_free(&told);
 }

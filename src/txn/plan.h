@@ -74,6 +74,7 @@ struct plan {
     const struct plan_limits *limits;
     uint8_t resp;
     bool exec; /* The plan is for an EXEC, so the client gets an array of replies. */
+    bool imports;                 /* The client has sent CLIENT IMPORT ON. */
     const struct command *origin; /* The client command that is being planned. */
     /* The client's commands and watches, encoded as in struct forward. */
     struct buf watches, commands;

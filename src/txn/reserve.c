@@ -191,6 +191,7 @@ static void ask(struct reserver *r, struct target *t, uint64_t wait_ms, int64_t 
         .n_commands = 1 + (part != NULL ? part->n_asked : 0),
         .dedup = buf_bytes(&p->dedup),
         .caller = buf_bytes(&p->caller),
+        .imports = p->imports,
     };
 
     if (t->number == 0) t->number = ++s->route->next_serial;

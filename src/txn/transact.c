@@ -304,6 +304,7 @@ static void ask(struct server *s, struct transaction *x, uint32_t i)
         .n_watches = part->n_watches + (prepares ? 0 : part->n_keys),
         .n_commands = part->n_commands + prepares,
         .caller = buf_bytes(&x->plan->caller),
+        .imports = x->plan->imports,
         .dedup = x->plan->writes || x->plan->unknown ? buf_bytes(&x->plan->dedup)
                                                      : (struct bytes){NULL, 0},
     };

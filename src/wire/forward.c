@@ -4,9 +4,12 @@
  *
  *    u64 id, u8 (kind + 16 * reply limit), u64 term,
  *    u8 (resp + 4 * follows + 8 * has caller + 16 * database), position, blob dedup,
- *    blob caller (only if the flag is set; not empty), varint n_watches, varint n_commands,
+ *    the caller (only if the flag is set), varint n_watches, varint n_commands,
  *    n_watches times:   blob key, u64 change
  *    n_commands times:  varint n_args (at least 1), then n_args blobs
+ *
+ * The caller is a blob that is not empty. If the client's connection has flags, the caller
+ * is instead an empty blob, u8 flags (1: import), and a blob that may be empty.
  *
  * The body of a MESSAGE_FORWARD_REPLY is u64 id, u8 status, u64 term, u32 leader,
  * position, and then the reply bytes up to the end of the message.
@@ -17,6 +20,7 @@
 enum { RESP_BITS = 4, RESP_MASK = (1 << RESP_BITS) - 1 };
 enum { KIND_BITS = 4, KIND_MASK = (1 << KIND_BITS) - 1, FOLLOWS_BIT = 4 };
 enum { CALLER_BIT = 8 };
+enum { CLIENT_IMPORTS = 1, CLIENT_FLAGS_ALL = CLIENT_IMPORTS };
 static_assert(FORWARD_KIND_END <= KIND_MASK + 1, "every kind must fit beside the limit");
 
 uint64_t forward_limit_bytes(uint8_t limit)
@@ -76,17 +80,23 @@ static bool get_position(struct cursor *in, struct forward_position *out)
 
 void forward_encode(struct buf *out, const struct forward *f)
 {
+    const uint8_t flags = f->imports * CLIENT_IMPORTS;
+    const bool has_caller = f->caller.len > 0 || flags != 0;
+
     check(is_valid(f));
 
     buf_put_u64(out, f->id);
     buf_put_u8(out, (uint8_t)(f->kind | (unsigned)f->flow.limit << KIND_BITS));
     buf_put_u64(out, f->term.v);
-    buf_put_u8(out,
-               (uint8_t)(f->resp | f->flow.follows * FOLLOWS_BIT |
-                         (f->caller.len > 0) * CALLER_BIT | f->database << RESP_BITS));
+    buf_put_u8(out, (uint8_t)(f->resp | f->flow.follows * FOLLOWS_BIT |
+                              has_caller * CALLER_BIT | f->database << RESP_BITS));
     put_position(out, &f->position);
     buf_put_blob(out, f->dedup);
-    if (f->caller.len > 0) buf_put_blob(out, f->caller);
+    if (flags != 0) {
+        buf_put_blob(out, BYTES_OF(""));
+        buf_put_u8(out, flags);
+    }
+    if (has_caller) buf_put_blob(out, f->caller);
     buf_put_varint(out, f->n_watches);
     buf_put_varint(out, f->n_commands);
 }
@@ -155,6 +165,17 @@ static bool skip_command(struct cursor *in)
     return true;
 }
 
+static bool get_caller(struct cursor *in, struct forward *f)
+{
+    uint8_t flags;
+
+    if (!get_blob(in, &f->caller)) return false;
+    if (f->caller.len > 0) return true;
+    if (!get_u8(in, &flags) || flags == 0 || flags > CLIENT_FLAGS_ALL) return false;
+    f->imports = (flags & CLIENT_IMPORTS) != 0;
+    return get_blob(in, &f->caller);
+}
+
 static bool get_head(struct cursor *in, struct forward *f)
 {
     uint8_t kind;
@@ -164,8 +185,7 @@ static bool get_head(struct cursor *in, struct forward *f)
     if (!get_u64(in, &f->term.v)) return false;
     if (!get_u8(in, &f->resp)) return false;
     if (!get_position(in, &f->position) || !get_blob(in, &f->dedup)) return false;
-    if ((f->resp & CALLER_BIT) != 0 && (!get_blob(in, &f->caller) || f->caller.len == 0))
-        return false;
+    if ((f->resp & CALLER_BIT) != 0 && !get_caller(in, f)) return false;
     if (!get_count(in, FORWARD_COMMANDS_MAX, &f->n_watches)) return false;
     if (!get_count(in, FORWARD_COMMANDS_MAX, &f->n_commands)) return false;
     f->database = f->resp >> RESP_BITS;

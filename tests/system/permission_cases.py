@@ -11,7 +11,7 @@ WITH_KEYS = {
          "expiretime pexpiretime persist dump txsize vget hgetall hkeys hvals hlen hrandfield "
          "lpop rpop llen scard smembers spop srandmember zcard zpopmin zpopmax zrandmember xlen "
          "pfadd geopos geohash sort_ro memory|usage object|encoding object|freq object|idletime "
-         "object|refcount xinfo|stream xinfo|groups lock|info",
+         "object|refcount xinfo|stream xinfo|groups lock|info mirror|position",
     "K 1": "set setnx getset append incrby decrby incrbyfloat getbit bitpos expire pexpire "
            "expireat pexpireat txfilter vdel hget hmget hexists hstrlen hdel hscan lpush "
            "rpush lpushx rpushx lindex sadd srem sismember smismember sscan zrem zscore zmscore "
@@ -21,7 +21,8 @@ WITH_KEYS = {
              "hincrby hincrbyfloat lrange lset ltrim lrem lpos zadd zincrby zcount zlexcount "
              "zrange zrevrange zrangebyscore zrevrangebyscore zrangebylex zrevrangebylex "
              "zremrangebyrank zremrangebyscore zremrangebylex xrange xrevrange xack geodist "
-             "xgroup|create xgroup|setid xgroup|createconsumer xgroup|delconsumer lock|renew",
+             "xgroup|create xgroup|setid xgroup|createconsumer xgroup|delconsumer lock|renew "
+             "mirror|advance",
     "K K": "del unlink exists touch mget rename renamenx copy lcs rpoplpush sinter sunion sdiff "
            "pfcount pfmerge watch",
     "K K K": "sinterstore sunionstore sdiffstore",
@@ -89,11 +90,13 @@ WITHOUT_KEYS = {
             "client|unblock cluster|keyslot echo failover function|delete function|load "
             "function|restore latency|history psubscribe script|debug script|exists script|load "
             "server|activate server|drain server|remove server|replace session|resume shutdown "
-            "ssubscribe subscribe",
+            "ssubscribe subscribe client|import",
     "none none": "acl|dryrun acl|setuser client|setinfo command|getkeys config|set publish "
                  "spublish",
     "other": "keyspace|check keyspace|digest keyspace|info sentinel|get-master-addr-by-name "
-             "sentinel|master sentinel|replicas sentinel|sentinels sentinel|slaves",
+             "sentinel|master sentinel|replicas sentinel|sentinels sentinel|slaves "
+             "mirror|written mirror|reset",
+    "0 1 other": "mirror|swapdb",
     "*": "keys config|get",
     "-1": "slowlog|get",
     "0": "select",

@@ -61,6 +61,9 @@ struct apply *apply_open(const struct import_options *options, const char *sourc
 void apply_close(struct apply *a);
 const char *apply_error(const struct apply *a);
 
+/* Marks a connection as an import's, so that it can write to mirrors. For link.prepare. */
+bool apply_mark_connection(struct link *l);
+
 /* Reads the stored position, from which apply_add() then continues. Does not disturb
  * another import. */
 MUST_USE enum apply_result apply_read(struct apply *a, struct apply_state *out);

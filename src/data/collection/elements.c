@@ -40,7 +40,7 @@ static void open_now(struct elements *e)
 
     collection_open(&e->c, value, &e->pages, e->call->reply->out->mem);
     e->c.tree.work = e->call->written;
-    e->past = field_ttl_count_past(&e->c, e->call->now);
+    e->past = field_ttl_count_past(&e->c, call_expiry_time(e->call));
 }
 
 static void open_again(struct elements *e)
@@ -55,7 +55,7 @@ static void open_again(struct elements *e)
 static void remove_expired(struct elements *e)
 {
     do {
-        field_ttl_emit_cut(e->call->view, e->key, e->call->now);
+        field_ttl_emit_cut(e->call->view, e->key, call_expiry_time(e->call));
         open_again(e);
     } while (e->past > 0 && hash_is_ordered(&e->c));
 }
@@ -154,7 +154,7 @@ bool elements_is_past(const struct elements *e, struct bytes key)
 {
     if (LIKELY(e->past == 0)) return false;
     const int64_t ms = field_ttl_deadline_ms(&e->c, key);
-    return ms != 0 && ms < e->call->now.ms;
+    return ms != 0 && ms < call_expiry_time(e->call).ms;
 }
 
 /* ---- Changes ---- */
@@ -223,7 +223,7 @@ void elements_add(struct elements *e, struct bytes name, struct bytes sum, int64
     if (LIKELY(!e->call->many_write) || !isfinite(part)) {
         const int64_t deadline_ms = elements_deadline_ms(e, name);
         elements_put(e, name, sum);
-        if (deadline_ms != 0 && deadline_ms >= e->call->now.ms)
+        if (deadline_ms != 0 && deadline_ms >= call_expiry_time(e->call).ms)
             elements_put_deadline(e, name, deadline_ms);
         return;
     }

@@ -121,7 +121,7 @@ static bool read_options(const struct command_call *call, struct options *o)
  * it. */
 static void apply_ttl(struct elements *e, struct bytes name, const struct options *o)
 {
-    if (o->ttl == FIELD_TTL_SET && o->expiry_ms <= e->call->now.ms)
+    if (o->ttl == FIELD_TTL_SET && o->expiry_ms <= call_expiry_time(e->call).ms)
         elements_remove(e, name);
     else if (o->ttl == FIELD_TTL_SET)
         elements_put_deadline(e, name, o->expiry_ms);
@@ -192,7 +192,7 @@ static void set_field(struct elements *e, struct bytes name, struct bytes value,
     elements_put(e, name, value);
     /* With KEEPTTL, restore the field's old expiry time, unless that time has passed. An
      * expired field counts as absent, so its TTL must not apply to the new value. */
-    if (kept_ms != 0 && kept_ms >= e->call->now.ms)
+    if (kept_ms != 0 && kept_ms >= call_expiry_time(e->call).ms)
         elements_put_deadline(e, name, kept_ms);
     apply_ttl(e, name, o);
 }

@@ -46,7 +46,7 @@ static int expire_field(struct elements *e, struct bytes name, unsigned conditio
 
     if (was_ms == NO_FIELD) return NO_FIELD;
     if (!eval_expire_applies(condition, was_ms > 0 ? was_ms : 0, when_ms)) return NOT_MET;
-    if (when_ms <= e->call->now.ms) {
+    if (when_ms <= call_expiry_time(e->call).ms) {
         elements_remove(e, name);
         return DELETED;
     }

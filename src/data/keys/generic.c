@@ -145,8 +145,8 @@ void eval_expire(const struct command_call *call)
         reply_int(call->reply, 0);
         return;
     }
-    if (when_ms <= call->now.ms && !may_clear(call, item.type)) return;
-    if (when_ms <= call->now.ms)
+    if (when_ms <= call_expiry_time(call).ms && !may_clear(call, item.type)) return;
+    if (when_ms <= call_expiry_time(call).ms)
         eval_key_clear(call, key, item.type);
     else
         eval_key_deadline(call, key, when_ms);

@@ -54,7 +54,7 @@ static bool walk_next(struct walk *w, struct bytes *key, struct item *item)
 
 static bool lives(const struct command_call *call, const struct item *item)
 {
-    return !item_is_over(item, call->now);
+    return !item_is_over(item, call_expiry_time(call));
 }
 
 static bool is_permitted(const struct command_call *call, struct bytes key)

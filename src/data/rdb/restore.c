@@ -158,7 +158,7 @@ static enum error_code deadline_read(const struct command_call *call, bool absol
 static enum error_code put(const struct command_call *call, const struct undumped *u,
                            int64_t deadline_ms)
 {
-    const bool past = deadline_ms != 0 && deadline_ms < call->now.ms;
+    const bool past = deadline_ms != 0 && deadline_ms < call_expiry_time(call).ms;
     const struct bytes key = call->args[1];
     struct gathered g = gathered_new(call);
     struct item old;
@@ -301,7 +301,7 @@ static enum error_code restore(const struct command_call *call, struct undumped 
 
 void eval_restore(const struct command_call *call)
 {
-    struct undumped u = {.now = call->now, .value = scratch_new(call)};
+    struct undumped u = {.now = call_expiry_time(call), .value = scratch_new(call)};
     const enum error_code o = restore(call, &u);
 
     if (u.unsupported[0] != 0)

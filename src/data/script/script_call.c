@@ -113,6 +113,8 @@ static enum error_code refusal(const struct script_run *r, const struct command 
     const bool publishes = c->id == COMMAND_PUBLISH || c->id == COMMAND_SPUBLISH;
     if (r->reads_only && ((c->flags & CF_WRITE) || publishes))
         return ERROR_LUA_READS_ONLY;
+    /* A script that can write runs without `may_write` only in a mirror. */
+    if (!r->call->may_write && (c->flags & CF_WRITE)) return ERROR_MIRROR;
     if (r->call->full != ERROR_NONE && command_may_grow(c, args, n_args))
         return r->call->full;
     if ((c->id == COMMAND_XREAD || c->id == COMMAND_XREADGROUP) &&

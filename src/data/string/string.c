@@ -249,7 +249,7 @@ void eval_getex(const struct command_call *call)
     if (expiry_is_time(o.expiry) && !expiry_read(call, &o, &deadline_ms)) return;
 
     if (!eval_reply_value(call, key, &old)) return;
-    if (expiry_is_time(o.expiry) && deadline_ms <= call->now.ms)
+    if (expiry_is_time(o.expiry) && deadline_ms <= call_expiry_time(call).ms)
         eval_key_clear(call, key, old.type);
     else if (expiry_is_time(o.expiry))
         eval_key_deadline(call, key, deadline_ms);

@@ -583,7 +583,7 @@ static enum shard_refusal try_command(struct server *s, struct attempt *t)
 
     if (refusal != SHARD_TAKEN) return refusal;
     const enum error_code o = in_paxos ? shard_may_block(shard, &t->request, t->call.type)
-                                       : ERROR_NONE;
+                                       : shard_mirror_refusal(shard, &t->request);
     if (o != ERROR_NONE) {
         shard_reply_error(shard, &t->reply, o, NULL);
         return SHARD_TAKEN;

@@ -1,0 +1,170 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Enforces the rules of a mirror, and stores the positions of imports. See mirror.h. */
+#include "shard/mirror.h"
+
+#include "meta/meta.h"
+
+enum write_record { RECORD_ABSENT, RECORD_UNWRITTEN, RECORD_WRITTEN };
+
+static const uint8_t record_key[] = {SYSTEM_MIRROR};
+
+static struct effect put_effect(struct bytes key, struct bytes value, bool exists)
+{
+    return (struct effect){.kind = EFFECT_PUT,
+                           .flags = EFFECT_SYSTEM | (exists ? 0 : EFFECT_CREATED),
+                           .type = ITEM_STRING,
+                           .key = key,
+                           .value = value};
+}
+
+/* ---- the write record ---- */
+
+static enum write_record record_find(struct shard *s, struct item *item)
+{
+    if (!store_find_system(s->store, (struct bytes){record_key, 1}, item))
+        return RECORD_ABSENT;
+    return bytes_equal(item->value, BYTES_OF("\1")) ? RECORD_WRITTEN : RECORD_UNWRITTEN;
+}
+
+static struct effect record_effect(bool written, bool exists)
+{
+    return put_effect((struct bytes){record_key, 1},
+                      written ? BYTES_OF("\1") : BYTES_OF("\0"), exists);
+}
+
+/* Logs the write record in an entry of its own. As part of a cross-shard transaction, two
+ * prepared transactions could both create the record. */
+static enum shard_refusal record_create(struct shard *s)
+{
+    const struct effect e = record_effect(false, false);
+    struct buf effects = buf_new(s->config.mem);
+    struct shard_reply_condition condition;
+
+    effect_encode(&effects, &e);
+    const enum shard_refusal refusal = shard_propose_effects(s, buf_bytes(&effects),
+                                                             &condition);
+    buf_free(&effects);
+    s->untracked_term.v = 0;
+    return refusal;
+}
+
+bool mirror_tracks_writes(struct shard *s)
+{
+    struct item item;
+
+    if (!s->ready || s->site != NULL || s->acceptor != NULL) return false;
+    const enum write_record record = record_find(s, &item);
+    /* An uncommitted record may still be undone. */
+    if (record == RECORD_ABSENT ||
+        (record == RECORD_WRITTEN && item.change.v <= s->applied.v))
+        s->untracked_term = s->lead_term;
+    return record == RECORD_UNWRITTEN;
+}
+
+static bool has_write(const struct shard_request *q, bool counts_scripts)
+{
+    for (uint32_t i = 0; i < q->n_commands; i++)
+        if ((q->commands[i]->flags & CF_WRITE) != 0 &&
+            (counts_scripts || !command_is_script(q->commands[i])))
+            return true;
+    return false;
+}
+
+void mirror_note_effects(struct shard *s, const struct shard_request *q)
+{
+    if (q->imports || !has_write(q, true) || !mirror_tracks_writes(s)) return;
+    const struct effect e = record_effect(true, true);
+    if (!s->config.mirror_bugs.untracked) shard_emit(s, &e);
+}
+
+/* ---- admitting requests ---- */
+
+static bool has_old_metadata(const struct shard *s)
+{
+    const struct meta *m = s->config.meta;
+    const struct meta_shard *record = m != NULL ? meta_shard(m, s->config.group) : NULL;
+    struct raft_info info;
+
+    raft_info(s->raft, &info);
+    return record != NULL && info.config.version > record->version;
+}
+
+enum shard_refusal mirror_may_run(struct shard *s, const struct shard_request *q)
+{
+    struct item item;
+
+    if (s->site != NULL || s->acceptor != NULL || !has_write(q, true)) return SHARD_TAKEN;
+    if (has_old_metadata(s)) return SHARD_BEHIND;
+    if (q->imports && s->limit.mirror && record_find(s, &item) == RECORD_ABSENT)
+        return record_create(s);
+    return SHARD_TAKEN;
+}
+
+enum error_code shard_mirror_refusal(const struct shard *s, const struct shard_request *q)
+{
+    const struct mirror_bugs *bugs = &s->config.mirror_bugs;
+
+    if (q->imports == s->limit.mirror || !has_write(q, q->imports)) return ERROR_NONE;
+    if (q->imports) return bugs->unfenced ? ERROR_NONE : ERROR_NOT_MIRROR;
+    return ERROR_MIRROR;
+}
+
+/* ---- commands ---- */
+
+/* Executes MIRROR POSITION name, or MIRROR ADVANCE name old new. */
+static void run_position(struct shard *s, const struct command_call *call)
+{
+    const struct bytes name = call->args[2];
+    const bool advances = call->command->id == COMMAND_MIRROR_ADVANCE;
+    uint8_t room[SYSTEM_KEY_MAX] = {SYSTEM_MIRROR};
+    struct item item;
+
+    if (name.len == 0 || name.len >= sizeof room ||
+        (advances && call->args[4].len >= sizeof room)) {
+        shard_reply_error(s, call->reply, ERROR_POSITION_SIZE, NULL);
+        return;
+    }
+    memcpy(room + 1, name.at, name.len);
+    const struct bytes key = {room, 1 + name.len};
+    const bool found = store_find_system(s->store, key, &item);
+    const struct bytes stored = found ? item.value : BYTES_OF("");
+
+    evaluation_saw(s, found, &item);
+    if (!advances) {
+        reply_bulk(call->reply, stored);
+    } else if (!bytes_equal(stored, call->args[3]) && !s->config.mirror_bugs.unchecked) {
+        shard_reply_error(s, call->reply, ERROR_POSITION_MOVED, NULL);
+    } else {
+        const struct effect e = put_effect(key, call->args[4], found);
+        shard_emit(s, &e);
+        reply_ok(call->reply);
+    }
+}
+
+/* Executes this shard's part of MIRROR WRITTEN or MIRROR RESET. No import has written to a
+ * shard without a write record, so any key in that shard is a client's. */
+static void run_written(struct shard *s, const struct command_call *call)
+{
+    struct item item;
+    const enum write_record record = record_find(s, &item);
+
+    evaluation_saw(s, false, NULL);
+    reply_int(call->reply, record == RECORD_WRITTEN ||
+                               (record == RECORD_ABSENT && store_count(s->store) > 0));
+    if (call->command->id != COMMAND_MIRROR_RESET || record != RECORD_WRITTEN) return;
+    const struct effect e = record_effect(false, true);
+    shard_emit(s, &e);
+    s->untracked_term.v = 0;
+}
+
+void mirror_run(void *ctx, const struct command_call *call)
+{
+    struct shard *s = ctx;
+
+    if ((call->command->flags & CF_WRITE) != 0 && !call->imports)
+        shard_reply_error(s, call->reply, ERROR_NOT_IMPORT, NULL);
+    else if ((call->command->flags & CF_FANOUT) != 0)
+        run_written(s, call);
+    else
+        run_position(s, call);
+}

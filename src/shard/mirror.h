@@ -1,0 +1,49 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The rules of a shard whose keyspace has MIRROR yes, and the MIRROR commands.
+ *
+ * An "import" is a connection that has sent CLIENT IMPORT ON. "Promotion" is the change to
+ * MIRROR no.
+ *
+ *  M1  Only imports write to a mirror, and imports write only to mirrors.
+ *  M2  Nothing expires in a mirror. An import sees keys and hash fields whose TTL has
+ *      passed, because the source decides when they are deleted. Other clients do not.
+ *  M3  An import's transaction is undone if one of its commands fails. MIRROR ADVANCE
+ *      fails unless the stored position is the expected one, so a batch is applied once.
+ *  M4  Once a change of MIRROR is acknowledged, no leader follows the old value. The change
+ *      gives each shard a new membership version, which the shard logs before KEYSPACE
+ *      ALTER replies. A leader whose log has a newer version than its cluster metadata
+ *      makes writes wait.
+ *  M5  The first write of a client after the promotion is recorded in the same log entry.
+ *
+ * The state is kept in system items (data/item.h), which a flush does not delete:
+ *
+ *    key u8 SYSTEM_MIRROR, the position's name    value: the position, any text
+ *    key u8 SYSTEM_MIRROR                         value: u8 1 if a client has written, else 0
+ *
+ * The second item is the "write record". An import's first write creates it. */
+#pragma once
+
+#include "shard/shard_internal.h"
+
+/* Returns whether the leader must check a client's writes against M4 and M5. */
+bool mirror_tracks_writes(struct shard *s);
+/* Returns whether the leader may evaluate the request now (M4). May log the write
+ * record. */
+enum shard_refusal mirror_may_run(struct shard *s, const struct shard_request *q);
+/* Updates the write record after a request has emitted effects (M5). */
+void mirror_note_effects(struct shard *s, const struct shard_request *q);
+/* Evaluates a MIRROR subcommand. `ctx` is the shard. */
+void mirror_run(void *ctx, const struct command_call *call);
+
+/* Returns whether keys and hash fields stay stored after their TTL (M2). */
+static inline bool mirror_keeps_expired(const struct shard *s)
+{
+    return s->limit.mirror && !s->config.mirror_bugs.expires;
+}
+
+/* Returns false if none of the rules concerns the request, as for most requests. */
+static inline bool mirror_is_involved(struct shard *s, const struct shard_request *q)
+{
+    return s->limit.mirror || q->imports ||
+           (s->untracked_term.v != s->lead_term.v && mirror_tracks_writes(s));
+}

@@ -295,7 +295,7 @@ static enum parse_result parse_reply(struct client *c)
         uint32_t array, left;
     } open[CLIENT_DEPTH_MAX];
     uint32_t depth = 0;
-    size_t at = 0;
+    size_t at = c->used;
 
     c->n_values = 0;
     do {
@@ -429,12 +429,12 @@ static bool asks_for_tls(const struct client *c)
 
 bool client_receive(struct client *c, const struct value **reply)
 {
-    c->len -= c->used;
-    if (c->used > 0 && c->len > 0) memmove(c->in, c->in + c->used, c->len);
-    c->used = 0;
+    enum parse_result result = c->len > c->used ? parse_reply(c) : PARSE_MORE;
 
-    enum parse_result result = c->len > 0 ? parse_reply(c) : PARSE_MORE;
     while (result == PARSE_MORE) {
+        c->len -= c->used;
+        if (c->used > 0 && c->len > 0) memmove(c->in, c->in + c->used, c->len);
+        c->used = 0;
         if (!receive_more(c)) return false;
         result = parse_reply(c);
     }

@@ -71,7 +71,7 @@ struct client {
     char error[768];
     uint8_t *in;
     size_t len, cap;
-    size_t used; /* Bytes at the start of `in` that belong to the last returned reply. */
+    size_t used; /* Bytes at the start of `in` that belong to returned replies. */
     struct value *values;
     uint32_t n_values, values_cap;
 };

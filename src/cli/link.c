@@ -355,6 +355,9 @@ static bool row_read(struct link *l, const struct value *row, struct manifest *m
         if (!slots_of(value_text(value_of(row, "slots")), &s->slot_first, &s->slot_last))
             return odd_reply(l, "SHARD LIST");
     }
+    const int64_t epoch = integer_of(row, "epoch"), term = integer_of(row, "term");
+    if (row_is_authoritative(row) && epoch >= 0 && term >= 0)
+        s->term.v = term_of_epoch((uint32_t)epoch).v | (uint64_t)term;
     if (row_is_authoritative(row) && keys > 0 && (uint64_t)keys > s->keys)
         s->keys = (uint64_t)keys;
     return true;

@@ -60,7 +60,7 @@ const struct value *link_call(struct link *l, int n, const char *const *args);
  * connection stays open and `error` has the server's text. */
 const struct value *link_ask(struct link *l, int n, const char *const *args);
 /* Fills *out with the cluster's keyspaces, policies, shards and key counts, from KEYSPACE
- * INFO and SHARD LIST. Byte counts, checksums and log positions are left 0. Returns false
+ * INFO and SHARD LIST. Byte counts, checksums and log indexes are left 0. Returns false
  * on failure. */
 MUST_USE bool link_layout(struct link *l, struct mem *mem, struct manifest *out);
 

@@ -3,10 +3,10 @@
  * JSON. */
 #include <stdio.h>
 
-#include "cli/backup/load.h"
 #include "cli/cli.h"
 #include "cli/grid.h"
 #include "cli/json.h"
+#include "cli/load/load.h"
 #include "cli/status/cluster_snapshot.h"
 #include "cli/units.h"
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Draws the progress line of backup and restore. */
+/* Draws the progress line of backup, restore and import. */
 #include "cli/progress.h"
 
 #include <stdio.h>
@@ -8,7 +8,7 @@
 #include "cli/link.h"
 #include "cli/units.h"
 
-enum { EVERY_MS = 200, RATE_FROM_MS = 500 };
+enum { EVERY_MS = 200, RATE_FROM_MS = 500, BAR_CELLS = 12 };
 
 struct progress progress_begin(const char *what, uint64_t of_keys, uint64_t of_bytes)
 {
@@ -43,7 +43,12 @@ static void draw(struct progress *p, uint64_t now)
     const double s = (double)(now - p->begun_ms) / 1000, part = done_part(p);
     char size[UNIT_TEXT_MAX], rate[UNIT_TEXT_MAX];
 
-    fprintf(stderr, "\r%s %s, %llu keys", p->what, size_text(p->bytes, size),
+    fputc('\r', stderr);
+    if (part > 0) {
+        const int full = part < 1 ? (int)(part * BAR_CELLS) : BAR_CELLS;
+        fprintf(stderr, "[%-*.*s] ", BAR_CELLS, full, "############");
+    }
+    fprintf(stderr, "%s %s, %llu keys", p->what, size_text(p->bytes, size),
             (unsigned long long)p->keys);
     if (now - p->begun_ms >= RATE_FROM_MS)
         fprintf(stderr, ", %s/s", size_text((uint64_t)((double)p->bytes / s), rate));

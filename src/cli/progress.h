@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A progress line for backup and restore. The line is redrawn in place on stderr, and
+/* A progress line, with a bar if the total is known. The line is redrawn in place on stderr, and
  * only if stderr is a terminal. */
 #pragma once
 

@@ -16,28 +16,31 @@ enum { FRAME_HEAD = 4, FRAME_TAIL = 8, MAGIC_BYTES = 8 };
 
 static const uint8_t magic[MAGIC_BYTES] = "SNTCOPY";
 
-/* Sets *sum to a checksum of the Redis hash in a DUMP payload. The checksum does not
- * depend on the order of the fields. Returns false if the payload is not a valid hash. */
-static bool sum_fields(struct bytes payload, struct mem *mem, uint64_t *sum)
+/* Sets *sum to a checksum of the collection in a DUMP payload. Only the checksum of a list
+ * depends on the order of the elements. Returns false if the payload is invalid. */
+static bool sum_elements(struct bytes payload, struct wall now, struct mem *mem,
+                         uint64_t *sum)
 {
-    struct undumped u = {.value = buf_new(mem)};
+    struct undumped u = {.now = now, .value = buf_new(mem)};
     struct bytes field, value;
-    const bool is_hash = undump_is_whole(payload) && undump(payload, &u) == ERROR_NONE &&
-                         u.type == ITEM_HASH;
+    const bool is_valid = undump_is_whole(payload) && undump(payload, &u) == ERROR_NONE &&
+                          u.type != ITEM_STRING;
     struct cursor in = cursor_of(buf_bytes(&u.value));
 
-    *sum = 0;
-    while (is_hash && get_blob(&in, &field) && get_blob(&in, &value))
-        *sum += hash64_pair(field, value, field.len);
+    *sum = u.type;
+    while (is_valid && get_blob(&in, &field) && get_blob(&in, &value))
+        *sum += hash64_pair(field, value, u.type == ITEM_LIST ? *sum : field.len);
     buf_free(&u.value);
-    return is_hash;
+    return is_valid;
 }
 
-bool backup_is_same_hash(struct bytes a, struct bytes b, struct mem *mem)
+bool backup_is_same_value(struct bytes a, struct bytes b, struct wall now,
+                          struct mem *mem)
 {
     uint64_t sum_a, sum_b;
 
-    return sum_fields(a, mem, &sum_a) && sum_fields(b, mem, &sum_b) && sum_a == sum_b;
+    return bytes_equal(a, b) || (sum_elements(a, now, mem, &sum_a) &&
+                                 sum_elements(b, now, mem, &sum_b) && sum_a == sum_b);
 }
 
 /* ---- Writing ---- */

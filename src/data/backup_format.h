@@ -87,9 +87,10 @@ struct backup_record {
  * TTLs. Such a hash disappears when its last field expires, even if the key has no
  * TTL. */
 bool backup_is_timed(uint8_t kind);
-/* Returns whether two DUMP payloads hold hashes with the same fields and values, in any
- * order. */
-bool backup_is_same_hash(struct bytes a, struct bytes b, struct mem *mem);
+/* Returns whether two DUMP payloads hold the same collection, in any encoding. Ignores the
+ * order of a hash's fields, and the fields that have expired at `now`. */
+bool backup_is_same_value(struct bytes a, struct bytes b, struct wall now,
+                          struct mem *mem);
 
 /* ---- Writing ---- */
 

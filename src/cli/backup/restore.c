@@ -70,7 +70,7 @@ struct run {
     /* The counts of restored, existing and skipped keys, with one element per keyspace of
      * the backup. */
     struct load_tally *tallies;
-    struct load load;
+    struct backup_load keys;
     struct progress progress;
 };
 
@@ -448,10 +448,9 @@ static bool load_one(struct run *r, const struct manifest_shard *shard)
 {
     const struct manifest_keyspace_entry *k = &r->manifest.keyspaces[shard->keyspace];
 
-    r->load.tally = &r->tallies[shard->keyspace];
-    r->load.strict = strstr(policy_in_force(r, k), " STRICT yes") != NULL;
-    if (!link_select(&r->link, database_of(r, k))) return fail(r, r->link.error);
-    return load_shard(&r->load, shard);
+    r->keys.load.tally = &r->tallies[shard->keyspace];
+    r->keys.strict = strstr(policy_in_force(r, k), " STRICT yes") != NULL;
+    return load_select(&r->keys.load, database_of(r, k)) && load_shard(&r->keys, shard);
 }
 
 static bool each_shard(struct run *r, const char *what,
@@ -605,14 +604,15 @@ static bool load_all(struct run *r)
 {
     for (uint32_t i = 0; i < r->manifest.n_keyspaces; i++)
         if (is_wanted(r, i) && !make_keyspace(r, &r->manifest.keyspaces[i])) return false;
-    r->load = (struct load){.link = &r->link,
-                            .mem = &r->mem,
-                            .dir = &r->dir,
-                            .progress = &r->progress,
-                            .overwrite = r->opts->overwrite};
-    const bool good = load_begin(&r->load) && each_shard(r, "restored", load_one) &&
+    r->keys.dir = &r->dir;
+    r->keys.load = (struct load){.link = &r->link,
+                                 .mem = &r->mem,
+                                 .progress = &r->progress,
+                                 .overwrite = r->opts->overwrite};
+    const bool good = load_begin(&r->keys.load) && each_shard(r, "restored", load_one) &&
                       count_all(r);
-    load_end(&r->load);
+    load_print_conflicts(&r->keys.load);
+    load_end(&r->keys.load);
     return good;
 }
 

@@ -60,6 +60,7 @@ core_sources += files(
     'rdb/undump_string.c',
     'script/function.c',
     'script/function_load.c',
+    'script/library_check.c',
     'script/script.c',
     'script/script_call.c',
     'script/script_keys.c',

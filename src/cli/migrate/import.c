@@ -2,7 +2,12 @@
 /* Implements `sennit import`: chooses the action, and imports a file. */
 #include "cli/migrate/import.h"
 
+#include <string.h>
+#include <unistd.h>
+
+#include "cli/migrate/input.h"
 #include "cli/migrate/loader.h"
+#include "host/os/memory.h"
 
 #define UNTIL_DEFINED(name)                                                              \
     __attribute__((weak)) int name(const struct import_options *options)                 \
@@ -15,9 +20,39 @@ UNTIL_DEFINED(switch_main)
 UNTIL_DEFINED(rollback_main)
 UNTIL_DEFINED(compare_main)
 
+static bool import_file(struct import_target *target)
+{
+    const struct import_options *options = target->options;
+    const char *name = strcmp(options->file, "-") == 0 ? "the standard input"
+                                                       : options->file;
+    const struct import_request request = {
+        .fd = input_open(options->file, name, options->spool_dir),
+        .name = name,
+        .overwrite = options->overwrite,
+        .dry_run = options->dry_run};
+    struct import_result result;
+
+    if (request.fd < 0) return false;
+    const bool good = confirm(options->yes || options->dry_run || !options->overwrite,
+                              "This replaces existing keys and function libraries with "
+                              "those of the same name in %s.",
+                              name) &&
+                      import_load(target, &request, &result);
+    if (good) import_print_result(options, &result);
+    close(request.fd);
+    return good;
+}
+
+/* Connects first, so that a wrong address is reported before a pipe is consumed. */
 static int file_main(const struct import_options *options)
 {
-    return problem("%s: this build cannot read RDB files", options->file);
+    static struct import_target target;
+    static struct mem mem;
+
+    mem = memory_new(0);
+    const bool good = import_target_open(&target, options, &mem) && import_file(&target);
+    import_target_close(&target);
+    return good ? 0 : 1;
 }
 
 int command_import(int n, const char *const *args)

@@ -4,13 +4,14 @@
  *
  *    1. Read the whole file, and check that the cluster can store every key (validate.h).
  *    2. Unless `overwrite` is set, compare the keys that already exist with the file.
- *    3. Load the function libraries, then the keys (cli/backup/load.h).
+ *    3. Load the function libraries, then the keys (cli/load/load.h).
  *
  * Nothing is written before step 3. Every step can be repeated, so an interrupted import
  * is resumed by running it again. */
 #pragma once
 
 #include "cli/migrate/target.h"
+#include "data/effect.h"
 
 struct import_request {
     int fd;           /* A regular file that is open for reading. It is not closed. */
@@ -20,12 +21,20 @@ struct import_request {
     bool keep_expired;
     /* The next two functions may be NULL. If one returns false, the import stops without a
      * message of its own. */
-    /* Called about every 100 ms, except while the import waits for a reply. */
+    /* Called before each batch of keys is sent. */
     bool (*tick)(void *context);
-    /* Called once, after step 1 and not in a dry run. May use and refresh the target, for
+    /* Called once, before step 3 and not in a dry run. May use and refresh the target, for
      * example to flush keyspaces. */
     bool (*validated)(void *context);
     void *context;
+};
+
+enum { IMPORT_DATABASES_MAX = TARGET_DATABASES + CLI_ARGS_MAX };
+
+/* The keys in one database of the file that have not expired. */
+struct database_count {
+    uint64_t source;
+    uint64_t keys[ITEM_STREAM + 1]; /* Indexed by enum item_type. */
 };
 
 struct import_result {
@@ -33,12 +42,14 @@ struct import_result {
     uint64_t already_present, expired, libraries;
     uint64_t bytes; /* Size of the file. */
     double seconds;
+    struct database_count databases[IMPORT_DATABASES_MAX];
+    uint32_t n_databases;
 };
 
 /* Validates and loads the file. Shows progress on a terminal. On failure, prints the error
  * and returns false. Leaves t->link in any database. */
 MUST_USE bool import_load(struct import_target *t, const struct import_request *request,
                           struct import_result *out);
-/* Prints the result to stdout, as text or as --json asks. */
+/* Prints the result to stdout, as text or as JSON (result.c). */
 void import_print_result(const struct import_options *options,
                          const struct import_result *result);

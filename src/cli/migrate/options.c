@@ -22,7 +22,7 @@ static const char help[] =
     "  --db N=KEYSPACE          put database N into this keyspace, or into the\n"
     "                           database with this number; may be repeated\n"
     "                           (default: database N goes to database N)\n"
-    "  --overwrite              replace existing keys and function libraries\n"
+    "  --overwrite              replace existing keys and function libraries\n" HELP_YES
     "  --dry-run                only check whether the import would succeed\n"
     "  --spool-dir DIR          directory for a temporary copy of a snapshot or\n"
     "                           a pipe (default: TMPDIR, or else /var/tmp)\n"
@@ -59,7 +59,8 @@ void import_print_help(void)
     fputs(help, stdout);
 }
 
-static int read_rule(const char *text, struct import_options *out)
+int database_rule_add(const char *command, const char *text, struct database_rule *rules,
+                      int *n_rules)
 {
     const char *equals = strchr(text, '=');
     int64_t source;
@@ -68,13 +69,14 @@ static int read_rule(const char *text, struct import_options *out)
         !parse_i64((struct bytes){(const uint8_t *)text, (size_t)(equals - text)},
                    &source) ||
         source < 0)
-        return usage_error("import: --db must be a database number, '=' and a keyspace, "
-                           "such as --db 1=cache");
-    for (int i = 0; i < out->n_rules; i++)
-        if (out->rules[i].source == (uint64_t)source)
-            return usage_error("import: --db names database %lld twice",
+        return usage_error("%s: --db must be a database number, '=' and a keyspace, "
+                           "such as --db 1=cache",
+                           command);
+    for (int i = 0; i < *n_rules; i++)
+        if (rules[i].source == (uint64_t)source)
+            return usage_error("%s: --db names database %lld twice", command,
                                (long long)source);
-    struct database_rule *rule = &out->rules[out->n_rules++];
+    struct database_rule *rule = &rules[(*n_rules)++];
     rule->source = (uint64_t)source;
     snprintf(rule->destination, sizeof rule->destination, "%s", equals + 1);
     return 0;
@@ -158,6 +160,7 @@ int import_options_read(int n, const char *const *args, struct import_options *o
     const struct option options[] = {
         {"--db", .values = &g.databases, .wants = "N=KEYSPACE"},
         {"--overwrite", .set = &out->overwrite},
+        {"--yes", .set = &out->yes},
         {"--dry-run", .set = &out->dry_run},
         {"--spool-dir", .value = &out->spool_dir, .wants = "a directory"},
         {"--json", .set = &out->json},
@@ -183,7 +186,8 @@ int import_options_read(int n, const char *const *args, struct import_options *o
     if (out->spool_dir == NULL) out->spool_dir = "/var/tmp";
     int wrong = read_words(&grammar, n, args, &files);
     for (int i = 0; wrong == 0 && i < g.databases.n; i++)
-        wrong = read_rule(g.databases.all[i], out);
+        wrong = database_rule_add("import", g.databases.all[i], out->rules,
+                                  &out->n_rules);
     if (wrong != 0) return wrong;
     return g.from == NULL ? read_file_action(&g, &files, out)
                           : read_server_action(&g, &files, out);

@@ -30,9 +30,13 @@ struct import_options {
     const char *spool_dir;
     struct database_rule rules[CLI_ARGS_MAX];
     int n_rules;
-    bool overwrite, dry_run, json;
+    bool overwrite, yes, dry_run, json;
 };
 
+/* Parses one value of --db and appends it to `rules`. Returns 0, or 2 after printing a
+ * usage error. */
+int database_rule_add(const char *command, const char *text, struct database_rule *rules,
+                      int *n_rules);
 /* Prints the help text to stdout. */
 void import_print_help(void);
 /* Parses the arguments into *out. Returns 0, or 2 after printing a usage error. */

@@ -5,7 +5,10 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "base/hash.h"
 #include "base/text.h"
+
+enum { REFRESH_TRY_MS = 10000, PAUSE_MS = 200 };
 
 const char *target_mode_name(enum target_mode mode)
 {
@@ -23,6 +26,7 @@ static struct target_keyspace keyspace_read(const struct manifest_keyspace_entry
     struct target_keyspace out = {
         .mode = TARGET_RAFT,
         .exists = true,
+        .is_empty = true,
         .has_prefix = manifest_has_prefix(k),
         .strict = bytes_equal_nocase(manifest_option(k->policy, "STRICT"), "yes"),
         .evicts = evict.len > 0 && !bytes_equal_nocase(evict, "none") &&
@@ -52,6 +56,7 @@ static void add_missing_databases(struct import_target *t, uint32_t fallback)
         k->database = database;
         k->exists = false;
         k->keys = 0;
+        k->is_empty = true;
         t->of_database[database] = t->n_keyspaces++;
     }
 }
@@ -83,8 +88,12 @@ static bool keyspaces_build(struct import_target *t)
             t->of_database[k->database] = i;
     }
     for (uint32_t i = 0; i < m->n_shards; i++) {
-        t->keyspaces[m->shards[i].keyspace].keys += m->shards[i].keys;
-        t->keyspaces[m->shards[i].keyspace].n_shards++;
+        const struct manifest_shard *shard = &m->shards[i];
+        struct target_keyspace *k = &t->keyspaces[shard->keyspace];
+        const bool has_leader = k->mode == TARGET_RAFT || k->mode == TARGET_PRIMARY;
+        k->keys += shard->keys;
+        k->n_shards++;
+        if (shard->keys > 0 || (has_leader && shard->term.v == 0)) k->is_empty = false;
     }
     add_missing_databases(t, fallback);
     return true;
@@ -124,11 +133,16 @@ static void keyspaces_free(struct import_target *t)
 
 bool import_target_refresh(struct import_target *t)
 {
+    const uint64_t began_ms = clock_ms();
+
     keyspaces_free(t);
-    if ((!t->link.open && !link_reconnect(&t->link)) ||
-        !link_layout(&t->link, t->mem, &t->layout)) {
-        problem("%s", t->link.error);
-        return false;
+    while ((!t->link.open && !link_reconnect(&t->link)) ||
+           !link_layout(&t->link, t->mem, &t->layout)) {
+        if (t->link.is_denied || clock_ms() - began_ms >= REFRESH_TRY_MS) {
+            problem("%s", t->link.error);
+            return false;
+        }
+        sleep_ms(PAUSE_MS);
     }
     if (!keyspaces_build(t)) return false;
     for (int i = 0; i < t->options->n_rules; i++)
@@ -141,7 +155,7 @@ bool import_target_open(struct import_target *t, const struct import_options *op
 {
     *t = (struct import_target){
         .options = options, .mem = mem, .layout = manifest_new(mem)};
-    if (link_open(&t->link, &options->target, LINK_TIMEOUT_MS))
+    if (link_open(&t->link, &options->target, CALL_TIMEOUT_MS))
         return import_target_refresh(t);
     problem("%s", t->link.error);
     return false;
@@ -175,4 +189,34 @@ const struct target_keyspace *import_target_keyspace(const struct import_target 
     if (at < n && t->keyspaces[at].has_prefix && t->keyspaces[at].database == database)
         return &t->keyspaces[at];
     return &t->keyspaces[t->of_database[database]];
+}
+
+bool import_target_place(const struct import_target *t, uint64_t source, struct bytes key,
+                         struct buf *scratch, struct placed_key *out)
+{
+    struct destination destination;
+
+    if (!import_target_map(t, source, &destination)) return false;
+    out->name = key;
+    if (destination.prefix[0] != 0) {
+        scratch->len = 0;
+        buf_put(scratch, destination.prefix, strlen(destination.prefix));
+        buf_put(scratch, key.at, key.len);
+        out->name = buf_bytes(scratch);
+    }
+    out->keyspace = import_target_keyspace(t, destination.database, out->name);
+    return true;
+}
+
+uint64_t import_target_primary_terms(const struct import_target *t)
+{
+    uint64_t sum = 0;
+
+    for (uint32_t i = 0; i < t->layout.n_shards; i++) {
+        const struct manifest_shard *shard = &t->layout.shards[i];
+        const struct bytes term = {(const uint8_t *)&shard->term, sizeof shard->term};
+        if (t->keyspaces[shard->keyspace].mode == TARGET_PRIMARY && shard->term.v != 1)
+            sum += hash64_seed(term, shard->shard);
+    }
+    return sum;
 }

@@ -26,6 +26,7 @@ struct target_keyspace {
     bool strict, evicts;
     uint64_t max_memory; /* 0 means unlimited. */
     uint64_t keys;       /* Number of keys at the last refresh. */
+    bool is_empty;       /* `keys` is 0, and no shard's count is missing. */
     uint32_t n_shards;
 };
 
@@ -65,5 +66,19 @@ MUST_USE bool import_target_map(const struct import_target *t, uint64_t source,
  * its destination. */
 const struct target_keyspace *import_target_keyspace(const struct import_target *t,
                                                      unsigned database, struct bytes key);
+
+struct placed_key {
+    struct bytes name; /* With the prefix of its destination. */
+    const struct target_keyspace *keyspace;
+};
+/* Finds the name and the keyspace of a key of database `source`. The name may point into
+ * `scratch`. Returns false if import_target_map() does. */
+MUST_USE bool import_target_place(const struct import_target *t, uint64_t source,
+                                  struct bytes key, struct buf *scratch,
+                                  struct placed_key *out);
+
+/* Returns a number that differs between two refreshes if a MODE primary shard has had an
+ * election, other than its first. */
+uint64_t import_target_primary_terms(const struct import_target *t);
 /* Returns the mode's name, such as "raft". */
 const char *target_mode_name(enum target_mode mode);

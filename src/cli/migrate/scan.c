@@ -1,0 +1,164 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Maps an RDB file, feeds it to the reader, and detects changes to the file. */
+#include "cli/migrate/scan.h"
+
+#include <ctype.h>
+#include <errno.h>
+#include <signal.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <unistd.h>
+
+#include "cli/load/load.h"
+#include "cli/migrate/input.h"
+
+enum {
+    /* A page fault may map this much at once, including pages that were just released. */
+    RELEASE_BYTES = 2 << 20,
+    /* The length of the random hex text that ends a diskless replication snapshot. */
+    EOF_MARK_BYTES = 40,
+};
+
+#define ADVICE_CHANGED                                                                   \
+    "wait until the file is complete, or copy it, and run the command again"
+
+/* Reading a mapped page raises SIGBUS if the file has become shorter or the disk fails. */
+static void exit_on_bus_error(int signal_number)
+{
+    static const char text[] =
+        "\nsennit: the file changed during the import, or its disk "
+        "failed; " ADVICE_CHANGED "\n";
+    const ssize_t ignored = write(STDERR_FILENO, text, sizeof text - 1);
+
+    (void)ignored;
+    (void)signal_number;
+    _exit(1);
+}
+
+bool scan_open(struct scan *s, int fd, const char *name, struct mem *mem)
+{
+    void *at = MAP_FAILED;
+
+    *s = (struct scan){.fd = fd, .name = name, .mem = mem};
+    if (fstat(fd, &s->status) == 0)
+        at = mmap(NULL, (size_t)s->status.st_size, PROT_READ, MAP_SHARED, fd, 0);
+    if (at == MAP_FAILED) {
+        problem("cannot map %s into memory: %s", name, strerror(errno));
+        return false;
+    }
+    s->all = (struct bytes){at, (size_t)s->status.st_size};
+    madvise(at, s->all.len, MADV_SEQUENTIAL);
+    signal(SIGBUS, exit_on_bus_error);
+    return true;
+}
+
+static void *address_of(const struct scan *s, uint64_t offset)
+{
+    return (void *)(uintptr_t)(s->all.at + offset);
+}
+
+void scan_close(struct scan *s)
+{
+    if (s->all.len > 0) munmap(address_of(s, 0), s->all.len);
+    s->all.len = 0;
+    signal(SIGBUS, SIG_DFL);
+}
+
+bool scan_is_unchanged(struct scan *s)
+{
+    struct stat now;
+
+    progress_add(&s->progress, 0, 0);
+    if (fstat(s->fd, &now) == 0 && now.st_size == s->status.st_size &&
+        now.st_mtim.tv_sec == s->status.st_mtim.tv_sec &&
+        now.st_mtim.tv_nsec == s->status.st_mtim.tv_nsec)
+        return true;
+    progress_hide(&s->progress);
+    problem("%s changed during the import; " ADVICE_CHANGED, s->name);
+    return false;
+}
+
+void scan_report(struct scan *s, uint64_t offset, const struct rdb_record *record,
+                 const char *cause)
+{
+    char text[LOAD_KEY_TEXT];
+
+    progress_hide(&s->progress);
+    if (record->kind == RDB_KEY)
+        problem("%s: offset %llu: key '%s' in database %llu: %s", s->name,
+                (unsigned long long)offset, load_key_text(record->key, text),
+                (unsigned long long)record->database, cause);
+    else
+        problem("%s: offset %llu: %s", s->name, (unsigned long long)offset, cause);
+}
+
+/* Releases the pages before `offset`, and shows the progress. The offset goes back when a
+ * large value is read again. */
+static void advance(void *scan, uint64_t offset)
+{
+    struct scan *s = scan;
+    const uint64_t end = offset - offset % RELEASE_BYTES;
+    const uint64_t last = s->released < end ? s->released : end;
+    const uint64_t start = last < RELEASE_BYTES ? 0 : last - RELEASE_BYTES;
+    const uint64_t stop = s->released > end ? s->released + RELEASE_BYTES : end;
+
+    if (end != s->released)
+        madvise(address_of(s, start), (stop < s->all.len ? stop : s->all.len) - start,
+                MADV_DONTNEED);
+    s->released = end;
+    if (offset > s->progress.bytes)
+        progress_add(&s->progress, 0, offset - s->progress.bytes);
+}
+
+static bool is_eof_mark(struct bytes tail)
+{
+    for (size_t i = 0; i < tail.len && i < EOF_MARK_BYTES; i++)
+        if (isxdigit(tail.at[i]) == 0) return false;
+    return tail.len == EOF_MARK_BYTES;
+}
+
+/* Checks the bytes after the checksum. `redis-cli --rdb -` cannot remove the end mark from
+ * its output. */
+static bool ends_well(struct scan *s, const struct rdb_record *end)
+{
+    const uint64_t offset = end->offset + 1 + sizeof(uint64_t);
+    if (offset >= s->all.len) return true;
+    const struct bytes tail = {s->all.at + offset, s->all.len - offset};
+
+    if (is_eof_mark(tail)) return true;
+    scan_report(s, offset, end,
+                tail.at[0] == '*' || tail.at[0] == '#'
+                    ? "commands follow the RDB data, so this is an append-only file "
+                      "(AOF); " ADVICE_AOF
+                    : "unexpected bytes follow the checksum; copy the file again");
+    return false;
+}
+
+static bool visit_all(struct scan *s, scan_visit *visit, void *context)
+{
+    struct rdb_record record;
+
+    while (rdb_file_next(&s->file, &record)) {
+        if (record.kind == RDB_END) return scan_is_unchanged(s) && ends_well(s, &record);
+        if (!visit(context, &record)) return false;
+        s->progress.keys += record.kind == RDB_KEY;
+    }
+    if (scan_is_unchanged(s))
+        scan_report(s, s->file.error.offset, &record, s->file.error.text);
+    return false;
+}
+
+bool scan_run(struct scan *s, const char *verb, scan_visit *visit, void *context)
+{
+    s->progress = progress_begin(verb, 0, s->all.len);
+    if (!scan_is_unchanged(s)) return false;
+    rdb_file_open(&s->file, s->all, s->mem);
+    s->file.progress = advance;
+    s->file.ctx = s;
+    s->file.validated = s->is_validated;
+    s->is_validated = visit_all(s, visit, context);
+    rdb_file_close(&s->file);
+    progress_hide(&s->progress);
+    return s->is_validated;
+}

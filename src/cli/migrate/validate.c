@@ -1,0 +1,295 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Checks the keys of an RDB file against the modes and limits of the target's keyspaces. */
+#include "cli/migrate/validate.h"
+
+#include <stdarg.h>
+#include <stdio.h>
+
+#include "base/hash.h"
+#include "base/text.h"
+#include "cli/migrate/input.h"
+#include "cli/units.h"
+#include "data/multi/crdt_collection.h"
+#include "data/rdb/key.h"
+
+enum {
+    REFUSALS_SHOWN = 10,
+    /* Older servers cannot decode all payloads, nor store collections in every mode. */
+    FEATURE_LEVEL_NEEDED = 4,
+    /* The parts of the data size (shard/evict/limit.h) beside the names and values. */
+    KEY_OVERHEAD_BYTES = 64,
+    ELEMENT_OVERHEAD_BYTES = 5,
+};
+
+/* What the file has for one keyspace of the target. */
+struct usage {
+    bool is_used;
+    uint64_t source;       /* The database from which the keys come. */
+    uint64_t *shard_bytes; /* With MAXMEMORY: the estimated data size of each shard. */
+};
+
+struct checker {
+    struct validation *v;
+    struct usage *usages; /* One for each keyspace of the target. */
+    struct buf name, cause;
+    uint64_t value_max; /* The cluster's proto-max-bulk-len. */
+    uint64_t n_refused;
+    uint64_t refused_database; /* The last database that was refused as a whole. */
+};
+
+/* Reports a record that cannot be imported. The scan continues, to find the others. */
+static PRINTF_LIKE(3, 4) void refuse(struct checker *c, const struct rdb_record *r,
+                                     const char *format, ...)
+{
+    char cause[512];
+    va_list args;
+
+    if (c->n_refused++ >= REFUSALS_SHOWN) return;
+    va_start(args, format);
+    vsnprintf(cause, sizeof cause, format, args);
+    va_end(args);
+    scan_report(c->v->scan, r->offset, r, cause);
+}
+
+/* ---- one key ---- */
+
+/* Returns the size of a collection as MODE paxos limits it (acceptor_collection.c). */
+static uint64_t paxos_size(const struct rdb_record *r, struct bytes name)
+{
+    const uint64_t per_element = 1 + (r->type == ITEM_ZSET || r->has_field_ttls ? 8 : 0);
+
+    return r->length + r->elements * (name.len + per_element);
+}
+
+/* Returns what the keyspace's mode does not support about this key, or NULL. */
+static const char *mode_refusal(const struct rdb_record *r, const struct placed_key *key)
+{
+    const enum target_mode mode = key->keyspace->mode;
+
+    if (r->type == ITEM_STRING || mode == TARGET_RAFT || mode == TARGET_PRIMARY)
+        return NULL;
+    if (r->type == ITEM_STREAM) return "streams are not supported";
+    if (mode == TARGET_PAXOS)
+        return r->elements > PAXOS_ELEMENTS_MAX ||
+                       paxos_size(r, key->name) > PAXOS_COLLECTION_BYTES_MAX
+                   ? "a collection can have at most 10000 elements and 8 MB"
+                   : NULL;
+    if (r->has_field_ttls) return "TTLs on hash fields are not supported";
+    return r->longest > CRDT_COLLECTION_ELEMENT_MAX ? "an element can have at most 8 MB"
+                                                    : NULL;
+}
+
+/* Returns an upper limit on the longest argument that loading the key takes. */
+static uint64_t argument_size(const struct rdb_record *r)
+{
+    if (r->type == ITEM_STRING) return r->length;
+    if (rdb_key_is_small(r)) return r->value.len + RDB_PAYLOAD_EXTRA;
+    return r->longest + (uint64_t)RDB_PART_BYTES * 2;
+}
+
+static void check_limits(struct checker *c, const struct rdb_record *r,
+                         const struct placed_key *key)
+{
+    const char *unsupported = mode_refusal(r, key);
+
+    if (key->name.len > KEY_MAX)
+        refuse(c, r, "key too long: %zu bytes with its prefix, at most %d", key->name.len,
+               KEY_MAX);
+    else if (unsupported != NULL)
+        refuse(c, r,
+               "keyspace %s is MODE %s, where %s; import the key into a MODE raft or "
+               "primary keyspace",
+               key->keyspace->name, target_mode_name(key->keyspace->mode), unsupported);
+    else if (argument_size(r) > c->value_max)
+        refuse(c, r,
+               "value too large: needs %llu bytes, but proto-max-bulk-len is %llu; raise "
+               "that setting",
+               (unsigned long long)argument_size(r), (unsigned long long)c->value_max);
+}
+
+static void add_size(struct checker *c, struct usage *usage, const struct rdb_record *r,
+                     const struct placed_key *key)
+{
+    const uint32_t n_shards = key->keyspace->n_shards;
+    const uint64_t value = r->length + r->elements * ELEMENT_OVERHEAD_BYTES;
+
+    if (key->keyspace->max_memory == 0) return;
+    if (usage->shard_bytes == NULL)
+        usage->shard_bytes = mem_zero(c->name.mem, n_shards * sizeof(uint64_t));
+    /* A sorted set stores each member twice, with its score. */
+    usage->shard_bytes[key_slot(key->name) * n_shards / SLOTS] +=
+        KEY_OVERHEAD_BYTES + key->name.len +
+        (r->type == ITEM_ZSET ? 2 * (value + r->elements * sizeof(double)) : value);
+}
+
+static void count_key(struct import_result *result, const struct rdb_record *r)
+{
+    uint32_t i = 0;
+
+    while (i < result->n_databases && result->databases[i].source != r->database)
+        i++;
+    check(i < IMPORT_DATABASES_MAX);
+    if (i == result->n_databases)
+        result->databases[result->n_databases++].source = r->database;
+    result->databases[i].keys[r->type]++;
+}
+
+/* Returns true if the database of `r` has not been reported yet. */
+static bool is_new_refusal(struct checker *c, const struct rdb_record *r)
+{
+    const bool is_new = c->refused_database != r->database;
+
+    c->refused_database = r->database;
+    c->n_refused += !is_new;
+    return is_new;
+}
+
+static void check_key(struct checker *c, const struct rdb_record *r)
+{
+    struct validation *v = c->v;
+    struct placed_key key;
+
+    if (load_is_expired(v->load, r->expiry_ms)) {
+        v->result->expired++;
+        return;
+    }
+    if (!import_target_place(v->target, r->database, r->key, &c->name, &key)) {
+        if (is_new_refusal(c, r))
+            refuse(c, r, "sennit has the databases 0 to %d; add --db %llu=KEYSPACE",
+                   TARGET_DATABASES - 1, (unsigned long long)r->database);
+        return;
+    }
+    struct usage *usage = &c->usages[key.keyspace - v->target->keyspaces];
+    if (usage->is_used && usage->source != r->database) {
+        if (is_new_refusal(c, r))
+            refuse(c, r,
+                   "keyspace %s also receives keys of database %llu, which may have the "
+                   "same names; use --db to give each database its own keyspace",
+                   key.keyspace->name, (unsigned long long)usage->source);
+        return;
+    }
+    usage->is_used = true;
+    usage->source = r->database;
+    check_limits(c, r, &key);
+    add_size(c, usage, r, &key);
+    count_key(v->result, r);
+    v->may_have_conflicts |= !key.keyspace->is_empty;
+    v->has_multi_lists |= r->type == ITEM_LIST && key.keyspace->mode == TARGET_MULTI;
+}
+
+static bool check_record(void *checker, const struct rdb_record *r)
+{
+    struct checker *c = checker;
+
+    c->cause.len = 0;
+    if (r->kind == RDB_KEY) {
+        check_key(c, r);
+    } else if (r->kind == RDB_FUNCTION) {
+        if (!import_libraries_add(c->v->libraries, r->value, &c->cause))
+            refuse(c, r, "cannot load this function library: %.*s", (int)c->cause.len,
+                   (const char *)c->cause.at);
+    } else if (bytes_equal(r->key, BYTES_OF("aof-base")) &&
+               bytes_equal(r->value, BYTES_OF("1"))) {
+        problem("warning: %s is the base of an append-only file (AOF), and lacks the "
+                "writes in the .incr.aof files; to import those too, " ADVICE_AOF,
+                c->v->scan->name);
+    }
+    return true;
+}
+
+/* ---- the cluster and its keyspaces ---- */
+
+/* Returns proto-max-bulk-len, or its default if the user may not read the setting. */
+static uint64_t read_value_max(struct link *link)
+{
+    static const char *const args[] = {"CONFIG", "GET", "proto-max-bulk-len"};
+    const struct value *reply = link->open ? link_call(link, 3, args) : NULL;
+    uint64_t size;
+
+    return reply != NULL && parse_size(value_text(value_of(reply, args[2])), &size)
+               ? size
+               : VALUE_MAX;
+}
+
+static bool servers_are_current(struct link *link)
+{
+    static const char *const args[] = {"SERVER", "LIST"};
+    const struct value *rows = link->open ? link_call(link, 2, args) : NULL;
+
+    for (uint32_t i = 0; rows != NULL && i < rows->n; i++) {
+        const struct value *row = value_at(rows, i), *level = value_of(row, "level");
+        const struct bytes name = value_text(value_of(row, "name"));
+        if (level == NULL || level->integer <= 0 ||
+            level->integer >= FEATURE_LEVEL_NEEDED)
+            continue;
+        problem("server %.*s has feature level %lld, but an import needs level %d; "
+                "upgrade all servers first",
+                (int)name.len, (const char *)name.at, (long long)level->integer,
+                FEATURE_LEVEL_NEEDED);
+        return false;
+    }
+    return true;
+}
+
+static bool fits_max_memory(const struct target_keyspace *k, const struct usage *usage)
+{
+    char needed_text[UNIT_TEXT_MAX], limit_text[UNIT_TEXT_MAX];
+    uint64_t needed = 0;
+
+    /* Each shard has an equal share of the limit, so the largest shard decides. */
+    for (uint32_t i = 0; usage->shard_bytes != NULL && i < k->n_shards; i++)
+        if (usage->shard_bytes[i] * k->n_shards > needed)
+            needed = usage->shard_bytes[i] * k->n_shards;
+    if (needed <= k->max_memory) return true;
+    problem("keyspace %s has MAXMEMORY %s, but the file's keys need about %s, so keys "
+            "would be %s; raise the limit with `sennit keyspace alter`",
+            k->name, size_text(k->max_memory, limit_text), size_text(needed, needed_text),
+            k->evicts ? "evicted" : "refused");
+    return false;
+}
+
+/* Returns false if a live migration owns the keyspace, and this is another import. */
+static bool is_writable(const struct validation *v, const struct target_keyspace *k)
+{
+    struct link *link = &v->target->link;
+    const char *const args[] = {"KEYSPACE", "INFO", k->exists ? k->name : "default"};
+    const struct value *info = link->open ? link_call(link, 3, args) : NULL;
+
+    if (v->load->keeps_expired || info == NULL ||
+        !bytes_equal(value_text(value_of(info, "mirror")), BYTES_OF("yes")))
+        return true;
+    problem(
+        "keyspace %s has MIRROR yes, so only `sennit import --follow` may write to it",
+        args[2]);
+    return false;
+}
+
+bool validate_file(struct validation *v)
+{
+    struct import_target *t = v->target;
+    struct checker c = {.v = v,
+                        .usages = mem_zero(t->mem, t->n_keyspaces * sizeof *c.usages),
+                        .name = buf_new(t->mem),
+                        .cause = buf_new(t->mem),
+                        .value_max = read_value_max(&t->link),
+                        .refused_database = UINT64_MAX};
+    const bool is_whole = servers_are_current(&t->link) &&
+                          scan_run(v->scan, "validated", check_record, &c);
+    bool good = is_whole && c.n_refused == 0;
+
+    if (is_whole && c.n_refused > 1)
+        problem("%llu keys or libraries cannot be stored",
+                (unsigned long long)c.n_refused);
+    for (uint32_t i = 0; i < t->n_keyspaces; i++) {
+        const struct target_keyspace *k = &t->keyspaces[i];
+        struct usage *usage = &c.usages[i];
+        if (is_whole && usage->is_used)
+            good = fits_max_memory(k, usage) && is_writable(v, k) && good;
+        if (usage->shard_bytes != NULL)
+            mem_free(t->mem, usage->shard_bytes, k->n_shards * sizeof(uint64_t));
+    }
+    mem_free(t->mem, c.usages, t->n_keyspaces * sizeof *c.usages);
+    buf_free(&c.name);
+    buf_free(&c.cause);
+    return good;
+}

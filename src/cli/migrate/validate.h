@@ -1,0 +1,26 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Reads a whole RDB file and checks, without writing, that the cluster can store it.
+ *
+ * Two databases of the file may not go to the same keyspace. Their keys could have the same
+ * names, and finding that out would take memory for every key. */
+#pragma once
+
+#include "cli/load/load.h"
+#include "cli/migrate/libraries.h"
+#include "cli/migrate/loader.h"
+#include "cli/migrate/scan.h"
+
+struct validation {
+    /* The caller sets these fields. */
+    struct import_target *target;
+    struct scan *scan;
+    const struct load *load; /* Decides which keys have expired. */
+    struct import_libraries *libraries;
+    struct import_result *result; /* Receives the numbers of keys by database and type. */
+
+    bool may_have_conflicts; /* A keyspace that receives keys is not empty. */
+    bool has_multi_lists;    /* A list goes to a MODE multi keyspace. */
+};
+
+/* Returns whether the file can be imported. Otherwise prints the first few causes. */
+MUST_USE bool validate_file(struct validation *v);

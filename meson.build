@@ -69,6 +69,8 @@ command_index = executable('command-index', 'tools/command_index.c',
     override_options: ['b_sanitize=none'], # The search takes half a minute with a sanitizer.
 )
 
+is_whole = cc.get_id() == 'gcc' and get_option('b_sanitize') == 'none' and get_option('whole')
+
 subdir('src')
 
 # The executables are defined here and not in src/, so that they land in the build root.
@@ -87,7 +89,7 @@ whole = []
 whole_link = []
 by_profile = []
 profile = []
-if cc.get_id() == 'gcc' and get_option('b_sanitize') == 'none' and get_option('whole')
+if is_whole
     whole = ['-O3', '-flto=auto']
     whole_link = whole
     trained = get_option('trained')
@@ -137,6 +139,7 @@ endif
 
 executable('sennit-sim',
     sim_sources,
+    c_args: test_args,
     include_directories: src_inc,
     link_with: sennit_core,
 )

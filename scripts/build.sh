@@ -17,8 +17,7 @@ dir=build-$kind
 cc=gcc
 options=()
 targets=()
-# The builds for CI need stack traces but no debugger, and compile faster this way.
-line_numbers_only=(-Ddebug=false -Dc_args=-g1)
+# The tsan and clang builds need stack traces but no debugger, and compile faster with -g1.
 case "$kind" in
 release)
     dir=build
@@ -27,13 +26,16 @@ asan)
     options=('-Db_sanitize=address,undefined' -Dslow_checks=true -Doptimization=1)
     ;;
 tsan)
-    options=(-Db_sanitize=thread -Doptimization=1 "${line_numbers_only[@]}")
+    options=(-Db_sanitize=thread -Doptimization=0 -Ddebug=false -Dc_args=-g1)
     targets=(sennit)
     ;;
 clang)
     cc=clang
+    # The two sanitizer flags save a third of the compile time. The tests stop at the first error
+    # anyway, and AddressSanitizer also finds accesses beyond the size of an object.
     options=('-Db_sanitize=address,undefined' -Db_lundef=false -Dslow_checks=true
-        -Doptimization=1 -Dfuzzers=true "${line_numbers_only[@]}"
+        -Doptimization=1 -Dfuzzers=true -Ddebug=false
+        '-Dc_args=-g1 -fno-sanitize-recover=all -fno-sanitize=object-size'
         -Dc_link_args=-fuse-ld=lld) # lld is faster, and about 140 programs are linked.
     targets=(meson-test-prereq fuzzers)
     ;;

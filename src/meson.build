@@ -34,10 +34,13 @@ core = {
     'dependencies': [xxhash, lua, libcrypto, libm, http_parser, zstd],
     'pic': false,
 }
+# In an optimized build, only test programs link this library. Line numbers are enough for them, and
+# take less time to compile and link than full debug information.
+test_args = is_whole ? ['-g1'] : []
 # Only the code under test gets the fuzzer's coverage counters, because they slow everything down.
 fuzzer_args = get_option('fuzzers') ? ['-fsanitize=fuzzer-no-link'] : []
 sennit_core = static_library('sennit_core', core_sources,
-    c_args: fuzzer_args,
+    c_args: fuzzer_args + test_args,
     build_by_default: false, # An optimized server does not link this library.
     kwargs: core,
 )

@@ -37,6 +37,12 @@ def test_every_server_reads_at_once_what_any_has_written(agreed):
         assert conns[(i + 1) % 3]("GET", "p:n") == b"%d" % (i + 1)
 
 
+def test_a_server_with_a_learner_forwards_requests(agreed):
+    assert agreed[0].ask("KEYSPACE", "CREATE", "even", "MODE", "paxos", "REPLICAS", 2) == "OK"
+    assert [server.ask("INCR", "even:n") for server in agreed] == [1, 2, 3]
+    assert agreed[0].ask("KEYSPACE", "DROP", "even") == "OK"
+
+
 @pytest.mark.parametrize("command", [
     ("MGET", "p:a", "p:b"), ("MSET", "p:a", "2", "p:b", "2"), ("DEL", "p:a", "p:b"),
     ("RENAME", "p:a", "p:b"), ("EVAL", "return redis.call('DEL', KEYS[1])", "2", "p:a", "p:b")],

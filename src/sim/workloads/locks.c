@@ -67,8 +67,8 @@ struct lock_clients {
     /* The lock that one client acquires and never renews must have expired by this time.
      * 0 means unknown. */
     uint64_t free_by_ns;
-    /* The number of elections before the abandoned lock was last granted. */
-    uint64_t elections_at_grant;
+    /* The term of the lock's shard when the abandoned lock was last granted. */
+    uint64_t term_at_grant;
 };
 
 /* ---- checking ---- */
@@ -161,11 +161,24 @@ static void check_writes(struct lock_clients *all, struct bytes text)
     all->checked = true;
 }
 
+/* Returns the highest term that a replica of the lock's shard has. */
+static uint64_t highest_term(struct world *w)
+{
+    uint64_t term = 0;
+
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        const struct shard *s = world_replica(&w->machines[i], world_first_group(w));
+        if (s != NULL && shard_term(s).v > term) term = shard_term(s).v;
+    }
+    return term;
+}
+
 /* Returns the time that distance may have added to the abandoned lock since its grant. */
 static uint64_t transfer_delay_ns(const struct lock_clients *all)
 {
-    const struct world *w = all->world;
-    const uint64_t transfers = w->report.marks[MARK_elections] - all->elections_at_grant;
+    struct world *w = all->world;
+    const uint64_t term = highest_term(w);
+    const uint64_t transfers = term > all->term_at_grant ? term - all->term_at_grant : 0;
 
     return transfers * TRANSFER_ROUND_TRIPS * distance_rtt_ns(w);
 }
@@ -188,7 +201,7 @@ static void check_abandoned(struct lock_client *l, char type)
                    ABANDONED_LATE_MS + (int)(transfer_delay_ns(all) / MS_NS));
     if (type == ':') {
         all->free_by_ns = now_of(l) + (ABANDONED_TTL_MS + ABANDONED_LATE_MS) * MS_NS;
-        all->elections_at_grant = all->world->report.marks[MARK_elections];
+        all->term_at_grant = highest_term(all->world);
     } else if (type == '-') {
         /* Despite the error reply, LOCK ACQUIRE may have acquired the lock, so the time
          * by which the lock must expire is unknown. */

@@ -10,7 +10,8 @@
  *       tokens.
  *   K4  The writes that took effect are in the order of their tokens.
  *   K5  If all leader changes are planned, a lock that is never renewed expires
- *       soon after its TTL. Each transfer may add four round trips between regions. */
+ *       soon after its TTL. Each transfer of the lock's shard may add four round trips
+ *       between regions. */
 #pragma once
 
 #include "sim/world/world.h"

@@ -7,9 +7,9 @@
  *    MB1  No event loop iteration exceeds its budget by more than one step.
  *    MB2  A server buffers no more entries than its windows allow.
  *    MB3  No server drops an entry or receives an entry twice. Between regions,
- *         duplicates are allowed once a disk has stalled, because entries then change
- *         their source: a stalled relay is replaced, and a stalled sender that lags cannot
- *         read its log.
+ *         duplicates are allowed while a disk stalls and for about 5 s afterwards, because
+ *         entries then change their source: a stalled relay is replaced, and a stalled
+ *         sender that lags cannot read its log.
  *    MB4  No client sees a part of a SADD, although each SADD takes several steps.
  *    MB5  In the quiet period, every server has all acknowledged members. */
 #include <inttypes.h>
@@ -31,6 +31,10 @@ enum {
     /* The clients start this long after KEYSPACE CREATE. Messages to a replica that does
      * not exist yet are lost. */
     START_MS = 1000,
+    /* A third site keeps sending entries for 3 s after the last request for missing ones.
+     * The remaining time and the round trips allow the stalled site to catch up. */
+    REPEAT_MS = 5000,
+    REPEAT_ROUND_TRIPS = 4,
 };
 
 enum request { REQUEST_ADD = 1, REQUEST_STRING, REQUEST_COUNT, REQUEST_FINAL_COUNT };
@@ -47,9 +51,23 @@ struct backlog {
     uint32_t n_adds;
     int64_t acknowledged[SETS]; /* The number of acknowledged members of each set. */
     uint32_t n_finished;
+    uint64_t
+        allowed_repeats[PLAN_MACHINES_MAX]; /* The duplicates that MB3 has allowed. */
 };
 
-static void check_server(struct world *w, const struct machine *m)
+/* Returns whether rule MB3 allows duplicates now. */
+static bool may_repeat(const struct world *w)
+{
+    const uint64_t after_ns = REPEAT_MS * MS_NS + REPEAT_ROUND_TRIPS * distance_rtt_ns(w);
+
+    for (uint32_t i = 0; i < w->plan->machines && distance_rtt_ns(w) > 0; i++) {
+        const uint64_t until_ns = w->machines[i].disk_stalled_until_ns;
+        if (until_ns > 0 && w->time.now_ns < until_ns + after_ns) return true;
+    }
+    return false;
+}
+
+static void check_server(struct world *w, struct backlog *all, const struct machine *m)
 {
     const struct site_budget *b = &m->process->server->site_budget;
     const uint64_t step = (b->work_max + 1) / 2 + STEP_SLACK_UNITS;
@@ -64,8 +82,8 @@ static void check_server(struct world *w, const struct machine *m)
                    "%s buffers %" PRIu64 " bytes, with %" PRIu32 " windows of %" PRIu64
                    " bytes (MB2)",
                    m->name, b->buffered, b->n_links, b->window);
-    const bool may_repeat = distance_rtt_ns(w) > 0 && w->report.marks[MARK_stalls] > 0;
-    if (b->dropped > 0 || (b->repeated > 0 && !may_repeat))
+    if (may_repeat(w)) all->allowed_repeats[m->index] = b->repeated;
+    if (b->dropped > 0 || b->repeated > all->allowed_repeats[m->index])
         world_fail(w,
                    "%s dropped %" PRIu64 " entries and received %" PRIu64
                    " twice, although no message was lost (MB3)",
@@ -97,7 +115,7 @@ static void ask(struct workload_client *m)
     if (all->starts_ns == 0 || w->time.now_ns < all->starts_ns || c->complete == SETS)
         return;
     for (uint32_t i = 0; i < w->plan->machines; i++)
-        if (w->machines[i].process != NULL) check_server(w, &w->machines[i]);
+        if (w->machines[i].process != NULL) check_server(w, all, &w->machines[i]);
     c->request = m->run->ends ? REQUEST_FINAL_COUNT
                  : dice < 1   ? REQUEST_ADD
                  : dice < 7   ? REQUEST_STRING

@@ -714,7 +714,8 @@ void reconcile_evaluate(struct server *s, struct server_id from, const struct by
         (void)meta_prefer(&s->meta, o.group, o.server, change);
         break;
     case META_COMMAND_WITHDRAW:
-        (void)meta_withdraw(&s->meta, o.group, o.server, o.version, change);
+        (void)meta_withdraw(&s->meta, o.group, o.server, o.version,
+                            s->config.mutant == MUTANT_partner_waits, change);
         break;
     case META_COMMAND_READMIT:
         (void)meta_readmit(&s->meta, o.group, o.server, o.version, change);

@@ -149,8 +149,10 @@ static bool choose_source(struct server *s, struct group_state *gs,
                           const struct meta_shard *record)
 {
     struct integrity *in = gs->controller->integrity;
-    const struct server_id partner = meta_withdrawal_partner(&s->meta, record,
-                                                             s->identity.server);
+    const struct server_id partner = s->config.mutant == MUTANT_partner_ignored
+                                         ? (struct server_id){0}
+                                         : meta_withdrawal_partner(&s->meta, record,
+                                                                   s->identity.server);
     struct server_id source = {0};
     uint32_t staying = 0, healthy = 0;
 

@@ -66,13 +66,14 @@ struct server_id meta_withdrawal_partner(const struct meta *m, const struct meta
 }
 
 bool meta_withdraw(const struct meta *m, struct group_id group, struct server_id id,
-                   uint64_t version, struct meta_change *out)
+                   uint64_t version, bool bug_no_partner, struct meta_change *out)
 {
     const struct meta_shard *now = meta_shard(m, group);
 
     if (now == NULL || now->version != version || !meta_has_sites(m, now)) return false;
     if (!meta_server_has(now, id) || now->n_withdrawn == META_WITHDRAWN_MAX) return false;
-    const struct server_id partner = meta_withdrawal_partner(m, now, id);
+    const struct server_id partner = bug_no_partner ? (struct server_id){0}
+                                                    : meta_withdrawal_partner(m, now, id);
     const bool is_changing = !now->settled || now->n_withdrawn > 0;
     if (partner.v == 0 && is_changing && !are_leaving(now)) return false;
     struct meta_shard next = *now;

@@ -34,9 +34,10 @@ struct server_id meta_withdrawal_partner(const struct meta *m, const struct meta
                                          struct server_id id);
 /* Starts to drain the replica on server `id`. Returns true if an update was appended to
  * `out`. The last member cannot withdraw, and a membership change with another cause must
- * end first, unless the server has a partner. */
+ * end first, unless the server has a partner. `bug_no_partner` is a deliberate bug for the
+ * simulator, which ignores the partner. */
 bool meta_withdraw(const struct meta *m, struct group_id group, struct server_id id,
-                   uint64_t version, struct meta_change *out);
+                   uint64_t version, bool bug_no_partner, struct meta_change *out);
 /* Adds the withdrawn server `id` as a new member. If the server is still leaving, cancels
  * the withdrawal of all leaving servers instead. Returns true if an update was appended to
  * `out`. */

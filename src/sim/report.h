@@ -45,6 +45,12 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(data_repairs, "corrupt or diverged replicas repaired")                          \
     MARK(data_checks, "KEYSPACE CHECK commands that got a result")                       \
     MARK(sole_copies, "writes that only a withdrawn replica received")                   \
+    MARK(halted_members, "replicas halted while their shard had two members")            \
+    MARK(evictions, "keys evicted")                                                      \
+    MARK(evict_waits, "writes that waited for eviction")                                 \
+    MARK(evict_refusals, "writes refused with OOM")                                      \
+    MARK(size_recounts, "data sizes compared with a recount")                            \
+    MARK(evict_invalidations, "cached keys invalidated after an eviction")               \
     MARK(shortened, "WAL files truncated")                                               \
     MARK(read_errors, "disk reads that failed")                                          \
     MARK(engine_errors, "storage engine commits that failed")                            \

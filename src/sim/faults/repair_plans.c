@@ -54,6 +54,16 @@ static const struct plan plans[] = {
         .policies = {"MODE paxos"},
     },
     {
+        .name = "repair-pair",
+        .about = "a MODE paxos replica halts while a rebuild leaves only two members",
+        .machines = 3, .shards = 1, .faults_ms = 4000, .traits = PLAN_LONG_LOGS,
+        .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {{FAULT_KILL, 0, 2, 10, 800, 0, 0}, {FAULT_BREAK, 0, 2, 0, 0, 0, 0}},
+        .workload = &workload_halted_member,
+        .marks = {MARK_halted_members, MARK_data_repairs}, .n_marks = 2,
+        .policies = {"MODE paxos"},
+    },
+    {
         .name = "repair-none",
         .about = "the same record is corrupt on all replicas",
         CLUSTER, .workload = &workload_total_loss,

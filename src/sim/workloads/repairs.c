@@ -14,10 +14,14 @@
  * In workload_sole_copy, a corrupt MODE multi replica is partitioned when its withdrawal
  * is committed, before its server learns of that. The replica then serves its clients
  * again. The other replicas therefore begin the repair while only the corrupt replica has
- * acknowledged writes. */
+ * acknowledged writes.
+ *
+ * In workload_halted_member, a second MODE paxos replica halts as soon as the corrupt
+ * replica has left the shard. The two remaining members then have no working majority. */
 #include <stdio.h>
 
 #include "context/context.h"
+#include "shard/corruption.h"
 #include "shard/repair.h"
 #include "sim/workloads/workload.h"
 #include "store/disk/record.h"
@@ -25,7 +29,13 @@
 enum { KEYS_MAX = 600, DAMAGES_MAX = 3, TEXT_MAX = 48, NO_KEY = KEYS_MAX };
 enum { PARTITION_MS = 5000 };
 
-enum damage_kind { DAMAGE_FLIP, DAMAGE_DIVERGE, DAMAGE_ALL, DAMAGE_SOLE_COPY };
+enum damage_kind {
+    DAMAGE_FLIP,
+    DAMAGE_DIVERGE,
+    DAMAGE_ALL,
+    DAMAGE_SOLE_COPY,
+    DAMAGE_PAIR
+};
 
 struct asked {
     enum { ASKED_SET, ASKED_GET, ASKED_CHECK } kind;
@@ -39,6 +49,7 @@ struct repairs {
     uint32_t n_keys, n_damages;
     uint32_t victim, damaged_key;
     bool was_partitioned, is_partitioned; /* Only with DAMAGE_SOLE_COPY. */
+    bool has_halted;                      /* Only with DAMAGE_PAIR. */
     uint64_t check_at_ns;
     bool is_condemned; /* The victim has saved the verdict that it has diverged. */
     bool was_unhealthy[PLAN_MACHINES_MAX];
@@ -155,7 +166,7 @@ static void damage(struct workload_client *c, struct repairs *r)
                     w->plan->machines;
     r->damaged_key = key;
     r->is_condemned = false;
-    r->n_damages += r->kind == DAMAGE_SOLE_COPY ? DAMAGES_MAX : 1;
+    r->n_damages += r->kind >= DAMAGE_SOLE_COPY ? DAMAGES_MAX : 1;
     for (uint32_t i = 0; i < w->plan->machines; i++)
         if (i == r->victim || r->kind == DAMAGE_ALL)
             damage_record(w, &w->machines[i], key, r->kind);
@@ -289,6 +300,21 @@ static void partition_withdrawn(struct workload_run *run, const struct machine *
                 0);
 }
 
+/* Halts the replica of machine `m` if that replica is one of the last two members. */
+static void halt_one_of_two(struct workload_run *run, const struct machine *m,
+                            struct shard *shard)
+{
+    struct repairs *r = run->state;
+    struct server_id members[PAXOS_MEMBERS_MAX];
+
+    if (r->has_halted || m->index == r->victim || shard_members_now(shard, members) != 2)
+        return;
+    world_log(run->world, "halting the replica of %s", m->name);
+    run->world->report.marks[MARK_halted_members]++;
+    r->has_halted = true;
+    store_halt(shard_store(shard));
+}
+
 static void inspect(struct workload_run *run, const struct machine *m)
 {
     struct repairs *r = run->state;
@@ -303,6 +329,7 @@ static void inspect(struct workload_run *run, const struct machine *m)
                                           state == INTEGRITY_HEALTHY;
     r->was_unhealthy[m->index] = state != INTEGRITY_HEALTHY;
     if (r->kind == DAMAGE_SOLE_COPY) partition_withdrawn(run, m);
+    if (r->kind == DAMAGE_PAIR) halt_one_of_two(run, m, shard);
     if (m->index != r->victim) {
         if (state == INTEGRITY_DIVERGED && r->n_damages < 2)
             world_fail(w, "%s is intact, but was found to have diverged (RP2)", m->name);
@@ -322,10 +349,11 @@ static void begin(struct workload_run *run)
     const struct workload *workload = run->world->plan->workload;
 
     r->damaged_key = NO_KEY;
-    r->kind = workload == &workload_divergence   ? DAMAGE_DIVERGE
-              : workload == &workload_total_loss ? DAMAGE_ALL
-              : workload == &workload_sole_copy  ? DAMAGE_SOLE_COPY
-                                                 : DAMAGE_FLIP;
+    r->kind = workload == &workload_divergence      ? DAMAGE_DIVERGE
+              : workload == &workload_total_loss    ? DAMAGE_ALL
+              : workload == &workload_sole_copy     ? DAMAGE_SOLE_COPY
+              : workload == &workload_halted_member ? DAMAGE_PAIR
+                                                    : DAMAGE_FLIP;
 }
 
 #define REPAIR_WORKLOAD                                                                  \
@@ -338,3 +366,4 @@ const struct workload workload_corruption = REPAIR_WORKLOAD;
 const struct workload workload_divergence = REPAIR_WORKLOAD;
 const struct workload workload_total_loss = REPAIR_WORKLOAD;
 const struct workload workload_sole_copy = REPAIR_WORKLOAD;
+const struct workload workload_halted_member = REPAIR_WORKLOAD;

@@ -103,6 +103,8 @@ extern const struct workload workload_event_logs;
  * repairs.c. */
 extern const struct workload workload_corruption, workload_divergence,
     workload_total_loss, workload_sole_copy;
+/* Tests the repair of a MODE paxos replica that has halted. See repairs.c. */
+extern const struct workload workload_halted_member;
 /* Tests a single server whose stored bytes change. See flipped_bytes.c. */
 extern const struct workload workload_flipped_bytes;
 /* Tests numbered databases. See databases.c. */

@@ -28,8 +28,12 @@ static void start(struct meta_world *w, const char *create)
 static bool request(struct meta_world *w, bool withdraws, uint32_t id)
 {
     struct meta_change change = {&w->effects};
-    const bool changed = (withdraws ? meta_withdraw : meta_readmit)(
-        &w->meta, group, (struct server_id){id}, record(w)->version, &change);
+    const struct server_id server = {id};
+    const uint64_t version = record(w)->version;
+    const bool changed = withdraws
+                             ? meta_withdraw(&w->meta, group, server, version, false,
+                                             &change)
+                             : meta_readmit(&w->meta, group, server, version, &change);
 
     meta_world_commit(w);
     return changed;
@@ -111,7 +115,7 @@ static void test_an_outdated_request_is_ignored(void **state)
     (void)state;
     start(&w, "KEYSPACE CREATE k MODE paxos");
     assert_false(meta_withdraw(&w.meta, group, (struct server_id){1},
-                               record(&w)->version + 1, &change));
+                               record(&w)->version + 1, false, &change));
     meta_world_free(&w);
 }
 

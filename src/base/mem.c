@@ -48,19 +48,31 @@ void mem_free(struct mem *mem, void *old, size_t size)
     mem->resize(mem->ctx, old, size, 0);
 }
 
+static const struct mem *limited(const struct mem *mem)
+{
+    return mem->parent != NULL ? mem->parent : mem;
+}
+
 static size_t needed(const struct mem *mem)
 {
     return mem->used > mem->spare ? mem->used - mem->spare : 0;
 }
 
+size_t mem_limit(const struct mem *mem)
+{
+    return limited(mem)->limit;
+}
+
 bool mem_room(const struct mem *mem, size_t size)
 {
+    mem = limited(mem);
     if (mem->limit == 0) return true;
     return needed(mem) <= mem->limit && size <= mem_left(mem);
 }
 
 size_t mem_left(const struct mem *mem)
 {
+    mem = limited(mem);
     if (mem->limit == 0) return SIZE_MAX;
     return needed(mem) < mem->limit ? mem->limit - needed(mem) : 0;
 }

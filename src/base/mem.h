@@ -30,7 +30,16 @@ struct mem {
     /* The part of `used` that is released on demand, such as caches. These bytes do not
      * count against the limit. */
     size_t spare;
+    struct mem *temporary; /* See mem_temporary(). May be NULL. */
+    struct mem *parent; /* Set only in a temporary allocator, which has no own limit. */
 };
+
+/* Returns the allocator for buffers that are freed within the event loop iteration, and
+ * whose function may be skipped by a read of a corrupt page (temporary.h). */
+static inline struct mem *mem_temporary(struct mem *mem)
+{
+    return mem->temporary != NULL ? mem->temporary : mem;
+}
 
 /* Returns `size` uninitialized bytes, or NULL if `size` is 0. */
 void *mem_alloc(struct mem *mem, size_t size);
@@ -41,6 +50,8 @@ void *mem_zero(struct mem *mem, size_t size);
 void *mem_resize(struct mem *mem, void *old, size_t size_old, size_t size_new);
 /* Frees an allocation of `size` bytes. Accepts NULL with size 0. */
 void mem_free(struct mem *mem, void *old, size_t size);
+/* Returns the soft limit in bytes, or 0 if there is no limit. */
+size_t mem_limit(const struct mem *mem);
 /* Returns whether `size` more bytes fit under the limit. */
 bool mem_room(const struct mem *mem, size_t size);
 /* Returns how many more bytes fit under the limit, or SIZE_MAX if there is no limit. */

@@ -14,6 +14,7 @@ core_sources += files(
     'prng.c',
     'rtt.c',
     'sort.c',
+    'temporary.c',
     'text.c',
     'unwind.c',
     'utf8.c',

@@ -7,8 +7,8 @@
  *
  *      if (!unwind_try(&u, run, arg)) ...       run(arg) has called unwind_now(&u)
  *
- * The functions in between do not free their temporary buffers. The caller must prevent
- * repetition, as the store does by putting the collection into quarantine. */
+ * The functions in between cannot free their buffers, so they must allocate them from a
+ * temporary allocator (temporary.h). */
 #pragma once
 
 #include <stdbool.h>

@@ -4,6 +4,7 @@
 #include "data/eval.h"
 
 #include "base/check.h"
+#include "base/temporary.h"
 #include "base/text.h"
 #include "data/collection/field_ttl.h"
 #include "data/event.h"
@@ -268,6 +269,7 @@ void eval_key_give(const struct command_call *call, struct bytes key,
         buf_free(bytes);
         return;
     }
+    temporary_keep(bytes);
     struct block *block = block_take(bytes);
     key_put(call, key, old, value, block, deadline_ms);
     block_unref(block);
@@ -410,7 +412,8 @@ bool eval_room(const struct command_call *call, uint64_t bytes)
     const struct mem *mem = call->reply->out->mem;
 
     /* The write throttle has already allowed for a small amount. */
-    if (mem_room(mem, bytes) || (bytes <= REPLY_BYTES_FREE && bytes < mem->limit / 16))
+    if (mem_room(mem, bytes) ||
+        (bytes <= REPLY_BYTES_FREE && bytes < mem_limit(mem) / 16))
         return true;
     eval_refuse(call, ERROR_FULL_MEMORY);
     return false;

@@ -155,12 +155,18 @@ static inline void eval_merge_by(const struct command_call *call, enum merge_rul
         call->view->many->merge_by(call->view->ctx, rule, bits);
 }
 
-/* Returns an empty temporary buffer that uses the reply's allocator. Data that a command
+/* Returns the allocator for memory that the command frees before it returns. */
+static inline struct mem *scratch_mem(const struct command_call *call)
+{
+    return mem_temporary(call->reply->out->mem);
+}
+
+/* Returns an empty buffer that the command must free before it returns. Data that a command
  * reads from the shard is valid only until the next read or write, so commands copy data
  * into such buffers to keep it longer. */
 static inline struct buf scratch_new(const struct command_call *call)
 {
-    return buf_new(call->reply->out->mem);
+    return buf_new(scratch_mem(call));
 }
 
 /* The eval_next_ functions implement command_next_key() for commands whose key positions

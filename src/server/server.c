@@ -11,6 +11,7 @@
 #include "admin/scrub.h"
 #include "admin/status.h"
 #include "base/file_error.h"
+#include "base/temporary.h"
 #include "client/auth.h"
 #include "context/out_of_space.h"
 #include "context/users.h"
@@ -112,6 +113,7 @@ struct server *server_new(const struct server_config *config, struct instant now
 {
     struct server *s = mem_zero(config->mem, sizeof *s);
     context_begin(s, config, now, wall);
+    s->mem->temporary = temporary_new(s->mem);
     s->group_state_new = group_state_new;
     users_begin(s, auth_update_clients);
     peers_begin(s, &peers_events);
@@ -154,6 +156,8 @@ void server_free(struct server *s)
     mem_free(s->mem, s->lifecycle, sizeof *s->lifecycle);
     users_free(s);
     context_free(s);
+    temporary_free(s->mem->temporary);
+    s->mem->temporary = NULL;
     mem_free(s->mem, s, sizeof *s);
 }
 
@@ -869,6 +873,7 @@ void server_end_iteration(struct server *s, struct server_actions *out)
     }
     s->scripts->has_yielded = scripts_must_yield(s->scripts);
     const struct instant wake = wake_of(s, more || s->scripts->has_yielded);
+    temporary_collect(s->mem->temporary);
     context_hand_out(s, out);
     out->wake = wake;
 }

@@ -18,6 +18,7 @@
  * slots (buckets) identifies the state that was hashed (digest.position). */
 #include "base/check.h"
 #include "base/hash.h"
+#include "base/temporary.h"
 #include "data/collection/collection.h"
 #include "store/multi/cells.h"
 #include "store/quarantine.h"
@@ -178,7 +179,7 @@ static uint64_t hash_agreed_elements(const struct look *l)
     struct tree_walk w;
     struct element e;
 
-    collection_open(&t.c, l->r.value, &pages, &l->job->digest_mem);
+    collection_open(&t.c, l->r.value, &pages, l->job->digest_mem.temporary);
     uint64_t h = hash64_seed(t.c.head, l->r.type);
     uint64_t n = collection_count(&t.c, l->r.type) + t.c.timed.count;
     for (tree_seek_rank(&w, &t.c.tree, 0); n > 0 && tree_next(&w, &e); n--)
@@ -238,8 +239,10 @@ static int digest_run(struct kv_job *kv, struct kv_txn *txn)
     struct job *job = (struct job *)kv;
 
     (void)txn;
-    if (job->source->corrupt.len == 0)
-        (void)unwind_try(&job->source->unwind, hash_all, &job);
+    if (job->source->corrupt.len > 0) return 0;
+    job->digest_mem.temporary = temporary_new(&job->digest_mem);
+    (void)unwind_try(&job->source->unwind, hash_all, &job);
+    temporary_free(job->digest_mem.temporary);
     return 0;
 }
 

@@ -237,7 +237,7 @@ void elements_stage(struct store *s, struct log_index index, const struct effect
                                      .ctx = &shelf,
                                      .own = shelf_own,
                                      .finger = store_finger(s)};
-    struct buf value = buf_new(s->config.mem);
+    struct buf value = buf_new(mem_temporary(s->config.mem));
     struct collection c;
     struct item item;
 
@@ -245,7 +245,7 @@ void elements_stage(struct store *s, struct log_index index, const struct effect
     const bool found = store_find(s, e->key, &item) && item_has_fields(item.type);
     if (!found && (e->kind != EFFECT_PUT || s->failures != failures)) return;
     if (!found) item = (struct item){.type = e->type};
-    collection_open(&c, item.value, &pages, s->config.mem);
+    collection_open(&c, item.value, &pages, mem_temporary(s->config.mem));
     if (!found) c.id = elements_new_id(s, index);
     shelf.id = c.id;
     collection_apply(&c, item.type, e);

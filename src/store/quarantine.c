@@ -9,6 +9,7 @@
 #include "store/quarantine.h"
 
 #include "base/check.h"
+#include "base/temporary.h"
 #include "data/multi/crdt_collection.h"
 
 /* With more entries than this, the store halts. Lookups search the list linearly. */
@@ -106,6 +107,7 @@ bool store_try(struct store *s, void (*run)(const void *arg), const void *arg)
 
 void store_unwind(struct store *s)
 {
+    temporary_abandon(mem_temporary(s->config.mem));
     unwind_now(&owner_of(s)->unwind);
 }
 

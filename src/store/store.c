@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "base/check.h"
+#include "base/temporary.h"
 #include "data/multi/crdt_collection.h"
 #include "store/quarantine.h"
 
@@ -391,9 +392,10 @@ bool store_find_system(struct store *s, struct bytes key, struct item *out)
 
 static struct block *read_whole(struct store *s, struct bytes key, struct item *item)
 {
-    struct buf whole = buf_new(s->config.mem);
+    struct buf whole = buf_new(mem_temporary(s->config.mem));
 
     store_read(s, key, 0, item->value.len, &whole);
+    temporary_keep(&whole);
     item->block = block_take(&whole);
     item->value = buf_bytes(&item->block->bytes);
     return item->block;

@@ -157,8 +157,6 @@ def test_a_restart_replays_the_log_over_corrupt_records(single):
         assert server.ask("HSET", key, 500, "changed") in (0, 1)
     scrub(server)
     server.kill9()
-    # The first read of a corrupt page leaks its buffers (src/store/README.md).
-    server.env["ASAN_OPTIONS"] = os.environ.get("ASAN_OPTIONS", "") + ":detect_leaks=0"
     for value in values + [small]:
         flip_stored_byte(server, value)
     single.restart(server)

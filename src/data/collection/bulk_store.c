@@ -34,7 +34,7 @@ static bool has_memory(const struct command_call *call, uint64_t bytes)
 {
     const struct mem *mem = call->reply->out->mem;
 
-    return bytes <= MEMORY_FREE_BYTES + mem->limit / MEMORY_FREE_PART ||
+    return bytes <= MEMORY_FREE_BYTES + mem_limit(mem) / MEMORY_FREE_PART ||
            mem_room(mem, bytes);
 }
 

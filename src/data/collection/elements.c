@@ -38,7 +38,7 @@ static void open_now(struct elements *e)
     const struct bytes value = e->item.type != ITEM_NONE ? e->item.value
                                                          : (struct bytes){NULL, 0};
 
-    collection_open(&e->c, value, &e->pages, e->call->reply->out->mem);
+    collection_open(&e->c, value, &e->pages, scratch_mem(e->call));
     e->c.tree.work = e->call->written;
     e->past = field_ttl_count_past(&e->c, call_expiry_time(e->call));
 }

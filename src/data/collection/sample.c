@@ -124,7 +124,7 @@ static void reply_drawn(struct elements *e, elements_give *give, uint64_t n, boo
     const struct command_call *call = e->call;
     const uint64_t count = elements_count(e);
     const size_t start = begin_reply(e, give, n);
-    struct hmap drawn = hmap_new(call->reply->out->mem);
+    struct hmap drawn = hmap_new(scratch_mem(call));
     bool fits = true;
 
     for (uint64_t i = 0; i < n && fits; i++) {

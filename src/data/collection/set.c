@@ -239,13 +239,13 @@ static void sets_close(struct sets *s)
 {
     while (s->opened > 0)
         elements_close(&s->at[--s->opened]);
-    mem_free(s->call->reply->out->mem, s->at, s->n * sizeof *s->at);
+    mem_free(scratch_mem(s->call), s->at, s->n * sizeof *s->at);
 }
 
 static bool sets_open(struct sets *s, const struct command_call *call, uint32_t first,
                       uint32_t n)
 {
-    *s = (struct sets){call, mem_alloc(call->reply->out->mem, n * sizeof *s->at), n, 0};
+    *s = (struct sets){call, mem_alloc(scratch_mem(call), n * sizeof *s->at), n, 0};
     while (s->opened < n && elements_open(&s->at[s->opened], call,
                                           call->args[first + s->opened], ITEM_SET))
         s->opened++;
@@ -273,7 +273,7 @@ static bool is_in_others(struct sets *s, uint32_t of, struct bytes key, bool all
 static uint64_t sets_join(struct sets *s, enum joining how, uint64_t most,
                           struct gathered *out)
 {
-    struct hmap united = hmap_new(s->call->reply->out->mem);
+    struct hmap united = hmap_new(scratch_mem(s->call));
     uint32_t first = 0, end = how == JOIN_UNION ? s->n : 1;
     uint64_t n = 0;
 

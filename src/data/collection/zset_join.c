@@ -92,14 +92,14 @@ static void join_close(struct join *j)
 {
     while (j->opened > 0)
         elements_close(&j->at[--j->opened].e);
-    mem_free(j->call->reply->out->mem, j->at, j->n * sizeof *j->at);
+    mem_free(scratch_mem(j->call), j->at, j->n * sizeof *j->at);
 }
 
 static bool join_open(struct join *j, uint32_t first, uint32_t n)
 {
     const struct command_call *call = j->call;
 
-    j->at = mem_alloc(call->reply->out->mem, n * sizeof *j->at);
+    j->at = mem_alloc(scratch_mem(call), n * sizeof *j->at);
     j->n = n;
     for (j->opened = 0; j->opened < n; j->opened++) {
         struct source *s = &j->at[j->opened];
@@ -203,7 +203,7 @@ static uint64_t join_run(struct join *j, uint64_t most, struct gathered *out)
     const uint32_t end = j->how == JOIN_UNION ? j->n : first + 1;
     uint64_t n = 0;
 
-    j->united = hmap_new(j->call->reply->out->mem);
+    j->united = hmap_new(scratch_mem(j->call));
     j->key = scratch_new(j->call);
     for (uint32_t i = first; i < end; i++) {
         struct elements *e = &j->at[i].e;

@@ -91,7 +91,7 @@ static bool run_limited(struct script_run *r, struct sandbox *sandbox, struct bu
 static void run_script(struct script_run *r, struct sandbox *sandbox)
 {
     const struct command_call *call = r->call;
-    struct buf why = buf_new(call->reply->out->mem);
+    struct buf why = scratch_new(call);
     const size_t before = call->reply->out->len;
 
     r->heard = scratch_new(call);

@@ -27,7 +27,7 @@ static void reader_open(struct reader *r, const struct command_call *call,
 {
     r->view = call->view;
     r->pages = (struct tree_pages){.find = find_page, .ctx = r};
-    collection_open(&r->c, item->value, &r->pages, call->reply->out->mem);
+    collection_open(&r->c, item->value, &r->pages, scratch_mem(call));
 }
 
 uint64_t edit_chunks_len(const struct command_call *call, const struct item *item)

@@ -81,7 +81,7 @@ struct cell *site_collection_load(struct site *site, struct crdt_collection *b,
 void site_check_types(struct shard *s, struct store_crdt_collection *sb)
 {
     struct crdt_collection *b = &sb->crdt;
-    struct reg types = reg_new(s->config.mem, false);
+    struct reg types = reg_new(mem_temporary(s->config.mem), false);
 
     for (enum item_type type = ITEM_STRING; type <= ITEM_LIST; type++) {
         const bool has = crdt_collection_has_type(type) &&
@@ -220,7 +220,7 @@ static void remove_range(struct shard *s, struct store_crdt_collection *sb,
                          struct removal how)
 {
     const int64_t until_ms = hides_until(s, &sb->crdt, type, how);
-    struct buf field = buf_new(s->config.mem);
+    struct buf field = buf_new(mem_temporary(s->config.mem));
     struct effect e = {.kind = EFFECT_REMOVE, .flags = how.asked ? 0 : EFFECT_EXPIRED};
 
     if (until_ms != 0)
@@ -270,7 +270,7 @@ static void remove_but(struct shard *s, struct store_crdt_collection *sb,
 static void pass_hidden(struct shard *s, struct crdt_collection *b, uint8_t *number)
 {
     const bool left = s->site->intent.pushes_left;
-    struct buf room = buf_new(s->config.mem);
+    struct buf room = buf_new(mem_temporary(s->config.mem));
     struct cell_name end;
     struct cell_bytes bytes;
 

@@ -83,7 +83,7 @@ static void restore(struct shard *s, struct store_crdt_collection *sb,
 
 uint32_t site_restore(struct shard *s, struct store_crdt_collection *sb, uint32_t most)
 {
-    struct buf room = buf_new(s->config.mem);
+    struct buf room = buf_new(mem_temporary(s->config.mem));
     struct crdt_collection_hidden x;
     uint32_t n = 0;
 
@@ -100,7 +100,7 @@ static bool covers_any(struct shard *s, const struct crdt_collection *b,
                        enum item_type type, const struct version *head)
 {
     const int64_t begun_ms = crdt_collection_head_of(head).begun / 1000;
-    struct buf room = buf_new(s->config.mem);
+    struct buf room = buf_new(mem_temporary(s->config.mem));
     struct crdt_collection_hidden x;
     bool any = crdt_collection_first_hidden(b, type, begun_ms, &room, &x) &&
                covers(s, head, &x);
@@ -129,7 +129,7 @@ static void discard_type(struct shard *s, struct store_crdt_collection *sb,
                          enum item_type type)
 {
     const struct crdt_collection *b = &sb->crdt;
-    struct buf room = buf_new(s->config.mem);
+    struct buf room = buf_new(mem_temporary(s->config.mem));
     struct crdt_collection_hidden x;
 
     if (LIKELY(b->mass.hidden[type - ITEM_HASH].n == 0)) return;
@@ -198,7 +198,7 @@ static struct bytes pop_key(struct buf *queue)
 void site_restore_later(struct shard *s, struct store_crdt_collection *sb,
                         enum item_type type)
 {
-    struct buf room = buf_new(s->config.mem);
+    struct buf room = buf_new(mem_temporary(s->config.mem));
     struct crdt_collection_hidden x;
 
     if (crdt_collection_first_hidden(&sb->crdt, type, 0, &room, &x)) {

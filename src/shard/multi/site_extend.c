@@ -104,7 +104,7 @@ static void rewrite(struct shard *s, const struct site_extension *x,
 {
     struct site *site = s->site;
     const struct wall now = site->now;
-    struct buf copy = buf_new(s->config.mem);
+    struct buf copy = buf_new(mem_temporary(s->config.mem));
     struct bytes value = merged_value(&site->cell, shown, ITEM_STRING, x->written_ms,
                                       &site->shown);
     const int64_t longest = shown->deadline_ms > x->until_ms ? shown->deadline_ms

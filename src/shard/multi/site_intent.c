@@ -117,8 +117,8 @@ struct bytes site_exact_result(struct shard *s, const struct cell *c,
     struct buf *out = &s->site->intent.encoded;
 
     if (LIKELY(sum_is_exact(c, e)) || !site_may_merge(s)) return (struct bytes){NULL, 0};
-    struct cell after = cell_new(s->config.mem, false);
-    const struct vector nothing = vector_new(s->config.mem);
+    struct cell after = cell_new(mem_temporary(s->config.mem), false);
+    const struct vector nothing = vector_new(mem_temporary(s->config.mem));
     /* Copy the CRDT state `c` into `after`; merging a state with itself yields a copy. */
     cell_join(&after, c, &nothing, c, &nothing);
     check(cell_write(&after, w, NULL));

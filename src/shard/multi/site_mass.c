@@ -73,7 +73,7 @@ bool site_mass_decode(const struct effect *e, struct mass_write *out)
 
 bool site_mass_takes(struct shard *s, const struct effect *e, const struct stamp *stamp)
 {
-    struct mass_write w = mass_new(s->config.mem);
+    struct mass_write w = mass_new(mem_temporary(s->config.mem));
     const bool ok = site_mass_decode(e, &w) && e->meta.len <= META_BYTES_MAX &&
                     dot_equal(w.dot, stamp->dot) && w.time == stamp->time;
 
@@ -84,7 +84,7 @@ bool site_mass_takes(struct shard *s, const struct effect *e, const struct stamp
 void site_mass_join(struct shard *s, struct store_crdt_collection *sb,
                     const struct effect *e)
 {
-    struct mass_write w = mass_new(s->config.mem);
+    struct mass_write w = mass_new(mem_temporary(s->config.mem));
 
     check(site_mass_decode(e, &w));
     crdt_mass_apply(&sb->crdt, type_of(e), &w, s->config.bugs.mass_unscanned,
@@ -107,7 +107,7 @@ bool site_mass_write(struct shard *s, struct store_crdt_collection *sb,
 {
     struct crdt_collection *b = &sb->crdt;
     struct site *site = s->site;
-    struct mass_write w = mass_new(s->config.mem);
+    struct mass_write w = mass_new(mem_temporary(s->config.mem));
 
     site_put_stamp(s);
     w.dot = site->stamp.dot;
@@ -170,7 +170,7 @@ static bool scans_for(const struct crdt_collection *b, struct dot entry)
 static void apply_step(struct shard *s, struct log_index index, const struct effect *e)
 {
     struct store_crdt_collection sb;
-    struct mass_write w = mass_new(s->config.mem);
+    struct mass_write w = mass_new(mem_temporary(s->config.mem));
     struct cursor in = body_of(e);
     uint64_t cells, stable_ms;
 
@@ -212,7 +212,7 @@ static void log_step(struct shard *s, struct effect e)
 static bool needs_scan(struct shard *s, const struct effect *e, uint64_t *budget)
 {
     struct store_crdt_collection sb;
-    struct mass_write w = mass_new(s->config.mem);
+    struct mass_write w = mass_new(mem_temporary(s->config.mem));
     struct item item;
     bool needs = false;
 
@@ -288,7 +288,7 @@ static void repeat_resets(struct shard *s, struct bytes key)
 {
     struct shard_reply_condition condition;
     struct store_crdt_collection sb;
-    struct buf room = buf_new(s->config.mem);
+    struct buf room = buf_new(mem_temporary(s->config.mem));
     struct site *site = s->site;
     struct cell_name name;
 
@@ -365,7 +365,7 @@ bool site_mass_work(struct shard *s, struct settled settled)
     evaluation_close(s);
     if (!store_due(s->store, (struct wall){CRDT_WORK_NONE - 1}, &steps, &found))
         return freed || steps == 0;
-    struct buf key = buf_new(s->config.mem);
+    struct buf key = buf_new(mem_temporary(s->config.mem));
     buf_put(&key, found.at, found.len);
     const bool works = store_find(s->store, buf_bytes(&key), &item) &&
                        meta_is_crdt_collection(item.meta) &&

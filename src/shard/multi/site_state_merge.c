@@ -18,7 +18,7 @@ static uint64_t join_units(struct cell_bytes cell)
 static void put_string(struct shard *s, struct site_receiver *t, struct bytes key)
 {
     struct site *site = s->site;
-    struct buf meta = buf_new(s->config.mem);
+    struct buf meta = buf_new(mem_temporary(s->config.mem));
     struct effect e = {
         .kind = EFFECT_PUT,
         .type = cell_is_key(&site->cell) ? ITEM_STRING : ITEM_MARK,

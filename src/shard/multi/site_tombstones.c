@@ -160,7 +160,7 @@ static void end_type(struct shard *s, struct store_crdt_collection *sb,
 
 bool site_collection_forget(struct shard *s, struct bytes key, struct settled settled)
 {
-    struct buf room = buf_new(s->config.mem);
+    struct buf room = buf_new(mem_temporary(s->config.mem));
     struct store_crdt_collection sb;
     struct crdt_collection_due due;
 

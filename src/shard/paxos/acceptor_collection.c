@@ -41,7 +41,8 @@ static void stored_open(struct stored *stored, struct shard *s, const struct ite
 {
     stored->store = s->store;
     stored->pages = (struct tree_pages){.find = find_page, .ctx = stored};
-    collection_open(&stored->c, item->value, &stored->pages, s->config.mem);
+    collection_open(&stored->c, item->value, &stored->pages,
+                    mem_temporary(s->config.mem));
 }
 
 /* ---- transfer ---- */
@@ -65,7 +66,8 @@ static void put_element(const struct stored *from, struct element e, struct buf 
 
 void acceptor_put_collection(struct shard *s, const struct item *item, struct buf *out)
 {
-    struct buf field = buf_new(s->config.mem), all = buf_new(s->config.mem);
+    struct buf field = buf_new(mem_temporary(s->config.mem)),
+               all = buf_new(mem_temporary(s->config.mem));
     struct ordered_walk w;
     struct stored from;
     struct element e;

@@ -475,12 +475,13 @@ static bool put_state(void *ctx, uint32_t bucket, struct bytes known, struct buf
     struct known *list;
     uint32_t n, cap;
 
-    const bool ok = read_list(s->config.mem, known, bucket, &list, &n, &cap);
+    const bool ok = read_list(mem_temporary(s->config.mem), known, bucket, &list, &n,
+                              &cap);
     if (ok)
         (void)store_try(s->store, put_items,
                         &(struct slot_copy){s, bucket, list, n, out});
     s->acceptor->work += out->len / BYTES_PER_WORK;
-    mem_free(s->config.mem, list, cap * sizeof *list);
+    mem_free(mem_temporary(s->config.mem), list, cap * sizeof *list);
     return !store_take_failures(s->store, failures) && ok;
 }
 
@@ -508,7 +509,7 @@ static void clear_others(struct shard *s, uint32_t bucket, const struct known *l
                          uint32_t n)
 {
     struct walk w = walk_from(s, bucket);
-    struct buf gone = buf_new(s->config.mem);
+    struct buf gone = buf_new(mem_temporary(s->config.mem));
     struct effect e = {.kind = EFFECT_CLEAR};
 
     while (walk_next(&w)) {
@@ -553,7 +554,7 @@ static enum paxos_took take_state(void *ctx, const struct paxos_stamp *stamp,
     uint32_t n, cap;
     enum paxos_took took = PAXOS_SENSELESS;
 
-    if (read_list(s->config.mem, state, stamp->bucket, &list, &n, &cap))
+    if (read_list(mem_temporary(s->config.mem), state, stamp->bucket, &list, &n, &cap))
         took = !may_log(s) || has_corrupt_item(s, stamp->bucket) ? PAXOS_NOT_NOW
                : lacks_any(s, list, n)                           ? PAXOS_LACKS
                                                                  : PAXOS_TOOK;
@@ -566,7 +567,7 @@ static enum paxos_took take_state(void *ctx, const struct paxos_stamp *stamp,
         end(s);
         s->acceptor->work += n + state.len / BYTES_PER_WORK;
     }
-    mem_free(s->config.mem, list, cap * sizeof *list);
+    mem_free(mem_temporary(s->config.mem), list, cap * sizeof *list);
     return took;
 }
 

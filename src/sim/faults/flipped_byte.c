@@ -5,7 +5,7 @@
 #include "shard/corruption.h"
 #include "store/disk/record.h"
 
-enum { LOOK_MS = 100, PAGE_LEAK_MAX = 32 << 10 };
+enum { LOOK_MS = 100 };
 
 struct census {
     uint32_t valid, changed;
@@ -77,17 +77,6 @@ void flipped_byte_inject(struct world *w, struct machine *m, uint32_t n)
                   c.chosen.at[0], len);
     }
     if (!m->has_flipped_byte) on_look(m, 0, 0);
-}
-
-size_t flipped_byte_leak_max(const struct machine *m)
-{
-    const struct world *w = m->world;
-    const bool has_pages = w->plan->collection_clients || w->plan->crdt_clients;
-
-    if (!has_pages || !flipped_byte_is_planned(w->plan) ||
-        m->index != plan_victim(w->plan, w->seed))
-        return 0;
-    return w->report.marks[MARK_flips] * PAGE_LEAK_MAX;
 }
 
 bool flipped_byte_all_repaired(struct world *w)

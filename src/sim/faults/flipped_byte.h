@@ -15,8 +15,5 @@
 bool flipped_byte_is_planned(const struct plan *plan);
 /* Changes one byte in each of `n` random records of the machine. */
 void flipped_byte_inject(struct world *w, struct machine *m, uint32_t n);
-/* Returns how many bytes a process of the machine may leak. The first read of a corrupt page
- * abandons its temporary buffers (base/unwind.h). */
-size_t flipped_byte_leak_max(const struct machine *m);
 /* Returns whether all changed records have been replaced (RP5). */
 bool flipped_byte_all_repaired(struct world *w);

@@ -33,8 +33,7 @@ struct flipped_bytes {
 /* ---- the fault ---- */
 
 /* A run changes either pages or the records of the hashes, because deleting a hash whose
- * record is corrupt leaves pages that no key can free. A page is changed only at the end, when
- * no command reads it, because such a read leaks buffers (src/store/README.md). */
+ * record is corrupt leaves pages that no key can free. */
 static bool may_change_item(struct workload_run *run, const struct data_key *at)
 {
     struct world *w = run->world;
@@ -43,8 +42,7 @@ static bool may_change_item(struct workload_run *run, const struct data_key *at)
 
     switch (key_place_kind((struct key_place){at->place})) {
     case PLACE_SYSTEM: break;
-    case PLACE_PAGE:
-        return changes_pages && run->ends && shard != NULL && !shard_is_site(shard);
+    case PLACE_PAGE: return changes_pages && shard != NULL && !shard_is_site(shard);
     case PLACE_KEY: return !changes_pages || at->suffix.at[strlen("own:")] != 'h';
     }
     return false;

@@ -225,6 +225,9 @@ static void run_iteration(struct machine *m)
     }
     if (l->next_part == ITERATION_END) {
         server_end_iteration(l->server, &l->actions);
+        if (l->mem.temporary->used > 0)
+            world_fail(m->world, "%s: temporary memory outlives an event loop iteration",
+                       m->name);
         l->next_part = ITERATION_ACTIONS;
         if (work_charge(m)) return;
     }

@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Starts, stops and kills the server process of a machine, and checks that each exit of a
  * process has a valid reason. */
-#include "sim/faults/flipped_byte.h"
 #include "sim/world/machine.h"
 
 #include <inttypes.h>
@@ -143,7 +142,7 @@ void world_kill(struct world *w, uint32_t index, bool power)
         machine_drop_rollback_jobs(m);
         net_incarnation_ended(&w->net, index, l->number, power);
         server_free(l->server);
-        if (l->mem.used > flipped_byte_leak_max(m))
+        if (l->mem.used > 0)
             world_fail(w, "%s: server_free() leaked %zu bytes", m->name, l->mem.used);
         checks_incarnation_ends(w, index);
         m->process = NULL;

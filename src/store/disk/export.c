@@ -3,6 +3,7 @@
  * (data/backup_format.h). See export.h. */
 #include "store/disk/export.h"
 #include "base/check.h"
+#include "base/temporary.h"
 #include "data/backup_format.h"
 #include "data/multi/merged.h"
 #include "data/string/chunks.h"
@@ -12,6 +13,7 @@
 struct store_export {
     struct kv kv;
     struct mem *mem;
+    struct mem *temporary; /* For the buffers that a corrupt record can leave behind. */
     struct kv_reader *reader;
     struct checkpoint_reader from;
     struct root root;
@@ -58,6 +60,7 @@ void store_export_close(struct store_export *x)
     if (x->cells != NULL) cells_free(x->cells);
     x->kv.ops->reader_close(x->kv.engine, x->reader);
     root_free(&x->root, x->mem);
+    temporary_free(x->temporary);
     mem_free(x->mem, x, sizeof *x);
 }
 
@@ -77,6 +80,7 @@ struct store_export *store_export_open(struct mem *mem, struct kv kv,
     struct store_export *x = mem_zero(mem, sizeof *x);
     x->kv = kv;
     x->mem = mem;
+    x->temporary = temporary_new(mem);
     x->reader = reader;
     x->group = group;
     x->sum = buf_new(mem);
@@ -239,7 +243,7 @@ static void put_key(struct store_export *x, struct buf *out, const struct record
 static bool put_dump(struct store_export *x, struct buf *out)
 {
     const struct backup_key_part part = {x->dump.done, x->dump.all};
-    struct buf whole = buf_new(x->mem);
+    struct buf whole = buf_new(x->temporary);
     struct data_key of;
     struct record r;
 
@@ -273,10 +277,10 @@ static void read_chunks(struct store_export *x, uint64_t len, struct buf *out)
 
 static void put_chunks(struct store_export *x, struct buf *out, const struct record *r)
 {
-    struct buf whole = buf_new(x->mem);
+    struct buf whole = buf_new(x->temporary);
     struct data_key of;
 
-    dump_out_open(&x->dump, &x->from, x->mem, r);
+    dump_out_open(&x->dump, &x->from, x->temporary, r);
     x->chunks = true;
     x->length = chunks_len(&x->dump.c.tree);
     x->given = 0;
@@ -309,7 +313,7 @@ static void put_next(struct store_export *x, struct buf *out)
     } else if (r.type == ITEM_CHUNKS) {
         put_chunks(x, out, &r);
     } else if (item_has_fields(r.type)) {
-        dump_out_open(&x->dump, &x->from, x->mem, &r);
+        dump_out_open(&x->dump, &x->from, x->temporary, &r);
         /* A collection is exported in one or more parts, so the first put_dump() call
          * always writes one. */
         check(put_dump(x, out));
@@ -324,7 +328,7 @@ static void put_piece(struct store_export *x, struct buf *out)
 {
     const uint64_t left = x->length - x->given;
     const uint64_t len = left < BACKUP_PIECE_BYTES ? left : BACKUP_PIECE_BYTES;
-    struct buf made = buf_new(x->mem);
+    struct buf made = buf_new(x->temporary);
 
     if (x->dumps) dump_out_read(&x->dump, len, &made);
     if (x->chunks) read_chunks(x, len, &made);

@@ -4,6 +4,7 @@
 #include "store/multi/cells.h"
 
 #include "base/hash.h"
+#include "base/temporary.h"
 #include "data/multi/crdt_mass.h"
 
 struct cells *cells_new(struct mem *mem, bool lww, const struct writers *writers)
@@ -11,6 +12,7 @@ struct cells *cells_new(struct mem *mem, bool lww, const struct writers *writers
     struct cells *c = mem_zero(mem, sizeof *c);
 
     c->mem = (struct mem){.resize = mem->resize, .ctx = mem->ctx};
+    c->mem.temporary = temporary_new(&c->mem);
     c->of = mem;
     c->writers = writers_new(&c->mem);
     for (uint32_t i = 0; i < writers->n; i++)
@@ -27,6 +29,7 @@ void cells_free(struct cells *c)
     cell_free(&c->cell);
     cell_free(&c->element);
     buf_free(&c->whole);
+    temporary_free(c->mem.temporary);
     mem_free(c->of, c, sizeof *c);
 }
 
@@ -53,7 +56,7 @@ static void open_crdt_collection(struct crdt_collection *b, struct cells *c,
     const struct crdt_collection_pages pages = {
         .find = find_page, .read = read_page, .ctx = from};
 
-    crdt_collection_open(b, r->value, &pages, &c->mem);
+    crdt_collection_open(b, r->value, &pages, c->mem.temporary);
 }
 
 /* ---- cells ---- */

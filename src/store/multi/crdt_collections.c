@@ -61,7 +61,7 @@ void store_crdt_collection_read(struct store_crdt_collection *sb, struct store *
                                                 new_id,    bury,      sb};
 
     sb->store = s;
-    crdt_collection_open(&sb->crdt, item->value, &pages, s->config.mem);
+    crdt_collection_open(&sb->crdt, item->value, &pages, mem_temporary(s->config.mem));
 }
 
 static struct bytes whole_value(struct store *s, struct bytes key,
@@ -87,7 +87,7 @@ void store_crdt_collection_open(struct store_crdt_collection *sb, struct store *
     sb->crdt.now = now;
     if (!is_string) return;
 
-    struct buf room = buf_new(s->config.mem);
+    struct buf room = buf_new(mem_temporary(s->config.mem));
     item.value = whole_value(s, key, &item, &room);
     crdt_collection_adopt(&sb->crdt, &item);
     buf_free(&room);
@@ -182,7 +182,7 @@ void store_cell_catch_up(struct store *s, struct cell_found *cell,
     struct item item;
 
     if (LIKELY(cell->bytes.behind == 0) || cell->name.field.len == 0) return;
-    struct cell c = cell_new(s->config.mem, format.lww);
+    struct cell c = cell_new(mem_temporary(s->config.mem), format.lww);
     struct buf meta = buf_new(s->config.mem), packed = buf_new(s->config.mem);
     check(store_find(s, cell->key, &item));
     check(cell_decode(cell->bytes.meta, cell->bytes.value, format.writers, &c));

@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests memory accounting and the memory limit (base/mem.h). */
+/* Tests memory accounting and the memory limit (base/mem.h), and the temporary allocator
+ * (base/temporary.h). */
 #include "unit.h"
 
 #include "base/mem.h"
+#include "base/temporary.h"
 #include "mem_test_alloc.h"
 
 static void every_byte_is_accounted_for(void **state)
@@ -64,12 +66,60 @@ static void the_limit_refuses_only_when_asked(void **state)
     assert_true(mem_room(&mem, 100));
 }
 
+static void only_abandoned_temporary_memory_is_collected(void **state)
+{
+    (void)state;
+    struct mem mem = mem_for_test();
+    struct mem *temporary = temporary_new(&mem);
+    const size_t empty = mem.used;
+    struct buf lost = buf_new(temporary), freed = lost, kept = lost;
+
+    (void)mem_alloc(temporary, 3);
+    for (uint32_t i = 0; i < 1000; i++) {
+        buf_put_u32(&lost, i);
+        buf_put_u32(&freed, i);
+        buf_put_u32(&kept, i);
+    }
+    buf_free(&freed);
+    temporary_keep(&kept);
+    const size_t used = mem.used;
+    temporary_collect(temporary);
+    assert_int_equal(mem.used, used);
+
+    temporary_abandon(temporary);
+    temporary_collect(temporary);
+    assert_int_equal(mem.used, empty + kept.cap);
+    assert_int_equal(temporary->used, 0);
+    temporary_free(temporary);
+    assert_int_equal(load_u32le(kept.at + kept.len - 4), 999);
+    buf_free(&kept);
+    assert_int_equal(mem.used, 0);
+}
+
+static void temporary_memory_has_the_limit_of_its_parent(void **state)
+{
+    (void)state;
+    struct mem mem = mem_for_test();
+    struct mem *temporary = temporary_new(&mem);
+
+    mem.limit = mem.used + 1000;
+    assert_int_equal(mem_limit(temporary), mem.limit);
+    assert_true(mem_room(temporary, 1000));
+    (void)mem_alloc(temporary, 600);
+    assert_false(mem_room(temporary, 500));
+    assert_int_equal(mem_left(temporary), mem_left(&mem));
+    temporary_free(temporary);
+    assert_int_equal(mem.used, 0);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(every_byte_is_accounted_for),
         cmocka_unit_test(nothing_takes_no_memory),
         cmocka_unit_test(the_limit_refuses_only_when_asked),
+        cmocka_unit_test(only_abandoned_temporary_memory_is_collected),
+        cmocka_unit_test(temporary_memory_has_the_limit_of_its_parent),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

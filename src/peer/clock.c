@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Computes the cluster time from the servers' clock readings. clock.h states the rules C1
- * to C6. */
+ * to C7. */
 #include "peer/clock.h"
 
 enum {
@@ -53,6 +53,7 @@ void clock_begin(struct clock *c, struct instant now, struct wall wall)
         .wall_ms = offset_ms,
         .last_ms = wall.ms,
         .turned = now,
+        .begun = now,
         .until = {now.ns + WAIT_MS * MS_NS},
     };
 }
@@ -183,7 +184,10 @@ static void agree_first(struct clock *c, struct instant now, const struct clock_
          : in_middle    ? middle_ms
                         : earliest(c, now, p));
     c->from_walls = p->n_times == 0 && in_middle;
-    if (c->agreed) c->settled.ns = now.ns + SETTLE_MS * MS_NS;
+    if (!c->agreed) return;
+    c->settled.ns = now.ns + SETTLE_MS * MS_NS;
+    c->until.ns = now.ns + WAIT_MS * MS_NS;
+    c->first_delay_ms = to_ms(now) - to_ms(c->begun);
 }
 
 static void jump_forward(struct clock *c, struct instant now, int64_t offset_ms,
@@ -233,7 +237,7 @@ void clock_agree(struct clock *c, struct instant now, struct clock_poll *p,
     const bool most = members > 0 && p->n_walls > members / 2;
 
     if (!c->agreed && most) agree_first(c, now, p, members, bound_ms);
-    if (clock_waits(c, now)) return;
+    if (!c->agreed && clock_waits(c, now)) return;
 
     if (most && clock_settles(c, now)) settle(c, now, p, bound_ms);
     if (most) {
@@ -254,5 +258,8 @@ void clock_agree(struct clock *c, struct instant now, struct clock_poll *p,
          * in clock.h). Only keep this server's cluster time close to that of the other
          * servers. */
         follow(c, middle_time(p), step_ms);
+    const int64_t ahead_ms = c->wall_ms - middle_ms;
+    if (clock_waits(c, now) && ahead_ms > bound_ms && ahead_ms <= c->first_delay_ms)
+        return; /* C7 in clock.h */
     if (most || c->state != CLOCK_OFF) judge(c, middle_ms, bound_ms, far_ms);
 }

@@ -31,6 +31,9 @@
  *  C6  The first messages may have been delayed, so the first agreed time may be too
  *      early. For ten seconds after that agreement the time jumps forward when faster
  *      messages show a later time.
+ *  C7  Such a delay also makes the local clock appear to be ahead, by at most the time
+ *      between the start and the first agreement. If the delay could explain the
+ *      difference, the server waits for further readings before it judges its clock.
  *
  * Network delay makes a remote clock appear to be behind. So the least delayed reading of
  * roughly the last minute is used. Older readings are discarded when the difference
@@ -83,7 +86,7 @@ struct clock_poll {
 };
 
 enum clock_state {
-    CLOCK_UNKNOWN = 0, /* No cluster time has been agreed yet. */
+    CLOCK_UNKNOWN = 0, /* No cluster time has been agreed yet, or C7 applies. */
     CLOCK_GOOD,
     /* The local wall clock differs from the median by more than --max-clock-skew. */
     CLOCK_OFF,
@@ -103,8 +106,10 @@ struct clock {
     int64_t past_ms;
     struct instant turned;
     /* Time at which this server stops waiting for other servers' clock readings to agree
-     * on the first cluster time. */
+     * on the first cluster time, or to judge the local clock. */
     struct instant until;
+    struct instant begun;
+    int64_t first_delay_ms; /* The longest possible delay of the first readings (C7). */
     /* Until this time, the newly agreed cluster time may still jump forward, because the
      * first clock readings may have been delayed (C6 at the top of this file). 0 before
      * the first agreement. */
@@ -166,9 +171,9 @@ static inline bool clock_settles(const struct clock *c, struct instant now)
     return now.ns < c->settled.ns;
 }
 
-/* Returns whether this server is still waiting to agree on the cluster time with the
- * other servers, and so must not expire keys yet. */
+/* Returns whether this server is still waiting for the other servers' clock readings, and
+ * so must not expire keys yet. */
 static inline bool clock_waits(const struct clock *c, struct instant now)
 {
-    return !c->agreed && now.ns < c->until.ns;
+    return (!c->agreed || c->state == CLOCK_UNKNOWN) && now.ns < c->until.ns;
 }

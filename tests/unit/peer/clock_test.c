@@ -300,6 +300,33 @@ static void a_server_that_starts_catches_up_after_delayed_first_messages(void **
     }
 }
 
+static void delayed_first_readings_do_not_make_a_correct_clock_wrong(void **state)
+{
+    struct one *o = &all[0];
+
+    (void)state;
+    for (int64_t error_ms = 0; error_ms <= 700; error_ms += 700) {
+        world_of(3);
+        for (uint32_t i = 0; i < 3; i++)
+            start(i);
+        pass(60);
+        start(0);
+        for (uint32_t i = 1; i < 3; i++) {
+            all[i].under_way_ms = 1500;
+            tell(&all[i], i);
+            all[i].under_way_ms = 0;
+        }
+        world_ms += 1500;
+        agree(o);
+        assert_int_equal(o->clock.state, CLOCK_UNKNOWN);
+        assert_true(clock_waits(&o->clock, now_of(o)));
+        o->wall_ms = error_ms;
+        pass(error_ms == 0 ? 1 : 4);
+        assert_int_equal(o->clock.state, error_ms == 0 ? CLOCK_GOOD : CLOCK_OFF);
+        assert_false(clock_waits(&o->clock, now_of(o)));
+    }
+}
+
 static void servers_that_start_together_catch_up_after_delayed_messages(void **state)
 {
     (void)state;
@@ -351,6 +378,7 @@ int main(void)
         cmocka_unit_test(one_that_stood_still_leaps_to_the_time),
         cmocka_unit_test(late_words_count_for_no_more_than_the_fastest),
         cmocka_unit_test(a_server_that_starts_catches_up_after_delayed_first_messages),
+        cmocka_unit_test(delayed_first_readings_do_not_make_a_correct_clock_wrong),
         cmocka_unit_test(servers_that_start_together_catch_up_after_delayed_messages),
         cmocka_unit_test(a_server_that_has_run_for_long_catches_up_slowly),
         cmocka_unit_test(words_stay_within_what_may_be_said),

@@ -136,7 +136,7 @@ def _stream_state(c, key, times):
         consumers = [table(consumer) for consumer in group["consumers"]]
         state["groups"].append((
             group["name"], group["last-delivered-id"], [x["name"] for x in consumers],
-            [(id_, owner, ms if times else 0, count) for id_, owner, ms, count in group["pending"]]))
+            [(id_, owner, ms if times else 0, n) for id_, owner, ms, n in group["pending"]]))
         if times and "entries-read" in group:
             state[f"entries-read of {group['name']}"] = group["entries-read"]
         for consumer in consumers if times else ():

@@ -14,6 +14,7 @@ from wire import Error
 
 # These releases write the short form of an ambiguous back-length (src/data/rdb/listpack.h).
 SHORT_FORM = ["redis-8.8", "valkey-9.1"]
+REFUSALS = ["ERR Bad data format", "ERR DUMP payload version or checksum are wrong"]
 
 
 def releases(names=ALL):
@@ -44,7 +45,7 @@ def move(source, target, keys):
         expiry_ms = source("PEXPIRETIME", key) if supports(source, "PEXPIRETIME") else FAR
         reply = target("RESTORE", key, expiry_ms if ttl > 0 else 0, source("DUMP", key), "ABSTTL")
         if reply != "OK":
-            assert reply in ("ERR Bad data format", "ERR DUMP payload version or checksum are wrong")
+            assert reply in REFUSALS
             refused.add(key)
     return refused
 
@@ -82,6 +83,21 @@ def test_a_file_is_imported(filled, one, ours):
     assert done.returncode == 0, done.stderr
     assert differing(wanted, contents(ours)) == []
     assert release == "redis-6.2" or ours("FCALL", "filled", 0) == b"here"
+
+
+@pytest.mark.long
+def test_a_stream_with_many_groups_and_consumers_is_imported(one, ours):
+    """The parts of this stream end within its entries, groups, consumers and pending entries."""
+    with Redis("redis-8.8") as server, server.conn(timeout=120) as theirs:
+        run_all(theirs, [["XADD", "k", f"{i}-0", "f", i] for i in range(1, 20001)])
+        run_all(theirs, [["XGROUP", "CREATE", "k", f"g{i}", 0] for i in range(9000)])
+        run_all(theirs, [["XGROUP", "CREATECONSUMER", "k", "g1", i] for i in range(9000)])
+        run_all(theirs, [["XREADGROUP", "GROUP", group, i % 7, "COUNT", 20, "STREAMS", "k", ">"]
+                         for group in ("g1", "g2", "g8999") for i in range(1000)])
+        run_all(theirs, [["XDEL", "k", *[f"{i}-0" for i in range(4000, 4500)]]])
+        done = run_import(one, server.save())
+        assert done.returncode == 0, done.stderr
+        assert differences(theirs, ours) == []
 
 
 # ---- payloads that a server could misread ----
@@ -162,7 +178,8 @@ SETTINGS = {
 }
 
 
-@pytest.mark.parametrize("release", ["redis-8.8", pytest.param("valkey-9.1", marks=pytest.mark.long)])
+@pytest.mark.parametrize("release",
+                         ["redis-8.8", pytest.param("valkey-9.1", marks=pytest.mark.long)])
 @pytest.mark.parametrize("name", SETTINGS)
 def test_every_form_of_a_file_is_imported(one, ours, release, name):
     port = ["--cluster-port", free_port()] if "slots" in name else []

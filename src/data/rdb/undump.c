@@ -46,19 +46,15 @@ static bool take_scored(struct walk *w, struct bytes text)
     return put_scored(w, score);
 }
 
+static bool invalid_expiry(struct walk *w)
+{
+    return undump_corrupt(w->r, "the expiry time of a hash field is invalid");
+}
+
 /* Outputs the hash field w->name with its value and expiry time `ms` (0 for no TTL). */
 static bool put_field(struct walk *w, struct bytes value, uint64_t ms)
 {
-    if (ms > FIELD_TTL_MS_MAX) {
-        undump_unsupported(w->r,
-                           "a hash field expires at %" PRIu64
-                           " ms, and sennit allows at most %" PRId64
-                           "; change that TTL, then save again",
-                           ms, FIELD_TTL_MS_MAX);
-        /* Redis has the same limit, so RESTORE replies as Redis does. */
-        w->r->is_unsupported = false;
-        return false;
-    }
+    if (ms > FIELD_TTL_MS_MAX) return invalid_expiry(w);
     return put(w, &(struct undump_element){.name = buf_bytes(&w->name),
                                            .value = value,
                                            .expiry_ms = (int64_t)ms});
@@ -252,7 +248,7 @@ static bool take_redis_field(struct walk *w, uint64_t first_ms)
 
     if (!undump_length(w->r, &stored)) return false;
     if (stored > 0 && __builtin_add_overflow(first_ms, stored - 1, &ms))
-        return undump_corrupt(w->r, "the expiry time of a hash field is invalid");
+        return invalid_expiry(w);
     return take_next(w) && undump_next(w->r, &w->room, &value) && put_field(w, value, ms);
 }
 
@@ -262,12 +258,16 @@ static bool take_valkey_field(struct walk *w)
     struct bytes value;
     int64_t ms;
 
-    return take_next(w) && undump_next(w->r, &w->room, &value) &&
-           undump_time(w->r, &ms) &&
-           put_field(w, value,
-                     ms == -1 ? 0
-                     : ms < 1 ? 1
-                              : (uint64_t)ms);
+    if (!take_next(w) || !undump_next(w->r, &w->room, &value) || !undump_time(w->r, &ms))
+        return false;
+    /* Unlike Redis, Valkey allows later times than sennit does. */
+    if (ms > FIELD_TTL_MS_MAX)
+        return undump_unsupported(w->r,
+                                  "a hash field expires at %" PRId64
+                                  " ms, and sennit allows at most %" PRId64
+                                  "; change that TTL, then save again",
+                                  ms, FIELD_TTL_MS_MAX);
+    return put_field(w, value, ms == -1 ? 0 : ms < 1 ? 1 : (uint64_t)ms);
 }
 
 /* Decodes one node of a quicklist, which is a single element or a listpack. */

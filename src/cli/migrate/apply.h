@@ -61,6 +61,8 @@ struct apply *apply_open(const struct import_options *options, const char *sourc
 void apply_close(struct apply *a);
 const char *apply_error(const struct apply *a);
 
+/* Returns whether `slots`, as for apply_open(), includes the hash slot of `key`. */
+bool apply_has_slot(const uint8_t *slots, struct bytes key);
 /* Marks a connection as an import's, so that it can write to mirrors. For link.prepare. */
 bool apply_mark_connection(struct link *l);
 
@@ -68,7 +70,7 @@ bool apply_mark_connection(struct link *l);
  * another import. */
 MUST_USE enum apply_result apply_read(struct apply *a, struct apply_state *out);
 /* Returns the position that this import has last read or committed. */
-const struct apply_state *apply_committed(const struct apply *a);
+const struct apply_state *apply_position(const struct apply *a);
 
 /* Prepares for a snapshot: makes the keyspaces mirrors, stores PHASE_LOADING, and deletes
  * the source's keys. Fails if keys exist that no unfinished import of this source has

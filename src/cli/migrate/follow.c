@@ -233,7 +233,7 @@ static enum outcome handle_event(struct follow *f)
 
 static void publish_position(struct follow *f)
 {
-    const struct apply_state *state = f->apply != NULL ? apply_committed(f->apply) : NULL;
+    const struct apply_state *state = f->apply != NULL ? apply_position(f->apply) : NULL;
     const bool follows = state != NULL && state->phase == PHASE_FOLLOWING;
     const uint64_t committed = follows ? state->offset : 0;
     const struct receiver_status status = receiver_status(f->receiver);

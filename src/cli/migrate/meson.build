@@ -1,4 +1,11 @@
 cli_sources += files(
+    'apply.c',
+    'apply_keyspaces.c',
+    'apply_link.c',
+    'apply_queue.c',
+    'compare.c',
+    'compare_read.c',
+    'follow.c',
     'follow_report.c',
     'handshake.c',
     'import.c',
@@ -12,6 +19,10 @@ cli_sources += files(
     'source.c',
     'spool.c',
     'stream.c',
+    'switch.c',
+    'switch_steps.c',
     'target.c',
+    'translate.c',
+    'translate_stream.c',
     'validate.c',
 )

@@ -220,3 +220,30 @@ uint64_t import_target_primary_terms(const struct import_target *t)
     }
     return sum;
 }
+
+const char *import_target_prefix(const struct import_target *t, unsigned database,
+                                 struct bytes key)
+{
+    for (int i = 0; i < t->options->n_rules; i++) {
+        const struct destination *d = &t->destinations[i];
+        const size_t len = strlen(d->prefix);
+        if (d->database == database && len > 0 && key.len >= len &&
+            memcmp(key.at, d->prefix, len) == 0)
+            return d->prefix;
+    }
+    return "";
+}
+
+bool import_target_is_shared(const struct import_target *t, uint64_t source)
+{
+    struct destination to, its;
+
+    if (!import_target_map(t, source, &to)) return false;
+    for (int i = -1; i < t->options->n_rules; i++) {
+        const uint64_t other = i < 0 ? 0 : t->options->rules[i].source;
+        if (other != source && import_target_map(t, other, &its) &&
+            its.database == to.database && strcmp(its.prefix, to.prefix) == 0)
+            return true;
+    }
+    return false;
+}

@@ -80,5 +80,11 @@ MUST_USE bool import_target_place(const struct import_target *t, uint64_t source
 /* Returns a number that differs between two refreshes if a MODE primary shard has had an
  * election, other than its first. */
 uint64_t import_target_primary_terms(const struct import_target *t);
+/* Returns the prefix that --db has put before a key of the target, or an empty text. */
+const char *import_target_prefix(const struct import_target *t, unsigned database,
+                                 struct bytes key);
+/* Returns whether --db sends the keys of another database to the destination of `source`,
+ * or sends the keys of `source` to those of database 0. */
+bool import_target_is_shared(const struct import_target *t, uint64_t source);
 /* Returns the mode's name, such as "raft". */
 const char *target_mode_name(enum target_mode mode);

@@ -275,7 +275,12 @@ static void put_policy(struct grid *g, const struct cluster_snapshot *snap,
     grid_put(g, row_text(info, "shards"), TONE_PLAIN);
     put_conflicts(g, snap, info);
     grid_put(g, unsettled > 0 ? row_text(info, "unsettled") : BYTES_OF(""), TONE_WARN);
-    grid_put(g, bytes_equal(state, BYTES_OF("active")) ? BYTES_OF("") : state, TONE_WARN);
+    if (!bytes_equal(state, BYTES_OF("active")))
+        grid_put(g, state, TONE_WARN);
+    else
+        grid_put(
+            g, bytes_of_str(row_text(info, "mirror").len > 0 ? "mirror (read-only)" : ""),
+            TONE_PLAIN);
 }
 
 static bool print_keyspaces(FILE *out, const struct cluster_snapshot *snap,

@@ -1,0 +1,376 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements `sennit import --compare`, which lists the keys that differ between Redis and
+ * sennit.
+ *
+ * Each database is scanned on both sides. A key whose fingerprints differ is a "suspect",
+ * because a write may be on its way. Suspects are collected and read again in rounds. In
+ * each round, sennit is read after the import has applied everything that Redis had when it
+ * was read. A key differs if Redis returns the same fingerprint in STABLE_ROUNDS rounds in a
+ * row, and sennit never matches. A key that neither matches nor stays the same in Redis is
+ * counted as changing. */
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "base/hash.h"
+#include "cli/backup/load.h"
+#include "cli/json.h"
+#include "cli/migrate/compare_read.h"
+#include "cli/migrate/import.h"
+#include "cli/migrate/source.h"
+#include "cli/migrate/target.h"
+#include "host/os/memory.h"
+
+enum {
+    SUSPECTS_MAX = 8192,
+    SUSPECT_BYTES_MAX = 8 << 20,
+    STABLE_ROUNDS = 3,
+    ROUNDS_MAX = 8,
+    ROUND_PAUSE_MS = 30,
+    CATCH_UP_MS = 5000, /* How long a round waits for the import. */
+    /* Redis 6.2 replicates relative TTLs, which therefore end later by the import's lag. */
+    ESTIMATED_TTL_TOLERANCE_MS = 10000,
+};
+
+struct suspect {
+    size_t key_at, key_len;  /* In compare.suspect_keys. */
+    struct fingerprint last; /* As Redis returned it in the latest round. */
+    uint32_t stable_rounds;
+};
+
+struct compare {
+    const struct import_options *options;
+    struct mem mem;
+    struct source source;
+    struct source_master master;
+    bool is_cluster;
+    struct import_target target;
+    struct apply *import;  /* Reads the position. NULL if no import is keeping up. */
+    struct destination to; /* Of the database that is being compared. */
+    struct fingerprint_reader redis, sennit;
+    struct suspect suspects[SUSPECTS_MAX];
+    uint32_t n_suspects;
+    struct buf suspect_keys;
+    uint64_t n_keys, n_different, n_changing;
+};
+
+/* ---- differences ---- */
+
+struct difference {
+    const char *name, *text;
+};
+
+/* Returns how the fingerprints differ. The name is NULL if they are equal. */
+static struct difference difference_of(const struct compare *c,
+                                       const struct fingerprint *redis,
+                                       const struct fingerprint *sennit)
+{
+    const int64_t tolerance_ms = c->redis.has_expiry_time ? 0
+                                                          : ESTIMATED_TTL_TOLERANCE_MS;
+
+    if (strcmp(redis->type, sennit->type) != 0) {
+        if (strcmp(sennit->type, "none") == 0)
+            return (struct difference){"only_in_source", "missing in sennit"};
+        if (strcmp(redis->type, "none") == 0)
+            return (struct difference){"only_in_sennit", "missing in the source"};
+        return (struct difference){"type", "the types differ"};
+    }
+    if (redis->value != sennit->value || redis->has_changed || sennit->has_changed)
+        return (struct difference){"value", "the values differ"};
+    if ((redis->expiry_ms < 0) != (sennit->expiry_ms < 0) ||
+        llabs(redis->expiry_ms - sennit->expiry_ms) > tolerance_ms)
+        return (struct difference){"ttl", "the TTLs differ"};
+    if (redis->field_ttls != sennit->field_ttls)
+        return (struct difference){"field_ttl", "the TTLs of hash fields differ"};
+    return (struct difference){NULL, NULL};
+}
+
+static void report(struct compare *c, struct bytes key, struct difference d)
+{
+    char text[LOAD_KEY_TEXT];
+
+    if (c->options->json) {
+        printf("%s{\"database\":%u,\"difference\":\"%s\",\"key\":",
+               c->n_different > 0 ? "," : "", c->redis.database, d.name);
+        json_text(stdout, key);
+        printf("}");
+    } else {
+        printf("database %u, key '%s': %s\n", c->redis.database, load_key_text(key, text),
+               d.text);
+    }
+    c->n_different++;
+}
+
+/* ---- suspects ---- */
+
+static bool read_keys(const struct fingerprint_reader *r, const struct bytes *keys,
+                      uint32_t n, struct fingerprint *out)
+{
+    if (fingerprints_read(r, keys, n, out)) return true;
+    problem("%s", r->client->error);
+    return false;
+}
+
+/* Waits until the import has applied what Redis has now. */
+static bool wait_for_import(struct compare *c)
+{
+    const uint64_t end_ms = clock_ms() + CATCH_UP_MS;
+    struct source_info info;
+    struct apply_state state;
+
+    if (!source_read_info(&c->source, &info)) return !problem("%s", c->source.error);
+    for (sleep_ms(ROUND_PAUSE_MS); c->import != NULL; sleep_ms(ROUND_PAUSE_MS)) {
+        if (apply_read(c->import, &state) != APPLY_OK)
+            return !problem("%s", apply_error(c->import));
+        if (state.phase != PHASE_FOLLOWING || state.offset >= info.offset) break;
+        if (clock_ms() < end_ms) continue;
+        problem("the import is not running, or is more than %d seconds behind; recent "
+                "writes count as differences",
+                CATCH_UP_MS / 1000);
+        apply_close(c->import);
+        c->import = NULL;
+    }
+    return true;
+}
+
+/* Judges a suspect by sennit's fingerprint, and by the one that Redis returned afterwards.
+ * Returns whether the key needs another round. */
+static bool judge(struct compare *c, struct suspect *s, const struct fingerprint *sennit,
+                  const struct fingerprint *redis, struct bytes key)
+{
+    const struct difference d = difference_of(c, redis, sennit);
+
+    if (d.name == NULL || difference_of(c, &s->last, sennit).name == NULL) return false;
+    const bool is_stable = difference_of(c, &s->last, redis).name == NULL;
+    s->stable_rounds = is_stable ? s->stable_rounds + 1 : 0;
+    s->last = *redis;
+    if (s->stable_rounds == STABLE_ROUNDS) report(c, key, d);
+    return s->stable_rounds < STABLE_ROUNDS;
+}
+
+static bool recheck_round(struct compare *c)
+{
+    struct fingerprint redis[FINGERPRINT_KEYS_MAX], sennit[FINGERPRINT_KEYS_MAX];
+    struct bytes keys[FINGERPRINT_KEYS_MAX];
+    uint32_t kept = 0;
+
+    for (uint32_t first = 0; first < c->n_suspects; first += FINGERPRINT_KEYS_MAX) {
+        struct suspect *s = c->suspects + first;
+        uint32_t n = 0;
+        for (; n < FINGERPRINT_KEYS_MAX && first + n < c->n_suspects; n++)
+            keys[n] = (struct bytes){c->suspect_keys.at + s[n].key_at, s[n].key_len};
+        if (!read_keys(&c->sennit, keys, n, sennit) ||
+            !read_keys(&c->redis, keys, n, redis))
+            return false;
+        for (uint32_t i = 0; i < n; i++)
+            if (judge(c, &s[i], &sennit[i], &redis[i], keys[i]))
+                c->suspects[kept++] = s[i];
+    }
+    c->n_suspects = kept;
+    return true;
+}
+
+static bool recheck(struct compare *c)
+{
+    for (uint32_t round = 0; round < ROUNDS_MAX && c->n_suspects > 0; round++)
+        if (!wait_for_import(c) || !recheck_round(c)) return false;
+    c->n_changing += c->n_suspects;
+    c->suspect_keys.len = c->n_suspects = 0;
+    return true;
+}
+
+/* Reads some keys and adds the suspects among them. If the keys come from sennit's scan,
+ * only their absence in Redis matters, because Redis' scan covers the other keys. */
+static bool check_keys(struct compare *c, const struct bytes *keys, uint32_t n,
+                       bool from_sennit)
+{
+    struct fingerprint redis[FINGERPRINT_KEYS_MAX], sennit[FINGERPRINT_KEYS_MAX];
+    struct fingerprint_reader reader = c->redis;
+
+    reader.only_type = from_sennit;
+    if (!read_keys(&reader, keys, n, redis) ||
+        (!from_sennit && !read_keys(&c->sennit, keys, n, sennit)))
+        return false;
+    for (uint32_t i = 0; i < n; i++) {
+        const bool is_suspect = from_sennit
+                                    ? strcmp(redis[i].type, "none") == 0
+                                    : difference_of(c, &redis[i], &sennit[i]).name !=
+                                          NULL;
+        c->n_keys += is_suspect || !from_sennit;
+        if (!is_suspect) continue;
+        c->suspects[c->n_suspects++] = (struct suspect){c->suspect_keys.len, keys[i].len,
+                                                        redis[i], 0};
+        memcpy(buf_extend(&c->suspect_keys, keys[i].len), keys[i].at, keys[i].len);
+    }
+    return (c->n_suspects + FINGERPRINT_KEYS_MAX <= SUSPECTS_MAX &&
+            c->suspect_keys.len < SUSPECT_BYTES_MAX) ||
+           recheck(c);
+}
+
+/* ---- scanning ---- */
+
+/* Removes the prefix from a key of sennit. Returns false if the key comes from another
+ * database of the source, or from another master. */
+static bool to_source_key(const struct compare *c, struct bytes *key)
+{
+    const char *prefix = import_target_prefix(&c->target, c->to.database, *key);
+
+    if (strcmp(prefix, c->to.prefix) != 0) return false;
+    *key = (struct bytes){key->at + strlen(prefix), key->len - strlen(prefix)};
+    return !c->is_cluster || apply_has_slot(c->master.slots, *key);
+}
+
+static bool check_page(struct compare *c, const struct value *page, bool from_sennit)
+{
+    struct bytes keys[FINGERPRINT_KEYS_MAX];
+    uint32_t n = 0;
+
+    for (uint32_t i = 0; i < page->n; i++) {
+        keys[n] = value_text(page + 1 + i);
+        n += !from_sennit || to_source_key(c, &keys[n]);
+        if (n < FINGERPRINT_KEYS_MAX && i + 1 < page->n) continue;
+        if (n > 0 && !check_keys(c, keys, n, from_sennit)) return false;
+        n = 0;
+    }
+    return true;
+}
+
+static bool scan(struct compare *c, const struct fingerprint_reader *side)
+{
+    char cursor[32] = "0", pattern[sizeof c->to.prefix + 1], text[LOAD_KEY_TEXT];
+    const char *const args[] = {"SCAN", cursor, "MATCH", pattern, "COUNT", "1000"};
+    const struct value *reply;
+    bool good = read_keys(side, NULL, 0, NULL); /* Selects the database. */
+
+    snprintf(pattern, sizeof pattern, "%s*", side->prefix);
+    while (good) {
+        struct owned_reply page;
+        if (!client_call(side->client, 6, args, &reply))
+            return !problem("%s", side->client->error);
+        if (reply->n != 2)
+            return !problem("SCAN failed: %s", load_key_text(reply->text, text));
+        client_take(side->client, &page);
+        const struct bytes next = value_text(value_at(page.reply, 0));
+        snprintf(cursor, sizeof cursor, "%.*s", (int)next.len, (const char *)next.at);
+        good = check_page(c, value_at(page.reply, 1), side == &c->sennit);
+        owned_reply_free(&page);
+        if (strcmp(cursor, "0") == 0) break;
+    }
+    return good;
+}
+
+/* Returns whether sennit's keys at the destination must all be in this source database. They
+ * need not if --db sends another database there, or confines database 0 to a prefix and
+ * does not mention this database. */
+static bool owns_destination(const struct compare *c, uint32_t database)
+{
+    struct destination first;
+    bool has_rule = false;
+
+    for (int i = 0; i < c->options->n_rules; i++)
+        has_rule |= c->options->rules[i].source == database;
+    return !import_target_is_shared(&c->target, database) &&
+           (has_rule || !import_target_map(&c->target, 0, &first) ||
+            first.prefix[0] == 0);
+}
+
+static bool compare_database(struct compare *c, uint32_t database, bool has_keys)
+{
+    if (!import_target_map(&c->target, database, &c->to))
+        return !has_keys || !problem("the source has keys in database %u, but sennit has "
+                                     "only 16 databases; give it a keyspace with --db",
+                                     database);
+    c->redis.database = database;
+    c->sennit.database = c->to.database;
+    c->sennit.prefix = c->to.prefix;
+    return (!has_keys || scan(c, &c->redis)) &&
+           (!owns_destination(c, database) || scan(c, &c->sennit)) && recheck(c);
+}
+
+/* Compares every database that the source can select. */
+static bool compare_databases(struct compare *c)
+{
+    for (uint32_t database = 0;; database++) {
+        char number[16];
+        snprintf(number, sizeof number, "%u", database);
+        if (SOURCE_CALL(&c->source, "SELECT", number) == NULL && c->source.is_open &&
+            database > 0 && !c->source.is_denied)
+            return true;
+        const struct value *size = c->source.is_open ? SOURCE_CALL(&c->source, "DBSIZE")
+                                                     : NULL;
+        if (size == NULL || c->source.is_denied) return !problem("%s", c->source.error);
+        if (!compare_database(c, database, size->integer > 0)) return false;
+    }
+}
+
+/* ---- the command ---- */
+
+static bool source_has_command(struct compare *c, const char *name)
+{
+    const struct value *reply = SOURCE_CALL(&c->source, "COMMAND", "INFO", name);
+
+    return reply != NULL && reply->n == 1 && value_at(reply, 0)->kind == VALUE_ARRAY;
+}
+
+static bool open_source(struct compare *c)
+{
+    struct source_master *masters = NULL;
+    struct source_info info;
+    uint32_t n = 0;
+
+    if (!source_open(&c->source, &c->options->source) ||
+        !source_read_info(&c->source, &info) ||
+        (masters = source_masters(&c->source, &info, &n)) == NULL)
+        return !problem("%s", c->source.error);
+    for (uint32_t i = 0; i < n; i++)
+        if (masters[i].is_source) c->master = masters[i];
+    free(masters);
+    c->is_cluster = info.is_cluster;
+    c->redis = (struct fingerprint_reader){
+        .client = &c->source.client,
+        .mem = &c->mem,
+        .prefix = "",
+        .has_expiry_time = source_has_command(c, "pexpiretime"),
+        .has_field_ttls = source_has_command(c, "hpexpiretime"),
+    };
+    return c->source.is_open || !problem("%s", c->source.error);
+}
+
+static bool run(struct compare *c)
+{
+    if (!import_target_open(&c->target, c->options, &c->mem) || !open_source(c))
+        return false;
+    if ((c->import = apply_open(c->options, c->master.name, NULL)) == NULL) return false;
+    c->sennit = c->redis;
+    c->sennit.client = &c->target.link.client;
+    if (c->options->json) printf("{\"differences\":[");
+    const bool good = compare_databases(c);
+    if (c->options->json)
+        printf("],\"complete\":%s,\"keys\":%" PRIu64 ",\"different\":%" PRIu64
+               ",\"changing\":%" PRIu64 "}\n",
+               good ? "true" : "false", c->n_keys, c->n_different, c->n_changing);
+    else if (good)
+        printf("keys compared: %" PRIu64 "; different: %" PRIu64 "\n", c->n_keys,
+               c->n_different);
+    if (good && !c->options->json && c->n_changing > 0)
+        printf("keys that changed too often to be compared: %" PRIu64 "\n",
+               c->n_changing);
+    return good;
+}
+
+int compare_main(const struct import_options *options)
+{
+    struct compare *c = calloc(1, sizeof *c);
+
+    check(c != NULL);
+    c->options = options;
+    c->mem = memory_of_malloc();
+    c->suspect_keys = buf_new(&c->mem);
+    const int code = run(c) && c->n_different == 0 ? 0 : 1;
+    if (c->import != NULL) apply_close(c->import);
+    import_target_close(&c->target);
+    source_close(&c->source);
+    buf_free(&c->suspect_keys);
+    free(c);
+    return code;
+}

@@ -23,6 +23,7 @@ struct layer {
     const struct memtable *memtable;
     /* The position in `memtable`, if this struct iterates over a memtable. */
     struct runs_walk order;
+    struct memtable_march *march; /* If not NULL, this is used instead of `order`. */
     /* The position in the uncommitted changes (overlay), if this struct iterates over
      * those. */
     struct omap_walk rest;
@@ -31,6 +32,8 @@ struct layer {
 
 struct merge {
     struct store *s;
+    /* For a scan: prefetching iterators for the two memtables. Otherwise NULL. */
+    struct memtable_march *marches;
     uint32_t layers;
     /* One iterator for each source of keys, newest first: uncommitted changes, memtable,
      * frozen memtable, storage engine. */
@@ -68,7 +71,8 @@ static void advance(const struct merge *m, struct layer *l)
         return;
     }
     if (l->memtable != NULL) {
-        show_node(l, memtable_walk_next(l->memtable, &l->order));
+        show_node(l, l->march != NULL ? memtable_march_next(l->march)
+                                      : memtable_walk_next(l->memtable, &l->order));
         return;
     }
     uint64_t place;
@@ -97,6 +101,12 @@ static void add_table(struct merge *m, const struct memtable *memtable, uint64_t
     struct layer *l = &m->layer[m->layers++];
 
     l->memtable = memtable;
+    l->march = m->marches;
+    if (l->march != NULL) {
+        *m->marches++ = memtable_march_from(memtable, from);
+        show_node(l, memtable_march_next(l->march));
+        return;
+    }
     *near = memtable_walk_from(memtable, from, near);
     l->order = *near;
     show_node(l, memtable_walk_next(memtable, &l->order));
@@ -216,6 +226,7 @@ static bool walk(struct store *s, struct key_place from, uint32_t skip, bool mar
     bool begun = false;
     uint64_t first = 0;
 
+    m.marches = NULL;
     merge_from(&m, s, from.v, true);
     for (struct layer *l; (l = least(&m)) != NULL; pass(&m, l)) {
         if (key_place_kind((struct key_place){l->place}) != key_place_kind(from))
@@ -278,8 +289,10 @@ bool store_scan(struct store *s, struct store_scan *scan)
     const enum place_kind kind = key_place_kind(scan->from);
     const bool has_overlay = !scan->omits_new || s->wipes > 0;
     bool goes_on = true;
+    struct memtable_march marches[2];
     struct merge m;
 
+    m.marches = marches;
     merge_from(&m, s, scan->from.v, has_overlay);
     for (struct layer *l; (l = least(&m)) != NULL; pass(&m, l)) {
         if (key_place_kind((struct key_place){l->place}) != kind) break;

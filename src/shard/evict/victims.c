@@ -8,12 +8,12 @@
 #include "store/scan.h"
 
 enum {
-    SAMPLE_KEYS = 128,
+    SAMPLE_KEYS = 256,
     CANDIDATE_PART = 4,
     CANDIDATES_MAX = SAMPLE_KEYS / CANDIDATE_PART,
     /* Each cursor samples this many keys more than the previous one. Cursors that meet
      * therefore separate again. */
-    CURSOR_KEYS_STEP = 8,
+    CURSOR_KEYS_STEP = 12,
     CURSOR_KEYS_MIN = SAMPLE_KEYS / VICTIMS_CURSORS -
                       CURSOR_KEYS_STEP * (VICTIMS_CURSORS - 1) / 2,
     CURSOR_STEPS = 1024,
@@ -177,7 +177,9 @@ static void find_candidates(struct shard *s, struct victims *v)
     for (uint32_t i = 0; i < n; i++) {
         buf_put_u64(&v->candidates, best[i]->rank);
         buf_put_blob(&v->candidates, best[i]->key);
+        store_prefetch_command(s->store, best[i]->key, BYTES_OF(""), BYTES_OF(""));
     }
+    store_expected(s->store);
 }
 
 /* ---- the search ---- */

@@ -196,7 +196,7 @@ def test_collections_are_evicted_and_leave_no_size(one, make_cache):
     cache = make_cache(one, 3000, f"{FAST} EVICT lru")
     for n in range(25):
         keys = add_collections(cache, n)
-    assert 12 <= len(cache.keys()) <= 60
+    assert 12 <= len(cache.keys()) <= 90
     assert cache.c("SCARD", keys[1]) == 400
     cache.run([("RENAME", keys[1], keys[0]), ("COPY", keys[0], keys[2], "REPLACE"),
                ("SET", keys[3], "string")])

@@ -67,6 +67,8 @@ MEANINGS = {
     "NOSCRIPT": "The server has no cached script with this SHA1 digest, so the client must send "
                 "the script with EVAL.",
     "NOTBUSY": "There is no running script to kill.",
+    "OOM": "The write would add data to a keyspace that has reached its limit, and eviction "
+           "cannot free space.",
     "READONLY": "The shard refuses writes because its log is corrupt and no other replica can "
                 "repair the log.",
     "STALE": "No reachable replica was as recent as the session or the MAXLAG option requires.",

@@ -30,7 +30,9 @@ def default(option: str, mode: str) -> str:
     if not any(row[:2] == [option, mode] for row in rows("option")):
         return "-"
     words = next(text for name, text in rows("policy") if name == mode).split()
-    return code(words[words.index(option) + 1]) if option in words else "not set"
+    if option in words:
+        return code(words[words.index(option) + 1])
+    return {"EVICT": "`none`", "MIRROR": "`no`"}.get(option, "not set")
 
 
 def values(option: str, error: str) -> str:
@@ -39,8 +41,6 @@ def values(option: str, error: str) -> str:
         return "Lua source of at most " + size("script/merge.h", "MERGE_TEXT_MAX")
     if option == "REGIONS":
         return "`region:count,...` or none"
-    if option == "MAXMEMORY":  # The parser accepts any size, but meta/command.c refuses it.
-        return "0"
     found = re.search(r"is not (?:known; use )?(.*)", error)
     assert found, f"the error for {option} lists no values: {error}"
     return found[1]

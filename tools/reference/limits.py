@@ -241,10 +241,8 @@ ACL_RULES = "## ACL rules\n\n" + limits(
 UNSUPPORTED = "## Unsupported features\n\n" + table(["Feature", "What happens"], [
     ("Streams in MODE paxos", "The commands fail with the error code MODE."),
     ("Streams and hash field TTLs in MODE multi", "The commands fail with the error code MODE."),
-    ("A memory limit per keyspace (MAXMEMORY)",
-     "The option fails with BADPOLICY. Limit the whole server with `--memory`."),
-    ("Eviction of keys (EVICT lru)",
-     "The option fails with BADPOLICY. A server keeps all keys on its disk."),
+    ("MAXMEMORY and EVICT in MODE multi and MODE paxos",
+     "The options fail with BADPOLICY. Limit the data with TTLs."),
     ("Moving existing keys into a new keyspace (ADOPT)",
      "The option fails with BADPOLICY. Move or delete the keys that have the new prefix first."),
     ("TLS renegotiation", "The server closes the connection. TLS 1.3 key updates work."),

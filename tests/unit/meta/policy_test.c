@@ -267,8 +267,8 @@ static void refusals_say_what_to_do(void **state)
                                "linearizable; use READ any or MAXLAG 0"},
         {"MODE raft MAXMEMORY much",
          "BADPOLICY MAXMEMORY 'much' is not a size such as 0, 64mb or 2gb"},
-        {"MODE raft EVICT lru",
-         "BADPOLICY EVICT lru is not available in this version; use none"},
+        {"MODE paxos EVICT lru", "BADPOLICY EVICT requires MODE primary or raft; in MODE "
+                                 "paxos, limit the data with TTLs"},
         {"MODE primary READ linearizable",
          "BADPOLICY READ linearizable requires MODE raft"},
         {"MODE primary ACK 2 REPLICAS 2",
@@ -340,6 +340,28 @@ static void bytes_come_back_or_are_refused_whole(void **state)
     }
 }
 
+static void the_extension_is_optional_and_checked(void **state)
+{
+    (void)state;
+    static const uint8_t malformed[][3] = {{255, EVICT_END, 0}, {255, 1, 2}, {255, 0, 0}};
+    struct policy p = policy_default(MODE_RAFT), got = p;
+
+    text.len = 0;
+    policy_encode_extension(&text, &p);
+    assert_int_equal(text.len, 0);
+    assert_true(policy_evict_parse(BYTES_OF("Allkeys-LFU"), &p.evict));
+    p.mirror = true;
+    policy_encode_extension(&text, &p);
+    assert_memory_equal(text.at, "\xff\x02\x01", 3);
+    struct cursor c = cursor_of(buf_bytes(&text));
+    assert_true(policy_decode_extension(&c, &got));
+    assert_true(got.evict == EVICT_LFU && got.mirror && cursor_left(&c) == 0);
+    for (size_t i = 0; i < sizeof malformed / sizeof *malformed; i++) {
+        c = cursor_of((struct bytes){malformed[i], sizeof malformed[i]});
+        assert_false(policy_decode_extension(&c, &got));
+    }
+}
+
 /* The encoding must not change: released versions read these bytes and refuse any extra
  * byte. */
 static void other_modes_are_written_as_ever(void **state)
@@ -386,6 +408,7 @@ int main(void)
         cmocka_unit_test(refusals_say_what_to_do),
         cmocka_unit_test(bytes_come_back_or_are_refused_whole),
         cmocka_unit_test(other_modes_are_written_as_ever),
+        cmocka_unit_test(the_extension_is_optional_and_checked),
         cmocka_unit_test(a_script_has_a_longest),
     };
     return cmocka_run_group_tests(tests, set_up, tear_down);

@@ -12,8 +12,8 @@
  *
  * An item is "ambiguous" if its encoding has 2^14 - 1, 2^21 - 1 or 2^28 - 1 bytes, as a
  * string of 16378 bytes does. Redis 8.8 and Valkey 9.1 write the back-length of such an
- * item in a short form, and earlier releases use one more byte. Each release crashes on
- * the other form, and such a string has no other encoding. sennit reads both forms and
+ * item in a short form, and earlier releases use one more byte. Each release reads only
+ * its own form, and such a string has no other encoding. sennit reads both forms and
  * writes the long form. */
 #pragma once
 

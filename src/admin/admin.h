@@ -167,10 +167,11 @@ void admin_replicas_free(const struct server *s, struct admin_replica *all);
 /* Executes CONFIG GET, CONFIG SET or CONFIG RESETSTAT (config.c). */
 void admin_config(struct server *s, const struct command *command,
                   const struct bytes *args, uint32_t n_args, struct reply *r);
-/* Starts CONFIG SET and returns true if the command names a setting whose files the host
- * must load. Otherwise does nothing, and admin_config() executes the command. */
-bool admin_config_reload(struct server *s, struct client_ctx *c, const struct bytes *args,
-                         uint32_t n_args);
+/* Starts a valid CONFIG SET and returns true if the command has to wait, because the host
+ * must load files or the cluster must change maxmemory-policy. Otherwise does nothing, and
+ * admin_config() executes the command. */
+bool admin_config_set_starts(struct server *s, struct client_ctx *c,
+                             const struct bytes *args, uint32_t n_args);
 /* Executes CONFIG REWRITE, which replies when the host has saved the file (config.c). */
 void admin_config_rewrite(struct server *s, struct client_ctx *c);
 /* Executes INFO (info.c and stat.def). */

@@ -5,11 +5,15 @@
 
 #include "acl/user.h"
 #include "admin/admin.h"
+#include "admin/eviction.h"
 #include "admin/info.h"
 #include "base/text.h"
 #include "context/redact.h"
 #include "context/setting.h"
 #include "context/users.h"
+#include "controller/controller.h"
+#include "controller/propagation.h"
+#include "meta/default_eviction.h"
 #include "route/task.h"
 
 enum { VALUE_TEXT_MAX = 4096, HOST_POLL_MS = 2 };
@@ -20,6 +24,8 @@ static bool number_of(const struct server *s, const struct setting *at, uint64_t
 {
     if (at == &settings[SETTING_MEMORY])
         *v = s->mem->limit;
+    else if (at == &settings[SETTING_MAXMEMORY_POLICY])
+        *v = admin_maxmemory_policy(s);
     else if (at->limit_bytes > 0)
         *v = setting_limit(at, &s->config.limits);
     else
@@ -216,7 +222,7 @@ static void set(struct server *s, const struct bytes *args, uint32_t n_args,
     reply_ok(r);
 }
 
-/* ---- SET with files ---- */
+/* ---- SET that has to wait ---- */
 
 /* Returns whether the host has replied. If not, schedules the task's next step. */
 static bool has_replied(struct server *s, const char *text)
@@ -225,78 +231,159 @@ static bool has_replied(struct server *s, const char *text)
     return text != NULL;
 }
 
-struct reload_task {
+struct set_task {
     struct task task;
-    uint64_t request;
     struct buf texts, args; /* A copy of the command; `args` points into `texts`. */
+    uint64_t request;       /* The host's request to reload files. */
+    struct propagation propagation; /* The progress of a new maxmemory-policy. */
 };
+
+static uint32_t count_args(const struct set_task *st)
+{
+    return (uint32_t)(st->args.len / sizeof(struct bytes));
+}
+
+/* Applies the task's settings and replies. */
+static void set_task_finish(struct server *s, struct task *t)
+{
+    const struct set_task *st = (struct set_task *)(void *)t;
+
+    set(s, (const void *)st->args.at, count_args(st),
+        &(struct reply){&t->answer->bytes, t->resp});
+}
+
+static void set_task_end(struct server *s, struct task *t)
+{
+    struct set_task *st = (struct set_task *)(void *)t;
+
+    propagation_close(s, &st->propagation);
+    buf_free(&st->texts);
+    buf_free(&st->args);
+}
+
+static struct task *set_task_new(struct server *s, struct client_ctx *c,
+                                 const struct task_kind *kind, const struct bytes *args,
+                                 uint32_t n_args)
+{
+    struct set_task *st = task_new(s, c, kind);
+    size_t total_bytes = 0;
+
+    for (uint32_t i = 0; i < n_args; i++)
+        total_bytes += args[i].len;
+    st->texts = buf_new(s->mem);
+    st->args = buf_new(s->mem);
+    buf_reserve(&st->texts, total_bytes);
+    for (uint32_t i = 0; i < n_args; i++) {
+        const struct bytes copy = {st->texts.at + st->texts.len, args[i].len};
+        buf_put(&st->texts, args[i].at, args[i].len);
+        buf_put(&st->args, &copy, sizeof copy);
+    }
+    return &st->task;
+}
 
 static bool reload_step(struct server *s, struct task *t)
 {
-    struct reload_task *reload = (struct reload_task *)(void *)t;
-    const struct bytes *args = (const void *)reload->args.at;
-    const uint32_t n_args = (uint32_t)(reload->args.len / sizeof *args);
-    struct reply r = {&t->answer->bytes, t->resp};
+    struct set_task *st = (struct set_task *)(void *)t;
+    const struct bytes *args = (const void *)st->args.at;
+    const char *text = s->config.config_reload(s->config.world, args + 2,
+                                               count_args(st) - 2, &st->request);
 
-    const char *text = s->config.config_reload(s->config.world, args + 2, n_args - 2,
-                                               &reload->request);
     if (!has_replied(s, text)) return false;
     if (strcmp(text, "OK") == 0)
-        set(s, args, n_args, &r);
+        set_task_finish(s, t);
     else
-        reply_error(&r, text);
+        reply_error(&(struct reply){&t->answer->bytes, t->resp}, text);
     return true;
 }
 
-static void reload_end(struct server *s, struct task *t)
+/* Runs after the meta leader has replied. Waits a limited time until the reachable servers
+ * use the new policy, and then applies the other settings. */
+static bool policy_step(struct server *s, struct task *t)
 {
-    struct reload_task *reload = (struct reload_task *)(void *)t;
+    struct set_task *st = (struct set_task *)(void *)t;
 
-    (void)s;
-    buf_free(&reload->texts);
-    buf_free(&reload->args);
+    if (t->last.outcome != ERROR_NONE || !bytes_equal(t->last.bytes, BYTES_OF("+OK\r\n")))
+        return task_pass(t);
+    t->deadline = t->last.deadline;
+    if (reconcile_known(s).v < t->last.index.v) return false;
+    if (!propagation_is_done(s, &st->propagation)) return false;
+    set_task_finish(s, t);
+    return true;
 }
 
-/* Returns whether a CONFIG SET is valid and names a setting that reloads files. */
-static bool needs_reload(struct server *s, struct client_ctx *c, const struct bytes *args,
-                         uint32_t n_args)
-{
-    struct buf error = buf_new(s->mem);
-    bool reloads = false;
+/* What a CONFIG SET needs besides changes to this server's memory. */
+struct set_needs {
+    bool reload, new_policy;
+    enum evict_policy policy;
+};
 
-    for (uint32_t i = 2; i < n_args; i += 2) {
+static struct set_needs needs_of(const struct server *s, const struct bytes *args,
+                                 uint32_t n_args)
+{
+    struct set_needs needs = {0};
+    uint64_t v;
+
+    for (uint32_t i = 2; i + 1 < n_args; i += 2) {
         const struct setting *at = setting_find(args[i]);
-        reloads |= at != NULL && at->reloads != RELOAD_NONE;
+        if (at == NULL) continue;
+        needs.reload |= at->reloads != RELOAD_NONE && s->config.config_reload != NULL;
+        if (at != &settings[SETTING_MAXMEMORY_POLICY] || !setting_read(at, args[i + 1], &v))
+            continue;
+        needs.policy = (enum evict_policy)v;
+        needs.new_policy = needs.policy != admin_maxmemory_policy(s) ||
+                           meta_default_eviction_differs(&s->meta, needs.policy);
     }
-    if (!reloads || s->config.config_reload == NULL) return false;
-    s->admin->asking = c;
-    const bool is_valid = are_fit(s, args, n_args, &(struct reply){&error, 2});
-    buf_free(&error);
-    return is_valid;
+    return needs;
 }
 
-bool admin_config_reload(struct server *s, struct client_ctx *c, const struct bytes *args,
-                         uint32_t n_args)
+/* Returns whether maxmemory-policy can be changed now. If not, writes the error to `r`. */
+static bool may_change_policy(const struct server *s, struct set_needs needs,
+                              struct reply *r)
 {
-    static const struct task_kind kind = {.size = sizeof(struct reload_task),
-                                          .outlives = true,
-                                          .step = reload_step,
-                                          .end = reload_end};
-    size_t total_bytes = 0;
+    const struct bytes name = BYTES_OF("maxmemory-policy");
 
-    if (!needs_reload(s, c, args, n_args)) return false;
-    for (uint32_t i = 0; i < n_args; i++)
-        total_bytes += args[i].len;
-    struct reload_task *reload = task_new(s, c, &kind);
-    reload->texts = buf_new(s->mem);
-    reload->args = buf_new(s->mem);
-    buf_reserve(&reload->texts, total_bytes);
-    for (uint32_t i = 0; i < n_args; i++) {
-        const struct bytes copy = {reload->texts.at + reload->texts.len, args[i].len};
-        buf_put(&reload->texts, args[i].at, args[i].len);
-        buf_put(&reload->args, &copy, sizeof copy);
+    if (needs.reload)
+        refuse(r, name, "the policy cannot be set together with a setting that reloads "
+                        "files; use two commands");
+    else if (!s->meta.founded)
+        refuse(r, name, "this server does not belong to a cluster yet; try again later");
+    else if (s->meta.cluster.feature < META_FEATURE_EVICT)
+        refuse(r, name, "eviction is not available until all servers run a version that "
+                        "supports it");
+    else
+        return true;
+    return false;
+}
+
+bool admin_config_set_starts(struct server *s, struct client_ctx *c,
+                             const struct bytes *args, uint32_t n_args)
+{
+    static const struct task_kind reload = {.size = sizeof(struct set_task),
+                                            .outlives = true,
+                                            .step = reload_step,
+                                            .end = set_task_end};
+    static const struct task_kind policy = {.size = sizeof(struct set_task),
+                                            .outlives = true,
+                                            .step = policy_step,
+                                            .too_late = set_task_finish,
+                                            .end = set_task_end};
+    const struct set_needs needs = needs_of(s, args, n_args);
+    struct buf error = buf_new(s->mem);
+    struct reply unused = {&error, 2};
+
+    if (!needs.reload && !needs.new_policy) return false;
+    s->admin->asking = c;
+    const bool is_valid = are_fit(s, args, n_args, &unused) &&
+                          (!needs.new_policy || may_change_policy(s, needs, &unused));
+    buf_free(&error);
+    if (!is_valid) return false;
+    struct task *t = set_task_new(s, c, needs.reload ? &reload : &policy, args, n_args);
+    if (needs.new_policy) {
+        const struct meta_command command = {.kind = META_COMMAND_EVICT,
+                                             .evict = needs.policy};
+        task_call(s, t, request_meta_command(s, c->resp, &command));
     }
-    task_start(s, &reload->task);
+    task_start(s, t);
     return true;
 }
 
@@ -337,7 +424,10 @@ void admin_config(struct server *s, const struct command *command,
     if (command->id == COMMAND_CONFIG_GET) {
         get(s, args + 2, n_args - 2, r);
     } else if (command->id == COMMAND_CONFIG_SET) {
-        if (are_fit(s, args, n_args, r)) set(s, args, n_args, r);
+        const struct set_needs needs = needs_of(s, args, n_args);
+        if (are_fit(s, args, n_args, r) &&
+            (!needs.new_policy || may_change_policy(s, needs, r)))
+            set(s, args, n_args, r);
     } else {
         info_reset(s);
         reply_ok(r);

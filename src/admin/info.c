@@ -7,6 +7,7 @@
 #include <stdio.h>
 
 #include "admin/admin.h"
+#include "admin/eviction.h"
 #include "admin/prometheus.h"
 #include "admin/scrub.h"
 #include "base/counters.h"
@@ -18,6 +19,8 @@
 #include "peer/secrets.h"
 #include "pubsub/pubsub.h"
 #include "route/stats/report.h"
+#include "shard/evict/access.h"
+#include "shard/evict/history.h"
 #include "txn/transact.h"
 
 enum { TO_FORGET_COUNTED = 100000 };
@@ -102,6 +105,18 @@ void info_add_shard(const struct server *s, const struct group_state *gs,
     totals->led += leads && !shard_is_site(gs->shard);
     totals->followed += !leads;
     doubts_add(s, gs, &totals->doubts);
+}
+
+static uint64_t history_total_bytes(const struct server *s)
+{
+    uint64_t bytes = 0;
+
+    for (uint32_t at = 0; at < s->n_slots; at++) {
+        const struct shard *replica = s->all_groups[at]->shard;
+        if (replica != NULL && shard_history(replica) != NULL)
+            bytes += history_bytes(shard_history(replica));
+    }
+    return bytes;
 }
 
 /* Computes the sums over the local shards. */

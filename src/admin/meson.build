@@ -8,6 +8,7 @@ core_sources += files(
     'cluster.c',
     'config.c',
     'event_exchange.c',
+    'eviction.c',
     'health.c',
     'health_check.c',
     'health_summary.c',

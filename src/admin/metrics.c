@@ -16,6 +16,7 @@
 #include "admin/prometheus.h"
 #include "admin/regions.h"
 #include "base/counters.h"
+#include "shard/evict/limit.h"
 
 /* One step ends when it has visited this many shards or written this many bytes. A step
  * does not divide a keyspace, which has at most POLICY_SHARDS_MAX shards. */
@@ -38,7 +39,8 @@ struct region_sample {
 struct series {
     char label[META_NAME_MAX + 1];
     struct keyspace_stats stats;
-    uint64_t keys;
+    uint64_t keys, data_bytes, data_limit_bytes;
+    bool limits_data; /* A keyspace with this label has MAXMEMORY or EVICT. */
     /* The worst values of the keyspaces with this label. */
     int32_t failures_tolerated; /* -1 if no such keyspace tolerates failures. */
     uint64_t replica_lag_ns;
@@ -128,6 +130,15 @@ static void collect_multi_lag(const struct scrape *m, struct series *series,
     }
 }
 
+static void collect_data(struct series *series, const struct meta_keyspace *k,
+                         struct shard *replica)
+{
+    series->keys += store_count(shard_store(replica));
+    if (!policy_limits_data(&k->policy)) return;
+    series->data_bytes += shard_data_size(replica).bytes;
+    series->data_limit_bytes += shard_data_limit(replica);
+}
+
 static void collect_shards(const struct scrape *m, struct series *series,
                            const struct meta_keyspace *k)
 {
@@ -135,12 +146,13 @@ static void collect_shards(const struct scrape *m, struct series *series,
     const bool has_leader = k->policy.mode != MODE_MULTI && k->policy.mode != MODE_PAXOS;
     const struct meta_shard *shard;
 
+    series->limits_data |= policy_limits_data(&k->policy);
     for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, k->id, i)) != NULL; i++) {
         struct shard *replica = group_state_replica(
             server_group_state_find(s, shard->group));
         if (replica == NULL) continue;
         if (key_counter(m, shard, replica, has_leader).v == s->identity.server.v)
-            series->keys += store_count(shard_store(replica));
+            collect_data(series, k, replica);
         if (k->policy.mode == MODE_MULTI) collect_multi_lag(m, series, replica);
     }
 }

@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "admin/admin.h"
+#include "admin/eviction.h"
 #include "admin/regions.h"
 #include "admin/status_state.h"
 #include "base/json.h"
@@ -18,7 +19,7 @@ enum {
 
 /* ---- the policy ---- */
 
-/* Appends the reply of KEYSPACE INFO as an object, so that the two cannot differ. */
+/* Appends the options from KEYSPACE INFO as an object, so that the two cannot differ. */
 static void put_policy(struct server *s, const struct meta_keyspace *k, struct buf *out)
 {
     const struct bytes args[] = {BYTES_OF("KEYSPACE"), BYTES_OF("INFO"),
@@ -342,6 +343,19 @@ static void put_traffic(const struct keyspace_view *v, uint32_t keyspace, struct
 
 /* ---- the keyspace ---- */
 
+static void put_usage(const struct server *s, const struct gather *g,
+                      const struct meta_keyspace *k, struct buf *out)
+{
+    const bool has_usage = k != NULL && policy_limits_data(&k->policy);
+    const struct keyspace_usage u = has_usage ? keyspace_usage_of(s, g, k->id)
+                                              : (struct keyspace_usage){0};
+
+    json_pair_int_or_null(out, "data_bytes", u.is_known, (int64_t)u.data_bytes);
+    json_pair_int_or_null(out, "data_limit_bytes", u.is_known && u.limit_bytes > 0,
+                          (int64_t)u.limit_bytes);
+    json_pair_uint(out, "evicted_keys", u.evicted);
+}
+
 static void put_health(struct server *s, const struct gather *g, const struct health *h,
                        struct buf *out)
 {
@@ -382,6 +396,7 @@ void status_keyspace_put(struct server *s, const struct gather *g,
     json_pair_str(out, "name", row->name);
     put_guarantee(s, health->keyspace, out);
     json_pair_int_or_null(out, "keys", !v.lacks_keys, (int64_t)v.keys);
+    put_usage(s, g, health->keyspace, out);
     put_health(s, g, health, out);
     json_pair_uint(out, "lag_entries", v.lag);
     json_pair_uint(out, "conflicts", v.conflicts);

@@ -8,6 +8,7 @@
 #include "admin/check.h"
 #include <stdio.h>
 
+#include "admin/eviction.h"
 #include "client/acl_command.h"
 #include "client/auth.h"
 #include "client/multi.h"
@@ -168,14 +169,17 @@ static void other(struct server *s, struct client *c, const struct command *comm
     case COMMAND_SERVER_ACTIVATE:
         keyspace_change(s, &c->client_ctx, command, args, n_args);
         return;
-    case COMMAND_KEYSPACE_LIST:
-    case COMMAND_KEYSPACE_INFO: keyspace_read(s, c, args, n_args); return;
+    case COMMAND_KEYSPACE_LIST: keyspace_read(s, c, args, n_args); return;
+    case COMMAND_KEYSPACE_INFO:
+        if (!keyspace_info_with_usage(s, &c->client_ctx, args[2]))
+            keyspace_read(s, c, args, n_args);
+        return;
     case COMMAND_KEYSPACE_CHECK: admin_check(s, &c->client_ctx, args[2]); return;
     case COMMAND_KEYSPACE_DIGEST: admin_digest(s, &c->client_ctx, args[2]); return;
     case COMMAND_KEYSPACE_HEALTH: admin_health(s, &c->client_ctx, args, n_args); return;
     case COMMAND_CONFIG_SET:
         if (users_set_requirepass(s, c, args, n_args)) return;
-        if (admin_config_reload(s, &c->client_ctx, args, n_args)) return;
+        if (admin_config_set_starts(s, &c->client_ctx, args, n_args)) return;
         break;
     case COMMAND_CONFIG_REWRITE: admin_config_rewrite(s, &c->client_ctx); return;
     case COMMAND_SHARD_LIST: admin_shard_list(s, &c->client_ctx, args, n_args); return;

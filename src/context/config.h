@@ -119,6 +119,7 @@ struct server_limits {
     /* If 1, a server without data replaces the unreachable member of the same name. */
     uint32_t replace_lost;
     uint32_t compress;          /* An enum server_compress. */
+    uint32_t evict_policy;      /* The enum evict_policy for a new cluster. */
     uint32_t removed_exit_code; /* Exit code after a removal from the cluster. */
     uint32_t audit_events;      /* The bits of enum audit_class that are recorded. */
     /* The server closes a client connection that has not authenticated within this time.

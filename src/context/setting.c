@@ -10,6 +10,7 @@
 
 #include "base/text.h"
 #include "data/event.h"
+#include "meta/policy.h"
 
 /* The log levels. Redis' names for them are accepted too. */
 static const struct setting_word log_levels[] = {
@@ -27,6 +28,19 @@ static const struct setting_word presents[] = {
 };
 static const struct setting_word compress_modes[] = {
     {"auto", COMPRESS_AUTO}, {"yes", COMPRESS_YES}, {"no", COMPRESS_NO}, {NULL, 0}};
+static const struct setting_word evict_policies[] = {
+    {"noeviction", EVICT_NONE},
+    {"allkeys-lru", EVICT_LRU},
+    {"allkeys-lfu", EVICT_LFU},
+    {"allkeys-lrm", EVICT_LRM},
+    {"allkeys-random", EVICT_RANDOM},
+    {"volatile-lru", EVICT_VOLATILE_LRU},
+    {"volatile-lfu", EVICT_VOLATILE_LFU},
+    {"volatile-lrm", EVICT_VOLATILE_LRM},
+    {"volatile-random", EVICT_VOLATILE_RANDOM},
+    {"volatile-ttl", EVICT_VOLATILE_TTL},
+    {NULL, 0},
+};
 static const struct setting_word tls_modes[] = {
     {"off", TLS_OFF}, {"allow", TLS_ALLOW}, {"require", TLS_REQUIRE}, {NULL, 0}};
 static const struct setting_word tls_client_auths[] = {

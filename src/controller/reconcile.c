@@ -10,6 +10,7 @@
 #include "controller/integrity.h"
 #include "controller/mutant_settings.h"
 #include "controller/users.h"
+#include "meta/default_eviction.h"
 #include "meta/functions.h"
 #include "meta/region_option.h"
 #include "meta/users.h"
@@ -469,7 +470,7 @@ static void found_cluster(struct server *s, struct meta_change *change)
     const struct probes *list = probes_of(s);
     const bool forms = list != NULL && s->config.mutant != MUTANT_init_serves_early;
     meta_found(change, s->identity.cluster, s->config.feature, forms ? list->n : 0,
-               &self);
+               &self, s->config.limits.evict_policy);
 }
 
 static void plan(struct server *s)
@@ -696,6 +697,9 @@ void reconcile_evaluate(struct server *s, struct server_id from, const struct by
     case META_COMMAND_SWAP:
     case META_COMMAND_SWAP_MIRROR:
         meta_database_swap(&s->meta, o.databases, o.name, change, reply);
+        return;
+    case META_COMMAND_EVICT:
+        meta_default_eviction_set(&s->meta, o.evict, change, reply);
         return;
     case META_COMMAND_FORCE:
     case META_COMMAND_HOME:

@@ -28,14 +28,44 @@ static void emit_expiry(const struct view *view, struct bytes key,
     view->emit(view->ctx, &e);
 }
 
+/* Records a lookup for eviction. As in Redis, the commands that only inspect a key do not
+ * count, and CLIENT NO-TOUCH affects neither TOUCH nor the creation of a key. */
+static NOT_INLINED void record_access(const struct command_call *call, struct bytes key,
+                                      bool found)
+{
+    const enum command_id id = call->command->id;
+
+    switch ((int)id) {
+    case COMMAND_EXISTS:
+    case COMMAND_TYPE:
+    case COMMAND_TTL:
+    case COMMAND_PTTL:
+    case COMMAND_EXPIRETIME:
+    case COMMAND_PEXPIRETIME:
+    case COMMAND_MEMORY_USAGE:
+    case COMMAND_OBJECT_ENCODING:
+    case COMMAND_OBJECT_FREQ:
+    case COMMAND_OBJECT_IDLETIME:
+    case COMMAND_OBJECT_REFCOUNT: return;
+    }
+    const bool may_create = (call->command->flags & CF_WRITE) != 0 && id != COMMAND_DEL &&
+                            id != COMMAND_UNLINK;
+    if (found || may_create)
+        call->view->record(call->view->ctx, key, !found || id == COMMAND_TOUCH);
+}
+
 bool eval_key_find(const struct command_call *call, struct bytes key, struct item *out)
 {
     const struct view *view = call->view;
 
     if (LIKELY(view->find(view->ctx, key, out))) {
-        if (LIKELY(!item_is_over(out, call_expiry_time(call)))) return true;
+        if (LIKELY(!item_is_over(out, call_expiry_time(call)))) {
+            if (view->record != NULL) record_access(call, key, true);
+            return true;
+        }
         if (call->may_write) emit_expiry(view, key, out, call->now);
     }
+    if (view->record != NULL) record_access(call, key, false);
     if (UNLIKELY(call->events != NULL)) event_miss(call, key);
     *out = (struct item){0};
     return false;

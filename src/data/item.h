@@ -260,11 +260,12 @@ struct view {
     /* Calls run(arg). Returns false if the call was cut short because it needed a corrupt
      * page or large value (base/unwind.h). NULL if the view has no stored data. */
     bool (*guard)(void *ctx, void (*run)(const void *arg), const void *arg);
-    /* Gets a key's access frequency or idle time from the access history, or with `sets`
-     * replaces it. Returns an error if the keyspace's EVICT option does not record that
-     * value. May be NULL. */
-    enum error_code (*access)(void *ctx, struct bytes key, bool frequency, bool sets,
-                              uint64_t *value);
+    /* Records an access to a key, for eviction. This callback and access() are NULL unless
+     * the keyspace has an lru or lfu policy. */
+    void (*record)(void *ctx, struct bytes key, bool despite_no_touch);
+    /* Gets a key's access frequency or idle time in seconds, or with `sets` replaces it.
+     * Returns false if the keyspace's policy does not record that value. */
+    bool (*access)(void *ctx, struct bytes key, bool frequency, bool sets, uint64_t *value);
     /* The shard is in MODE paxos, which limits the size of collections, and has no
      * streams and no strings in chunks. */
     bool in_paxos;

@@ -12,7 +12,8 @@
 enum { KEYSPACES_MAX = 1024, GROUPS_MAX = 16384 };
 
 void meta_found(struct meta_change *out, struct cluster_id id, uint32_t feature,
-                uint32_t forming, const struct meta_server *founder)
+                uint32_t forming, const struct meta_server *founder,
+                enum evict_policy evict)
 {
     const struct meta_cluster cluster = {
         .id = id,
@@ -39,6 +40,7 @@ void meta_found(struct meta_change *out, struct cluster_id id, uint32_t feature,
     server.id = (struct server_id){SERVER_FOUNDER};
     server.state = SERVER_ACTIVE;
     meta_text_set(&keyspace.name, BYTES_OF("default"));
+    if (feature >= META_FEATURE_EVICT) keyspace.policy.evict = evict;
 
     record_put_cluster(out->effects, &cluster, true);
     record_put_server(out->effects, &server, true);

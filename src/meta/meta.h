@@ -430,9 +430,11 @@ struct meta_change {
 };
 
 /* Writes the first log entry of a new cluster: the cluster record, server 1, the meta
- * shard, and keyspace `default` with its shard. See meta_cluster for `forming`. */
+ * shard, and keyspace `default` with its shard. See meta_cluster for `forming`. `evict` is
+ * the EVICT option of that keyspace. */
 void meta_found(struct meta_change *out, struct cluster_id id, uint32_t feature,
-                uint32_t forming, const struct meta_server *founder);
+                uint32_t forming, const struct meta_server *founder,
+                enum evict_policy evict);
 /* Evaluates a KEYSPACE command. CREATE, ALTER and DROP append metadata updates to `out`
  * and write a reply, or write only an error reply. Committing the updates only starts the
  * change, so the reply is the keyspace id, with which the caller watches the metadata for

@@ -111,6 +111,12 @@ struct policy {
 enum { POLICY_REPLICAS_MAX = 5, POLICY_LEARNERS_MAX = 8, POLICY_SHARDS_MAX = 1024 };
 #define POLICY_MAXLAG_MAX INT64_C(31536000000) /* One year in milliseconds. */
 
+/* Returns whether the keyspace has MAXMEMORY or EVICT. */
+static inline bool policy_limits_data(const struct policy *p)
+{
+    return p->maxmemory_bytes > 0 || p->evict != EVICT_NONE;
+}
+
 /* Describes one option of KEYSPACE CREATE and KEYSPACE ALTER. */
 struct policy_option {
     const char *name;

@@ -58,6 +58,7 @@ static bool on_message(struct server *s, struct peer_conn *c, const struct messa
     case MESSAGE_ABSENCE:
     case MESSAGE_COPIES:
     case MESSAGE_THROTTLE:
+    case MESSAGE_ACCESSES:
     case MESSAGE_INTEGRITY:
     case MESSAGE_CHANNEL:
     case MESSAGE_REPORT: return s->peer->listeners[m->kind](s, &heard);

@@ -59,7 +59,9 @@ static struct request *request_of_command(struct server *s, struct client_ctx *c
     r->origin = FROM_CLIENT;
     r->writes = (command->flags & CF_WRITE) != 0;
     r->reads_only = !r->writes;
-    r->at_leader = (command->flags & CF_LOCK) != 0 || c->imports;
+    /* Only the leader knows the reads of all replicas. */
+    r->at_leader = (command->flags & CF_LOCK) != 0 || c->imports || command->id == COMMAND_OBJECT_FREQ ||
+                   command->id == COMMAND_OBJECT_IDLETIME;
     const uint64_t patience_ms = shard_patience(command, args, n_args);
     r->waits = patience_ms > 0;
     r->deadline.ns += patience_ms * MS_NS;

@@ -1,4 +1,6 @@
 core_sources += files(
+    'access_reports.c',
+    'evict_memory.c',
     'lost_disk.c',
     'multi_budget.c',
     'recover.c',

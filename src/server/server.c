@@ -21,6 +21,7 @@
 #include "peer/idle_heartbeat.h"
 #include "route/outage.h"
 #include "script/cache.h"
+#include "server/access_reports.h"
 #include "server/lifecycle.h"
 #include "server/multi_budget.h"
 #include "server/role_log.h"
@@ -118,6 +119,7 @@ struct server *server_new(const struct server_config *config, struct instant now
     users_begin(s, auth_update_clients);
     peers_begin(s, &peers_events);
     peers_listen(s, MESSAGE_CAUSAL, on_multi_message);
+    peers_listen(s, MESSAGE_ACCESSES, access_reports_receive);
     route_begin(s, reconcile_evaluate);
     pubsub_begin(s);
     controller_begin(s);
@@ -552,6 +554,7 @@ static void group_state_step(struct server *s, struct group_state *gs)
     }
     send_messages(s, &out, gs);
     send_multi_messages(s, &out, gs);
+    access_reports_send(s, gs, false);
     if (out.gives_way) {
         const struct raft_info info = shard_status(gs->shard);
         rollback_keep_behind(s, gs, info.commit);
@@ -659,6 +662,7 @@ static void sweep_group(struct server *s, struct group_state *gs)
         group_state_touch(s, gs);
     }
     expire(s, gs);
+    access_reports_send(s, gs, true);
     doubt_sweep(s, gs);
     integrity_look(s, gs);
     reconcile_members(s, gs);
@@ -731,6 +735,7 @@ static void sweep_on_iteration(struct server *s)
     clocks_on_iteration(s);
     store_room_on_iteration(s);
     scrub_on_sweep(s);
+    evict_memory_on_sweep(s, &s->lifecycle->evict_memory);
     s->lifecycle->trim_in_vain = 0;
     clients_sweep(s);
     blocked_sweep(s);

@@ -17,6 +17,7 @@
  *      checkpoints are possible even if more large entries follow. */
 #include "data/collection/collection.h"
 #include "shard/corruption.h"
+#include "shard/evict/access.h"
 #include "shard/multi/site.h"
 
 enum {
@@ -122,6 +123,7 @@ static uint64_t apply_effects(struct shard *s, const struct raft_entry *entry,
         else if (!staged)
             (stages ? store_stage_final : store_apply)(s->store, entry->index, &e);
         if (stages) nodes = store_count_staged(s->store);
+        if (!staged && s->history != NULL) access_record_effect(s, &e);
         if (!staged) close_note(s, &e);
         if (!staged) txn_note(s, entry->index, &e, true);
         if (s->config.on_effect != NULL && (e.flags & EFFECT_SYSTEM) == 0)

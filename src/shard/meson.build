@@ -25,6 +25,7 @@ core_sources += files(
     'catch_up/session.c',
     'catch_up/snapshot_receiver.c',
     'catch_up/snapshot_sender.c',
+    'evict/access.c',
     'evict/admit.c',
     'evict/evict.c',
     'evict/history.c',

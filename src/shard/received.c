@@ -12,6 +12,7 @@
  * committed state. Staging therefore stops at an entry that changes a system item, until
  * that entry is applied. It also stops at a large entry, which is applied in steps. */
 #include "shard/corruption.h"
+#include "shard/evict/access.h"
 #include "shard/shard_internal.h"
 
 /* Maximum number of uncommitted entries that a follower makes visible to reads, both in
@@ -68,6 +69,7 @@ static bool stage(struct shard *s, const struct raft_entry *entry)
             break;
         e.block = entry->block;
         store_stage(s->store, entry->index, &e);
+        if (s->history != NULL) access_record_effect(s, &e);
     }
     if (got == EFFECT_END) return true;
     store_unstage(s->store, entry->index);

@@ -3,6 +3,7 @@
  * shard_end_iteration() produces all of the replica's output. */
 #include "shard/absent_keys.h"
 #include "shard/corruption.h"
+#include "shard/evict/access.h"
 #include "shard/evict/evict.h"
 #include "shard/evict/limit.h"
 #include "shard/multi/site.h"
@@ -79,6 +80,7 @@ void shard_free(struct shard *s)
     lock_free(s);
     evict_end(s);
     absent_keys_forget(s);
+    access_free(s);
     buf_free(&s->scratch);
     buf_free(&s->entry);
     buf_free(&s->held_events);

@@ -153,6 +153,9 @@ enum message_kind {
     /* Checks and repairs of a replica's data (src/wire/integrity.h). Since feature level
      * 4. */
     MESSAGE_INTEGRITY,
+    /* The keys that a follower has read (src/server/access_reports.h). Since feature level
+     * 4. */
+    MESSAGE_ACCESSES,
     MESSAGE_KIND_END,
 };
 

@@ -41,6 +41,7 @@ struct meta_command {
     struct group_id group;
     uint32_t keyspace;
     uint32_t force;
+    uint32_t evict; /* An enum evict_policy, which the receiver must validate. */
     uint32_t databases[2];
     uint64_t keys;
     uint64_t version; /* The version of the shard's record that the sender has seen. */

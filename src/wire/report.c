@@ -4,6 +4,8 @@
 
 #include "wire/status_record.h"
 
+enum { ROLE_HAS_USAGE = 128 };
+
 static bool is_ask(enum report_kind kind)
 {
     return kind == REPORT_ASK_REPLICAS || kind == REPORT_ASK_DIGESTS ||
@@ -52,7 +54,7 @@ void report_put_row(struct buf *out, enum report_kind kind, const struct report_
     }
     check(row->role >= REPORT_LEADER && row->role < REPORT_ROLE_END);
     check(row->problem.len <= REPORT_PROBLEM_MAX);
-    buf_put_u8(out, (uint8_t)row->role);
+    buf_put_u8(out, (uint8_t)(row->role | (row->has_usage ? ROLE_HAS_USAGE : 0)));
     buf_put_u32(out, row->leader.v);
     buf_put_u64(out, row->term.v);
     buf_put_u64(out, row->applied.v);
@@ -60,6 +62,10 @@ void report_put_row(struct buf *out, enum report_kind kind, const struct report_
     buf_put_u64(out, row->keys);
     buf_put_blob(out, row->problem);
     if (has_more(row->role)) buf_put_blob(out, row->more);
+    if (!row->has_usage) return;
+    buf_put_varint(out, row->usage.data_bytes);
+    buf_put_varint(out, row->usage.limit_bytes);
+    buf_put_varint(out, row->usage.evicted);
 }
 
 /* ---- statistics of a MODE multi replica (site) ---- */
@@ -154,17 +160,26 @@ static bool get_more(struct cursor *in, struct report_row *row)
                                     : report_acceptor(row->more, &acceptor);
 }
 
+static bool get_usage(struct cursor *in, struct report_usage *usage)
+{
+    return get_varint(in, &usage->data_bytes) && get_varint(in, &usage->limit_bytes) &&
+           get_varint(in, &usage->evicted);
+}
+
 static bool get_replica(struct cursor *in, struct report_row *row)
 {
     uint8_t role;
 
     if (!get_u8(in, &role)) return false;
+    row->has_usage = (role & ROLE_HAS_USAGE) != 0;
+    role &= ROLE_HAS_USAGE - 1;
     if (role < REPORT_LEADER || role >= REPORT_ROLE_END) return false;
     row->role = (enum report_role)role;
     return get_u32(in, &row->leader.v) && get_u64(in, &row->term.v) &&
            get_u64(in, &row->applied.v) && get_u64(in, &row->commit.v) &&
            get_u64(in, &row->keys) && get_blob(in, &row->problem) &&
-           row->problem.len <= REPORT_PROBLEM_MAX && get_more(in, row);
+           row->problem.len <= REPORT_PROBLEM_MAX && get_more(in, row) &&
+           (!row->has_usage || get_usage(in, &row->usage));
 }
 
 static bool get_row(struct cursor *in, enum report_kind kind, struct report_row *row)

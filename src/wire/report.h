@@ -18,6 +18,9 @@
  *                 u32 group  u8 role (enum report_role)  u32 leader (0 if unknown)
  *                 u64 term  u64 applied  u64 commit  u64 keys
  *                 blob problem (at most REPORT_PROBLEM_MAX bytes)
+ *               If the keyspace has MAXMEMORY or EVICT (from feature level 4), 128 is added
+ *               to the role, and the row ends with
+ *                 varint data_bytes  varint limit_bytes  varint evicted
  *               A site's row ends with a blob `more`:
  *                 u64 to_forget  u64 to_forget_ms  u32 waits_for
  *                 u64 conflicts  u64 conflicts_lately
@@ -91,6 +94,12 @@ struct report {
     struct cursor rows;
 };
 
+/* The usage of a replica whose keyspace has MAXMEMORY or EVICT. */
+struct report_usage {
+    uint64_t data_bytes, limit_bytes; /* The shard's data size and limit; 0 is unlimited. */
+    uint64_t evicted; /* Keys that the server has evicted from the whole keyspace. */
+};
+
 struct report_row {
     struct group_id group;
     /* The replica's last applied log index. In REPORT_DIGESTS, the log index at which the
@@ -110,6 +119,8 @@ struct report_row {
     /* Extra statistics of a MODE multi replica (REPORT_SITE) or MODE paxos replica
      * (REPORT_ACCEPTOR). Decode them with report_site() or report_acceptor(). */
     struct bytes more;
+    bool has_usage;
+    struct report_usage usage;
 };
 
 struct report_site {

@@ -62,13 +62,19 @@ void eval_encoding(const struct command_call *call)
 void eval_object(const struct command_call *call)
 {
     const enum command_id id = call->command->id;
+    const bool frequency = id == COMMAND_OBJECT_FREQ;
+    const struct view *view = call->view;
     struct item item;
+    uint64_t value;
 
     if (!key_find(call, &item)) return;
     if (id == COMMAND_OBJECT_REFCOUNT)
         reply_int(call->reply, 1);
+    else if (view->access != NULL &&
+             view->access(view->ctx, call->args[2], frequency, false, &value))
+        reply_int(call->reply, (int64_t)value);
     else
-        eval_refuse(call, id == COMMAND_OBJECT_FREQ ? ERROR_NO_FREQ : ERROR_NO_IDLE);
+        eval_refuse(call, frequency ? ERROR_NO_FREQ : ERROR_NO_IDLE);
 }
 
 /* ---- MEMORY USAGE ---- */

@@ -110,6 +110,7 @@ struct options {
     /* The argument of AT: the number of the collection's elements that earlier RESTORE
      * calls have added. */
     int64_t at;
+    uint64_t access; /* The argument of IDLETIME or FREQ. */
 };
 
 static enum error_code options_read(const struct command_call *call, struct options *o)
@@ -132,10 +133,12 @@ static enum error_code options_read(const struct command_call *call, struct opti
             o->idle = true;
             if (!parse_i64(call->args[++i], &v)) return ERROR_NOT_INT;
             if (v < 0) return ERROR_IDLE_BELOW;
+            o->access = (uint64_t)v;
         } else if (has_value && !o->idle && bytes_equal_nocase(word, "freq")) {
             o->frequency = true;
             if (!parse_i64(call->args[++i], &v)) return ERROR_NOT_INT;
             if (v < 0 || v > 255) return ERROR_FREQ_RANGE;
+            o->access = (uint64_t)v;
         } else {
             return ERROR_SYNTAX;
         }
@@ -270,6 +273,16 @@ static enum error_code payload_read(const struct command_call *call, struct undu
     return ERROR_NONE;
 }
 
+/* Applies IDLETIME or FREQ. As in Redis, an option that does not match the eviction policy
+ * is ignored. */
+static void restore_access(const struct command_call *call, struct options *o)
+{
+    const struct view *view = call->view;
+
+    if ((o->idle || o->frequency) && view->access != NULL)
+        (void)view->access(view->ctx, call->args[1], o->frequency, true, &o->access);
+}
+
 /* Executes RESTORE. Returns ERROR_NONE after replying, or else the error that the caller
  * must reply with. */
 static enum error_code restore(const struct command_call *call, struct undumped *u)
@@ -292,10 +305,11 @@ static enum error_code restore(const struct command_call *call, struct undumped 
         o = bulk_refusal(call, call->args[1],
                          (struct bulk_size){u->elements, u->value.len, false});
         if (o == ERROR_NONE) put_part(call, u, (uint64_t)options.at);
-        return o;
+    } else {
+        o = put(call, u, deadline_ms);
+        if (o == ERROR_NONE) reply_ok(call->reply);
     }
-    o = put(call, u, deadline_ms);
-    if (o == ERROR_NONE) reply_ok(call->reply);
+    if (o == ERROR_NONE) restore_access(call, &options);
     return o;
 }
 

@@ -12,6 +12,7 @@
 #include "context/setting.h"
 #include "host/config/config_problems.h"
 #include "host/os/memory_size.h"
+#include "meta/policy.h"
 #include "server/server.h"
 
 enum {
@@ -88,6 +89,7 @@ struct config {
     enum server_log_level log_level;
     enum server_present present;
     enum server_compress compress;
+    enum evict_policy evict_policy;
     char tls_cert_file[CONFIG_PATH_MAX + 1];
     char tls_key_file[CONFIG_PATH_MAX + 1];
     char tls_key_file_pass[CONFIG_PASSPHRASE_MAX + 1];

@@ -8,6 +8,7 @@
 #include "route/outage.h"
 #include "route/request_run.h"
 #include "route/route.h"
+#include "shard/evict/limit.h"
 #include "shard/repair.h"
 
 enum {
@@ -140,6 +141,20 @@ static struct report_row replica_here(const struct server *s,
     };
 }
 
+static void add_usage(const struct server *s, const struct meta_shard *shard,
+                      const struct group_state *gs, struct report_row *row)
+{
+    const struct meta_keyspace *k = meta_keyspace(&s->meta, shard->keyspace);
+
+    row->has_usage = k != NULL && policy_limits_data(&k->policy);
+    if (!row->has_usage) return;
+    row->usage = (struct report_usage){
+        .data_bytes = shard_data_size(gs->shard).bytes,
+        .limit_bytes = shard_data_limit(gs->shard),
+        .evicted = keyspace_stats_of(s, k->id)->shards.evicted,
+    };
+}
+
 static void put_site(const struct server *s, const struct group_state *gs,
                      uint64_t count_most, struct buf *out)
 {
@@ -207,6 +222,7 @@ uint32_t report_replicas(struct server *s, uint32_t keyspace, struct report_row 
         struct report_row *row = &(*rows)[n++];
         const size_t at = more->len;
         *row = replica_here(s, gs);
+        add_usage(s, shard, gs, row);
         if (row->role == REPORT_SITE)
             put_site(s, gs, TO_FORGET_COUNTED / cap, more);
         else if (row->role == REPORT_ACCEPTOR)

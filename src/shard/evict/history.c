@@ -15,7 +15,8 @@
 
 enum {
     WAYS = 8,
-    KEYS_PER_BUCKET = 4,
+    KEYS_PER_BUCKET = 64 / HISTORY_BYTES_PER_KEY,
+    QUEUE_MAX = 32,
     BUCKETS_MIN = 16,
     BUCKETS_MAX = 1 << 28,
     SHRINK_STEP = 4096, /* Buckets that one history_advance() may remove. */
@@ -45,10 +46,13 @@ struct history {
     /* The number of buckets in use, and the number that the stored keys call for. */
     uint32_t n, wanted;
     uint32_t mask; /* The smallest 2^k - 1 that is at least n - 1. */
+    struct instant now;
     uint32_t clock;
     uint32_t created; /* lru: the clock when the history was created. */
     /* lfu: the accesses per tick of the clock, and the accesses since the last tick. */
     uint64_t tick_accesses, accesses;
+    uint64_t keys_max;
+    uint32_t n_queued, queued[QUEUE_MAX];
 };
 
 static struct bucket *bucket_at(const struct history *h, uint32_t i)
@@ -192,6 +196,7 @@ struct history *history_new(struct mem *mem, enum history_kind kind, struct inst
         .capacity = BUCKETS_MIN,
         .n = BUCKETS_MIN,
         .mask = BUCKETS_MIN - 1,
+        .keys_max = UINT64_MAX,
     };
     h->segments[0] = mem_zero(mem, BUCKETS_MIN * sizeof(struct bucket));
     (void)history_advance(h, 0, now);
@@ -219,18 +224,9 @@ uint64_t history_bytes(const struct history *h)
     return h->capacity * sizeof(struct bucket);
 }
 
-bool history_advance(struct history *h, uint64_t keys, struct instant now)
+void history_limit(struct history *h, uint64_t keys_max)
 {
-    const uint64_t wanted = BUCKETS_MIN + keys / KEYS_PER_BUCKET;
-    uint32_t merged = 0;
-
-    h->wanted = wanted < BUCKETS_MAX ? (uint32_t)wanted : BUCKETS_MAX;
-    h->tick_accesses = (keys > HALVING_KEYS_MIN ? keys : HALVING_KEYS_MIN) /
-                       (HALVING_TICKS / HALVING_ACCESSES);
-    if (h->kind == HISTORY_LRU) h->clock = (uint32_t)(now.ns / LRU_TICK_NS);
-    for (; h->n > 2 * h->wanted && merged < SHRINK_STEP; merged++)
-        merge(h);
-    return merged > 0;
+    h->keys_max = keys_max;
 }
 
 /* ---- entries ---- */
@@ -253,7 +249,7 @@ static NOT_INLINED uint32_t *insert(struct history *h, uint32_t hash)
     return &b->stamps[way];
 }
 
-static uint32_t *stamp_for(struct history *h, uint32_t hash)
+static inline uint32_t *stamp_for(struct history *h, uint32_t hash)
 {
     struct bucket *b = bucket_of(h, hash);
     const uint32_t way = way_of(b, nonzero(hash));
@@ -261,18 +257,49 @@ static uint32_t *stamp_for(struct history *h, uint32_t hash)
     return way < WAYS ? &b->stamps[way] : insert(h, hash);
 }
 
-void history_record(struct history *h, uint32_t hash)
+static void count_access(struct history *h, uint32_t *stamp)
 {
-    uint32_t *stamp = stamp_for(h, hash);
-
-    if (h->kind == HISTORY_LRU) {
-        *stamp = h->clock;
-        return;
-    }
     *stamp = stamp_of_count(h, count_of(h, *stamp) + 1);
     if (++h->accesses < h->tick_accesses) return;
     h->accesses = 0;
     h->clock++;
+}
+
+static NOT_INLINED void drain_queue(struct history *h)
+{
+    for (uint32_t i = 0; i < h->n_queued; i++) {
+        uint32_t *stamp = stamp_for(h, h->queued[i]);
+        if (h->kind == HISTORY_LRU)
+            *stamp = h->clock;
+        else
+            count_access(h, stamp);
+    }
+    h->n_queued = 0;
+}
+
+void history_record(struct history *h, uint32_t hash)
+{
+    if (UNLIKELY(h->n_queued == QUEUE_MAX)) drain_queue(h);
+    history_prefetch(h, hash);
+    h->queued[h->n_queued++] = hash;
+}
+
+bool history_advance(struct history *h, uint64_t keys, struct instant now)
+{
+    const uint64_t wanted = BUCKETS_MIN +
+                            (keys < h->keys_max ? keys : h->keys_max) / KEYS_PER_BUCKET;
+    uint32_t merged = 0;
+
+    h->wanted = wanted < BUCKETS_MAX ? (uint32_t)wanted : BUCKETS_MAX;
+    h->tick_accesses = (keys > HALVING_KEYS_MIN ? keys : HALVING_KEYS_MIN) /
+                       (HALVING_TICKS / HALVING_ACCESSES);
+    drain_queue(h);
+    /* A clock that went back would make the newest stamps look like the oldest. */
+    if (now.ns > h->now.ns) h->now = now;
+    if (h->kind == HISTORY_LRU) h->clock = (uint32_t)(h->now.ns / LRU_TICK_NS);
+    for (; h->n > 2 * h->wanted && merged < SHRINK_STEP; merged++)
+        merge(h);
+    return merged > 0;
 }
 
 void history_set(struct history *h, uint32_t hash, uint64_t value)

@@ -22,7 +22,7 @@
 #include "data/item.h"
 
 enum history_kind { HISTORY_LRU = 1, HISTORY_LFU };
-enum { HISTORY_FREQUENCY_MAX = 255 };
+enum { HISTORY_FREQUENCY_MAX = 255, HISTORY_BYTES_PER_KEY = 16 };
 
 struct history;
 
@@ -46,13 +46,17 @@ void history_free(struct history *h);
 enum history_kind history_kind(const struct history *h);
 /* Returns the size of the table in bytes. */
 uint64_t history_bytes(const struct history *h);
+/* Limits the table to the size for `keys_max` keys, from the next history_advance() on. */
+void history_limit(struct history *h, uint64_t keys_max);
 
-/* Sets the current time, and the number of stored keys, which determines the size of the
- * table. Shrinks a table that is much too large by a limited step, and then returns true. */
+/* Enters the queued accesses into the table. Then sets the current time, and the number of
+ * stored keys, which determines the size of the table. Shrinks a table that is much too
+ * large by a limited step, and then returns true. */
 bool history_advance(struct history *h, uint64_t keys, struct instant now);
 /* Starts to load the key's bucket into the CPU cache. */
 void history_prefetch(const struct history *h, uint32_t hash);
-/* Records one access to a key. */
+/* Records one access to a key. The access waits in a short queue while the CPU loads its
+ * bucket, so queries see it only after history_advance(). */
 void history_record(struct history *h, uint32_t hash);
 /* Replaces a key's idle time in seconds (lru) or its frequency (lfu), as RESTORE does. */
 void history_set(struct history *h, uint32_t hash, uint64_t value);

@@ -3,6 +3,7 @@
 #include "shard/evict/limit.h"
 
 #include "base/hash.h"
+#include "shard/evict/access.h"
 #include "shard/keyspace_error.h"
 #include "shard/shard_state.h"
 
@@ -23,6 +24,7 @@ void shard_read_limit(struct shard *s)
     s->limit.mirror = k->policy.mirror;
     s->limit.maxmemory_bytes = part_of(k->policy.maxmemory_bytes,
                                        meta_shard(s->config.meta, s->config.group));
+    access_follow_policy(s);
 }
 
 void shard_set_evict_share(struct shard *s, uint64_t bytes)

@@ -144,7 +144,7 @@ static struct server *rig_new(void)
     s.config.limits.request_timeout_ns = 5 * SEC_NS;
     meta_init(&s.meta, &mem, META_FEATURE);
     meta_found(&(struct meta_change){&effects}, (struct cluster_id){7}, META_FEATURE, 0,
-               &founder);
+               &founder, EVICT_NONE);
     apply(&s, &effects);
     assert_true(
         meta_arrived(&s.meta, (struct group_id){1}, 0, &(struct meta_change){&effects}));

@@ -34,7 +34,7 @@ void meta_world_found(struct meta_world *w, const char *zone)
     meta_text_set(&founder.peer, BYTES_OF("h1:16379"));
     meta_text_set(&founder.zone, bytes_of_str(zone));
     meta_found(&(struct meta_change){&w->effects}, (struct cluster_id){77}, META_FEATURE,
-               0, &founder);
+               0, &founder, EVICT_NONE);
     meta_world_commit(w);
 }
 

@@ -1,0 +1,97 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Sums the usage of a keyspace, and adds it to KEYSPACE INFO. See eviction.h. */
+#include "admin/eviction.h"
+
+#include "route/task.h"
+
+/* Returns the row of the shard's newest leader, or else of any replica that has a usage. */
+static const struct report_row *best_row(const struct gather *g, struct group_id group)
+{
+    const struct report_row *best = NULL;
+
+    for (uint32_t i = 0; i < g->n_parts; i++) {
+        const struct report_row *row = gather_row(&g->parts[i], group);
+        if (row == NULL || !row->has_usage) continue;
+        if (best == NULL || (row->role == REPORT_LEADER && row->term.v >= best->term.v))
+            best = row;
+    }
+    return best;
+}
+
+/* Returns the keys that one server has evicted. Each row of the keyspace has that number. */
+static uint64_t evicted_by(const struct server *s, const struct gather_part *part,
+                           uint32_t keyspace)
+{
+    const struct meta_shard *shard;
+
+    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, keyspace, i)) != NULL; i++) {
+        const struct report_row *row = gather_row(part, shard->group);
+        if (row != NULL && row->has_usage) return row->usage.evicted;
+    }
+    return 0;
+}
+
+struct keyspace_usage keyspace_usage_of(const struct server *s, const struct gather *g,
+                                        uint32_t keyspace)
+{
+    const uint64_t maxmemory = meta_keyspace(&s->meta, keyspace)->policy.maxmemory_bytes;
+    struct keyspace_usage u = {.is_known = true};
+    const struct meta_shard *shard;
+
+    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, keyspace, i)) != NULL; i++) {
+        const struct report_row *row = best_row(g, shard->group);
+        u.is_known = u.is_known && row != NULL;
+        if (row == NULL) continue;
+        u.data_bytes += row->usage.data_bytes;
+        u.limit_bytes += row->usage.limit_bytes;
+    }
+    if (maxmemory > 0) u.limit_bytes = maxmemory;
+    for (uint32_t i = 0; i < g->n_parts; i++)
+        u.evicted += evicted_by(s, &g->parts[i], keyspace);
+    return u;
+}
+
+static void reply_info(struct server *s, const struct gather *g, struct reply *r)
+{
+    enum { USAGE_PAIRS = 3 };
+    const struct meta_keyspace *k = meta_keyspace(&s->meta, g->keyspace);
+    struct buf options = buf_new(s->mem);
+    int64_t n = 0;
+
+    if (k == NULL) {
+        reply_error(r, "NOKEYSPACE the keyspace has been dropped; see KEYSPACE LIST");
+        return;
+    }
+    const struct bytes args[] = {BYTES_OF("KEYSPACE"), BYTES_OF("INFO"),
+                                 meta_text_bytes(&k->name)};
+    const struct keyspace_usage u = keyspace_usage_of(s, g, k->id);
+    /* The elements of this reply are the same in RESP2 and RESP3. */
+    meta_command(&s->meta, NULL, args, 3, NULL, &(struct reply){&options, 2});
+    struct cursor in = cursor_of(buf_bytes(&options));
+    const bool is_map = reply_read_head(&in, '*', &n);
+    check(is_map);
+    reply_map(r, (uint64_t)n / 2 + USAGE_PAIRS);
+    buf_put(r->out, in.at, cursor_left(&in));
+    reply_pair_int(r, "data_size", u.is_known ? (int64_t)u.data_bytes : -1);
+    reply_pair_int(r, "data_limit", u.is_known || k->policy.maxmemory_bytes > 0
+                                        ? (int64_t)u.limit_bytes
+                                        : -1);
+    reply_pair_uint(r, "evicted_keys", u.evicted);
+    buf_free(&options);
+}
+
+bool keyspace_info_with_usage(struct server *s, struct client_ctx *c, struct bytes name)
+{
+    const struct meta_keyspace *k = meta_keyspace_named(&s->meta, name);
+
+    if (k == NULL || !policy_limits_data(&k->policy)) return false;
+    gather_ask(s, c, REPORT_ASK_REPLICAS, k->id, reply_info);
+    return true;
+}
+
+enum evict_policy admin_maxmemory_policy(const struct server *s)
+{
+    const struct meta_keyspace *k = meta_keyspace(&s->meta, KEYSPACE_DEFAULT);
+
+    return k != NULL ? k->policy.evict : s->config.limits.evict_policy;
+}

@@ -1,0 +1,59 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Changes the EVICT option of the keyspaces that follow maxmemory-policy. */
+#include "meta/default_eviction.h"
+
+#include <string.h>
+
+#include "meta/record.h"
+
+static bool has_leader(const struct policy *p)
+{
+    return p->mode == MODE_RAFT || p->mode == MODE_PRIMARY;
+}
+
+static bool has_implicit_name(const struct meta_text *name)
+{
+    size_t at = 2;
+
+    while (at < name->len &&
+           ((name->at[at] >= '0' && name->at[at] <= '9') || name->at[at] == '.'))
+        at++;
+    return at > 2 && at == name->len && memcmp(name->at, "db", 2) == 0;
+}
+
+static bool must_change(const struct meta_keyspace *k, enum evict_policy evict)
+{
+    if (k->policy.evict == evict) return false;
+    return k->id == KEYSPACE_DEFAULT ||
+           (k->policy.numbered && k->state == KEYSPACE_ACTIVE && has_leader(&k->policy) &&
+            has_implicit_name(&k->name));
+}
+
+bool meta_default_eviction_differs(const struct meta *m, enum evict_policy evict)
+{
+    for (uint32_t i = 0; i < m->n_keyspaces; i++)
+        if (must_change(m->keyspaces[i], evict)) return true;
+    return false;
+}
+
+void meta_default_eviction_set(const struct meta *m, uint32_t evict,
+                               struct meta_change *out, struct reply *reply)
+{
+    if (m->cluster.feature < META_FEATURE_EVICT || evict >= EVICT_END) {
+        reply_error(reply, "BADPOLICY this maxmemory-policy is not available until all "
+                           "servers run a version that supports it");
+        return;
+    }
+    if (evict != EVICT_NONE && !has_leader(&meta_keyspace(m, KEYSPACE_DEFAULT)->policy)) {
+        reply_error(reply, "BADPOLICY maxmemory-policy requires MODE primary or raft for "
+                           "keyspace 'default'");
+        return;
+    }
+    for (uint32_t i = 0; i < m->n_keyspaces; i++) {
+        if (!must_change(m->keyspaces[i], (enum evict_policy)evict)) continue;
+        struct meta_keyspace k = *m->keyspaces[i];
+        k.policy.evict = (enum evict_policy)evict;
+        record_put_keyspace(out->effects, &k, false);
+    }
+    reply_ok(reply);
+}

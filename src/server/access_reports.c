@@ -1,0 +1,41 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Sends and receives the followers' reports of their reads. See access_reports.h. */
+#include "server/access_reports.h"
+
+#include "shard/evict/access.h"
+
+/* A report of this size is sent without waiting for the sweep. A busy cache may replace
+ * many of its keys within 100 ms. */
+enum { SEND_EARLY_BYTES = 4 << 10 };
+
+void access_reports_send(struct server *s, struct group_state *gs, bool is_sweep)
+{
+    const struct bytes report = gs->shard != NULL ? shard_access_report(gs->shard)
+                                                  : (struct bytes){NULL, 0};
+    size_t start;
+
+    if (report.len == 0) return;
+    if (!is_sweep && report.len < SEND_EARLY_BYTES) {
+        group_state_watch(s, gs);
+        return;
+    }
+    const struct server_id leader = shard_leader(gs->shard);
+    const bool may_send = s->meta.cluster.feature >= META_FEATURE_EVICT &&
+                          leader.v != 0 && leader.v != s->identity.server.v;
+    struct buf *body = may_send ? peer_say(s, leader, gs->group, MESSAGE_ACCESSES, &start)
+                                : NULL;
+    if (body != NULL) {
+        buf_put(body, report.at, report.len);
+        peer_said(s, leader, start);
+    }
+    shard_access_report_clear(gs->shard);
+}
+
+bool access_reports_receive(struct server *s, const struct heard *heard)
+{
+    struct shard *replica = group_state_replica(server_group_state_find(s, heard->group));
+
+    if (!access_report_is_valid(heard->body)) return false;
+    if (replica != NULL) shard_access_report_apply(replica, heard->body, s->now);
+    return true;
+}

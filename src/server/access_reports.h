@@ -1,0 +1,12 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Sends the reads that a follower has served to the shard's leader, so that the leader does
+ * not evict keys that are read only on followers. shard/evict/access.h describes the body
+ * of MESSAGE_ACCESSES. A follower that serves no reads sends nothing. */
+#pragma once
+
+#include "peer/peer.h"
+
+/* Sends the local replica's report if that is large, or if `is_sweep` is set. Otherwise
+ * schedules the group for the next sweep, which is at most 100 ms away. */
+void access_reports_send(struct server *s, struct group_state *gs, bool is_sweep);
+heard_fn access_reports_receive; /* Handles MESSAGE_ACCESSES. */

@@ -1,0 +1,151 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Computes the limits that follow from --memory. evict_memory.h defines the terms. */
+#include "server/evict_memory.h"
+
+#include "shard/evict/access.h"
+#include "shard/evict/history.h"
+#include "shard/evict/limit.h"
+
+enum {
+    /* The limits are computed at this interval even if nothing was written, because a
+     * snapshot also changes a replica's size. */
+    IDLE_MS = 1000,
+    LIMIT_ROUNDS_MAX = 32,
+    /* A starting server's copy of the cluster metadata is current after this time. */
+    COMPARE_AFTER_MS = 3000,
+};
+
+/* A local replica of a keyspace with an eviction policy. */
+struct evicting {
+    struct group_state *gs;
+    bool in_pool;
+    uint32_t n_siblings; /* The keyspace's local replicas, including this one. */
+    uint64_t data_bytes;
+};
+
+struct evicting_list {
+    struct evicting *at;
+    size_t n;
+};
+
+/* Appends a struct evicting for each local replica of the keyspace. */
+static void collect(struct server *s, const struct meta_keyspace *k, struct buf *out)
+{
+    const bool in_pool = k->policy.maxmemory_bytes == 0 && !k->policy.mirror;
+    const size_t first = out->len / sizeof(struct evicting);
+    const struct meta_shard *shard;
+    uint32_t n = 0;
+
+    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, k->id, i)) != NULL; i++) {
+        struct group_state *gs = server_group_state_find(s, shard->group);
+        if (group_state_replica(gs) == NULL) continue;
+        const struct evicting e = {gs, in_pool, 0,
+                                   in_pool ? shard_data_size(gs->shard).bytes : 0};
+        buf_put(out, &e, sizeof e);
+        n++;
+    }
+    for (uint32_t i = 0; i < n; i++)
+        ((struct evicting *)(void *)out->at)[first + i].n_siblings = n;
+}
+
+/* Returns the common limit. Each round divides what the smaller replicas leave among the
+ * replicas that have reached the previous round's limit. */
+static uint64_t common_limit(struct evicting_list all, uint64_t pool_bytes)
+{
+    uint64_t limit = 0;
+
+    for (uint32_t round = 0; round < LIMIT_ROUNDS_MAX; round++) {
+        uint64_t left = pool_bytes, largest = 0, n_limited = 0;
+        for (size_t i = 0; i < all.n; i++) {
+            const uint64_t bytes = all.at[i].data_bytes;
+            if (!all.at[i].in_pool) continue;
+            if (bytes > largest) largest = bytes;
+            if (bytes >= limit)
+                n_limited++;
+            else
+                left -= bytes;
+        }
+        if (n_limited == 0) return largest + left;
+        if (left / n_limited <= limit) break;
+        limit = left / n_limited;
+    }
+    return limit;
+}
+
+static void limit_data(struct server *s, struct evicting_list all)
+{
+    const uint64_t pool_bytes = s->mem->limit - s->mem->limit / 4;
+    const uint64_t common = common_limit(all, pool_bytes);
+
+    for (size_t i = 0; i < all.n; i++) {
+        const struct evicting *e = &all.at[i];
+        if (!e->in_pool) continue;
+        const uint64_t old = shard_data_limit(e->gs->shard);
+        const uint64_t even = pool_bytes / e->n_siblings;
+        uint64_t limit = common < even ? common : even;
+        if (limit == 0 && pool_bytes > 0) limit = 1; /* 0 means unlimited. */
+        shard_set_evict_share(e->gs->shard, limit);
+        /* Start eviction, or retry the writes that wait for it. */
+        if (limit != old && group_state_leads(e->gs) &&
+            (e->data_bytes > limit || e->data_bytes > old))
+            group_state_retry(s, e->gs);
+    }
+}
+
+/* Limits each history in proportion to its replica's keys, and shrinks the histories that
+ * are too large. Returns true if a history has shrunk. */
+static bool limit_histories(const struct server *s, struct evicting_list all)
+{
+    const uint64_t keys_max = s->mem->limit / 4 / HISTORY_BYTES_PER_KEY;
+    uint64_t total = 0;
+    bool has_shrunk = false;
+
+    for (size_t i = 0; i < all.n; i++)
+        if (shard_history(all.at[i].gs->shard) != NULL)
+            total += store_count(shard_store(all.at[i].gs->shard));
+    for (size_t i = 0; i < all.n; i++) {
+        struct history *h = shard_history(all.at[i].gs->shard);
+        const uint64_t keys = store_count(shard_store(all.at[i].gs->shard));
+        if (h == NULL) continue;
+        history_limit(h, s->mem->limit == 0 || total <= keys_max
+                             ? UINT64_MAX
+                             : (uint64_t)((double)keys / (double)total * (double)keys_max));
+        has_shrunk |= history_advance(h, keys, s->now);
+    }
+    return has_shrunk;
+}
+
+/* Logs a warning if --maxmemory-policy was given but has no effect. */
+static void compare_policy(struct server *s, struct evict_memory *m)
+{
+    const struct meta_keyspace *k = meta_keyspace(&s->meta, KEYSPACE_DEFAULT);
+    const enum evict_policy given = s->config.limits.evict_policy;
+
+    if (k == NULL || s->phase != PHASE_RUNNING ||
+        s->now.ns < s->started.ns + COMPARE_AFTER_MS * MS_NS)
+        return;
+    m->has_compared_policy = true;
+    if (given == EVICT_NONE || given == k->policy.evict) return;
+    server_log(s, LOG_WARNING,
+               "ignored the setting maxmemory-policy %s: it applies only when a cluster is "
+               "created, and this cluster uses %s; change that with CONFIG SET",
+               policy_evict_redis_name(given), policy_evict_redis_name(k->policy.evict));
+}
+
+void evict_memory_on_sweep(struct server *s, struct evict_memory *m)
+{
+    const uint64_t inputs = s->work.applied + s->meta.version + s->mem->limit;
+    struct buf found = buf_new(s->mem);
+
+    if (!m->has_compared_policy) compare_policy(s, m);
+    if (inputs == m->inputs && s->now.ns < m->computed_at.ns + IDLE_MS * MS_NS) return;
+    m->inputs = inputs;
+    m->computed_at = s->now;
+    for (uint32_t i = 0; i < s->meta.n_keyspaces; i++)
+        if (s->meta.keyspaces[i]->policy.evict != EVICT_NONE)
+            collect(s, s->meta.keyspaces[i], &found);
+    const struct evicting_list all = {(void *)found.at, found.len / sizeof *all.at};
+    limit_data(s, all);
+    if (limit_histories(s, all)) m->computed_at.ns = 0;
+    buf_free(&found);
+}

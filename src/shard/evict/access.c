@@ -1,0 +1,125 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Connects commands, applied effects and followers' reports to the access history. */
+#include "shard/evict/access.h"
+
+#include "shard/evict/history.h"
+#include "shard/shard_state.h"
+
+enum { HASH_BYTES = 4 };
+
+struct shard_access {
+    struct instant now;    /* The time that was last passed to the history. */
+    uint32_t last_applied; /* The hash of the key of the last applied effect. */
+    struct buf report;
+};
+
+static void advance(struct shard *s, struct instant now)
+{
+    s->access->now = now;
+    (void)history_advance(s->history, store_count(s->store), now);
+}
+
+static inline void record(struct shard *s, uint32_t hash, struct instant now)
+{
+    if (UNLIKELY(now.ns > s->access->now.ns)) advance(s, now);
+    history_record(s->history, hash);
+}
+
+static struct instant request_time(const struct shard *s)
+{
+    return s->request != NULL && s->request->at.ns != 0 ? s->request->at : s->now;
+}
+
+static void view_record(void *ctx, struct bytes key, bool despite_no_touch)
+{
+    struct shard *s = ctx;
+    struct buf *report = &s->access->report;
+
+    if (s->request == NULL || (s->request->no_touch && !despite_no_touch)) return;
+    const uint32_t hash = history_hash(key);
+    if (s->lead_term.v == 0 && report->len < ACCESS_REPORT_BYTES_MAX)
+        buf_put_u32(report, hash);
+    record(s, hash, request_time(s));
+}
+
+static bool view_access(void *ctx, struct bytes key, bool frequency, bool sets,
+                        uint64_t *value)
+{
+    struct shard *s = ctx;
+
+    if (frequency != (history_kind(s->history) == HISTORY_LFU)) return false;
+    advance(s, request_time(s));
+    if (sets)
+        history_set(s->history, history_hash(key), *value);
+    else
+        *value = history_get(s->history, history_hash(key));
+    return true;
+}
+
+void access_follow_policy(struct shard *s)
+{
+    const enum evict_policy policy = s->limit.policy;
+    const enum history_kind kind = evict_is_lfu(policy) ? HISTORY_LFU : HISTORY_LRU;
+    const bool is_needed = evict_is_lru(policy) || evict_is_lfu(policy);
+
+    if (is_needed && s->history != NULL && history_kind(s->history) == kind) return;
+    access_free(s);
+    if (!is_needed) return;
+    s->history = history_new(s->config.mem, kind, s->now);
+    s->access = mem_alloc(s->config.mem, sizeof *s->access);
+    *s->access = (struct shard_access){.report = buf_new(s->config.mem)};
+    s->view.record = view_record;
+    s->view.access = view_access;
+}
+
+void access_free(struct shard *s)
+{
+    if (s->history == NULL) return;
+    history_free(s->history);
+    buf_free(&s->access->report);
+    mem_free(s->config.mem, s->access, sizeof *s->access);
+    s->history = NULL;
+    s->access = NULL;
+    s->view.record = NULL;
+    s->view.access = NULL;
+}
+
+void access_record_effect(struct shard *s, const struct effect *e)
+{
+    if ((e->flags & EFFECT_SYSTEM) != 0 || e->kind == EFFECT_CLEAR ||
+        e->kind == EFFECT_WIPE || e->kind == EFFECT_SWEEP)
+        return;
+    const uint32_t hash = history_hash(e->kind == EFFECT_RENAME ? e->value : e->key);
+
+    /* One command on a collection has an effect for each element. */
+    if (hash == s->access->last_applied && s->now.ns <= s->access->now.ns) return;
+    s->access->last_applied = hash;
+    record(s, hash, s->now);
+}
+
+struct history *shard_history(const struct shard *s)
+{
+    return s->history;
+}
+
+struct bytes shard_access_report(const struct shard *s)
+{
+    return s->access != NULL ? buf_bytes(&s->access->report) : (struct bytes){NULL, 0};
+}
+
+void shard_access_report_clear(struct shard *s)
+{
+    buf_free(&s->access->report);
+}
+
+bool access_report_is_valid(struct bytes report)
+{
+    return report.len > 0 && report.len <= ACCESS_REPORT_BYTES_MAX &&
+           report.len % HASH_BYTES == 0;
+}
+
+void shard_access_report_apply(struct shard *s, struct bytes report, struct instant now)
+{
+    for (size_t at = 0; s->history != NULL && at < report.len; at += HASH_BYTES)
+        record(s, load_u32le(report.at + at), now);
+}

@@ -327,7 +327,8 @@ static struct set_needs needs_of(const struct server *s, const struct bytes *arg
         const struct setting *at = setting_find(args[i]);
         if (at == NULL) continue;
         needs.reload |= at->reloads != RELOAD_NONE && s->config.config_reload != NULL;
-        if (at != &settings[SETTING_MAXMEMORY_POLICY] || !setting_read(at, args[i + 1], &v))
+        if (at != &settings[SETTING_MAXMEMORY_POLICY] ||
+            !setting_read(at, args[i + 1], &v))
             continue;
         needs.policy = (enum evict_policy)v;
         needs.new_policy = needs.policy != admin_maxmemory_policy(s) ||
@@ -343,13 +344,15 @@ static bool may_change_policy(const struct server *s, struct set_needs needs,
     const struct bytes name = BYTES_OF("maxmemory-policy");
 
     if (needs.reload)
-        refuse(r, name, "the policy cannot be set together with a setting that reloads "
-                        "files; use two commands");
+        refuse(r, name,
+               "the policy cannot be set together with a setting that reloads "
+               "files; use two commands");
     else if (!s->meta.founded)
         refuse(r, name, "this server does not belong to a cluster yet; try again later");
     else if (s->meta.cluster.feature < META_FEATURE_EVICT)
-        refuse(r, name, "eviction is not available until all servers run a version that "
-                        "supports it");
+        refuse(r, name,
+               "eviction is not available until all servers run a version that "
+               "supports it");
     else
         return true;
     return false;

@@ -2,6 +2,7 @@
 /* Sums the usage of a keyspace, and adds it to KEYSPACE INFO. See eviction.h. */
 #include "admin/eviction.h"
 
+#include "meta/record.h"
 #include "route/task.h"
 
 /* Returns the row of the shard's newest leader, or else of any replica that has a usage. */
@@ -73,9 +74,9 @@ static void reply_info(struct server *s, const struct gather *g, struct reply *r
     reply_map(r, (uint64_t)n / 2 + USAGE_PAIRS);
     buf_put(r->out, in.at, cursor_left(&in));
     reply_pair_int(r, "data_size", u.is_known ? (int64_t)u.data_bytes : -1);
-    reply_pair_int(r, "data_limit", u.is_known || k->policy.maxmemory_bytes > 0
-                                        ? (int64_t)u.limit_bytes
-                                        : -1);
+    reply_pair_int(r, "data_limit",
+                   u.is_known || k->policy.maxmemory_bytes > 0 ? (int64_t)u.limit_bytes
+                                                               : -1);
     reply_pair_uint(r, "evicted_keys", u.evicted);
     buf_free(&options);
 }

@@ -8,7 +8,7 @@
 struct keyspace_usage {
     /* The sums over the shards. A limit of 0 means unlimited. */
     uint64_t data_bytes, limit_bytes;
-    bool is_known; /* Every shard has a reachable replica. */
+    bool is_known;    /* Every shard has a reachable replica. */
     uint64_t evicted; /* Keys that the reachable servers evicted since they started. */
 };
 

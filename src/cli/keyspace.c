@@ -28,6 +28,8 @@ static const struct subcommand subcommands[] = {
      "                  partitioned, and concurrent writes are merged\n"
      "  DATABASE N      hold all keys of database N (SELECT N) instead of a prefix\n"
      "  REGIONS LIST    the number of replicas in each region, such as eu:3,us:1\n"
+     "  MAXMEMORY SIZE  limit the size of the data, such as 2gb\n"
+     "  EVICT POLICY    which keys to evict at the limit, such as lru or lfu\n"
      "  other options   REPLICAS SHARDS READ ACK DURABILITY FAILOVER MAXLAG LEARNERS\n"
      "                  CONFLICT SURVIVE; see docs/reference/keyspace-options.md\n"
      "\n"
@@ -66,7 +68,8 @@ static const struct subcommand subcommands[] = {
      "  `unsettled` is the number of shards that do not use these options yet; `sennit\n"
      "  status` shows their current options. For MODE multi, the output includes each\n"
      "  server's replication backlog and the tombstones that await removal. For MODE\n"
-     "  paxos, it includes each server's ballot statistics.\n"
+     "  paxos, it includes each server's ballot statistics. With MAXMEMORY or EVICT, it\n"
+     "  includes the data size, the limit and the number of evicted keys.\n"
      "\n"
      "example:\n"
      "  sennit keyspace info bank\n"},
@@ -213,17 +216,21 @@ static int conflicts(struct client *c, const struct options *o)
 
 /* ---- list ---- */
 
-enum { LIST_COLUMNS = 15 };
+enum { LIST_COLUMNS = 17 };
 static const struct grid_column list_columns[LIST_COLUMNS] = {
-    {"KEYSPACE", GRID_TEXT},   {"MODE", GRID_TEXT},       {"STATE", GRID_TEXT},
-    {"SHARDS", GRID_NUMBER},   {"REPLICAS", GRID_NUMBER}, {"LEARNERS", GRID_NUMBER},
-    {"ACK", GRID_TEXT},        {"DURABILITY", GRID_TEXT}, {"FAILOVER", GRID_TEXT},
-    {"READ", GRID_TEXT},       {"MAXLAG", GRID_NUMBER},   {"PENDING SHARDS", GRID_NUMBER},
-    {"DATABASE", GRID_NUMBER}, {"REGIONS", GRID_TEXT},    {"SURVIVE", GRID_TEXT}};
+    {"KEYSPACE", GRID_TEXT},   {"MODE", GRID_TEXT},
+    {"STATE", GRID_TEXT},      {"SHARDS", GRID_NUMBER},
+    {"REPLICAS", GRID_NUMBER}, {"LEARNERS", GRID_NUMBER},
+    {"ACK", GRID_TEXT},        {"DURABILITY", GRID_TEXT},
+    {"FAILOVER", GRID_TEXT},   {"READ", GRID_TEXT},
+    {"MAXLAG", GRID_NUMBER},   {"PENDING SHARDS", GRID_NUMBER},
+    {"DATABASE", GRID_NUMBER}, {"REGIONS", GRID_TEXT},
+    {"SURVIVE", GRID_TEXT},    {"MAXMEMORY", GRID_NUMBER},
+    {"EVICT", GRID_TEXT}};
 static const char *const list_keys[LIST_COLUMNS] = {
-    "name",     "mode",      "state",      "shards",   "replicas",
-    "learners", "ack",       "durability", "failover", "read",
-    "maxlag",   "unsettled", "database",   "regions",  "survive"};
+    "name",     "mode",       "state",    "shards",    "replicas", "learners",
+    "ack",      "durability", "failover", "read",      "maxlag",   "unsettled",
+    "database", "regions",    "survive",  "maxmemory", "evict"};
 
 static void put_row(struct grid *g, const struct value *info)
 {
@@ -231,7 +238,7 @@ static void put_row(struct grid *g, const struct value *info)
         const struct value *v = value_of(info, list_keys[k]);
         struct bytes text = value_text(v);
         enum grid_tone tone = TONE_PLAIN;
-        char time[UNIT_TEXT_MAX];
+        char formatted[UNIT_TEXT_MAX];
         if (strcmp(list_keys[k], "state") == 0 && !bytes_equal(text, BYTES_OF("active")))
             tone = TONE_WARN;
         if (strcmp(list_keys[k], "unsettled") == 0) tone = TONE_WARN;
@@ -239,7 +246,9 @@ static void put_row(struct grid *g, const struct value *info)
             strcmp(list_keys[k], "database") != 0)
             text.len = 0;
         if (strcmp(list_keys[k], "maxlag") == 0 && text.len > 0)
-            text = bytes_of_str(time_text((uint64_t)v->integer, time));
+            text = bytes_of_str(time_text((uint64_t)v->integer, formatted));
+        if (strcmp(list_keys[k], "maxmemory") == 0 && text.len > 0)
+            text = bytes_of_str(size_text((uint64_t)v->integer, formatted));
         grid_put(g, text, tone);
     }
 }

@@ -36,6 +36,7 @@ cli_sources = files(
     'load/large.c',
     'load/load.c',
     'status/cluster_snapshot.c',
+    'status/eviction_status.c',
     'status/multi_status.c',
     'status/paxos_status.c',
     'status/region_status.c',

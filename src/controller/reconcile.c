@@ -469,8 +469,8 @@ static void found_cluster(struct server *s, struct meta_change *change)
         text_set(&self.region, s->config.region);
     const struct probes *list = probes_of(s);
     const bool forms = list != NULL && s->config.mutant != MUTANT_init_serves_early;
-    meta_found(change, s->identity.cluster, s->config.feature, forms ? list->n : 0,
-               &self, s->config.limits.evict_policy);
+    meta_found(change, s->identity.cluster, s->config.feature, forms ? list->n : 0, &self,
+               s->config.limits.evict_policy);
 }
 
 static void plan(struct server *s)

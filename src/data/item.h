@@ -265,7 +265,8 @@ struct view {
     void (*record)(void *ctx, struct bytes key, bool despite_no_touch);
     /* Gets a key's access frequency or idle time in seconds, or with `sets` replaces it.
      * Returns false if the keyspace's policy does not record that value. */
-    bool (*access)(void *ctx, struct bytes key, bool frequency, bool sets, uint64_t *value);
+    bool (*access)(void *ctx, struct bytes key, bool frequency, bool sets,
+                   uint64_t *value);
     /* The shard is in MODE paxos, which limits the size of collections, and has no
      * streams and no strings in chunks. */
     bool in_paxos;

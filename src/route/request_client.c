@@ -60,7 +60,8 @@ static struct request *request_of_command(struct server *s, struct client_ctx *c
     r->writes = (command->flags & CF_WRITE) != 0;
     r->reads_only = !r->writes;
     /* Only the leader knows the reads of all replicas. */
-    r->at_leader = (command->flags & CF_LOCK) != 0 || c->imports || command->id == COMMAND_OBJECT_FREQ ||
+    r->at_leader = (command->flags & CF_LOCK) != 0 || c->imports ||
+                   command->id == COMMAND_OBJECT_FREQ ||
                    command->id == COMMAND_OBJECT_IDLETIME;
     const uint64_t patience_ms = shard_patience(command, args, n_args);
     r->waits = patience_ms > 0;

@@ -2,6 +2,7 @@
 /* Computes the limits that follow from --memory. evict_memory.h defines the terms. */
 #include "server/evict_memory.h"
 
+#include "meta/record.h"
 #include "shard/evict/access.h"
 #include "shard/evict/history.h"
 #include "shard/evict/limit.h"
@@ -107,9 +108,10 @@ static bool limit_histories(const struct server *s, struct evicting_list all)
         struct history *h = shard_history(all.at[i].gs->shard);
         const uint64_t keys = store_count(shard_store(all.at[i].gs->shard));
         if (h == NULL) continue;
-        history_limit(h, s->mem->limit == 0 || total <= keys_max
-                             ? UINT64_MAX
-                             : (uint64_t)((double)keys / (double)total * (double)keys_max));
+        history_limit(h,
+                      s->mem->limit == 0 || total <= keys_max
+                          ? UINT64_MAX
+                          : (uint64_t)((double)keys / (double)total * (double)keys_max));
         has_shrunk |= history_advance(h, keys, s->now);
     }
     return has_shrunk;
@@ -126,10 +128,11 @@ static void compare_policy(struct server *s, struct evict_memory *m)
         return;
     m->has_compared_policy = true;
     if (given == EVICT_NONE || given == k->policy.evict) return;
-    server_log(s, LOG_WARNING,
-               "ignored the setting maxmemory-policy %s: it applies only when a cluster is "
-               "created, and this cluster uses %s; change that with CONFIG SET",
-               policy_evict_redis_name(given), policy_evict_redis_name(k->policy.evict));
+    server_log(
+        s, LOG_WARNING,
+        "ignored the setting maxmemory-policy %s: it applies only when a cluster is "
+        "created, and this cluster uses %s; change that with CONFIG SET",
+        policy_evict_redis_name(given), policy_evict_redis_name(k->policy.evict));
 }
 
 void evict_memory_on_sweep(struct server *s, struct evict_memory *m)

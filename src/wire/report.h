@@ -96,7 +96,8 @@ struct report {
 
 /* The usage of a replica whose keyspace has MAXMEMORY or EVICT. */
 struct report_usage {
-    uint64_t data_bytes, limit_bytes; /* The shard's data size and limit; 0 is unlimited. */
+    uint64_t data_bytes,
+        limit_bytes;  /* The shard's data size and limit; 0 is unlimited. */
     uint64_t evicted; /* Keys that the server has evicted from the whole keyspace. */
 };
 

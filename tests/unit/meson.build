@@ -106,6 +106,7 @@ unit_tests = [
     ['admin/health', ['meta/meta_world.c', 'admin/health_test.c']],
     ['shard/paxos/acceptor', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/paxos/acceptor_test.c']],
     ['shard/catch_up/session', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/catch_up/session_test.c']],
+    ['shard/evict/history', ['shard/evict/history_test.c']],
     ['shard/close', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/close_test.c']],
     ['controller/keyspace_close', ['meta/meta_world.c', 'controller/keyspace_close_test.c']],
     ['controller/retire', ['controller/retire_test.c']],

@@ -16,6 +16,7 @@
 #include "cli/hints.h"
 #include "cli/json.h"
 #include "cli/status/cluster_snapshot.h"
+#include "cli/status/eviction_status.h"
 #include "cli/status/paxos_status.h"
 #include "cli/status/region_status.h"
 #include "cli/status/secret_status.h"
@@ -525,6 +526,7 @@ static void print_screen(FILE *out, const struct options *opts, const struct lin
     secrets_print(out, snap, compact, opts->coloured);
     fputc('\n', out);
     whole = print_keyspaces(out, snap, opts, compact) && whole;
+    eviction_table_print(out, snap, opts->coloured);
     region_table_print(out, snap, opts->coloured);
     if (compact) {
         fputs("\n  --all shows shards, replication details and all columns\n", out);

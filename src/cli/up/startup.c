@@ -14,8 +14,8 @@ const struct example_keyspace example_keyspaces[EXAMPLE_KEYSPACES] = {
     {"default", "greeting", "raft: on a majority, linearizable", {NULL}, EXAMPLE_HOME},
     {"cache",
      "cache:page",
-     "primary, ACK async: on the leader's disk",
-     {"MODE", "primary", "ACK", "async"},
+     "primary, ACK async: evicts above 256 MB",
+     {"MODE", "primary", "ACK", "async", "MAXMEMORY", "256mb", "EVICT", "lru"},
      EXAMPLE_HOME},
     {"orders",
      "orders:1",
@@ -188,7 +188,7 @@ static bool has_keyspace(const struct up *up, const char *name)
 
 bool up_create_keyspace(const struct up *up, size_t which)
 {
-    const char *args[16] = {"KEYSPACE", "CREATE", example_keyspaces[which].name};
+    const char *args[20] = {"KEYSPACE", "CREATE", example_keyspaces[which].name};
     const struct value *reply;
     struct client c;
     char regions[UP_REGIONS_TEXT];
@@ -202,7 +202,7 @@ bool up_create_keyspace(const struct up *up, size_t which)
         args[1] = "ALTER";
     else if (has_keyspace(up, example_keyspaces[which].name))
         return true;
-    for (size_t i = 0; i < 6 && example_keyspaces[which].policy[i] != NULL; i++)
+    for (size_t i = 0; example_keyspaces[which].policy[i] != NULL; i++)
         args[n++] = example_keyspaces[which].policy[i];
     if (up->n_regions > 0)
         n += up_region_options(up, &example_keyspaces[which], regions, args + n);

@@ -66,7 +66,7 @@ struct up {
 
 struct example_keyspace {
     const char *name, *key, *what;
-    const char *policy[6];
+    const char *policy[9]; /* The options of KEYSPACE CREATE, followed by NULL. */
     /* Where the replicas go if the cluster has regions. */
     enum {
         EXAMPLE_HOME,     /* The voters are in the first region. */

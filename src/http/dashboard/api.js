@@ -62,6 +62,9 @@
  * @property {boolean} synced Whether those replicas must have the write on disk.
  * @property {number} shards
  * @property {number | null} keys
+ * @property {number | null} data_bytes Only with MAXMEMORY or EVICT.
+ * @property {number | null} data_limit_bytes
+ * @property {number} evicted_keys
  * @property {Health & {writable: boolean, failures_tolerated: number | null}} health
  * @property {number | null} lag_ms
  * @property {number | null} lag_entries

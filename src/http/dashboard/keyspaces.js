@@ -5,7 +5,7 @@ import { META } from './api.js';
 import { sparkline } from './chart.js';
 import { benchCommand, commandBox, maySuggestBench } from './command.js';
 import { h, visible } from './dom.js';
-import { UNKNOWN, compareNames, count, duration, latency, plural, rate } from './format.js';
+import { UNKNOWN, bytes, compareNames, count, duration, latency, plural, rate } from './format.js';
 import { HISTORY_MS, requestRate, requests } from './history.js';
 import { errorTone } from './overview.js';
 import { LEVELS, expander, icon, name, section, table } from './widgets.js';
@@ -47,6 +47,15 @@ export function listedKeyspaces({ status, choices, choose }) {
   };
 }
 
+/**
+ * Describes the data size and the evictions of a keyspace with MAXMEMORY or EVICT.
+ * @param {Keyspace} keyspace
+ */
+function usage({ data_bytes: size, data_limit_bytes: limit, evicted_keys: evicted }) {
+  if (typeof size !== 'number') return null;
+  return h('small', {}, bytes(size), limit ? ` of ${bytes(limit)}` : null, evicted ? `, ${count(evicted)} evicted` : null);
+}
+
 /** @param {Keyspace} keyspace */
 function nameCell(keyspace) {
   const { label, tone } = LEVELS[keyspace.health.level];
@@ -56,7 +65,7 @@ function nameCell(keyspace) {
   return h('th', { scope: 'row' },
     h('div.subject', {},
       h('span.state', { class: tone, role: 'img', 'aria-label': label, title: label }, icon(tone)),
-      h('div', {}, name(keyspace.name), h('small', {}, size))));
+      h('div', {}, name(keyspace.name), h('small', {}, size), usage(keyspace))));
 }
 
 /** @param {Keyspace} keyspace */

@@ -72,7 +72,6 @@ struct client {
     bool throttled;
     struct instant throttled_at;
     bool reply_skip_next;
-    bool no_touch;
     struct instant born, active;
     /* Since when the client is known to be unauthenticated, or 0 (unauthenticated.h). */
     struct instant unauthenticated_since;

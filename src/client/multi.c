@@ -207,6 +207,7 @@ static void exec_submit(struct server *s, struct client *c)
         .caller = c->queue_asks_caller ? caller_encode(s, &c->client_ctx)
                                        : (struct bytes){NULL, 0},
         .imports = c->client_ctx.imports,
+        .no_touch = client_ctx_no_touch(&c->client_ctx),
         .n_watches = c->client_ctx.n_watches,
         .n_commands = c->n_queued,
     };

@@ -32,7 +32,7 @@ void session_reset(struct server *s, struct client *c)
     c->client_ctx.database = 0;
     auth_begin(s, c);
     c->client_ctx.reply_off = c->reply_skip_next = false;
-    c->client_ctx.no_evict = c->no_touch = false;
+    c->client_ctx.no_evict = c->client_ctx.no_touch = false;
     c->client_ctx.imports = false;
     c->client_ctx.shown = SHOWN_NOTHING;
     c->client_ctx.session = false;

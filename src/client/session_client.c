@@ -442,7 +442,9 @@ void session_client_command(struct server *s, struct client *c,
     case COMMAND_CLIENT_NO_EVICT:
         set_flag(s, c, &c->client_ctx.no_evict, args[2]);
         return;
-    case COMMAND_CLIENT_NO_TOUCH: set_flag(s, c, &c->no_touch, args[2]); return;
+    case COMMAND_CLIENT_NO_TOUCH:
+        set_flag(s, c, &c->client_ctx.no_touch, args[2]);
+        return;
     case COMMAND_CLIENT_IMPORT:
         if (s->meta.cluster.feature >= META_FEATURE_MIRROR)
             set_flag(s, c, &c->client_ctx.imports, args[2]);

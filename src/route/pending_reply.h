@@ -194,6 +194,7 @@ struct client_ctx {
     bool awaits_space;         /* A request waits until its reply fits (reply_flow.h). */
     bool has_input;            /* Further commands have arrived and await parsing. */
     bool send_blocked; /* The socket accepts no more bytes until the client reads. */
+    bool no_touch;     /* CLIENT NO-TOUCH is on. */
     bool imports;      /* CLIENT IMPORT is on. */
     bool no_evict;     /* CLIENT NO-EVICT is on. */
 
@@ -386,6 +387,11 @@ struct shard_position client_ctx_must_see(const struct client_ctx *c,
 static inline struct bytes client_ctx_dedup(const struct client_ctx *c)
 {
     return (struct bytes){c->dedup, c->dedup_len};
+}
+/* Returns the value of forward.no_touch for the client's requests. */
+static inline bool client_ctx_no_touch(const struct client_ctx *c)
+{
+    return UNLIKELY(c->no_touch) && c->server->meta.cluster.feature >= META_FEATURE_EVICT;
 }
 
 /* Pushes back the elements in `reply`, which a blocking pop took for a client that has

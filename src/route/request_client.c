@@ -50,6 +50,7 @@ static struct request *request_of_command(struct server *s, struct client_ctx *c
                               .resp = c->resp,
                               .dedup = client_ctx_dedup(c),
                               .imports = c->imports,
+                              .no_touch = client_ctx_no_touch(c),
                               .caller = command_asks_caller(command)
                                             ? caller_encode(s, c)
                                             : (struct bytes){NULL, 0},
@@ -59,7 +60,7 @@ static struct request *request_of_command(struct server *s, struct client_ctx *c
     r->origin = FROM_CLIENT;
     r->writes = (command->flags & CF_WRITE) != 0;
     r->reads_only = !r->writes;
-    /* Only the leader knows the reads of all replicas. */
+    /* OBJECT needs the leader's access history, which covers the reads of all replicas. */
     r->at_leader = (command->flags & CF_LOCK) != 0 || c->imports ||
                    command->id == COMMAND_OBJECT_FREQ ||
                    command->id == COMMAND_OBJECT_IDLETIME;
@@ -128,6 +129,7 @@ static inline enum shard_refusal run_here(struct server *s, const struct call_he
                       ? caller_of_client(s, c)
                       : NULL,
         .imports = c->imports,
+        .no_touch = c->no_touch,
         .writer.client = request_client_id(c),
         .lent = s->route->lent,
         .lent_at = s->route->lent_at,

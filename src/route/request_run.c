@@ -28,7 +28,8 @@ bool decode(struct server *s, struct forward f, struct decoded *d)
     *d = (struct decoded){.n = f.n_commands,
                           .n_watches = f.n_watches,
                           .caller = f.caller,
-                          .imports = f.imports};
+                          .imports = f.imports,
+                          .no_touch = f.no_touch};
     struct forward count = f;
     struct forward_watch w;
     for (uint32_t i = 0; i < f.n_watches; i++)
@@ -176,6 +177,7 @@ struct shard_request shard_request_of(struct server *s, const struct decoded *d,
         .outbox = route_outbox(s),
         .caller = caller_of(s, d, r),
         .imports = d->imports,
+        .no_touch = d->no_touch,
         .writer = writer_of(r),
         .lent = s->route->lent,
         .lent_at = s->route->lent_at,

@@ -16,7 +16,7 @@ struct decoded {
     struct bytes *flat;
     struct shard_watch *watches;
     uint32_t n_flat, n, n_watches;
-    bool imports;
+    bool imports, no_touch;
     struct bytes caller; /* See forward.caller. */
 };
 

@@ -69,6 +69,7 @@ struct plan *plan_new(struct server *s, const struct client_ctx *c, bool exec)
     p->resp = c->resp;
     p->exec = exec;
     p->imports = c->imports;
+    p->no_touch = client_ctx_no_touch(c);
     p->database = c->database;
     p->watches = buf_new(s->mem);
     p->watched_in = buf_new(s->mem);

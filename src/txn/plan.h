@@ -73,8 +73,9 @@ struct plan {
     bool level_4;
     const struct plan_limits *limits;
     uint8_t resp;
-    bool exec; /* The plan is for an EXEC, so the client gets an array of replies. */
-    bool imports;                 /* The client has sent CLIENT IMPORT ON. */
+    bool exec;     /* The plan is for an EXEC, so the client gets an array of replies. */
+    bool no_touch; /* The value of forward.no_touch in each request. */
+    bool imports;  /* The client has sent CLIENT IMPORT ON. */
     const struct command *origin; /* The client command that is being planned. */
     /* The client's commands and watches, encoded as in struct forward. */
     struct buf watches, commands;

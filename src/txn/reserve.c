@@ -192,6 +192,7 @@ static void ask(struct reserver *r, struct target *t, uint64_t wait_ms, int64_t 
         .dedup = buf_bytes(&p->dedup),
         .caller = buf_bytes(&p->caller),
         .imports = p->imports,
+        .no_touch = p->no_touch,
     };
 
     if (t->number == 0) t->number = ++s->route->next_serial;

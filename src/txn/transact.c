@@ -305,6 +305,7 @@ static void ask(struct server *s, struct transaction *x, uint32_t i)
         .n_commands = part->n_commands + prepares,
         .caller = buf_bytes(&x->plan->caller),
         .imports = x->plan->imports,
+        .no_touch = x->plan->no_touch,
         .dedup = x->plan->writes || x->plan->unknown ? buf_bytes(&x->plan->dedup)
                                                      : (struct bytes){NULL, 0},
     };

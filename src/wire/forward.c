@@ -9,7 +9,7 @@
  *    n_commands times:  varint n_args (at least 1), then n_args blobs
  *
  * The caller is a blob that is not empty. If the client's connection has flags, the caller
- * is instead an empty blob, u8 flags (1: import), and a blob that may be empty.
+ * is instead an empty blob, u8 flags (1: import, 2: no-touch), and a blob that may be empty.
  *
  * The body of a MESSAGE_FORWARD_REPLY is u64 id, u8 status, u64 term, u32 leader,
  * position, and then the reply bytes up to the end of the message.
@@ -20,7 +20,7 @@
 enum { RESP_BITS = 4, RESP_MASK = (1 << RESP_BITS) - 1 };
 enum { KIND_BITS = 4, KIND_MASK = (1 << KIND_BITS) - 1, FOLLOWS_BIT = 4 };
 enum { CALLER_BIT = 8 };
-enum { CLIENT_IMPORTS = 1, CLIENT_FLAGS_ALL = CLIENT_IMPORTS };
+enum { CLIENT_IMPORTS = 1, CLIENT_NO_TOUCH = 2, CLIENT_FLAGS_ALL = 3 };
 static_assert(FORWARD_KIND_END <= KIND_MASK + 1, "every kind must fit beside the limit");
 
 uint64_t forward_limit_bytes(uint8_t limit)
@@ -80,7 +80,8 @@ static bool get_position(struct cursor *in, struct forward_position *out)
 
 void forward_encode(struct buf *out, const struct forward *f)
 {
-    const uint8_t flags = f->imports * CLIENT_IMPORTS;
+    const uint8_t flags = (uint8_t)(f->imports * CLIENT_IMPORTS |
+                                    f->no_touch * CLIENT_NO_TOUCH);
     const bool has_caller = f->caller.len > 0 || flags != 0;
 
     check(is_valid(f));
@@ -173,6 +174,7 @@ static bool get_caller(struct cursor *in, struct forward *f)
     if (f->caller.len > 0) return true;
     if (!get_u8(in, &flags) || flags == 0 || flags > CLIENT_FLAGS_ALL) return false;
     f->imports = (flags & CLIENT_IMPORTS) != 0;
+    f->no_touch = (flags & CLIENT_NO_TOUCH) != 0;
     return get_blob(in, &f->caller);
 }
 

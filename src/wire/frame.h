@@ -356,7 +356,8 @@ struct forward {
     /* The name and rules of the client's user if that user is restricted and a command
      * needs them (route/authorize.h). Otherwise empty. Since feature level 4. */
     struct bytes caller;
-    bool imports; /* The client has sent CLIENT IMPORT ON. Since feature level 4. */
+    bool no_touch; /* The client has sent CLIENT NO-TOUCH ON. Since feature level 4. */
+    bool imports;  /* The client has sent CLIENT IMPORT ON. Since feature level 4. */
     uint32_t n_watches, n_commands;
     struct cursor watches; /* The encoded watched keys; read with forward_next_watch(). */
     struct cursor commands; /* The encoded commands; read with forward_next_command(). */

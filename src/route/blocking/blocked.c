@@ -302,8 +302,10 @@ static void try_leg(struct server *s, struct blocked *b, struct leg *leg)
     const bool looks = writes && leg->next == LEG_LOOKS;
     const uint8_t flags = (uint8_t)((looks ? TRY_LOOKS : 0) |
                                     (b->slept && leg->placed ? TRY_AGAIN : 0));
-    const struct forward head = {
-        .resp = b->resp, .dedup = client_ctx_dedup(c), .n_commands = 1};
+    const struct forward head = {.resp = b->resp,
+                                 .dedup = client_ctx_dedup(c),
+                                 .no_touch = client_ctx_no_touch(c),
+                                 .n_commands = 1};
 
     leg->next = LEG_SLEEPS;
     if (s->meta.databases[b->database] == NULL) {

@@ -78,7 +78,8 @@ static enum shard_refusal may_write_scarce(const struct shard *s,
     return commits && (q->pressure & PRESSURE_HOLDS_ALL) ? SHARD_THROTTLED : SHARD_TAKEN;
 }
 
-static enum shard_refusal may_write(const struct shard *s, const struct shard_request *q)
+static enum shard_refusal may_propose(const struct shard *s,
+                                      const struct shard_request *q)
 {
     switch (raft_may_propose(s->raft)) {
     case RAFT_PROPOSED: break;
@@ -90,15 +91,19 @@ static enum shard_refusal may_write(const struct shard *s, const struct shard_re
     case RAFT_LONELY: return SHARD_LONELY;
     }
     if (UNLIKELY(stages_too_much(s))) return SHARD_THROTTLED;
-    if (UNLIKELY(s->eviction != NULL)) {
-        const enum shard_refusal refusal = admit_request(s, q);
-        if (refusal != SHARD_TAKEN) return refusal;
-    }
     if (q->clock_off && s->site != NULL && s->site->lww) return SHARD_CLOCK_OFF;
     if (LIKELY((q->pressure & ~PRESSURE_DRAINS) == 0 && !q->log_full && !q->log_behind &&
                !s->disk_full))
         return SHARD_TAKEN;
     return q->log_full && !q->log_low ? SHARD_NO_ROOM : may_write_scarce(s, q);
+}
+
+static enum shard_refusal may_write(const struct shard *s, const struct shard_request *q)
+{
+    const enum shard_refusal refusal = may_propose(s, q);
+
+    return UNLIKELY(s->eviction != NULL) && refusal == SHARD_TAKEN ? admit_request(s, q)
+                                                                   : refusal;
 }
 
 enum shard_refusal shard_may_write(const struct shard *s, const struct shard_request *q)

@@ -12,8 +12,8 @@ struct store_scan {
     /* The remaining work. Each item takes one step, also a deleted one. A long key or a
      * large value that is read from the storage engine takes more. */
     int64_t steps;
-    /* Omit items that have only an uncommitted version, which saves sorting the overlay. */
-    bool omits_new;
+    /* Ignore uncommitted changes, which saves sorting the overlay. */
+    bool omits_staged;
     uint64_t deleted; /* Increased by the number of deleted items that were passed. */
     /* Returns false to end the scan. The arguments are valid until the next lookup or
      * change, neither of which visit() may make. */
@@ -22,6 +22,6 @@ struct store_scan {
     void *ctx;
 };
 
-/* Calls scan->visit() for the newest version of each item, and stops only between two
+/* Calls scan->visit() for each item, and stops only between two
  * places. Returns false if the scan has passed the last item. */
 bool store_scan(struct store *s, struct store_scan *scan);

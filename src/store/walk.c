@@ -103,7 +103,7 @@ static void add_table(struct merge *m, const struct memtable *memtable, uint64_t
     l->memtable = memtable;
     l->march = m->marches;
     if (l->march != NULL) {
-        *m->marches++ = memtable_march_from(memtable, from);
+        *m->marches++ = memtable_march_heads(memtable, from);
         show_node(l, memtable_march_next(l->march));
         return;
     }
@@ -265,8 +265,7 @@ bool store_walk_all(struct store *s, struct key_place from, uint32_t skip,
 
 /* Visits the iterator's current item unless it is deleted. Returns false if the scan should
  * end. */
-static bool scan_item(struct store *s, struct store_scan *scan, const struct layer *l,
-                      bool has_overlay)
+static bool scan_item(struct store *s, struct store_scan *scan, const struct layer *l)
 {
     struct bytes key;
     struct item item;
@@ -277,9 +276,6 @@ static bool scan_item(struct store *s, struct store_scan *scan, const struct lay
     }
     scan->steps -= 1 + (int64_t)((l->node == NULL ? l->record.len : key.len) /
                                  BYTES_PER_SCAN_STEP);
-    const struct node *n = has_overlay ? NULL : overlay_find(&s->overlay, l->place, key);
-    if (n != NULL && n->what != NODE_RECORD) return scan->steps > 0;
-    if (n != NULL) node_item(n, &item);
     return scan->visit(scan->ctx, (struct key_place){l->place}, key, &item) &&
            scan->steps > 0;
 }
@@ -287,19 +283,18 @@ static bool scan_item(struct store *s, struct store_scan *scan, const struct lay
 bool store_scan(struct store *s, struct store_scan *scan)
 {
     const enum place_kind kind = key_place_kind(scan->from);
-    const bool has_overlay = !scan->omits_new || s->wipes > 0;
     bool goes_on = true;
     struct memtable_march marches[2];
     struct merge m;
 
     m.marches = marches;
-    merge_from(&m, s, scan->from.v, has_overlay);
+    merge_from(&m, s, scan->from.v, !scan->omits_staged || s->wipes > 0);
     for (struct layer *l; (l = least(&m)) != NULL; pass(&m, l)) {
         if (key_place_kind((struct key_place){l->place}) != kind) break;
         const bool is_next_place = l->place != scan->from.v;
         scan->from.v = l->place;
         if (!goes_on && is_next_place) return true;
-        goes_on &= scan_item(s, scan, l, has_overlay);
+        goes_on &= scan_item(s, scan, l);
     }
     return false;
 }

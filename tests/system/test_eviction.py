@@ -224,6 +224,23 @@ def test_existing_data_is_counted_and_a_lower_limit_is_reached(one, make_cache):
     cache.wait_count(700)
 
 
+def test_large_values_are_counted_in_memory_and_on_disk(make_cluster, make_cache):
+    cluster = make_cluster(1)
+    cache = make_cache(cluster, 50000, "MODE raft EVICT lru")
+    large = "x" * 1_500_000
+    names = [cache.key(n) for n in range(4)]
+    cache.run([("SET", names[0], large), ("SET", names[1], large), ("HSET", names[2], "f", large),
+               ("SET", names[3] + "k" * 1000, "x"), ("KEYSPACE", "DIGEST", cache.name)])
+    assert cluster[0].terminate() == 0
+    cluster.restart(cluster[0])
+    with cluster[0].conn() as cache.c:
+        cache.run([("EXPIRE", names[0], 1000), ("SET", names[1], "x"), ("HSET", names[2], "f", 1)])
+        cache.run(("DEL", key) for key in cache.keys())
+        cache.write(range(200))
+        cache.alter("MAXMEMORY", 100 * KEY_BYTES)
+        cache.wait_count(100)
+
+
 def test_flushdb_resets_the_size(one, make_cache):
     cache = make_cache(one, 1000, f"{FAST} DATABASE 5")
     assert cache.c("SELECT", 5) == "OK"
@@ -354,7 +371,7 @@ def test_an_eviction_is_visible_like_a_delete(one, make_cache):
 @pytest.mark.long_except("raft")
 @pytest.mark.parametrize("mode", ["raft", "primary"])
 def test_the_size_survives_failover_catch_up_and_restart(make_cluster, make_cache, mode):
-    cluster = make_cluster(3, args=["--log-bytes-checkpoint", "1mb", "--memtable-bytes-max", "1mb"])
+    cluster = make_cluster(3, args=["--wal-keep", "0"])
     acks = "ACK 1 READ lease" if mode == "primary" else ""
     cache = make_cache(cluster, 2000, f"MODE {mode} {acks} EVICT lru")
     cluster.wait_ready()
@@ -370,10 +387,11 @@ def test_the_size_survives_failover_catch_up_and_restart(make_cluster, make_cach
     old = cluster.wait_leader(cache.name)
     replace_all_keys(old)
     old.kill9()
-    for _ in range(3):
-        replace_all_keys(cluster.others(old)[0])
+    replace_all_keys(cluster.others(old)[0])
+    cluster.wait_equal_digests(cache.name)  # The checkpoints truncate the logs.
     cluster.restart(old)
     cluster.wait_equal_digests(cache.name)
+    assert int(old.info()["snapshots_installed"]) > 0
     wait_until(lambda: old.ask("FAILOVER", cache.name, "TO", old.name) == "OK")
     replace_all_keys(old)
 

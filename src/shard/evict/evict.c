@@ -113,7 +113,8 @@ static enum victim_search log_entry(struct shard *s)
 }
 
 /* Records the result of the last search. A search may miss keys with uncommitted changes,
- * so its failure is final only when those changes have been applied. */
+ * so its failure is final only when the writes that have exceeded the margin (admit.h) are
+ * applied. */
 static void note_search(struct shard *s, enum victim_search search)
 {
     struct eviction *ev = s->eviction;
@@ -123,7 +124,8 @@ static void note_search(struct shard *s, enum victim_search search)
         return;
     }
     const struct log_index last = raft_last(s->raft);
-    if (ev->failed_at.v == 0 || ev->exhausted_at.v != 0) ev->failed_at = last;
+    if (ev->failed_at.v == 0 || ev->exhausted_at.v != 0 || ev->over_since.ns == 0)
+        ev->failed_at = last;
     const bool is_final = search == VICTIM_NONE &&
                           (s->applied.v >= ev->failed_at.v ||
                            ev->exhausted_at.v == last.v || s->limit.policy == EVICT_NONE);
@@ -216,6 +218,8 @@ void evict_step(struct shard *s, const struct wal *wal, struct shard_out *out)
         note_search(s, VICTIM_FOUND);
     } else if (!may_log(s, wal)) {
         out->wake.ns = s->now.ns + RETRY_MS * MS_NS;
+        /* Writes wait for another reason now, which must not make them fail with OOM. */
+        if (s->eviction != NULL) s->eviction->over_since.ns = 0;
     } else if (is_size_ready(s)) {
         out->wake = evict(s, wal);
     } else {

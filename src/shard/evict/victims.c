@@ -18,7 +18,7 @@ enum {
                       CURSOR_KEYS_STEP * (VICTIMS_CURSORS - 1) / 2,
     CURSOR_STEPS = 1024,
     INDEX_STEPS = 512,
-    /* A sample includes uncommitted new keys if they may be this part of all keys. */
+    /* A sample includes uncommitted changes if they may affect this part of all keys. */
     STAGED_PART = 8,
     /* A checkpoint costs about as much as passing this many deleted keys in scans: a fixed
      * number, and a number per stored key. */
@@ -126,7 +126,8 @@ static void note_deleted(struct shard *s, struct victims *v, uint64_t deleted)
 static void sample_keys(struct shard *s, struct victims *v, struct sample *x)
 {
     struct store_scan scan = {
-        .omits_new = store_count_staged(s->store) * STAGED_PART < store_count(s->store),
+        .omits_staged = store_count_staged(s->store) * STAGED_PART <
+                        store_count(s->store),
         .visit = sample_key,
         .ctx = x,
     };

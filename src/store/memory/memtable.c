@@ -138,13 +138,26 @@ struct node *memtable_walk_next(const struct memtable *t, struct runs_walk *walk
     return runs_next(&t->order, walk, &item) ? memtable_node(t, item.number) : NULL;
 }
 
-struct memtable_march memtable_march_from(const struct memtable *t, uint64_t place)
+static struct memtable_march march_begin(const struct memtable *t, uint64_t place,
+                                         bool heads_only)
 {
-    struct memtable_march m = {.memtable = t, .walk = memtable_walk_from(t, place, NULL)};
+    struct memtable_march m = {.memtable = t,
+                               .walk = memtable_walk_from(t, place, NULL),
+                               .heads_only = heads_only};
 
     for (uint32_t i = 0; i < MEMTABLE_AHEAD; i++)
         (void)memtable_march_next(&m);
     return m;
+}
+
+struct memtable_march memtable_march_from(const struct memtable *t, uint64_t place)
+{
+    return march_begin(t, place, false);
+}
+
+struct memtable_march memtable_march_heads(const struct memtable *t, uint64_t place)
+{
+    return march_begin(t, place, true);
 }
 
 /* Prefetches in two stages: the pointer to a key version MEMTABLE_AHEAD steps before the
@@ -155,7 +168,10 @@ const struct node *memtable_march_next(struct memtable_march *m)
     struct node *const *soon = m->next[(m->at + MEMTABLE_AHEAD / 2) % MEMTABLE_AHEAD];
     struct runs_item item;
 
-    if (soon != NULL) node_prefetch(*soon);
+    if (soon != NULL && m->heads_only)
+        node_prefetch_head(*soon);
+    else if (soon != NULL)
+        node_prefetch(*soon);
     m->next[m->at] = NULL;
     if (runs_next(&m->memtable->order, &m->walk, &item)) {
         m->next[m->at] = place_of(m->memtable, item.number);

@@ -98,10 +98,13 @@ struct memtable_march {
      * the end of the memtable. */
     struct node *const *next[MEMTABLE_AHEAD];
     uint32_t at;
+    bool heads_only; /* The caller reads no values, so they are not prefetched. */
 };
 /* Starts a prefetching iteration at the first key at or after the sort position
  * `place`. */
 struct memtable_march memtable_march_from(const struct memtable *t, uint64_t place);
+/* Like memtable_march_from(), for a caller that reads no values. */
+struct memtable_march memtable_march_heads(const struct memtable *t, uint64_t place);
 /* Returns the next key version (node) of a prefetching iteration, or NULL at the end. */
 const struct node *memtable_march_next(struct memtable_march *m);
 

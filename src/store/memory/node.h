@@ -160,6 +160,14 @@ static inline void node_prefetch(const void *n)
     mem_prefetch((const uint8_t *)n + 2 * CACHE_LINE);
     mem_prefetch((const uint8_t *)n + 3 * CACHE_LINE);
 }
+/* Prefetches the header of a node, and the header of its record if the key is short. */
+static inline void node_prefetch_head(const struct node *n)
+{
+    enum { CACHE_LINE = 64 };
+
+    mem_prefetch(n);
+    mem_prefetch((const uint8_t *)n + CACHE_LINE - 1);
+}
 /* Prefetches a whole tree page. A binary search would otherwise miss one cache line after
  * another. */
 static inline void node_prefetch_page(const void *n)

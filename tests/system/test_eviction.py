@@ -11,6 +11,7 @@ import random
 import pytest
 
 from cluster import SENNIT, run, wait_until
+from corrupt import flip_stored_byte
 from releases import level_3
 from wire import Error, table
 
@@ -402,6 +403,24 @@ def test_the_size_survives_failover_catch_up_and_restart(make_cluster, make_cach
     cluster.wait_ready()
     replace_all_keys(old)
     cluster.wait_equal_digests(cache.name)
+
+
+@pytest.mark.long_except("1")
+@pytest.mark.parametrize("servers", [1, 3])
+def test_the_size_is_exact_after_a_corrupt_record(make_cluster, make_cache, servers):
+    """A single server loses the record, and counts again. Three servers repair the leader."""
+    cluster = make_cluster(servers, args=["--read-cache-bytes-max", "0"])
+    cache = make_cache(cluster, 100, "MODE raft EVICT lru")
+    key, value = cache.key(1000), os.urandom(500).hex().encode()
+    cache.write(range(50))
+    cache.run([("SET", key, value)])
+    cluster.wait_equal_digests(cache.name)
+    flip_stored_byte(cluster.wait_leader(cache.name), value)
+    with cluster[0].conn(timeout=60) as c:
+        assert b"corruption" in [table(row)["found"] for row in c("KEYSPACE", "CHECK", cache.name)]
+    wait_until(lambda: cache.c("DEL", key) == 1)
+    cache.write(range(300))
+    cache.wait_count(100)
 
 
 def test_a_restored_keyspace_keeps_its_limit(make_cluster, make_cache, tmp_path):

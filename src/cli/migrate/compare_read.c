@@ -199,7 +199,8 @@ static void scan_ask(struct probe *p)
 static void pending_ask(struct probe *p);
 static void entries_ask(struct probe *p);
 
-/* A pending entry has an id, a consumer, an idle time and a delivery count. */
+/* A pending entry has an id, a consumer, an idle time and a delivery count. Redis does
+ * not replicate every change of the last two. */
 static void pending_step(struct probe *p, const struct value *reply)
 {
     const struct value *entry = reply + 1;
@@ -209,7 +210,6 @@ static void pending_step(struct probe *p, const struct value *reply)
     for (uint32_t i = 0; i < reply->n && entry->n == 4; i++, entry += entry->span) {
         mix(p, value_at(entry, 0));
         mix(p, value_at(entry, 1));
-        mix(p, value_at(entry, 3));
         set_cursor(p, "(", value_at(entry, 0));
     }
     if (reply->n < PAGE && get_blob(&names, &group)) {

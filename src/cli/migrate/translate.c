@@ -191,6 +191,28 @@ static void translate_new_bitop(struct translation *t, const struct bytes *args,
     buf_free(&names);
 }
 
+/* ---- hashes ---- */
+
+/* Since Redis 8.4, options may follow the fields. sennit needs the fields last. `width` is
+ * the number of arguments per field. */
+static const char *translate_fields(struct translation *t, const struct bytes *args,
+                                    uint32_t n_args, uint32_t width)
+{
+    uint32_t first = 2;
+    int64_t n;
+
+    while (first + 1 < n_args && !bytes_equal_nocase(args[first], "fields"))
+        first++;
+    if (first + 1 == n_args || !parse_i64(args[first + 1], &n) || n < 1 ||
+        n > (n_args - first - 2) / width)
+        return TRANSLATE_SYNTAX;
+    const uint32_t end = first + 2 + (uint32_t)n * width;
+    translate_add(t, args, first);
+    translate_add(t, args + end, n_args - end);
+    translate_add(t, args + first, end - first);
+    return translate_finish(t);
+}
+
 /* ---- keys ---- */
 
 /* Translates COPY and MOVE, whose destination may have another prefix than the source. */
@@ -279,6 +301,8 @@ const char *translate(struct translation *t, const struct command *c,
         if (!is_new_bitop(args[1])) break;
         translate_new_bitop(t, args, n_args);
         return NULL;
+    case COMMAND_HPEXPIREAT: return translate_fields(t, args, n_args, 1);
+    case COMMAND_HSETEX: return translate_fields(t, args, n_args, 2);
     case COMMAND_COPY:
     case COMMAND_MOVE: return translate_copy(t, args, n_args, c->id == COMMAND_MOVE);
     case COMMAND_XADD:

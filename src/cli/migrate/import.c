@@ -9,17 +9,6 @@
 #include "cli/migrate/loader.h"
 #include "host/os/memory.h"
 
-#define UNTIL_DEFINED(name)                                                              \
-    __attribute__((weak)) int name(const struct import_options *options)                 \
-    {                                                                                    \
-        (void)options;                                                                   \
-        return problem("this build does not have " #name "()");                          \
-    }
-UNTIL_DEFINED(follow_main)
-UNTIL_DEFINED(switch_main)
-UNTIL_DEFINED(rollback_main)
-UNTIL_DEFINED(compare_main)
-
 static bool import_file(struct import_target *target)
 {
     const struct import_options *options = target->options;

@@ -9,6 +9,7 @@ import subprocess
 import tempfile
 import time
 
+from follow import measure_follow
 from parts import Part, Run
 from report import LESS, MORE
 from systems import Redis, RedisServer, Sennit, Server, fail, redis_client
@@ -97,5 +98,5 @@ def measure_import(run: Run) -> None:
 PARTS = (
     Part("migration", "raft", "import into raft on one server; redis loading the same file",
          {"sennit": lambda d: Sennit(d, 1, "MODE raft"), "redis": lambda d: Redis(d, 1, "no")},
-         keys=(1, 1), measures=(measure_import,)),  # The measurements start their own servers.
+         keys=(1, 1), measures=(measure_import, measure_follow)),  # Both start their own servers.
 )

@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The plans in which all servers have the same --join list. See bootstrap.h. The rows of
- * `faults` have the same columns as in plan.c. */
+/* The plans in which all servers have the same --join list. See bootstrap.h. plan.h describes the fields. */
 #include "sim/faults/plan.h"
 
 #define LATENCIES                                                                        \

@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The plan in which stored bytes change on a server without replicas. The bytes are changed
- * by the workload of flipped_bytes.c. The rows of `faults` have the same columns as in
- * plan.c. */
+ * by the workload of flipped_bytes.c. plan.h describes the fields. */
 #include "sim/faults/plan.h"
 #include "sim/workloads/workload.h"
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The plans for timeouts and windows that follow the round-trip time. See far_clients.h.
- * The rows of `faults` have the same columns as in plan.c. */
+ * plan.h describes the fields. */
 #include "sim/faults/plan.h"
 #include "sim/workloads/far_clients.h"
 

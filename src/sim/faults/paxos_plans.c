@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The plans for MODE paxos under contention and over distance. The rows of `faults` have
- * the same columns as in plan.c. */
+/* The plans for MODE paxos under contention and over distance. plan.h describes the fields. */
 #include "sim/faults/plan.h"
 #include "sim/workloads/workload.h"
 

@@ -189,6 +189,8 @@ struct fault {
     int64_t n;
 };
 
+/* One kind of fault in a plan. The tables list these fields in order, without names: kind,
+ * minimum and maximum count, minimum and maximum duration, and minimum and maximum n. */
 struct plan_fault {
     enum fault_kind kind;
     uint32_t few, many; /* Minimum and maximum number of these faults in one run. */
@@ -339,7 +341,7 @@ struct plan {
     const struct workload *workload; /* An additional workload (workload.h), or NULL. */
 };
 
-/* The plans of one file. Each table is listed at the end of plan.c. */
+/* The plans of one file. Each table is listed in plan.c. */
 struct plan_table {
     const struct plan *plans;
     uint32_t n;

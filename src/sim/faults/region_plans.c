@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The plans for healthy distant clusters, and for MODE multi across regions. The rows of
- * `faults` have the same columns as in plan.c. */
+/* The plans for healthy distant clusters, and for MODE multi across regions. plan.h describes the fields. */
 #include "sim/faults/plan.h"
 #include "sim/workloads/workload.h"
 

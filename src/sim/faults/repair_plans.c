@@ -1,8 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The plans in which stored records are damaged and repaired. In the repair-* plans, the
  * workloads of repairs.c do the damage and send KEYSPACE CHECK. The flips-* plans run the
- * ordinary clients under FAULT_FLIP_STORED (flipped_byte.h). The rows of `faults` have the
- * same columns as in plan.c. */
+ * ordinary clients under FAULT_FLIP_STORED (flipped_byte.h). plan.h describes the fields. */
 #include "sim/faults/plan.h"
 #include "sim/workloads/workload.h"
 

@@ -1,0 +1,320 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Records the committed log of each group and epoch, and compares the replicas with
+ * that record: the invariants K1 to K3, K12 and K13 of checks.h. */
+#include <inttypes.h>
+
+#include "base/hash.h"
+#include "sim/checkers/checks_state.h"
+#include "sim/workloads/cross_shard.h"
+#include "sim/workloads/sessions.h"
+
+enum { ENTRY_BYTES = 64 };
+
+/* ---- epochs ---- */
+
+static struct history *history_of(struct group_check *g, uint32_t epoch)
+{
+    for (uint32_t i = 0; i < g->n_epochs; i++)
+        if (g->epochs[i].epoch == epoch) return &g->epochs[i];
+    return NULL;
+}
+
+const struct history *committed_log_newest(const struct group_check *g)
+{
+    static const struct history none = {.epoch = 0};
+
+    return g->n_epochs > 0 ? &g->epochs[g->n_epochs - 1] : &none;
+}
+
+static struct committed *committed_at(struct world *w, struct history *h, uint64_t index)
+{
+    if (index > h->cap) {
+        uint64_t cap = h->cap > 0 ? h->cap * 2 : 256;
+        while (cap < index)
+            cap *= 2;
+        h->entries = mem_resize(&w->mem, h->entries, h->cap * sizeof *h->entries,
+                                cap * sizeof *h->entries);
+        memset(h->entries + h->cap, 0, (cap - h->cap) * sizeof *h->entries);
+        h->cap = cap;
+    }
+    if (index > h->n) h->n = index;
+    return &h->entries[index - 1];
+}
+
+static bool is_longer(struct log_end a, struct log_end b)
+{
+    if (a.term.v != b.term.v) return a.term.v > b.term.v;
+    return a.index.v > b.index.v;
+}
+
+/* Returns the last entry in this log that belongs to an epoch before `epoch`. */
+static struct log_end end_before(uint32_t epoch, const struct raft *raft,
+                                 const struct raft_info *info)
+{
+    struct log_index at = info->last;
+
+    while (at.v > info->base.v && term_epoch(raft_term_at(raft, at)) >= epoch)
+        at.v--;
+    return (struct log_end){raft_term_at(raft, at), at};
+}
+
+/* Returns the recorded committed log of the older epoch (range of terms) from which
+ * `epoch` continues, or NULL if there is none. `before` is the last log entry that the
+ * first leader of `epoch` inherited from older epochs. The result is the newest recorded
+ * epoch that is not newer than the epoch of that entry. */
+static const struct history *history_before(const struct group_check *g, uint32_t epoch,
+                                            struct log_end before)
+{
+    const struct history *found = NULL;
+    const uint32_t newest = term_epoch(before.term);
+
+    for (uint32_t i = 0; i < g->n_epochs; i++)
+        if (g->epochs[i].epoch < epoch && g->epochs[i].epoch <= newest)
+            found = &g->epochs[i];
+    return found;
+}
+
+/* Initializes the checker's record of the committed log for the epoch (range of terms) of
+ * a new leader. Copies the previous epoch's committed entries for as long as they match
+ * the leader's log. The copy is made again for each new leader until the epoch commits an
+ * entry of its own, because a leader may crash and return with a shorter log. */
+static void epoch_begins(struct world *w, uint32_t machine, struct group_check *g,
+                         const struct raft *raft, const struct raft_info *info)
+{
+    const uint32_t epoch = term_epoch(info->term);
+    struct history *h = history_of(g, epoch);
+
+    if (h != NULL && h->own) return;
+    if (h == NULL) {
+        uint32_t at = g->n_epochs++;
+        check(g->n_epochs <= EPOCHS_MAX);
+        for (; at > 0 && g->epochs[at - 1].epoch > epoch; at--)
+            g->epochs[at] = g->epochs[at - 1];
+        g->epochs[at] = (struct history){.epoch = epoch};
+        h = &g->epochs[at];
+    }
+    const struct log_end end = end_before(epoch, raft, info);
+    const struct history *before = history_before(g, epoch, end);
+    if (is_longer(end, h->before)) h->before = end;
+    h->n = 0;
+    for (uint64_t i = 1; before != NULL && i <= before->n && i <= info->last.v; i++) {
+        const struct committed *c = &before->entries[i - 1];
+        const struct term term = raft_term_at(raft, (struct log_index){i});
+        if (i > info->base.v && c->term.v != term.v) break;
+        *committed_at(w, h, i) = *c;
+        /* The base entry is the last entry that compaction has removed from the log.
+         * `sennit recover` applies the whole log to the store, and gives the base entry a
+         * term of the new epoch. Record the leader's term for that entry instead of the
+         * original term. */
+        if (i == info->base.v)
+            *committed_at(w, h,
+                          i) = (struct committed){.term = term, .in = c->in, .by = c->by};
+    }
+    if (epoch == 0 || g->group.v == 0) return;
+    w->report.marks[MARK_epochs]++;
+    faults_moment(w, MOMENT_EPOCH, machine);
+}
+
+uint32_t checks_epoch(const struct world *w, struct group_id group)
+{
+    const struct checks *c = w->checks;
+
+    for (uint32_t i = 0; i < c->n_groups; i++) {
+        const struct group_check *g = &c->groups[i];
+        if (g->group.v == group.v && g->n_epochs > 0)
+            return g->epochs[g->n_epochs - 1].epoch;
+    }
+    return 0;
+}
+
+/* ---- K2: committed entries never change ---- */
+
+/* Returns the recorded committed log with which to compare the replica's entry at
+ * `index`. Each epoch (range of terms) has such a log, and normally the replica's current
+ * epoch is used. There are two exceptions.
+ *
+ * If the replica entered the epoch in this event loop iteration, the entry may have been
+ * committed in the previous epoch.
+ *
+ * If the replica's log ends in an older epoch, and the replica has no leader or has just
+ * installed a snapshot, that older epoch is used. Such a replica may still commit old
+ * entries as the only voter, or install a snapshot that was already received. */
+struct history *committed_log_for_entry(struct group_check *g,
+                                        const struct replica_check *r,
+                                        const struct raft *raft,
+                                        const struct raft_info *info, uint64_t index)
+{
+    const uint32_t epoch = term_epoch(info->term);
+    struct history *h = history_of(g, epoch);
+
+    const bool brought_in = info->last.v == info->base.v;
+    if (term_epoch(info->last_term) < epoch && (info->leader.v == 0 || brought_in))
+        return history_of(g, term_epoch(info->last_term));
+    if (!r->seen || r->epoch == epoch) return h;
+    const struct term here = raft_term_at(raft, (struct log_index){index});
+    if (h != NULL && index <= h->n && h->entries[index - 1].term.v == here.v) return h;
+    struct history *before = history_of(g, r->epoch);
+    return before != NULL ? before : h;
+}
+
+void committed_log_check_entry(struct world *w, uint32_t machine,
+                               const struct group_check *g, struct history *h,
+                               const struct raft *raft, struct term in, uint64_t index)
+{
+    struct raft_entry e;
+    const struct log_index at = {index};
+    const struct term term = raft_term_at(raft, at);
+    uint64_t hash = 0;
+
+    /* The replica has compacted its log past this entry, so there is nothing to
+     * compare. */
+    if (term.v == 0) return;
+    if (h == NULL)
+        world_fail(w,
+                   "group %" PRIu32 ", index %" PRIu64
+                   ": s%u committed the entry in epoch %u, "
+                   "which has had no leader (K2)",
+                   g->group.v, index, machine + 1, term_epoch(in));
+    struct committed *c = committed_at(w, h, index);
+    h->own = h->own || term_epoch(term) == h->epoch;
+    if (raft_entry_at(raft, at, &e)) {
+        hash = hash64_seed(e.payload, (uint64_t)e.kind) | 1;
+        c->bytes = e.payload.len + ENTRY_BYTES;
+    }
+    if (c->term.v == 0) {
+        session_clients_committed(w, hash == 0 ? NULL : &e);
+        cross_shard_committed(w, g->group, index, hash == 0 ? NULL : &e);
+        *c = (struct committed){term, in, hash, c->bytes, machine};
+        return;
+    }
+    if (c->term.v != term.v)
+        world_fail(w,
+                   "group %" PRIu32 ", index %" PRIu64
+                   ": s%u committed an entry of term %" PRIu64 ", "
+                   "but s%u committed one of term %" PRIu64 " (K2)",
+                   g->group.v, index, machine + 1, term.v, c->by + 1, c->term.v);
+    if (c->hash != 0 && hash != 0 && c->hash != hash)
+        world_fail(w,
+                   "group %" PRIu32 ", index %" PRIu64
+                   ": s%u and s%u committed different "
+                   "entries in term %" PRIu64 " (K2)",
+                   g->group.v, index, machine + 1, c->by + 1, term.v);
+    if (c->hash == 0) c->hash = hash;
+}
+
+/* ---- K1 and K3: one leader per term, which has all committed entries ---- */
+
+static void check_complete(struct world *w, uint32_t machine, struct group_check *g,
+                           const struct raft *raft, const struct raft_info *info)
+{
+    const struct history *h = history_of(g, term_epoch(info->term));
+    uint64_t index = h->n;
+
+    /* A leader must have only the entries that were committed in earlier terms. Skip
+     * entries that were committed in the leader's term or later, even if they were
+     * created earlier. Another leader with a higher term may have committed them before
+     * this leader learned that it had won its election. */
+    while (index > 0 && h->entries[index - 1].in.v >= info->term.v)
+        index--;
+    if (index == 0 || index < info->base.v) return;
+    const struct term term = raft_term_at(raft, (struct log_index){index});
+    if (info->last.v < index || term.v != h->entries[index - 1].term.v)
+        world_fail(w,
+                   "group %" PRIu32 ": s%u leads term %" PRIu64
+                   " without the entry that was "
+                   "committed at %" PRIu64 " (its log ends at %" PRIu64 ") (K3)",
+                   g->group.v, machine + 1, info->term.v, index, info->last.v);
+}
+
+void committed_log_check_leader(struct world *w, uint32_t machine, struct group_check *g,
+                                struct replica_check *r, const struct raft *raft,
+                                const struct raft_info *info)
+{
+    void *found = hmap_find(&g->leaders, info->term.v);
+
+    if (found == NULL)
+        (void)hmap_put(&g->leaders, info->term.v, (void *)(uintptr_t)(machine + 1));
+    else if ((uintptr_t)found != machine + 1)
+        world_fail(w, "group %" PRIu32 ": s%u and s%u both lead term %" PRIu64 " (K1)",
+                   g->group.v, machine + 1, (unsigned)(uintptr_t)found, info->term.v);
+    if (r->led.v == info->term.v) return;
+    r->led = info->term;
+    epoch_begins(w, machine, g, raft, info);
+    if (g->group.v != 0) faults_moment(w, MOMENT_LEADS, machine);
+    w->report.marks[MARK_elections]++;
+    world_log(w, "     s%u leads group %" PRIu32 " in term %" PRIu64 ", last %" PRIu64,
+              machine + 1, g->group.v, info->term.v, info->last.v);
+    check_complete(w, machine, g, raft, info);
+}
+
+/* ---- K12: no stale entries from older epochs ---- */
+
+/* Checks invariant K12 in checks.h (scenario P5). FAILOVER FORCE begins a new epoch
+ * (range of terms). A replica that has learned of the new epoch must accept log entries
+ * only from that epoch's leader. The replica may still install a snapshot that was
+ * already received, because a snapshot holds only committed entries and counts towards no
+ * quorum. */
+void committed_log_check_fence(struct world *w, uint32_t machine, struct group_check *g,
+                               const struct replica_check *r,
+                               const struct raft_info *info)
+{
+    const uint32_t epoch = term_epoch(info->term);
+    const struct log_end last = {info->last_term, info->last};
+    const struct history *h = history_of(g, epoch);
+
+    if (!r->seen || r->epoch != epoch || term_epoch(last.term) >= epoch) return;
+    if (last.index.v == info->base.v) return;
+    if (!is_longer(last, r->last) || (h != NULL && !is_longer(last, h->before))) return;
+    world_fail(w,
+               "group %" PRIu32 ": s%u is in epoch %" PRIu32
+               " and accepted entry %" PRIu64 " of "
+               "term %" PRIu64 ", which that epoch's first leader never had (K12)",
+               g->group.v, machine + 1, epoch, last.index.v, last.term.v);
+}
+
+/* ---- K13: no leases from older epochs ---- */
+
+/* Returns whether the replica that `info` describes could still form a quorum from the
+ * voters that have not learned of a newer epoch (range of terms). As leader, such a
+ * replica can keep committing writes after FAILOVER FORCE has begun the newer epoch, and
+ * those writes may be lost. */
+static bool may_lead_on(const struct world *w, struct group_id group,
+                        const struct raft_info *info)
+{
+    const struct raft_members *c = &info->config;
+    const uint32_t needed = c->rules.copies > 0 ? c->rules.copies : c->n_voters / 2u + 1;
+    uint32_t n = 0;
+
+    for (uint32_t i = 0; i < c->n_voters; i++) {
+        const struct machine *m = checks_machine_of(w, c->voters[i]);
+        const struct shard *s = m == NULL ? NULL : world_replica(m, group);
+        n += s == NULL || term_epoch(shard_term(s)) <= term_epoch(info->term);
+    }
+    return n >= needed;
+}
+
+void committed_log_check_leases(struct world *w, uint32_t machine, struct group_check *g,
+                                const struct raft_info *info)
+{
+    const uint32_t epoch = term_epoch(info->term);
+    struct history *h = history_of(g, epoch);
+
+    if (!info->ready || h == NULL || h->served) return;
+    h->served = true;
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        const struct machine *m = &w->machines[i];
+        const struct shard *s = world_replica(m, g->group);
+        struct raft_info old;
+        if (s == NULL) continue;
+        old = shard_status(s);
+        struct history *past = history_of(g, term_epoch(old.term));
+        if (past == NULL || past->epoch >= epoch) continue;
+        past->outlives = past->outlives || may_lead_on(w, g->group, &old);
+        if (past->outlives || !raft_lease_valid(shard_raft(s), world_instant(m)))
+            continue;
+        world_fail(w,
+                   "group %" PRIu32 ": s%u leads epoch %" PRIu32
+                   ", and s%u has a lease of epoch %" PRIu32 " (K13)",
+                   g->group.v, machine + 1, epoch, i + 1, term_epoch(old.term));
+    }
+}

@@ -1,0 +1,72 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Checks that replicas at the same log index hold the same state (invariant K5 of
+ * checks.h). */
+#include <inttypes.h>
+
+#include "base/hash.h"
+#include "sim/checkers/checks_state.h"
+
+/* Returns a hash of `digest` and of all items in the shard's store from position `from`
+ * onwards. Stores the number of those items in `keys`. */
+static uint64_t digest_from(struct world *w, struct shard *s, struct key_place from,
+                            uint64_t digest, uint64_t *keys)
+{
+    struct store *store = shard_store(s);
+    struct key_place place;
+    uint32_t skip = 0;
+    struct bytes key;
+    struct item item;
+    struct buf whole = buf_new(&w->mem);
+
+    *keys = 0;
+    while (store_walk(store, from, skip, &place, &key, &item)) {
+        whole.len = 0;
+        if (item.value.at == NULL && item.value.len > 0) {
+            store_read(store, key, 0, item.value.len, &whole);
+            item.value = buf_bytes(&whole);
+        }
+        const uint64_t of_value = hash64_seed(item.value, (uint64_t)item.type);
+        const uint64_t parts[5] = {digest, hash64(key), of_value,
+                                   (uint64_t)item.deadline_ms, item.change.v};
+        digest = hash64((struct bytes){(const uint8_t *)parts, sizeof parts});
+        skip = *keys > 0 && place.v == from.v ? skip + 1 : 1;
+        from = place;
+        (*keys)++;
+    }
+    buf_free(&whole);
+    return digest;
+}
+
+static uint64_t digest_of(struct world *w, struct shard *s, uint64_t *keys)
+{
+    uint64_t items;
+    store_verify(shard_store(s));
+    const uint64_t digest = digest_from(w, s, system_kind_place(0), 1, &items);
+
+    return digest_from(w, s, (struct key_place){0}, digest, keys);
+}
+
+void checks_digests(struct world *w)
+{
+    const struct checks *c = w->checks;
+
+    for (uint32_t i = 0; i < c->n_groups; i++) {
+        const struct group_id group = c->groups[i].group;
+        uint64_t at[PLAN_MACHINES_MAX], digests[PLAN_MACHINES_MAX],
+            keys[PLAN_MACHINES_MAX];
+        for (uint32_t k = 0; k < w->plan->machines; k++) {
+            struct shard *s = world_replica(&w->machines[k], group);
+            at[k] = 0;
+            if (s == NULL) continue;
+            at[k] = shard_applied(s).v;
+            digests[k] = digest_of(w, s, &keys[k]);
+            for (uint32_t j = 0; j < k; j++)
+                if (at[j] == at[k] && at[j] != 0 && digests[j] != digests[k])
+                    world_fail(w,
+                               "group %" PRIu32 ": s%u and s%u applied %" PRIu64
+                               " and hold different states, %" PRIu64 " and %" PRIu64
+                               " keys (K5)",
+                               group.v, j + 1, k + 1, at[k], keys[j], keys[k]);
+        }
+    }
+}

@@ -1,0 +1,223 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Checks what a single replica may serve and send: the invariants K7, K9, K10, K14 and
+ * K15 of checks.h. */
+#include <inttypes.h>
+
+#include "sim/checkers/checks_state.h"
+
+/* ---- K7: an idle replica has a leader ---- */
+
+static bool leads_in(const struct world *w, struct server_id id, struct group_id group,
+                     struct term term)
+{
+    const struct machine *m = checks_machine_of(w, id);
+    const struct shard *s = m == NULL ? NULL : world_replica(m, group);
+
+    if (s == NULL) return false;
+    const struct raft_info info = shard_status(s);
+    return info.role == RAFT_LEADER && info.term.v == term.v;
+}
+
+/* Returns whether the group has a leader with a term higher than `term` in the same epoch
+ * (range of terms). Leaders of later epochs do not count. After FAILOVER FORCE begins a
+ * new epoch, a partitioned old leader may continue until it learns of that epoch
+ * (invariant K13 in checks.h). */
+static bool is_deposed(const struct world *w, struct group_id group, struct term term)
+{
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        const struct shard *s = world_replica(&w->machines[i], group);
+        if (s == NULL) continue;
+        const struct raft_info info = shard_status(s);
+        if (info.role == RAFT_LEADER && info.term.v > term.v &&
+            term_epoch(info.term) == term_epoch(term))
+            return true;
+    }
+    return false;
+}
+
+/* Checks that a replica of an idle shard, which exchanges no regular Raft heartbeats,
+ * still has a leader (invariant K7 in checks.h, scenario R115). Fails the run if the
+ * replica relies on a deposed or dead leader for much longer than an election timeout.
+ * This includes an idle leader that has itself been deposed. */
+void replica_check_idle(struct world *w, uint32_t machine, struct group_id group,
+                        struct replica_check *r, const struct raft_info *info)
+{
+    /* Across regions, the election timeout is up to this many round trips longer. */
+    enum { ORPHAN_MS = 2500, ORPHAN_ROUND_TRIPS = 8 };
+
+    if (!info->quiet ||
+        (leads_in(w, info->leader, group, info->term) &&
+         !(info->role == RAFT_LEADER && is_deposed(w, group, info->term)))) {
+        r->orphan_ns = 0;
+        return;
+    }
+    if (r->orphan_ns == 0) r->orphan_ns = w->time.now_ns;
+    if (w->time.now_ns >
+        r->orphan_ns + ORPHAN_MS * MS_NS + ORPHAN_ROUND_TRIPS * distance_rtt_ns(w))
+        world_fail(w,
+                   "group %" PRIu32 ": s%u is idle, but server %" PRIu32
+                   " no longer leads term "
+                   "%" PRIu64 " (K7)",
+                   group.v, machine + 1, info->leader.v, info->term.v);
+}
+
+/* ---- K9: reads lag by at most MAXLAG ---- */
+
+void replica_note_commit(const struct world *w, struct group_check *g)
+{
+    const uint64_t known = g->n_recent > 0
+                               ? g->recent[(g->n_recent - 1) % RECENT_MAX].index
+                               : 0;
+
+    const uint64_t n = committed_log_newest(g)->n;
+    if (w->plan->maxlag_ms == 0 || n == known) return;
+    g->recent[g->n_recent++ % RECENT_MAX] = (struct moment_of_commit){w->time.now_ns, n};
+}
+
+static uint64_t committed_by(const struct group_check *g, uint64_t time_ns)
+{
+    const uint64_t n = g->n_recent < RECENT_MAX ? g->n_recent : RECENT_MAX;
+
+    for (uint64_t i = 1; i <= n; i++) {
+        const struct moment_of_commit *c = &g->recent[(g->n_recent - i) % RECENT_MAX];
+        if (c->at_ns <= time_ns) return c->index;
+    }
+    return 0;
+}
+
+/* Checks that a replica that would serve reads has applied every entry that was committed
+ * at least MAXLAG ago (invariant K9 in checks.h). The lag is measured with the
+ * simulator's time, so a wrong clock on the replica cannot hide an error. */
+void replica_check_lag(struct world *w, uint32_t machine, const struct group_check *g,
+                       const struct shard *s)
+{
+    const uint64_t lag_ns = w->plan->maxlag_ms * MS_NS;
+    const struct machine *m = &w->machines[machine];
+
+    if (lag_ns == 0 || w->time.now_ns < lag_ns) return;
+    if (!shard_is_fresh(s, world_instant(m), lag_ns)) return;
+    const uint64_t committed = committed_by(g, w->time.now_ns - lag_ns);
+    if (shard_applied(s).v < committed)
+        world_fail(
+            w,
+            "group %" PRIu32 ": s%u considers itself within MAXLAG, but has applied "
+            "only %" PRIu64 " of %" PRIu64 " entries that were committed %" PRIu32
+            " ms ago "
+            "(K9)",
+            g->group.v, machine + 1, shard_applied(s).v, committed, w->plan->maxlag_ms);
+}
+
+/* ---- K10: no unnecessary snapshots ---- */
+
+/* A safety margin for the check that leaders send no unnecessary snapshots (invariant K10
+ * in checks.h). A follower must catch up from the log if the follower lacks fewer than
+ * wal_keep_bytes / KEEP_PART / (number of Raft groups) bytes of log. The margin is needed
+ * because the server estimates a log's size from the average entry, and because all
+ * groups and other records share the WAL files. */
+enum { KEEP_PART = 2 };
+
+/* Stores in `bytes` how much of the leader's log follows index `held`. Returns false if
+ * the size of some entry is unknown. */
+static bool lacks_bytes(const struct group_check *g, const struct raft_info *leader,
+                        struct log_index held, uint64_t *bytes)
+{
+    const struct history *h = committed_log_newest(g);
+
+    *bytes = leader->uncommitted_bytes;
+    for (uint64_t i = held.v; i < h->n; i++) {
+        if (h->entries[i].bytes == 0) return false;
+        *bytes += h->entries[i].bytes;
+    }
+    return true;
+}
+
+static void check_snapshot(struct world *w, uint32_t machine, const struct group_check *g,
+                           const struct raft_info *leader, struct log_index held,
+                           const struct machine *to)
+{
+    const uint64_t keeps = w->machines[machine].limits.wal_keep_bytes;
+    uint64_t bytes;
+
+    if (held.v == 0 || !lacks_bytes(g, leader, held, &bytes)) return;
+    if (bytes >= keeps / KEEP_PART / w->checks->n_groups) return;
+    world_fail(w,
+               "group %" PRIu32 ": s%u sends a snapshot to %s, which is responsive, has "
+               "index %" PRIu64 ", and lacks only %" PRIu64 " bytes of a log that keeps "
+               "%" PRIu64 " (K10)",
+               g->group.v, machine + 1, to->name, held.v, bytes, keeps);
+}
+
+void replica_check_snapshots(struct world *w, uint32_t machine,
+                             const struct group_check *g, struct replica_check *r,
+                             const struct raft *raft, const struct raft_info *info)
+{
+    struct raft_peer peer;
+
+    if (info->role != RAFT_LEADER) memset(r->held, 0, sizeof r->held);
+    for (uint32_t i = 0; raft_peer(raft, i, &peer); i++) {
+        const struct machine *to = checks_machine_of(w, peer.id);
+        if (to == NULL) continue;
+        struct log_index *held = &r->held[to->index];
+        const bool sound = peer.active && !peer.needs_repair;
+        if (sound && peer.snapshotting) check_snapshot(w, machine, g, info, *held, to);
+        *held = peer.match;
+        if (!sound || peer.snapshotting || peer.match.v < info->base.v) held->v = 0;
+    }
+}
+
+/* ---- K14: reads do not go back in time after a restart ---- */
+
+void replica_check_shown(struct world *w, uint32_t machine, struct replica_check *r,
+                         const struct shard *s, const struct raft_info *info)
+{
+    const struct log_index upto = info->applied.v < info->durable.v ? info->applied
+                                                                    : info->durable;
+    struct raft_entry e;
+
+    if (info->rebooted || r->epoch != term_epoch(info->term)) r->shown.v = 0;
+    if (shard_regained(s) && info->applied.v < r->shown.v)
+        world_fail(w,
+                   "group %" PRIu32 ": s%u would serve reads at index %" PRIu64
+                   ", but had "
+                   "applied %" PRIu64 " before its restart (K14)",
+                   shard_group(s).v, machine + 1, info->applied.v, r->shown.v);
+    for (uint64_t i = upto.v; i > r->shown.v; i--) {
+        if (!raft_entry_at(shard_raft(s), (struct log_index){i}, &e)) return;
+        if (e.kind == RAFT_COMMAND) r->shown.v = i;
+    }
+}
+
+/* ---- K15: uncommitted data that readers see matches the log ---- */
+
+/* Returns whether the shard's store holds the value that the last change (effect) in the
+ * log entry wrote, so that readers see that change. Returns true without checking unless
+ * that change writes a value to a client's key. */
+static bool is_shown(struct shard *s, const struct raft_entry *entry)
+{
+    struct cursor in = entry_effects(entry->payload, NULL);
+    struct effect e, last = {0};
+    struct item item;
+
+    if (entry->kind != RAFT_COMMAND) return true;
+    while (effect_decode(&in, &e) == EFFECT_OK)
+        last = e;
+    if (last.kind != EFFECT_PUT || (last.flags & EFFECT_SYSTEM) != 0) return true;
+    return store_find(shard_store(s), last.key, &item) &&
+           item.change.v == entry->index.v &&
+           (last.field.len > 0 || bytes_equal(item.value, last.value));
+}
+
+void replica_check_ahead(struct world *w, uint32_t machine, struct shard *s)
+{
+    const struct log_index shown = shard_shown(s);
+    struct raft_entry e;
+
+    if (shown.v == shard_applied(s).v) return;
+    w->report.marks[MARK_ahead]++;
+    if (!raft_entry_at(shard_raft(s), shown, &e) || !is_shown(s, &e))
+        world_fail(w,
+                   "group %" PRIu32
+                   ": the data that s%u shows differs from its log entry "
+                   "%" PRIu64 " (K15)",
+                   shard_group(s).v, machine + 1, shown.v);
+}

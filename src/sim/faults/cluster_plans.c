@@ -1,0 +1,223 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The plans that test membership changes, keyspace changes, upgrades and the cluster
+ * secret. plan.h describes the fields. */
+#include "sim/faults/plan.h"
+#include "sim/workloads/workload.h"
+
+/* clang-format off */
+static const struct plan plans[] = {
+    {
+        .name = "timeline",
+        .about = "four servers exchange events and check their health during kills, pauses "
+                 "and partitions",
+        .machines = 4, .shards = 4, .faults_ms = 20000, .workload = &workload_event_logs,
+        .traits = PLAN_KEYSPACES,
+        .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_KILL, 1, 4, 50, 6000, 0, 0}, {FAULT_PAUSE, 0, 2, 500, 7000, 0, 0},
+            {FAULT_CUT_BOTH, 1, 4, 1000, 8000, 0, 0}, {FAULT_BREAK, 2, 6, 0, 0, 0, 0},
+        },
+        .marks = {MARK_answered, MARK_kills, MARK_elections, MARK_streams_broken},
+        .n_marks = 4,
+    },
+    {
+        .name = "joins",
+        .about = "one server with data grows to five under load",
+        .machines = 5, .shards = 2, .faults_ms = 30000, .traits = PLAN_START_ALONE,
+        .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_START, 4, 4, 0, 0, 0, 0}, {FAULT_KILL, 0, 4, 50, 2000, 0, 0},
+            {FAULT_CUT, 0, 3, 200, 2000, 0, 0}, {FAULT_POWER, 0, 2, 100, 2000, 0, 0},
+        },
+        .marks = {MARK_joins, MARK_config_changes, MARK_snapshots, MARK_answered},
+        .n_marks = 4,
+    },
+    {
+        .name = "membership",
+        .about = "five servers: the number of replicas goes up and down",
+        .machines = 5, .shards = 1, .faults_ms = 30000,
+        .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,
+        .faults = {
+            {FAULT_REPLICAS, 2, 8, 0, 0, 1, 5}, {FAULT_KILL, 0, 6, 50, 3000, 0, 0},
+            {FAULT_CUT, 0, 4, 200, 4000, 0, 0}, {FAULT_FAILOVER, 0, 4, 0, 0, 0, 0},
+            {FAULT_POWER, 0, 3, 100, 3000, 0, 0},
+        },
+        .marks = {MARK_config_changes, MARK_answered},
+        .n_marks = 2,
+    },
+    {
+        .name = "alters",
+        .about = "KEYSPACE ALTER changes the replication policy under load",
+        .machines = 3, .shards = 1, .faults_ms = 30000,
+        .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_ALTER, 4, 14, 0, 0, 0, 4}, {FAULT_KILL, 0, 6, 50, 3000, 0, 0},
+            {FAULT_CUT, 0, 4, 200, 4000, 0, 0}, {FAULT_CUT_BOTH, 0, 3, 200, 3000, 0, 0},
+            {FAULT_FAILOVER, 0, 3, 0, 0, 0, 0},
+        },
+        .marks = {MARK_answered, MARK_elections, MARK_config_changes},
+        .n_marks = 3,
+        .policies = {"MODE raft READ lease", "MODE primary ACK 1 READ lease",
+                     "MODE primary ACK all READ lease",
+                     "MODE primary ACK 1 DURABILITY memory READ lease",
+                     "MODE primary FAILOVER manual READ lease"},
+    },
+    {
+        .name = "joints",
+        .about = "the number of replicas changes between 1, 3 and 5, with a partition "
+                 "when each joint consensus begins",
+        .machines = 5, .shards = 1, .faults_ms = 30000,
+        .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,
+        .faults = {
+            {FAULT_REPLICAS, 3, 8, 0, 0, 1, 5}, {FAULT_CUT_AT_JOINT, 4, 10, 2000, 6000, 0, 0},
+            {FAULT_KILL, 0, 3, 50, 3000, 0, 0},
+        },
+        .marks = {MARK_config_changes, MARK_answered, MARK_moments},
+        .n_marks = 3,
+    },
+    {
+        .name = "secrets",
+        .about = "servers share a secret, and some are started with a wrong one",
+        .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_SECRET,
+        .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_WRONG_SECRET, 1, 4, 500, 6000, 0, 0}, {FAULT_KILL, 0, 4, 50, 2000, 0, 0},
+            {FAULT_CUT, 0, 3, 200, 3000, 0, 0}, {FAULT_BREAK, 0, 3, 0, 0, 0, 0},
+        },
+        .marks = {MARK_answered, MARK_wrong_secrets},
+        .n_marks = 2,
+    },
+    {
+        .name = "secret-rotation",
+        .about = "the secret is rotated in a healthy cluster, which no client may notice",
+        .machines = 3, .shards = 1, .faults_ms = 10000, .traits = PLAN_SECRET,
+        .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 3000,
+        .marks = {MARK_answered, MARK_rotations},
+        .n_marks = 2,
+        .workload = &workload_secret_rotation,
+    },
+    {
+        .name = "secret-removal",
+        .about = "the secret is rotated during restarts, partitions and an upgrade, and "
+                 "some servers keep a removed or wrong one",
+        .machines = 3, .shards = 1, .faults_ms = 16000, .traits = PLAN_SECRET,
+        .first_feature = META_FEATURE_BOUND_PROOF - 1,
+        .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_UPGRADE, 4, 9, 200, 1000, 0, 0}, {FAULT_WRONG_SECRET, 0, 2, 500, 3000, 0, 0},
+            {FAULT_KILL, 0, 3, 50, 2000, 0, 0}, {FAULT_STOP, 0, 1, 100, 1000, 0, 0},
+            {FAULT_CUT, 0, 2, 200, 3000, 0, 0}, {FAULT_CUT_BOTH, 0, 2, 500, 4000, 0, 0},
+            {FAULT_BREAK, 0, 2, 0, 0, 0, 0},
+        },
+        .marks = {MARK_answered, MARK_rotations, MARK_secrets_differed, MARK_raised},
+        .n_marks = 4,
+        .workload = &workload_secret_rotation,
+    },
+    {
+        .name = "keyspaces",
+        .about = "keyspaces are created and dropped while their key is in use: crashes "
+                 "and partitions",
+        .machines = 3, .shards = 1, .faults_ms = 25000,
+        .traits = PLAN_KEYSPACES | PLAN_TRANSACTIONS,
+        .net_us_low = 100, .net_us_high = 15000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_KILL, 0, 6, 50, 3000, 0, 0}, {FAULT_POWER, 0, 3, 50, 3000, 0, 0},
+            {FAULT_CUT, 0, 6, 200, 4000, 0, 0}, {FAULT_CUT_BOTH, 0, 4, 200, 4000, 0, 0},
+            {FAULT_BREAK, 0, 4, 0, 0, 0, 0}, {FAULT_PAUSE, 0, 3, 200, 4000, 0, 0},
+            {FAULT_FAILOVER, 0, 3, 0, 0, 0, 0}, {FAULT_SLOW_LINKS, 0, 3, 500, 4000, 3, 20},
+        },
+        .marks = {MARK_answered, MARK_unknown, MARK_elections, MARK_keyspaces_made,
+                  MARK_keyspaces_refused, MARK_keyspaces_dropped},
+        .n_marks = 6,
+    },
+    {
+        .name = "moving",
+        .about = "keyspaces are created and dropped while pipelines use their key",
+        .machines = 3, .shards = 1, .faults_ms = 25000,
+        .traits = PLAN_KEYSPACES | PLAN_PIPELINES,
+        .net_us_low = 100, .net_us_high = 15000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_KILL, 0, 6, 50, 3000, 0, 0}, {FAULT_POWER, 0, 3, 50, 3000, 0, 0},
+            {FAULT_CUT, 0, 6, 200, 4000, 0, 0}, {FAULT_CUT_BOTH, 0, 4, 200, 4000, 0, 0},
+            {FAULT_BREAK, 0, 4, 0, 0, 0, 0}, {FAULT_PAUSE, 0, 3, 200, 4000, 0, 0},
+            {FAULT_FAILOVER, 0, 3, 0, 0, 0, 0}, {FAULT_SLOW_LINKS, 0, 3, 500, 4000, 3, 20},
+        },
+        .marks = {MARK_answered, MARK_unknown, MARK_elections, MARK_keyspaces_made,
+                  MARK_keyspaces_dropped},
+        .n_marks = 5,
+    },
+    {
+        .name = "leaving",
+        .about = "five servers are drained, removed and replaced under load and faults",
+        .machines = 5, .shards = 4, .faults_ms = 40000,
+        .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,
+        .faults = {
+            {FAULT_SERVER, 1, 4, 0, 0, META_COMMAND_DRAIN, META_COMMAND_ACTIVATE},
+            {FAULT_SERVER, 0, 2, 0, 0, META_COMMAND_REMOVE, META_COMMAND_REPLACE},
+            {FAULT_KILL, 0, 6, 50, 4000, 0, 0}, {FAULT_CUT, 0, 4, 200, 4000, 0, 0},
+            {FAULT_CUT_BOTH, 0, 2, 200, 4000, 0, 0}, {FAULT_POWER, 0, 3, 100, 3000, 0, 0},
+            {FAULT_FAILOVER, 0, 2, 0, 0, 0, 0}, {FAULT_PAUSE, 0, 2, 200, 5000, 0, 0},
+        },
+        .marks = {MARK_config_changes, MARK_answered, MARK_server_orders, MARK_removed},
+        .n_marks = 4,
+    },
+    {
+        .name = "upgrades",
+        .about = "a rolling upgrade with some downgrades: crashes and partitions",
+        .machines = 3, .shards = 1, .faults_ms = 30000,
+        .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_UPGRADE, 3, 7, 200, 6000, 0, 1}, {FAULT_KILL, 1, 6, 50, 5000, 0, 0},
+            {FAULT_CUT, 0, 4, 200, 4000, 0, 0}, {FAULT_CUT_BOTH, 0, 4, 200, 4000, 0, 0},
+            {FAULT_BREAK, 0, 4, 0, 0, 0, 0}, {FAULT_POWER, 0, 2, 100, 3000, 0, 0},
+        },
+        .marks = {MARK_answered, MARK_unknown, MARK_elections, MARK_upgrades, MARK_put_back,
+                  MARK_raised, MARK_too_old},
+        .n_marks = 7,
+    },
+    {
+        .name = "replace",
+        .about = "five servers: one is down long enough to be replaced automatically, "
+                 "under load and faults",
+        .machines = 5, .shards = 4, .faults_ms = 40000, .traits = PLAN_REPLACES,
+        .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,
+        .faults = {
+            {FAULT_AWAY, 1, 3, 7000, 25000, 0, 0},
+            {FAULT_KILL, 0, 4, 50, 4000, 0, 0}, {FAULT_CUT, 0, 4, 200, 4000, 0, 0},
+            {FAULT_CUT_BOTH, 0, 2, 200, 6000, 0, 0}, {FAULT_POWER, 0, 3, 100, 3000, 0, 0},
+            {FAULT_FAILOVER, 0, 2, 0, 0, 0, 0}, {FAULT_PAUSE, 0, 2, 200, 5000, 0, 0},
+        },
+        .marks = {MARK_answered, MARK_config_changes, MARK_snapshots, MARK_replaced},
+        .n_marks = 4,
+    },
+    {
+        .name = "lost-disks",
+        .about = "one machine after another loses its disk and rejoins under its name; "
+                 "some old disks are started again later",
+        .machines = 4, .shards = 2, .faults_ms = 45000, .traits = PLAN_ANY_POLICY | PLAN_FOUND,
+        .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_LOST, 2, 6, 50, 5000, 0, 0}, {FAULT_KILL, 0, 6, 50, 4000, 0, 0},
+            {FAULT_POWER, 0, 3, 50, 3000, 0, 0}, {FAULT_CUT, 0, 4, 200, 4000, 0, 0},
+            {FAULT_CUT_BOTH, 0, 4, 200, 4000, 0, 0}, {FAULT_PAUSE, 0, 2, 200, 5000, 0, 0},
+            {FAULT_FAILOVER, 0, 2, 0, 0, 0, 0},
+        },
+        .marks = {MARK_answered, MARK_elections, MARK_renewed, MARK_config_changes,
+                  MARK_removed},
+        .n_marks = 5,
+        .policies = {"MODE raft READ lease", "MODE primary ACK 1 READ lease"},
+    },
+    {
+        .name = "begin",
+        .about = "shards are created while a server that should lead them goes down",
+        .machines = 3, .shards = 6, .faults_ms = 8000, .traits = PLAN_BEGIN_SHORT,
+        .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_KILL, 0, 3, 50, 3000, 0, 0}, {FAULT_CUT, 0, 3, 200, 3000, 0, 0},
+        },
+        .marks = {MARK_answered, MARK_elections},
+        .n_marks = 2,
+    },
+};
+/* clang-format on */
+const struct plan_table cluster_plans = PLAN_TABLE(plans);

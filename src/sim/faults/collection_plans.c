@@ -1,0 +1,172 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The plans that test collections, long strings, scripts, queues and streams. plan.h
+ * describes the fields. */
+#include "sim/faults/plan.h"
+#include "sim/workloads/workload.h"
+
+/* clang-format off */
+static const struct plan plans[] = {
+    {
+        .name = "trees",
+        .about = "collections and scripts: kills, power cuts, cut links and snapshots",
+        .machines = 3, .shards = 1, .faults_ms = 15000, .collection_clients = true,
+        .traits = PLAN_SNAPSHOTS | PLAN_ANY_POLICY,
+        .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_KILL, 1, 3, 50, 3000, 0, 0}, {FAULT_POWER, 0, 3, 50, 2000, 0, 0},
+            {FAULT_CUT_BOTH, 1, 3, 500, 3000, 0, 0}, {FAULT_KILL_INSTALLED, 0, 2, 50, 500, 0, 0},
+            {FAULT_BREAK, 0, 3, 0, 0, 0, 0},
+        },
+        .marks = {MARK_collected, MARK_stopped, MARK_spent, MARK_failed, MARK_values_apart,
+                  MARK_pages_dead, MARK_snapshots},
+        .n_marks = 7,
+        .policies = {"MODE raft", "MODE primary ACK 1 READ any", "MODE raft SHARDS 4"},
+    },
+    {
+        .name = "trees-halves",
+        .about = "collections and scripts: kills and power cuts while a checkpoint is "
+                 "half written",
+        .machines = 3, .shards = 1, .faults_ms = 15000, .collection_clients = true,
+        .traits = PLAN_HALVES | PLAN_ANY_POLICY,
+        .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {{FAULT_KILL_HALVED, 8, 16, 20, 500, 0, 1}, {FAULT_POWER_ALL, 0, 1, 0, 0, 0, 0}},
+        .marks = {MARK_collected, MARK_halves, MARK_power_cuts},
+        .n_marks = 3,
+        .policies = {"MODE raft", "MODE primary ACK 1", "MODE raft SHARDS 2"},
+    },
+    {
+        .name = "trees-async",
+        .about = "collections with ACK async: partitioned leaders continue, and "
+                 "followers show writes that are later rolled back",
+        .machines = 3, .shards = 1, .faults_ms = 15000, .collection_clients = true, .traits = PLAN_LOSSY,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {{FAULT_CUT_BOTH, 3, 8, 1500, 4000, 0, 0}, {FAULT_KILL, 0, 3, 50, 2000, 0, 0}},
+        .marks = {MARK_collected, MARK_discarded, MARK_ahead},
+        .n_marks = 3,
+        .policies = {"MODE primary ACK async READ any"},
+    },
+    {
+        .name = "scripts",
+        .about = "scripts with one log entry per message and dropped frames, so that a "
+                 "replica has one entry without the next",
+        .machines = 3, .shards = 1, .faults_ms = 15000, .collection_clients = true,
+        .traits = PLAN_SINGLE_ENTRIES | PLAN_ANY_POLICY,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {{FAULT_FRAMES, 3, 5, 3000, 8000, 0, 0}, {FAULT_KILL, 1, 4, 50, 1000, 0, 0}},
+        .marks = {MARK_collected, MARK_spent, MARK_failed, MARK_frames_dropped},
+        .n_marks = 4,
+        .policies = {"MODE raft READ any", "MODE primary ACK 1 READ any"},
+    },
+    {
+        .name = "chunks",
+        .about = "partial writes to long strings: kills (also during checkpoints), "
+                 "power cuts, cut links and snapshots",
+        .machines = 3, .shards = 1, .faults_ms = 15000, .collection_clients = true, .long_strings = true,
+        .traits = PLAN_SNAPSHOTS | PLAN_HALVES | PLAN_ANY_POLICY,
+        .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_KILL, 1, 3, 50, 3000, 0, 0}, {FAULT_POWER, 0, 3, 50, 2000, 0, 0},
+            {FAULT_CUT_BOTH, 1, 3, 500, 3000, 0, 0}, {FAULT_KILL_INSTALLED, 0, 2, 50, 500, 0, 0},
+            {FAULT_KILL_HALVED, 0, 3, 20, 500, 0, 1}, {FAULT_BREAK, 0, 3, 0, 0, 0, 0},
+        },
+        .marks = {MARK_collected, MARK_chunked, MARK_stopped, MARK_pages_dead, MARK_snapshots,
+                  MARK_halves},
+        .n_marks = 6,
+        .policies = {"MODE raft", "MODE primary ACK 1 READ any", "MODE raft SHARDS 4"},
+    },
+    {
+        .name = "hash-order",
+        .about = "small hashes keep their insertion order through kills, power cuts, "
+                 "partitions and snapshots",
+        .machines = 3, .shards = 1, .faults_ms = 10000, .collection_clients = true, .small_hashes = true,
+        .traits = PLAN_SNAPSHOTS | PLAN_ANY_POLICY,
+        .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_KILL, 1, 3, 50, 3000, 0, 0}, {FAULT_POWER, 0, 3, 50, 2000, 0, 0},
+            {FAULT_CUT_BOTH, 1, 3, 500, 3000, 0, 0}, {FAULT_KILL_INSTALLED, 0, 2, 50, 500, 0, 0},
+        },
+        .marks = {MARK_collected, MARK_snapshots},
+        .n_marks = 2,
+        .policies = {"MODE raft", "MODE primary ACK 1 READ any", "MODE raft SHARDS 4"},
+    },
+    {
+        .name = "queues",
+        .about = "job queues without faults: blocked clients get jobs, time out and "
+                 "disconnect",
+        .machines = 3, .shards = 1, .faults_ms = 15000, .queue_clients = true,
+        .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
+        .marks = {MARK_jobs_got, MARK_jobs_moved, MARK_news_read},
+        .n_marks = 3,
+    },
+    {
+        .name = "queues-lost",
+        .about = "job queues, with one server that has no replica: kills, pauses and "
+                 "partitions",
+        .machines = 4, .shards = 1, .faults_ms = 25000, .queue_clients = true,
+        .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_KILL, 0, 3, 50, 3000, 0, 0}, {FAULT_PAUSE, 0, 3, 500, 6000, 1, 1},
+            {FAULT_CUT, 1, 4, 500, 7000, 0, 0}, {FAULT_CUT_BOTH, 0, 3, 500, 7000, 0, 0},
+            {FAULT_BREAK, 0, 2, 0, 0, 0, 0}, {FAULT_FAILOVER, 0, 3, 0, 0, 0, 0},
+        },
+        .marks = {MARK_jobs_got, MARK_kills, MARK_elections},
+        .n_marks = 3,
+    },
+    {
+        .name = "queues-cut",
+        .about = "job queues with delayed replies between servers: clients stay "
+                 "connected, so only UNCERTAIN can explain a lost job",
+        .machines = 3, .shards = 1, .faults_ms = 30000, .queue_clients = true,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 1000, .sync_us_high = 8000,
+        .faults = {{FAULT_CUT, 2, 5, 1500, 4000, 0, 0}, {FAULT_PAUSE, 3, 5, 2500, 4000, 1, 1}},
+        .marks = {MARK_jobs_got, MARK_elections},
+        .n_marks = 2,
+    },
+    {
+        .name = "streams",
+        .about = "consumer groups on a stream: kills, power cuts, cut links and "
+                 "snapshots",
+        .machines = 3, .shards = 1, .faults_ms = 15000, .workload = &workload_streams,
+        .traits = PLAN_SNAPSHOTS | PLAN_ANY_POLICY,
+        .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_KILL, 1, 3, 50, 3000, 0, 0}, {FAULT_POWER, 0, 3, 50, 2000, 0, 0},
+            {FAULT_CUT_BOTH, 1, 3, 500, 3000, 0, 0}, {FAULT_KILL_INSTALLED, 0, 2, 50, 500, 0, 0},
+            {FAULT_BREAK, 0, 3, 0, 0, 0, 0}, {FAULT_POWER_ALL, 0, 1, 0, 0, 0, 0},
+        },
+        .marks = {MARK_consumed, MARK_open, MARK_power_cuts, MARK_snapshots},
+        .n_marks = 4,
+        .policies = {"MODE raft", "MODE primary ACK 1 READ lease"},
+    },
+    {
+        .name = "streams-cut",
+        .about = "consumer groups whose clients stay connected, one to a server without "
+                 "a replica: pauses, cut links and leadership transfers",
+        .machines = 4, .shards = 1, .faults_ms = 20000, .workload = &workload_streams,
+        .traits = PLAN_ANY_POLICY,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 1000, .sync_us_high = 8000,
+        .faults = {
+            {FAULT_CUT, 5, 9, 1500, 4000, 0, 0}, {FAULT_PAUSE, 3, 5, 2500, 4000, 1, 1},
+            {FAULT_FAILOVER, 0, 3, 0, 0, 0, 0},
+        },
+        .marks = {MARK_consumed, MARK_unheard, MARK_elections},
+        .n_marks = 3,
+        .policies = {"MODE raft", "MODE primary ACK 1 READ lease"},
+    },
+    {
+        .name = "functions",
+        .about = "a function library is replaced and called, with few faults, so that "
+                 "all servers are often reachable",
+        .machines = 3, .shards = 1, .faults_ms = 20000, .workload = &workload_functions,
+        .traits = PLAN_SNAPSHOTS,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_KILL, 0, 2, 50, 1000, 0, 0}, {FAULT_POWER, 0, 1, 50, 1000, 0, 0},
+            {FAULT_CUT_BOTH, 0, 1, 500, 3000, 0, 0}, {FAULT_POWER_ALL, 0, 1, 50, 500, 0, 0},
+        },
+        .marks = {MARK_called, MARK_kills, MARK_power_cuts},
+        .n_marks = 3,
+    },
+};
+/* clang-format on */
+const struct plan_table collection_plans = PLAN_TABLE(plans);

@@ -1,0 +1,255 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The plans that test MODE multi. plan.h describes the fields. */
+#include "sim/faults/plan.h"
+#include "sim/workloads/workload.h"
+
+/* clang-format off */
+static const struct plan plans[] = {
+    {
+        .name = "multi",
+        .about = "MODE multi with three replicas: cut, slow and broken links, kills, "
+                 "power cuts and pauses",
+        .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_SITES | PLAN_ANY_POLICY,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_CUT, 1, 6, 200, 9000, 0, 0}, {FAULT_CUT_BOTH, 1, 6, 200, 9000, 0, 0},
+            {FAULT_SLOW_LINKS, 0, 3, 500, 5000, 3, 60}, {FAULT_BREAK, 0, 4, 0, 0, 0, 0},
+            {FAULT_FRAMES, 0, 2, 1000, 6000, 0, 0}, {FAULT_KILL, 0, 6, 50, 4000, 0, 0},
+            {FAULT_POWER, 0, 5, 50, 4000, 0, 0}, {FAULT_PAUSE, 0, 2, 200, 5000, 0, 0},
+            {FAULT_DISK_SLOW, 0, 2, 500, 3000, 5, 50}, {FAULT_DISK_STALL, 0, 1, 500, 4000, 0, 0},
+        },
+        .marks = {MARK_answered, MARK_unknown, MARK_resumed, MARK_links_cut, MARK_kills,
+                  MARK_power_cuts, MARK_clashes},
+        .n_marks = 7,
+        .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT siblings",
+                     "MODE multi CONFLICT lww",
+                     "MODE multi CONFLICT merge SCRIPT return(table.concat(values))"},
+    },
+    {
+        .name = "multi-away",
+        .about = "MODE multi: a replica is down for longer than the other logs reach "
+                 "back, or loses its disk",
+        .machines = 3, .shards = 1, .faults_ms = 40000,
+        .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_SNAPSHOTS | PLAN_HALVES,
+        .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_CUT_BOTH, 1, 4, 5000, 20000, 0, 0}, {FAULT_KILL, 1, 4, 2000, 15000, 0, 0},
+            {FAULT_POWER, 0, 4, 50, 5000, 0, 0}, {FAULT_DISK_FULL, 0, 2, 1000, 6000, 0, 0},
+            {FAULT_KILL_HALVED, 2, 8, 50, 2000, 0, 1}, {FAULT_LOST, 0, 1, 50, 5000, 0, 0},
+        },
+        .marks = {MARK_answered, MARK_links_cut, MARK_kills, MARK_clashes, MARK_states,
+                  MARK_halves, MARK_renewed},
+        .n_marks = 7,
+        .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT siblings",
+                     "MODE multi CONFLICT lww"},
+    },
+    {
+        .name = "multi-clocks",
+        .about = "MODE multi: clocks drift and jump by hours",
+        .machines = 3, .shards = 1, .faults_ms = 30000, .traits = PLAN_SITES | PLAN_ANY_POLICY,
+        .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_WALL_JUMP, 2, 8, 0, 0, -18000000, 18000000},
+            {FAULT_CLOCK_RATE, 0, 4, 500, 10000, -200, 200},
+            /* This plan has no partitions. A server that reaches no majority within 3 s
+             * of starting trusts its own wall clock, which in this plan may be wrong by
+             * hours. */
+            {FAULT_KILL, 0, 5, 50, 1000, 0, 0}, {FAULT_PAUSE, 0, 3, 200, 1000, 0, 0},
+        },
+        .marks = {MARK_answered, MARK_clock_changes, MARK_clashes},
+        .n_marks = 3,
+        .policies = {"MODE multi CONFLICT lww", "MODE multi CONFLICT crdt"},
+    },
+    {
+        .name = "multi-copies",
+        .about = "MODE multi with four replicas: one disk is restored from older "
+                 "images, and power cuts lose unsynced writes",
+        .machines = 4, .shards = 1, .faults_ms = 30000, .traits = PLAN_SITES | PLAN_ANY_POLICY,
+        .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 20000,
+        .faults = {
+            {FAULT_COPY, 1, 3, 500, 8000, 0, 0}, {FAULT_CUT, 0, 4, 200, 6000, 0, 0},
+            {FAULT_CUT_BOTH, 0, 4, 200, 6000, 0, 0}, {FAULT_POWER, 1, 8, 50, 2000, 0, 0},
+            {FAULT_FRAMES, 2, 8, 1000, 6000, 0, 0},
+        },
+        .marks = {MARK_answered, MARK_put_back_disks, MARK_power_cuts, MARK_clashes},
+        .n_marks = 4,
+        .policies = {"MODE multi CONFLICT crdt REPLICAS 4", "MODE multi CONFLICT lww REPLICAS 4",
+                     "MODE multi CONFLICT crdt REPLICAS 4 DURABILITY memory",
+                     "MODE multi CONFLICT lww REPLICAS 4 DURABILITY memory"},
+    },
+    {
+        .name = "multi-large",
+        .about = "MODE multi with values of about 1 MB, sent in pieces",
+        .machines = 3, .shards = 1, .faults_ms = 15000,
+        .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_LARGE | PLAN_SNAPSHOTS,
+        .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 200, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_CUT_BOTH, 1, 3, 500, 6000, 0, 0}, {FAULT_KILL, 1, 4, 100, 3000, 0, 0},
+            {FAULT_BREAK, 1, 5, 0, 0, 0, 0}, {FAULT_POWER, 0, 2, 100, 2000, 0, 0},
+        },
+        .marks = {MARK_answered, MARK_kills, MARK_clashes, MARK_states},
+        .n_marks = 4,
+        .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT siblings",
+                     "MODE multi CONFLICT lww"},
+    },
+    {
+        .name = "multi-types",
+        .about = "MODE multi collections: long partitions, and kills during checkpoints",
+        .machines = 3, .shards = 1, .faults_ms = 25000, .crdt_clients = true,
+        .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_SNAPSHOTS | PLAN_HALVES,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_CUT_BOTH, 2, 6, 500, 12000, 0, 0}, {FAULT_CUT, 0, 3, 200, 4000, 0, 0},
+            {FAULT_KILL, 0, 3, 100, 8000, 0, 0}, {FAULT_POWER, 0, 3, 50, 3000, 0, 0},
+            {FAULT_KILL_HALVED, 2, 6, 50, 1000, 0, 1}, {FAULT_LOST, 0, 1, 50, 5000, 0, 0},
+        },
+        .marks = {MARK_scored, MARK_links_cut, MARK_clashes, MARK_states, MARK_halves},
+        .n_marks = 5,
+        .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT crdt DURABILITY memory",
+                     "MODE multi CONFLICT lww"},
+    },
+    {
+        .name = "multi-merges",
+        .about = "MODE multi with PFADD, SETBIT, ZADD GT, and collections that expire "
+                 "during partitions",
+        .machines = 3, .shards = 1, .faults_ms = 25000, .crdt_clients = true, .merges = true,
+        .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_SNAPSHOTS,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_CUT_BOTH, 4, 8, 1000, 9000, 0, 0}, {FAULT_CUT, 0, 3, 200, 4000, 0, 0},
+            {FAULT_KILL, 0, 3, 100, 6000, 0, 0}, {FAULT_POWER, 0, 2, 50, 3000, 0, 0},
+        },
+        .marks = {MARK_merged, MARK_restored, MARK_links_cut, MARK_states},
+        .n_marks = 4,
+        .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww",
+                     "MODE multi CONFLICT siblings"},
+    },
+    {
+        .name = "multi-extend",
+        .about = "MODE multi: TTLs are extended while partitioned replicas execute PFADD "
+                 "and SETBIT",
+        .machines = 3, .shards = 1, .faults_ms = 10000, .workload = &workload_ttl_extension,
+        .traits = PLAN_LONG_LOGS,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_CUT_BOTH, 2, 4, 500, 4000, 0, 0}, {FAULT_CUT, 1, 3, 200, 3000, 0, 0},
+            {FAULT_KILL, 1, 3, 50, 2000, 0, 0}, {FAULT_POWER, 0, 2, 50, 2000, 0, 0},
+        },
+        .marks = {MARK_extended, MARK_links_cut, MARK_kills},
+        .n_marks = 3,
+    },
+    {
+        .name = "multi-upgrade",
+        .about = "MODE multi merge rules while the feature level rises from 3 to 4, and "
+                 "partitioned replicas learn of it late",
+        .machines = 3, .shards = 1, .faults_ms = 25000, .crdt_clients = true, .merges = true,
+        .first_feature = META_FEATURE_MULTI,
+        .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_SNAPSHOTS,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_UPGRADE, 3, 6, 200, 2000, 0, 0}, {FAULT_CUT_BOTH, 2, 6, 500, 6000, 0, 0},
+            {FAULT_CUT, 1, 4, 200, 4000, 0, 0}, {FAULT_KILL, 0, 2, 100, 4000, 0, 0},
+        },
+        .marks = {MARK_scored, MARK_merged, MARK_upgrades, MARK_raised},
+        .n_marks = 4,
+        .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww",
+                     "MODE multi CONFLICT siblings"},
+    },
+    {
+        .name = "multi-joins",
+        .about = "MODE multi under load grows from one server to five, with three "
+                 "replicas",
+        .machines = 5, .shards = 1, .faults_ms = 25000,
+        .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_START_ALONE | PLAN_SNAPSHOTS,
+        .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_START, 4, 4, 0, 0, 0, 0}, {FAULT_KILL, 0, 4, 50, 2000, 0, 0},
+            {FAULT_CUT, 0, 3, 200, 4000, 0, 0}, {FAULT_POWER, 0, 2, 100, 2000, 0, 0},
+        },
+        .marks = {MARK_answered, MARK_joins, MARK_clashes, MARK_states},
+        .n_marks = 4,
+        .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
+    },
+    {
+        .name = "multi-backlog",
+        .about = "MODE multi on healthy links, while slow disks and a low memory limit "
+                 "cause backlogs",
+        .machines = 3, .shards = 1, .faults_ms = 6000, .workload = &workload_multi_backlog,
+        .traits = PLAN_LONG_LOGS, .memory_bytes = 8 << 20, .multi_work_max = 16,
+        .net_us_low = 100, .net_us_high = 2000, .sync_us_low = 100, .sync_us_high = 2000,
+        .faults = {
+            /* With two stalled disks, a sender could not read its log, and a third server
+             * would rightly relay its entries. */
+            {FAULT_DISK_STALL, 1, 1, 1500, 3000, 0, 0},
+        },
+        .marks = {MARK_backlog, MARK_split},
+        .n_marks = 2,
+    },
+    {
+        .name = "multi-steps",
+        .about = "MODE multi with so small a budget that entries and state transfers "
+                 "take many steps, while servers are partitioned and killed",
+        .machines = 3, .shards = 1, .faults_ms = 12000, .crdt_clients = true,
+        .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_SNAPSHOTS | PLAN_HALVES,
+        .multi_work_max = 2,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_CUT_BOTH, 1, 3, 1000, 5000, 0, 0}, {FAULT_KILL, 1, 3, 50, 4000, 0, 0},
+            {FAULT_POWER, 0, 2, 50, 2000, 0, 0}, {FAULT_BREAK, 2, 5, 0, 0, 0, 0},
+        },
+        .marks = {MARK_split, MARK_states, MARK_kills},
+        .n_marks = 3,
+        .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
+    },
+    {
+        .name = "multi-mass",
+        .about = "MODE multi where a few elements make a collection large, so that one "
+                 "mass write deletes or hides it, during partitions and kills",
+        .machines = 3, .shards = 1, .faults_ms = 15000, .crdt_clients = true, .merges = true,
+        .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_SNAPSHOTS | PLAN_HALVES,
+        .multi_work_max = 4,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_CUT_BOTH, 3, 6, 1000, 6000, 0, 0}, {FAULT_KILL, 0, 2, 100, 4000, 0, 0},
+            {FAULT_POWER, 0, 2, 50, 2000, 0, 0}, {FAULT_KILL_HALVED, 0, 2, 50, 1000, 0, 1},
+        },
+        .marks = {MARK_mass_removals, MARK_mass_hides, MARK_mass_scans, MARK_mass_resets,
+                  MARK_states},
+        .n_marks = 5,
+        .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
+    },
+    {
+        .name = "multi-forwarded",
+        .about = "MODE multi through servers without a replica, while replicas are "
+                 "partitioned, killed and drained",
+        .machines = 5, .shards = 1, .faults_ms = 25000, .workload = &workload_counters,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 4000,
+        .faults = {
+            {FAULT_CUT, 10, 20, 500, 4000, 0, 0}, {FAULT_CUT_BOTH, 2, 5, 1000, 6000, 0, 0},
+            {FAULT_KILL, 1, 4, 500, 6000, 0, 0}, {FAULT_POWER, 0, 2, 100, 3000, 0, 0},
+            {FAULT_BREAK, 20, 40, 0, 0, 0, 0}, {FAULT_SLOW_LINKS, 4, 10, 1000, 5000, 10, 60},
+            {FAULT_SERVER, 0, 2, 0, 0, META_COMMAND_DRAIN, META_COMMAND_ACTIVATE},
+        },
+        .marks = {MARK_links_cut, MARK_kills},
+        .n_marks = 2,
+    },
+    {
+        .name = "multi-members",
+        .about = "MODE multi on five servers that are drained, removed and replaced "
+                 "under load and faults",
+        .machines = 5, .shards = 1, .faults_ms = 40000, .traits = PLAN_SITES | PLAN_ANY_POLICY,
+        .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,
+        .faults = {
+            {FAULT_SERVER, 1, 4, 0, 0, META_COMMAND_DRAIN, META_COMMAND_ACTIVATE},
+            {FAULT_SERVER, 0, 1, 0, 0, META_COMMAND_REMOVE, META_COMMAND_REPLACE},
+            {FAULT_OUTCAST, 0, 1, 3000, 15000, 0, 0},
+            {FAULT_KILL, 0, 5, 50, 4000, 0, 0}, {FAULT_CUT, 0, 3, 200, 4000, 0, 0},
+            {FAULT_CUT_BOTH, 0, 3, 200, 6000, 0, 0}, {FAULT_POWER, 0, 3, 100, 3000, 0, 0},
+        },
+        .marks = {MARK_answered, MARK_server_orders, MARK_removed, MARK_clashes},
+        .n_marks = 4,
+        .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
+    },
+};
+/* clang-format on */
+const struct plan_table multi_plans = PLAN_TABLE(plans);

@@ -1,0 +1,175 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The plans that test cross-shard transactions. plan.h describes the fields. */
+#include "sim/faults/plan.h"
+#include "sim/workloads/workload.h"
+
+/* clang-format off */
+static const struct plan plans[] = {
+    {
+        .name = "apart",
+        .about = "cross-shard transactions: kills, pauses, partitions and leadership "
+                 "transfers",
+        .machines = 3, .shards = 1, .faults_ms = 25000,
+        .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_KILL, 1, 6, 50, 4000, 0, 0}, {FAULT_PAUSE, 0, 4, 200, 5000, 0, 0},
+            {FAULT_CUT, 0, 5, 200, 5000, 0, 0}, {FAULT_CUT_BOTH, 0, 5, 200, 5000, 0, 0},
+            {FAULT_BREAK, 0, 4, 0, 0, 0, 0}, {FAULT_FAILOVER, 0, 5, 0, 0, 0, 0},
+        },
+        .marks = {MARK_answered, MARK_unknown, MARK_transactions, MARK_elections,
+                  MARK_failovers, MARK_watches_broken, MARK_serial},
+        .n_marks = 7,
+        .policies = {"MODE raft SHARDS 4", "MODE raft SHARDS 4 READ lease",
+                     "MODE primary ACK 1 SHARDS 4 READ lease"},
+    },
+    {
+        .name = "apart-upgrade",
+        .about = "cross-shard transactions while the feature level rises from 3 to 4",
+        .machines = 3, .shards = 1, .faults_ms = 10000, .first_feature = META_FEATURE_TXN,
+        .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {{FAULT_UPGRADE, 3, 6, 200, 1000, 0, 0}, {FAULT_CUT, 0, 2, 200, 2000, 0, 0}},
+        .marks = {MARK_transactions, MARK_serial, MARK_upgrades, MARK_raised},
+        .n_marks = 4,
+        .policies = {"MODE raft SHARDS 4"},
+    },
+    {
+        .name = "contention",
+        .about = "cross-shard transactions compete for the same keys in any order, in a "
+                 "healthy cluster with round trips of up to 20 ms",
+        .machines = 3, .shards = 1, .faults_ms = 8000, .workload = &workload_contention,
+        .net_us_low = 5000, .net_us_high = 10000, .sync_us_low = 100, .sync_us_high = 3000,
+        .marks = {MARK_answered, MARK_transactions},
+        .n_marks = 2,
+        .policies = {"MODE raft SHARDS 4"},
+    },
+    {
+        .name = "apart-steps",
+        .about = "cross-shard transactions: coordinators are killed at any step, and "
+                 "leaders just after election",
+        .machines = 3, .shards = 1, .faults_ms = 25000,
+        .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
+        .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_KILL_ASKED, 6, 16, 50, 3000, 0, 1}, {FAULT_KILL_NEW_LEADER, 0, 6, 50, 3000, 0, 1},
+            {FAULT_CUT, 0, 3, 200, 4000, 0, 0}, {FAULT_BREAK, 6, 24, 0, 0, 0, 0},
+        },
+        .marks = {MARK_answered, MARK_unknown, MARK_transactions, MARK_moments, MARK_serial},
+        .n_marks = 5,
+        .policies = {"MODE raft SHARDS 6", "MODE raft SHARDS 12",
+                     "MODE primary ACK 1 SHARDS 6 READ lease"},
+    },
+    {
+        .name = "apart-wakes",
+        .about = "cross-shard transactions: coordinators are paused at any step and "
+                 "resume after leadership transfers",
+        .machines = 3, .shards = 1, .faults_ms = 30000,
+        .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
+        .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_PAUSE_ASKED, 4, 10, 1000, 4500, 0, 3}, {FAULT_FAILOVER, 0, 8, 0, 0, 0, 0},
+            {FAULT_BREAK, 0, 6, 0, 0, 0, 0},
+        },
+        .marks = {MARK_answered, MARK_unknown, MARK_transactions, MARK_moments, MARK_pauses,
+                  MARK_failovers, MARK_serial},
+        .n_marks = 7,
+        .policies = {"MODE raft SHARDS 6", "MODE raft SHARDS 12 READ lease"},
+    },
+    {
+        .name = "apart-slow",
+        .about = "cross-shard transactions on five servers: slow links, disk stalls and "
+                 "power cuts",
+        .machines = 5, .shards = 1, .faults_ms = 25000,
+        .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
+        .net_us_low = 100, .net_us_high = 15000, .sync_us_low = 200, .sync_us_high = 20000,
+        .faults = {
+            {FAULT_SLOW_LINKS, 1, 5, 500, 6000, 3, 60}, {FAULT_DISK_STALL, 0, 4, 500, 6000, 0, 0},
+            {FAULT_POWER, 1, 6, 50, 3000, 0, 0}, {FAULT_POWER_ALL, 0, 2, 100, 2000, 0, 0},
+            {FAULT_FAILOVER, 0, 4, 0, 0, 0, 0}, {FAULT_CUT_BOTH, 0, 3, 200, 4000, 0, 0},
+        },
+        .marks = {MARK_answered, MARK_unknown, MARK_transactions, MARK_stalls, MARK_power_cuts,
+                  MARK_serial},
+        .n_marks = 6,
+        .policies = {"MODE raft SHARDS 6", "MODE raft SHARDS 6 REPLICAS 5 READ lease"},
+    },
+    {
+        .name = "apart-copied",
+        .about = "cross-shard transactions during repeated backups of all shards",
+        .machines = 3, .shards = 1, .faults_ms = 25000,
+        .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY | PLAN_BACKUPS,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_KILL, 0, 4, 50, 4000, 0, 0}, {FAULT_PAUSE, 0, 4, 200, 7000, 0, 0},
+            {FAULT_CUT_BOTH, 0, 4, 200, 5000, 0, 0}, {FAULT_FAILOVER, 0, 6, 0, 0, 0, 0},
+        },
+        .marks = {MARK_answered, MARK_transactions, MARK_serial, MARK_copies},
+        .n_marks = 4,
+        .policies = {"MODE raft SHARDS 4", "MODE raft SHARDS 8 READ lease",
+                     "MODE primary ACK 1 SHARDS 4 READ lease"},
+    },
+    {
+        .name = "apart-deposed",
+        .about = "cross-shard transactions on five servers, with leaders that do not "
+                 "know that they were deposed",
+        .machines = 5, .shards = 1, .faults_ms = 25000,
+        .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
+        .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_DEPOSE, 6, 10, 1500, 2500, 0, 0}, {FAULT_KILL_ASKED, 16, 30, 50, 400, 1, 1},
+        },
+        .marks = {MARK_answered, MARK_unknown, MARK_transactions, MARK_moments, MARK_serial},
+        .n_marks = 5,
+        .policies = {"MODE raft SHARDS 4", "MODE raft SHARDS 8"},
+    },
+    {
+        .name = "apart-clocks",
+        .about = "transactions that move keys with a TTL between shards whose leaders' "
+                 "clocks differ",
+        .machines = 3, .shards = 1, .faults_ms = 25000,
+        .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY | PLAN_DEADLINES,
+        .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_CLOCK_RATE, 6, 12, 1000, 4000, -300000, 300000}, {FAULT_FAILOVER, 0, 1, 0, 0, 0, 0},
+            {FAULT_KILL, 0, 2, 50, 2000, 0, 0},
+        },
+        .marks = {MARK_transactions, MARK_clock_changes, MARK_moved, MARK_lapsed, MARK_serial},
+        .n_marks = 5,
+        .policies = {"MODE raft SHARDS 6"},
+    },
+    {
+        .name = "apart-strays",
+        .about = "cross-shard transactions with keys in a keyspace that is created and "
+                 "dropped",
+        .machines = 3, .shards = 1, .faults_ms = 25000,
+        .traits = PLAN_CROSS_SHARD | PLAN_STRAYS | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_KILL, 0, 4, 50, 3000, 0, 0}, {FAULT_PAUSE, 0, 3, 200, 4000, 0, 0},
+            {FAULT_CUT_BOTH, 0, 3, 200, 4000, 0, 0}, {FAULT_KILL_ASKED, 0, 6, 50, 3000, 0, 1},
+            {FAULT_FAILOVER, 0, 4, 0, 0, 0, 0},
+        },
+        .marks = {MARK_answered, MARK_transactions, MARK_serial, MARK_keyspaces_made,
+                  MARK_keyspaces_dropped},
+        .n_marks = 5,
+        .policies = {"MODE raft SHARDS 4", "MODE raft SHARDS 8 READ lease"},
+    },
+    {
+        .name = "apart-moves",
+        .about = "cross-shard transactions on five servers that are drained, removed "
+                 "and replaced",
+        .machines = 5, .shards = 1, .faults_ms = 30000,
+        .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
+        .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_SERVER, 3, 8, 0, 0, META_COMMAND_DRAIN, META_COMMAND_ACTIVATE},
+            {FAULT_SERVER, 0, 1, 0, 0, META_COMMAND_REMOVE, META_COMMAND_REPLACE},
+            {FAULT_KILL, 0, 4, 50, 4000, 0, 0}, {FAULT_CUT_BOTH, 0, 3, 200, 5000, 0, 0},
+        },
+        .marks = {MARK_answered, MARK_transactions, MARK_server_orders, MARK_serial},
+        .n_marks = 4,
+        .policies = {"MODE raft SHARDS 6", "MODE raft SHARDS 6 READ lease"},
+    },
+};
+/* clang-format on */
+const struct plan_table txn_plans = PLAN_TABLE(plans);

@@ -70,6 +70,8 @@ uint32_t checks_epoch(const struct world *w, struct group_id group);
 /* Checks that replicas with the same applied index hold the same state (invariant K5 in
  * the file header), by comparing hashes of their stores. */
 void checks_digests(struct world *w);
+/* Returns a hash of the store's keys and system items, and sets *keys to the number of keys. */
+uint64_t checks_digest_of(struct world *w, struct store *store, uint64_t *keys);
 /* Appends to `out` a status line for each server and each replica, for use in a failure
  * message. */
 void checks_describe(struct world *w, struct buf *out);

@@ -6,12 +6,11 @@
 #include "base/hash.h"
 #include "sim/checkers/checks_state.h"
 
-/* Returns a hash of `digest` and of all items in the shard's store from position `from`
+/* Returns a hash of `digest` and of all items in the store from position `from`
  * onwards. Stores the number of those items in `keys`. */
-static uint64_t digest_from(struct world *w, struct shard *s, struct key_place from,
+static uint64_t digest_from(struct world *w, struct store *store, struct key_place from,
                             uint64_t digest, uint64_t *keys)
 {
-    struct store *store = shard_store(s);
     struct key_place place;
     uint32_t skip = 0;
     struct bytes key;
@@ -37,13 +36,13 @@ static uint64_t digest_from(struct world *w, struct shard *s, struct key_place f
     return digest;
 }
 
-static uint64_t digest_of(struct world *w, struct shard *s, uint64_t *keys)
+uint64_t checks_digest_of(struct world *w, struct store *store, uint64_t *keys)
 {
     uint64_t items;
-    store_verify(shard_store(s));
-    const uint64_t digest = digest_from(w, s, system_kind_place(0), 1, &items);
+    store_verify(store);
+    const uint64_t digest = digest_from(w, store, system_kind_place(0), 1, &items);
 
-    return digest_from(w, s, (struct key_place){0}, digest, keys);
+    return digest_from(w, store, (struct key_place){0}, digest, keys);
 }
 
 void checks_digests(struct world *w)
@@ -59,7 +58,7 @@ void checks_digests(struct world *w)
             at[k] = 0;
             if (s == NULL) continue;
             at[k] = shard_applied(s).v;
-            digests[k] = digest_of(w, s, &keys[k]);
+            digests[k] = checks_digest_of(w, shard_store(s), &keys[k]);
             for (uint32_t j = 0; j < k; j++)
                 if (at[j] == at[k] && at[j] != 0 && digests[j] != digests[k])
                     world_fail(w,

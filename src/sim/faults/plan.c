@@ -17,6 +17,7 @@ extern const struct plan_table txn_plans;
 extern const struct plan_table bootstrap_plans;
 extern const struct plan_table catch_up_plans;
 extern const struct plan_table paxos_plans;
+extern const struct plan_table eviction_plans;
 extern const struct plan_table link_plans;
 extern const struct plan_table placement_plans;
 extern const struct plan_table far_plans;
@@ -29,7 +30,7 @@ static const struct plan_table *const tables[] = {
     &collection_plans, &client_plans,    &load_plans,      &paxos_fault_plans,
     &multi_plans,      &txn_plans,       &bootstrap_plans, &paxos_plans,
     &link_plans,       &placement_plans, &region_plans,    &far_plans,
-    &repair_plans,     &checksum_plans,  &catch_up_plans,
+    &repair_plans,     &checksum_plans,  &catch_up_plans,  &eviction_plans,
 };
 
 uint32_t plan_count(void)

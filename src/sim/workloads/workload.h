@@ -107,6 +107,8 @@ extern const struct workload workload_corruption, workload_divergence,
 extern const struct workload workload_halted_member;
 /* Tests a single server whose stored bytes change. See flipped_bytes.c. */
 extern const struct workload workload_flipped_bytes;
+/* Tests eviction. See eviction.c. */
+extern const struct workload workload_eviction;
 /* Tests numbered databases. See databases.c. */
 extern const struct workload workload_databases;
 /* Tests commands that keep a server busy. See heavy.c. */

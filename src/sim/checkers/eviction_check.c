@@ -1,0 +1,330 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the rules EV1 to EV5 of eviction_check.h. */
+#include "sim/checkers/eviction_check.h"
+
+#include <inttypes.h>
+
+#include "context/context.h"
+#include "shard/evict/limit.h"
+#include "shard/keyspace_error.h"
+#include "shard/txn/txn.h"
+#include "sim/checkers/checks.h"
+
+enum {
+    SHARDS_MAX = 4,
+    BYTES_PER_KEY = 64,
+    /* A wrong size or a missing key stays wrong, so the slow checks need not run often. */
+    RECOUNT_EVERY = 32,
+    COMPARE_EVERY = 128,
+};
+
+/* The keyspace options of a replica, which KEYSPACE ALTER changes during the run. */
+struct options {
+    uint64_t limit;
+    enum evict_policy policy;
+};
+
+/* What the checker knows about one log index. */
+struct logged {
+    /* The term of the last leader that created an entry at this index, and that leader's
+     * options. The term is 0 if the options changed in the same iteration. */
+    struct term term;
+    struct options options;
+    uint64_t keys; /* The number of keys in the model after the committed entry. */
+};
+
+struct model {
+    struct group_id group;
+    struct store *store;
+    struct log_index applied;
+    struct shard_size size; /* The logged size. */
+    uint64_t bytes_before;  /* The logged size before the last command entry. */
+    struct buf log;         /* A struct logged for each log index. */
+    struct {
+        struct options options;
+        struct log_index last;
+        uint32_t inspections;
+    } replicas[PLAN_MACHINES_MAX]; /* Each replica at its previous inspection. */
+};
+
+struct eviction_check {
+    struct world *world;
+    struct eviction_listener listener;
+    struct model models[SHARDS_MAX];
+    uint32_t n_models;
+};
+
+struct eviction_check *eviction_check_new(struct world *w,
+                                          struct eviction_listener listener)
+{
+    struct eviction_check *c = mem_zero(&w->mem, sizeof *c);
+
+    c->world = w;
+    c->listener = listener;
+    return c;
+}
+
+static struct model *model_of(struct eviction_check *c, struct group_id group)
+{
+    struct mem *mem = &c->world->mem;
+    bool found;
+
+    for (uint32_t i = 0; i < c->n_models; i++)
+        if (c->models[i].group.v == group.v) return &c->models[i];
+    check(c->n_models < SHARDS_MAX);
+    const struct store_config config = {.kv = kv_memory_kv(kv_memory_new(mem)),
+                                        .mem = mem};
+    /* A new shard starts with an empty checkpoint at index 1. */
+    c->models[c->n_models] = (struct model){.group = group,
+                                            .store = store_open(&config, &found),
+                                            .applied = {1},
+                                            .log = buf_new(mem)};
+    return &c->models[c->n_models++];
+}
+
+static struct logged *logged_at(struct model *model, struct log_index index)
+{
+    while (model->log.len <= index.v * sizeof(struct logged))
+        buf_put(&model->log, &(struct logged){.keys = 0}, sizeof(struct logged));
+    return (struct logged *)(void *)model->log.at + index.v;
+}
+
+static _Noreturn void fail(struct world *w, const struct model *model, const char *rule,
+                           const char *what, struct bytes key)
+{
+    world_fail(w, "group %" PRIu32 ", index %" PRIu64 ", size %" PRIu64 ": %.*s %s (%s)",
+               model->group.v, model->applied.v, model->size.bytes, (int)key.len,
+               (const char *)key.at, what, rule);
+}
+
+/* ---- the model's items ---- */
+
+struct walk {
+    struct key_place at;
+    uint32_t skip;
+    struct bytes key;
+    struct item item;
+};
+
+static bool walk_next(struct store *store, struct walk *x)
+{
+    const struct key_place from = x->at;
+
+    if (!store_walk(store, from, x->skip, &x->at, &x->key, &x->item)) return false;
+    x->skip = x->at.v == from.v ? x->skip + 1 : 1;
+    return true;
+}
+
+static void recount(struct world *w, const struct model *model)
+{
+    uint64_t bytes = 0;
+
+    if (!model->size.is_complete) return;
+    for (struct walk x = {.at = {0}}; walk_next(model->store, &x);)
+        bytes += BYTES_PER_KEY + x.key.len + x.item.value.len;
+    for (struct walk x = {.at = {(uint64_t)PLACE_PAGE << KEY_PLACE_BITS}};
+         walk_next(model->store, &x);)
+        bytes += x.item.value.len;
+    w->report.marks[MARK_size_recounts]++;
+    if (bytes != model->size.bytes)
+        world_fail(w,
+                   "group %" PRIu32 ", index %" PRIu64 ": the logged size is %" PRIu64
+                   ", but a recount gives %" PRIu64 " (EV2)",
+                   model->group.v, model->applied.v, model->size.bytes, bytes);
+}
+
+/* Returns whether a transaction's record (shard/txn/txn.h) locks the key. The records of
+ * this workload have one part and the narrow format. */
+static bool record_locks(struct bytes record, struct bytes key)
+{
+    struct cursor in = cursor_of(record);
+    uint8_t format, state, n_groups;
+    uint32_t parts, group, n_claims;
+    uint64_t claim;
+
+    check(get_u8(&in, &format) && get_u8(&in, &state) && get_u32(&in, &parts) &&
+          get_u8(&in, &n_groups) && format == 1 && parts == 1);
+    if (state != TXN_PREPARED) return false;
+    for (uint8_t i = 0; i < n_groups; i++)
+        check(get_u32(&in, &group));
+    check(get_u32(&in, &n_claims));
+    for (uint32_t i = 0; i < n_claims && get_u64(&in, &claim); i++)
+        if (claim == txn_claim(key, true) || claim == txn_claim(key, false)) return true;
+    return false;
+}
+
+static bool is_locked(const struct model *model, struct bytes key)
+{
+    struct walk x = {.at = system_kind_place(SYSTEM_TXN)};
+
+    while (walk_next(model->store, &x) && x.key.at[0] == SYSTEM_TXN)
+        if (record_locks(x.item.value, key)) return true;
+    return false;
+}
+
+/* ---- committed entries ---- */
+
+/* Checks an eviction before it is applied, and subtracts the key from the size. `options`
+ * is NULL if the leader's options are unknown. */
+static void check_eviction(struct eviction_check *c, struct model *model,
+                           const struct options *options, struct bytes key)
+{
+    struct world *w = c->world;
+    struct bytes dead;
+    struct item item;
+
+    if (!store_find(model->store, key, &item))
+        fail(w, model, "EV3", "is evicted, but does not exist", key);
+    if (is_locked(model, key))
+        fail(w, model, "EV3", "is evicted, but a transaction has locked it", key);
+    if (options != NULL &&
+        (options->policy == EVICT_NONE ||
+         (evict_is_volatile(options->policy) && item.deadline_ms == 0)))
+        fail(w, model, "EV3", "is evicted, but the policy does not allow that", key);
+    if (options != NULL && (options->limit == 0 || model->size.bytes <= options->limit))
+        fail(w, model, "EV4", "is evicted, but the size is within the limit", key);
+    if (store_dead(model->store, &dead))
+        fail(w, model, "EV4", "is evicted before all deleted pages are swept", key);
+    model->size.bytes -= BYTES_PER_KEY + key.len + item.value.len;
+    w->report.marks[MARK_evictions]++;
+    c->listener.evicted(c->listener.ctx, key);
+}
+
+static bool is_system(const struct effect *e, uint8_t kind)
+{
+    return (e->flags & EFFECT_SYSTEM) != 0 && e->kind != EFFECT_SWEEP &&
+           e->key.at[0] == kind;
+}
+
+static void check_admission(struct world *w, const struct model *model, uint64_t limit,
+                            struct bytes payload)
+{
+    struct cursor in = entry_effects(payload, NULL);
+    struct bytes created = {0};
+    struct effect e;
+
+    if (limit == 0 || !model->size.is_complete) return;
+    if (model->size.bytes * 100 <= limit * 105 ||
+        model->bytes_before * 100 <= limit * 105)
+        return;
+    while (effect_decode(&in, &e) == EFFECT_OK) {
+        if (is_system(&e, SYSTEM_TXN)) return;
+        if (e.kind == EFFECT_PUT &&
+            (e.flags & (EFFECT_CREATED | EFFECT_SYSTEM)) == EFFECT_CREATED)
+            created = e.key;
+    }
+    if (created.len > 0)
+        fail(w, model, "EV5", "is created above 105 % of the limit", created);
+}
+
+static void apply_command(struct eviction_check *c, struct model *model,
+                          const struct raft_entry *entry)
+{
+    const struct logged *logged = logged_at(model, entry->index);
+    const struct options *options = logged->term.v == entry->term.v ? &logged->options
+                                                                    : NULL;
+    struct cursor in = entry_effects(entry->payload, NULL);
+    struct effect e;
+
+    if (options != NULL) check_admission(c->world, model, options->limit, entry->payload);
+    model->bytes_before = model->size.bytes;
+    while (effect_decode(&in, &e) == EFFECT_OK) {
+        if (e.kind == EFFECT_CLEAR && (e.flags & EFFECT_EVICTED) != 0)
+            check_eviction(c, model, options, e.key);
+        if (is_system(&e, SYSTEM_SIZE))
+            model->size = (struct shard_size){e.value.len > 0 ? load_u64le(e.value.at)
+                                                              : 0,
+                                              e.value.len == sizeof(uint64_t)};
+        store_stage(model->store, entry->index, &e);
+    }
+    store_commit(model->store, entry->index);
+}
+
+static void follow_log(struct eviction_check *c, struct model *model,
+                       const struct shard *s, struct log_index commit)
+{
+    struct raft_entry entry;
+
+    while (model->applied.v < commit.v) {
+        model->applied.v++;
+        if (!raft_entry_at(shard_raft(s), model->applied, &entry))
+            world_fail(c->world, "the eviction checker has missed entry %" PRIu64,
+                       model->applied.v);
+        if (entry.kind == RAFT_COMMAND) apply_command(c, model, &entry);
+        logged_at(model, model->applied)->keys = store_count(model->store);
+        if (model->applied.v % RECOUNT_EVERY == 0) recount(c->world, model);
+    }
+}
+
+/* ---- replicas ---- */
+
+/* Records the options under which a leader has created its new entries. */
+static void note_options(struct model *model, const struct machine *m,
+                         const struct shard *s, const struct raft_info *info)
+{
+    const struct options now = {shard_data_limit(s), shard_evict_policy(s)};
+    const struct options before = model->replicas[m->index].options;
+    const bool is_certain = now.limit == before.limit && now.policy == before.policy;
+
+    for (struct log_index i = {model->replicas[m->index].last.v + 1};
+         info->role == RAFT_LEADER && i.v <= info->last.v; i.v++) {
+        if (i.v <= model->applied.v || raft_term_at(shard_raft(s), i).v != info->term.v)
+            continue;
+        logged_at(model, i)->term.v = is_certain ? info->term.v : 0;
+        logged_at(model, i)->options = now;
+    }
+    model->replicas[m->index].options = now;
+    model->replicas[m->index].last = info->last;
+}
+
+static void compare(struct world *w, struct model *model, const struct machine *m,
+                    struct shard *s)
+{
+    struct store *store = shard_store(s);
+    const struct log_index applied = shard_applied(s);
+    struct term term;
+    uint64_t keys;
+
+    /* These states hold changes after the applied index. */
+    if (store_has_staged(store) || shard_is_applying(s) ||
+        store_mixed(store, &term).v > applied.v)
+        return;
+    const bool is_due = applied.v == model->applied.v &&
+                        ++model->replicas[m->index].inspections % COMPARE_EVERY == 0;
+    if (store_count(store) != logged_at(model, applied)->keys ||
+        (is_due &&
+         checks_digest_of(w, store, &keys) != checks_digest_of(w, model->store, &keys)))
+        world_fail(w,
+                   "group %" PRIu32 ", index %" PRIu64
+                   ": the data of %s differs from the "
+                   "log, with %" PRIu64 " and %" PRIu64 " keys (EV1)",
+                   model->group.v, applied.v, m->name, store_count(store),
+                   logged_at(model, applied)->keys);
+}
+
+void eviction_check_inspect(struct eviction_check *c, const struct machine *m)
+{
+    const struct meta *meta = &m->process->server->meta;
+    const struct meta_keyspace *own = meta_keyspace_named(meta, BYTES_OF("own"));
+    struct shard *s;
+
+    if (own == NULL) return;
+    for (uint32_t at = 0; (s = server_shard(m->process->server, &at)) != NULL;) {
+        if (keyspace_of_group(meta, shard_group(s)) != own) continue;
+        struct model *model = model_of(c, shard_group(s));
+        const struct raft_info info = shard_status(s);
+        note_options(model, m, s, &info);
+        follow_log(c, model, s, info.commit);
+        compare(c->world, model, m, s);
+    }
+}
+
+bool eviction_check_is_within(struct eviction_check *c, uint64_t limit_bytes)
+{
+    for (const struct model *model = c->models; model < c->models + c->n_models;
+         model++) {
+        if (!model->size.is_complete || model->size.bytes > limit_bytes) return false;
+        recount(c->world, model);
+    }
+    return true;
+}

@@ -1,0 +1,31 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The plan that tests eviction (workloads/eviction.c). plan.h describes the fields. */
+#include "sim/faults/plan.h"
+#include "sim/workloads/workload.h"
+
+#define CACHE " SHARDS 2 MAXMEMORY 24000"
+
+/* clang-format off */
+static const struct plan plans[] = {
+    {
+        .name = "evict",
+        .about = "a keyspace evicts under kills, partitions, failovers and snapshots",
+        .machines = 3, .shards = 1, .faults_ms = 7000, .workload = &workload_eviction,
+        /* The checker reads each committed entry from a log in memory. */
+        .traits = PLAN_ANY_POLICY | PLAN_SNAPSHOTS, .log_cache_bytes = 1 << 20,
+        .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_KILL, 1, 2, 50, 2000, 0, 0}, {FAULT_POWER, 0, 1, 50, 1000, 0, 0},
+            {FAULT_FAILOVER, 1, 3, 0, 0, 0, 0}, {FAULT_CUT_BOTH, 0, 1, 200, 2500, 0, 0},
+            {FAULT_BREAK, 0, 1, 0, 0, 0, 0},
+        },
+        .marks = {MARK_evictions, MARK_evict_waits, MARK_evict_refusals, MARK_size_recounts,
+                  MARK_evict_invalidations, MARK_failovers, MARK_snapshots},
+        .n_marks = 7,
+        .policies = {"MODE raft EVICT lru" CACHE, "MODE raft READ any EVICT volatile-lfu" CACHE,
+                     "MODE primary ACK 1 READ lease EVICT random" CACHE,
+                     "MODE primary READ any EVICT lfu" CACHE},
+    },
+};
+/* clang-format on */
+const struct plan_table eviction_plans = PLAN_TABLE(plans);

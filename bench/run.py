@@ -21,6 +21,7 @@ import time
 from typing import Any
 
 import chart
+import eviction
 import migration
 import parts
 import regions
@@ -31,7 +32,7 @@ from report import tell
 from systems import Cluster, Etcd, Redis, Sennit, Server, fail, say
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
-PARTS = parts.PARTS + security.PARTS + regions.PARTS + migration.PARTS
+PARTS = parts.PARTS + security.PARTS + regions.PARTS + migration.PARTS + eviction.PARTS
 GROUPS = {"security": security.PARTS, "regions": regions.PARTS}
 
 

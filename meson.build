@@ -147,7 +147,8 @@ executable('sennit-sim',
 # Prints the tables from which tools/reference.sh generates docs/reference/.
 executable('reference-tables',
     'tools/reference/tables.c', 'src/host/config/config.c', 'src/host/config/config_help.c',
-    'src/host/config/config_problems.c', 'src/host/config/text_file.c',
+    'src/host/config/config_problems.c', 'src/host/config/redis_directive.c',
+    'src/host/config/text_file.c',
     include_directories: src_inc,
     link_with: sennit_core,
 )

@@ -11,7 +11,7 @@ build=${1:?usage: tools/reference.sh BUILD_DIR [--write]}
 root=$(cd "$(dirname "$0")/.." && pwd)
 status=0
 
-for name in commands errors settings keyspace-options info metrics limits; do
+for name in commands errors settings keyspace-options info metrics limits redis-settings; do
     page=$root/docs/reference/$name.md
     text=$(python3 -B "$root/tools/reference/$(echo "$name" | tr - _).py" "$build")
     if [ "${2:-}" = --write ]; then

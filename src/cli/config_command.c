@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements `sennit config`, which checks a server's configuration or prints a sample
- * file. Neither subcommand changes a file or opens a port. */
+/* Implements `sennit config`, which checks a server's configuration, prints a sample
+ * file or translates a redis.conf. No subcommand changes a file or opens a port. */
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "cli/cli.h"
+#include "cli/migrate/convert.h"
 #include "host/config/config_files.h"
 #include "host/config/config_help.h"
 #include "host/os/allocation.h"
@@ -30,12 +31,27 @@ static const struct subcommand subcommands[] = {
      "\n"
      "example:\n"
      "  sennit config sample > sennit.conf\n"},
+    {"convert", 1, 1, "convert FILE [--write-password FILE] [--commands]",
+     "translate a redis.conf or valkey.conf",
+     "  Prints a sennit config file. Its comments account for every directive, and\n"
+     "  end with the KEYSPACE and ACL commands that give the same behavior as Redis.\n"
+     "  Differences in behavior are also printed as warnings. No password is printed.\n"
+     "\n"
+     "  Exit codes: 0 translated, possibly with warnings; 2 errors in FILE.\n"
+     "\n"
+     "example: translate the file, start a server, and run the commands\n"
+     "  sennit config convert redis.conf --write-password password > sennit.conf\n"
+     "  sennit server --config sennit.conf --data data &\n"
+     "  sennit cluster wait --server data/admin.sock\n"
+     "  sennit config convert redis.conf --commands | redis-cli -s data/admin.sock\n"},
 };
 
 static const struct family family = {
     "config", subcommands, sizeof subcommands / sizeof *subcommands,
     "  --config FILE            check: the config file (default $SENNIT_CONFIG)\n"
-    "  --print                  check: show the value and source of every setting\n",
+    "  --print                  check: show the value and source of every setting\n"
+    "  --write-password FILE    convert: create this file with the password of Redis\n"
+    "  --commands               convert: print only the KEYSPACE and ACL commands\n",
     "example: create a config file, edit it, and check it\n"
     "  sennit config sample > sennit.conf\n"
     "  sennit config check --config sennit.conf --print\n"};
@@ -136,12 +152,18 @@ static int print_sample(void)
 
 int command_config(int n, const char *const *args)
 {
-    const struct grammar grammar = {.command = "config"};
+    struct convert_options convert = {0};
+    const struct option options[] = {
+        {"--write-password", .value = &convert.password_file, .wants = "a file"},
+        {"--commands", .set = &convert.only_commands}};
+    const bool converts = n > 0 && strcmp(args[0], "convert") == 0;
+    const struct grammar grammar = {"config", options, converts ? 2 : 0, NULL};
     struct words words;
 
     if (family_help(&family, n, args)) return 0;
     if (n > 0 && strcmp(args[0], "check") == 0) return check_config(n - 1, args + 1);
     const int wrong = read_words(&grammar, n, args, &words);
     if (wrong != 0) return wrong;
-    return family_find(&family, &words) == NULL ? 2 : print_sample();
+    if (family_find(&family, &words) == NULL) return 2;
+    return words.n == 2 ? convert_main(words.all[1], &convert) : print_sample();
 }

@@ -205,7 +205,7 @@ endforeach
 # Tests of code outside the core library. Each entry gives the name, the test's files, the files
 # under test (relative to src/host), and the libraries to link.
 config_parser = ['config/config.c', 'config/config_hint.c', 'config/config_parse.c',
-    'config/config_problems.c', 'config/text_file.c']
+    'config/config_problems.c', 'config/redis_directive.c', 'config/text_file.c']
 host_unit_tests = [
     ['cli/client', ['cli/client_test.c'],
         ['../cli/transport.c', '../cli/client.c', 'tls/certificate.c'] + config_parser, [libssl, libcrypto]],

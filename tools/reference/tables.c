@@ -9,6 +9,7 @@
 #include <string.h>
 
 #include "host/config/config_help.h"
+#include "host/config/redis_directive.h"
 #include "meta/policy.h"
 
 #define ROW(...) print_row((const char *const[]){__VA_ARGS__, NULL})
@@ -153,6 +154,20 @@ static void print_policies(void)
     }
 }
 
+static void print_redis_directives(void)
+{
+    static const char *const kinds[] = {[DIRECTIVE_COPIED] = "setting",
+                                        [DIRECTIVE_DERIVED] = "setting",
+                                        [DIRECTIVE_COMMAND] = "command",
+                                        [DIRECTIVE_UNNECESSARY] = "unnecessary",
+                                        [DIRECTIVE_UNSUPPORTED] = "unsupported"};
+
+    for (size_t i = 0; redis_directive_at(i) != NULL; i++) {
+        const struct redis_directive *d = redis_directive_at(i);
+        ROW("directive", kinds[d->kind], d->names, d->text);
+    }
+}
+
 int main(void)
 {
     print_commands();
@@ -160,5 +175,6 @@ int main(void)
     print_info();
     print_settings();
     print_policies();
+    print_redis_directives();
     return fflush(stdout) != 0;
 }

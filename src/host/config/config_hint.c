@@ -4,56 +4,14 @@
 
 #include <string.h>
 
-#include "base/text.h"
+#include "host/config/redis_directive.h"
 
 enum { NEAR_MAX = 48 };
 
-/* Directives of redis.conf, as glob patterns separated by spaces. The first match
- * counts. */
+/* Names that users guess, and the Redis directives whose advice applies to them. */
 static const struct {
-    const char *patterns, *advice;
-} redis_directives[] = {
-    {"bind port host", "set the host and port together in the setting `client`, such as "
-                       "127.0.0.1:6379"},
-    {"requirepass password", "put the password in a file, and set `password-file`"},
-    {"masterauth masteruser cluster-secret",
-     "put the servers' shared secret in a file, and set `cluster-secret-file`"},
-    {"protected-mode", "a server without a password listens only on loopback, unless "
-                       "`insecure` is set"},
-    {"replicaof slaveof", "set `join` to the peer address of a server of the cluster"},
-    {"cluster-announce-* replica-announce-* slave-announce-*",
-     "set `advertise-client` and `advertise-peer`"},
-    {"cluster-port", "set the host and port together in the setting `peer`"},
-    {"tls-port", "remove it; TLS uses the `client` address once `tls-cert-file` is set"},
-    {"tls-replication tls-cluster", "set `tls-peers`"},
-    {"tls-client-*",
-     "remove it; a server also presents `tls-cert-file` to other servers"},
-    {"tls-ca-cert-dir", "put the authorities in one file, and set `tls-ca-cert-file`"},
-    {"tls-cipher* tls-dh-* tls-prefer-* tls-session-*",
-     "remove it; sennit uses only ciphers with forward secrecy, and resumes no sessions"},
-    {"cluster-enabled", "sennit is always a cluster; `present` selects what clients see"},
-    {"appendfsync", "remove it; the DURABILITY option of each keyspace decides when "
-                    "writes are synced"},
-    {"save append* aof-* auto-aof-* no-appendfsync-* rdb* dbfilename stop-writes-*",
-     "remove it; sennit always keeps a write-ahead log and checkpoints in `data`"},
-    {"min-replicas-* min-slaves-* replica-* slave-* repl-* cluster-node-timeout "
-     "cluster-config-file cluster-replica-* cluster-require-* cluster-allow-* "
-     "cluster-migration-*",
-     "remove it; replication is configured per keyspace, with `sennit keyspace`"},
-    {"maxmemory-policy maxmemory-samples maxmemory-eviction-* lfu-*",
-     "remove it; sennit never evicts keys"},
-    {"daemonize supervised pidfile",
-     "remove it; sennit always runs in the foreground, for systemd or a container"},
-    {"logfile syslog-*", "remove it; sennit logs to standard error"},
-    {"include", "a config file cannot include another config file"},
-    {"databases", "remove it; there are always 16 databases"},
-    {"timeout", "remove it; idle connections are never closed"},
-    {"tcp-* unixsocket* hz dynamic-hz io-threads* lazyfree-* active* *-max-listpack-* "
-     "*-max-ziplist-* set-max-intset-* list-compress-* hll-* stream-node-* jemalloc-* "
-     "oom-score-* disable-thp always-show-logo *proc-title* locale-collate acl* user "
-     "rename-command loadmodule enable-* latency-tracking*",
-     "remove it; sennit has no equivalent"},
-};
+    const char *guess, *directive;
+} guesses[] = {{"host", "port"}, {"password", "requirepass"}};
 
 /* Returns the Levenshtein distance, or SIZE_MAX if a word is longer than NEAR_MAX. */
 static size_t distance(const char *a, const char *b)
@@ -132,13 +90,11 @@ const char *config_redis_advice(struct bytes name)
     if (!normalize(name, word)) return NULL;
     const struct setting *same = setting_find(bytes_of_str(word));
     if (same != NULL && same->is_flag) return NULL;
-    for (size_t i = 0; i < sizeof redis_directives / sizeof redis_directives[0]; i++) {
-        for (const char *at = redis_directives[i].patterns; *at != 0;) {
-            const struct bytes pattern = {(const uint8_t *)at, strcspn(at, " ")};
-            if (glob_match(pattern, bytes_of_str(word)))
-                return redis_directives[i].advice;
-            at += pattern.len + (at[pattern.len] == ' ');
-        }
-    }
-    return NULL;
+    if (strcmp(word, "cluster-secret") == 0)
+        return "put the servers' shared secret in a file, and set `cluster-secret-file`";
+    const char *name_in_redis = word;
+    for (size_t i = 0; i < sizeof guesses / sizeof guesses[0]; i++)
+        if (strcmp(word, guesses[i].guess) == 0) name_in_redis = guesses[i].directive;
+    const struct redis_directive *d = redis_directive_find(bytes_of_str(name_in_redis));
+    return d != NULL ? d->advice : NULL;
 }

@@ -8,6 +8,7 @@
 #include "base/hash.h"
 #include "base/text.h"
 #include "host/config/config_hint.h"
+#include "host/config/redis_directive.h"
 #include "host/config/text_file.h"
 
 /* Expands to the arguments of "%.*s" for a name that the user wrote. */
@@ -134,11 +135,42 @@ static void parse_line(struct config *c, struct bytes text, unsigned number,
     if (id == SETTING_DATA) note_verbatim(c, line.value);
 }
 
+/* Returns whether the text has a Redis directive, and no line that names a setting in
+ * sennit's syntax. */
+static bool is_redis_file(struct bytes text)
+{
+    struct config_line parsed;
+    struct bytes line;
+    bool has_directive = false;
+
+    while (plain_line(&text, &line)) {
+        line = plain_trim(line);
+        if (config_split_line(line, &parsed) && parsed.setting != NULL) return false;
+        size_t len = 0;
+        while (len < line.len && line.at[len] != ' ' && line.at[len] != '\t')
+            len++;
+        if (len == line.len) continue;
+        const struct bytes rest = plain_trim(
+            (struct bytes){line.at + len, line.len - len});
+        has_directive |= rest.len > 0 && rest.at[0] != '=' &&
+                         redis_directive_find((struct bytes){line.at, len}) != NULL;
+    }
+    return has_directive;
+}
+
 void config_parse_text(struct config *c, struct bytes text,
                        struct config_problems *problems)
 {
     struct bytes line;
 
+    if (is_redis_file(text)) {
+        config_fail(
+            problems,
+            "%.300s is a Redis config file, but a sennit config file has `name = "
+            "value` lines; translate the file with `sennit config convert %.300s`",
+            c->config_file, c->config_file);
+        return;
+    }
     for (unsigned number = 1; plain_line(&text, &line); number++) {
         line = plain_trim(line);
         if (line.len > 0 && line.at[0] != '#') parse_line(c, line, number, problems);
@@ -276,8 +308,11 @@ static bool parse_flag(struct config *c, const char *arg, const char *next,
     if (strncmp(arg, "--", 2) != 0) {
         config_fail(problems,
                     "'%.200s': flags begin with --; use --config FILE for a config "
-                    "file, and `sennit server --help` for the list of flags",
-                    arg);
+                    "file, and `sennit server --help` for the list of flags%s",
+                    arg,
+                    glob_match(BYTES_OF("*.conf"), bytes_of_str(arg))
+                        ? "; `sennit config convert FILE` translates a redis.conf"
+                        : "");
         return false;
     }
     const char *equals = strchr(arg, '=');

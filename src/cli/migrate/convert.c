@@ -1,0 +1,165 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Runs the steps of convert_state.h and prints the result. The commands are printed as
+ * comments, so that the whole output is a valid config file. */
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <strings.h>
+
+#include "cli/cli.h"
+#include "cli/migrate/convert_state.h"
+#include "host/config/text_file.h"
+#include "host/os/memory.h"
+
+enum { COLUMNS = 88 };
+
+/* Returns whether the arguments of a line, separated by spaces, are `value`. */
+static bool has_value(const struct redis_line *line, const char *value)
+{
+    for (uint32_t i = 0; i < line->n; i++) {
+        const size_t len = line->args[i].len;
+        if (strlen(value) < len || strncasecmp(value, line_text(line, i), len) != 0)
+            return false;
+        value += len + (value[len] == ' ');
+    }
+    return value[0] == 0;
+}
+
+static void warn_about_unsupported(struct conversion *c)
+{
+    for (struct redis_line *l = c->lines; l != NULL; l = l->next) {
+        const struct redis_directive *d = l->directive;
+        if (d == NULL) {
+            convert_warn(
+                c, l,
+                "unknown directive, ignored; it may be misspelt, or belong to a module");
+        } else if (d->kind == DIRECTIVE_UNSUPPORTED && !line_is_repeated(l) &&
+                   !has_value(l, d->harmless)) {
+            convert_warn(c, l, "not supported; %s", d->text);
+            l->is_translated = true;
+        }
+    }
+}
+
+/* Appends a word to a comment that lists words, and wraps the line if necessary. */
+static void put_listed(struct buf *out, size_t *column, const char *word)
+{
+    if (*column == 0 || *column + 1 + strlen(word) > COLUMNS) {
+        buf_putf(out, "\n#    ");
+        *column = strlen("#    ");
+    }
+    buf_putf(out, " %s", word);
+    *column += 1 + strlen(word);
+}
+
+/* Lists the directives that are `translated` or not, and belong to the row `only` or, if
+ * that is NULL, to any row of a kind in the bit set `kinds`. */
+static void put_list(const struct conversion *c, struct buf *out, const char *title,
+                     const struct redis_directive *only, unsigned kinds, bool translated)
+{
+    size_t column = 0;
+
+    for (const struct redis_line *l = c->lines; l != NULL; l = l->next) {
+        if (l->directive == NULL || l->is_translated != translated ||
+            (only != NULL ? l->directive != only : !(kinds >> l->directive->kind & 1)) ||
+            line_is_repeated(l))
+            continue;
+        if (column == 0) buf_putf(out, "# %s:", title);
+        put_listed(out, &column, l->name);
+    }
+    if (column > 0) buf_put_u8(out, '\n');
+}
+
+static void put_lines(struct buf *out, const char *prefix, const struct buf *lines)
+{
+    struct bytes rest = buf_bytes(lines), line;
+
+    while (plain_line(&rest, &line))
+        buf_putf(out, "%s%.*s\n", prefix, (int)line.len, (const char *)line.at);
+}
+
+static void put_config_file(const struct conversion *c, const char *path, struct buf *out)
+{
+    buf_putf(out, "# Translated by `sennit config convert` from ");
+    convert_put_printable(out, path);
+    buf_putf(out, "\n\n%.*s", (int)c->settings.len, (const char *)c->settings.at);
+    if (c->warnings.len > 0) {
+        buf_putf(out, "# ---- Differences from Redis ----\n");
+        put_lines(out, "# ", &c->warnings);
+        buf_put_u8(out, '\n');
+    }
+    buf_putf(out, "# ---- Unnecessary directives ----\n");
+    for (size_t i = 0; redis_directive_at(i) != NULL; i++)
+        if (redis_directive_at(i)->kind == DIRECTIVE_UNNECESSARY)
+            put_list(c, out, redis_directive_at(i)->text, redis_directive_at(i), 0,
+                     false);
+    put_list(c, out, "the value has no effect here, or is sennit's behavior", NULL,
+             ~(1u << DIRECTIVE_UNNECESSARY), false);
+
+    buf_putf(out, "\n# ---- Commands ----\n");
+    put_list(c, out, "The commands replace", NULL, 1u << DIRECTIVE_COMMAND, true);
+    buf_putf(
+        out,
+        "# Run the commands once, through DATA/admin.sock; --commands prints them "
+        "alone.\n"
+        "# The KEYSPACE command gives the guarantees of Redis, so a failure can lose "
+        "recent\n"
+        "# writes. Without it, `default` stays in MODE raft and loses no acknowledged "
+        "write.\n");
+    put_lines(out, "#> ", &c->keyspace_command);
+    put_lines(out, "#> ", &c->acl_commands);
+}
+
+static int print_result(struct conversion *c, const char *path)
+{
+    struct buf out = buf_new(c->mem), warnings = buf_new(c->mem);
+
+    if (c->options->only_commands) {
+        put_lines(&out, "", &c->keyspace_command);
+        put_lines(&out, "", &c->acl_commands);
+    } else {
+        if (c->has_hashes)
+            convert_warn(c, NULL,
+                         "the ACL commands contain password hashes; keep the "
+                         "output private, or delete them after you have run them");
+        put_config_file(c, path, &out);
+        put_lines(&warnings, "sennit: warning: ", &c->warnings);
+    }
+    const bool written = fwrite(out.at, 1, out.len, stdout) == out.len &&
+                         fflush(stdout) == 0;
+    const int error = errno;
+    if (warnings.len > 0) fwrite(warnings.at, 1, warnings.len, stderr);
+    buf_free(&out);
+    buf_free(&warnings);
+    return written ? 0 : problem("cannot write the result: %s", strerror(error));
+}
+
+int convert_main(const char *path, const struct convert_options *options)
+{
+    struct mem mem = memory_new(0);
+    struct conversion c = {.options = options,
+                           .mem = &mem,
+                           .last = &c.lines,
+                           .settings = buf_new(&mem),
+                           .keyspace_command = buf_new(&mem),
+                           .acl_commands = buf_new(&mem),
+                           .warnings = buf_new(&mem)};
+
+    convert_read(&c, path);
+    if (c.errors == 0) {
+        convert_users(&c);
+        convert_network(&c);
+        convert_settings(&c);
+        warn_about_unsupported(&c);
+    }
+    const int code = c.errors > 0 ? 2 : print_result(&c, path);
+    for (struct redis_line *l = c.lines, *next; l != NULL; l = next) {
+        next = l->next;
+        free(l);
+    }
+    buf_free(&c.settings);
+    buf_free(&c.keyspace_command);
+    buf_free(&c.acl_commands);
+    buf_free(&c.warnings);
+    return code;
+}

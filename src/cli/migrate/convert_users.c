@@ -1,0 +1,362 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Translates the users, the password and the renamed commands of a redis.conf.
+ *
+ * Each user is built with the server's own parser and printed as ACL LIST shows it, so the
+ * commands are valid and contain only password hashes. A user whose restrictions sennit
+ * cannot enforce is disabled. If Redis requires a login, the config file gets a
+ * `password-file`, which protects the server until the commands have been run. */
+#include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#include "acl/user.h"
+#include "cli/migrate/convert_state.h"
+#include "host/config/config_load.h"
+#include "host/os/allocation.h"
+#include "host/os/entropy.h"
+#include "meta/users.h"
+
+#define USUAL_PASSWORD_FILE "/etc/sennit/password"
+
+struct users {
+    struct conversion *c;
+    bool all_channels;  /* Users and selectors start with the rule `allchannels`. */
+    struct buf denials; /* The rules for `rename-command`, each after a space. */
+};
+
+/* ---- rules ---- */
+
+static bool is_valid_rule(struct mem *mem, struct bytes rule)
+{
+    struct acl_user *scratch = acl_user_new(mem, BYTES_OF("scratch"));
+    struct buf why = buf_new(mem);
+    const bool valid = acl_user_apply(scratch, &rule, 1, &why);
+
+    acl_user_free(scratch);
+    buf_free(&why);
+    return valid;
+}
+
+/* Returns the rules for sennit's own commands that would get around `rule`. */
+static const char *further_denials(struct bytes rule)
+{
+    return bytes_equal_nocase(rule, "-flushall") || bytes_equal_nocase(rule, "-flushdb")
+               ? " -keyspace|flush -keyspace|drop"
+               : "";
+}
+
+static void deny_renamed(struct users *u)
+{
+    static const char name[] = "rename-command";
+    struct conversion *c = u->c;
+
+    convert_mark(c, name);
+    for (const struct redis_line *l = NULL; (l = convert_next(c, l, name)) != NULL;) {
+        char rule[64];
+        if (l->n != 2) {
+            convert_fail(c, l, "expected a command and its new name");
+            continue;
+        }
+        snprintf(rule, sizeof rule, "-%s", line_text(l, 0));
+        if (!is_valid_rule(c->mem, bytes_of_str(rule))) {
+            convert_warn(c, l, "ignored, because sennit does not have this command");
+            continue;
+        }
+        buf_putf(&u->denials, " %s%s", rule, further_denials(bytes_of_str(rule)));
+        convert_warn(c, l,
+                     "the ACL commands deny %s to every user%s; the admin socket can "
+                     "still run it, and ACL SETUSER can allow it again",
+                     rule + 1, l->args[1].len > 0 ? ", and the new name is dropped" : "");
+    }
+}
+
+/* Returns whether a rule can be dropped without granting anything, because it names a
+ * command or category that sennit does not have. */
+static bool names_unknown_command(struct mem *mem, struct bytes rule)
+{
+    return rule.len > 1 && (rule.at[0] == '+' || rule.at[0] == '-') &&
+           rule.at[rule.len - 1] != ')' && memchr(rule.at, ' ', rule.len) == NULL &&
+           !is_valid_rule(mem, rule);
+}
+
+/* Returns the user that a `user` line defines. */
+static struct acl_user *build_user(struct users *u, const struct redis_line *line)
+{
+    struct conversion *c = u->c;
+    struct acl_user *user = acl_user_new(c->mem, line->args[0]);
+    struct bytes *rules = calloc(3 * (size_t)line->n, sizeof *rules);
+    struct buf why = buf_new(c->mem);
+    uint32_t n = 0, dropped = 0;
+
+    exit_unless_allocated(rules);
+    for (uint32_t i = 0; i < line->n; i++) {
+        struct bytes rule = line->args[i];
+        if (i > 0 && u->all_channels && rule.at[0] == '(') {
+            rules[n++] = BYTES_OF("(allchannels");
+            rule = (struct bytes){rule.at + 1, rule.len - 1};
+        }
+        if (i > 0 && names_unknown_command(c->mem, rule))
+            dropped++;
+        else if (i > 0 && !bytes_equal_nocase(rule, "alldbs"))
+            rules[n++] = rule;
+        if (u->all_channels && (i == 0 || bytes_equal_nocase(rule, "reset")))
+            rules[n++] = BYTES_OF("allchannels");
+    }
+    if (!acl_user_apply(user, rules, n, &why)) {
+        convert_warn(c, line, "%s is disabled, because a rule cannot be translated: %.*s",
+                     line_text(line, 0), (int)why.len, (const char *)why.at);
+        acl_user_free(user);
+        user = acl_user_new(c->mem, line->args[0]);
+    } else if (dropped > 0) {
+        convert_warn(c, line,
+                     "%s: dropped %u rules for commands or categories that sennit does "
+                     "not have",
+                     line_text(line, 0), dropped);
+    }
+    free(rules);
+    buf_free(&why);
+    return user;
+}
+
+/* ---- commands ---- */
+
+/* Appends a space and one argument, quoted for redis-cli if necessary. */
+static void put_argument(struct buf *out, struct bytes word)
+{
+    bool is_plain = word.len > 0;
+
+    for (size_t i = 0; i < word.len; i++)
+        is_plain &= word.at[i] > ' ' && word.at[i] < 0x7f && word.at[i] != '"' &&
+                    word.at[i] != '\'';
+    buf_putf(out, is_plain ? " " : " \"");
+    for (size_t i = 0; i < word.len; i++) {
+        const uint8_t b = word.at[i];
+        if (is_plain || (b >= ' ' && b < 0x7f && b != '"' && b != '\\'))
+            buf_put_u8(out, b);
+        else
+            buf_putf(out, "\\x%02x", b);
+    }
+    if (!is_plain) buf_put_u8(out, '"');
+}
+
+/* Appends the ACL SETUSER command of a user. The denials follow each set of rules. */
+static void put_user(struct users *u, const struct acl_user *user, bool has_password_file)
+{
+    struct buf *out = &u->c->acl_commands, rules = buf_new(u->c->mem);
+    bool in_selector = false;
+
+    buf_putf(out, "ACL SETUSER");
+    put_argument(out, user->name);
+    /* `reset` would change the passwords, which is refused if they come from a file. */
+    buf_putf(out,
+             has_password_file ? " clearselectors resetkeys resetchannels" : " reset");
+    acl_user_describe(user, &rules);
+    for (size_t start = 0, end = 0; end <= rules.len; end++) {
+        if (end < rules.len && rules.at[end] != ' ') continue;
+        struct bytes word = {rules.at + start, end - start};
+        start = end + 1;
+        in_selector |= word.at[0] == '(';
+        const bool closes = in_selector && word.at[word.len - 1] == ')';
+        word.len -= closes;
+        if (has_password_file &&
+            (word.at[0] == '#' || bytes_equal_nocase(word, "nopass")))
+            continue;
+        if (!bytes_equal_nocase(word, "sanitize-payload")) put_argument(out, word);
+        buf_putf(out, "%s", further_denials(word));
+        if (closes || (!in_selector && (end == rules.len || rules.at[start] == '(')))
+            buf_put(out, u->denials.at, u->denials.len);
+        if (closes) buf_put_u8(out, ')');
+        in_selector &= !closes;
+    }
+    buf_put_u8(out, '\n');
+    buf_free(&rules);
+}
+
+/* ---- the password of `default` ---- */
+
+static bool create_secret_file(const char *path, struct bytes content)
+{
+    const int fd = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+
+    if (fd < 0) return false;
+    const bool good = dprintf(fd, "%.*s\n", (int)content.len, (const char *)content.at) >
+                          0 &&
+                      fsync(fd) == 0;
+    const int error = errno;
+    close(fd);
+    if (!good) unlink(path);
+    errno = error;
+    return good;
+}
+
+/* Creates the password file, with a random password if `password` is empty. An existing
+ * file is never changed, but it must have the same password. */
+static void write_password(struct conversion *c, struct bytes password)
+{
+    const char *path = c->options->password_file;
+    char random[65];
+    struct config_error why;
+    struct secret saved;
+
+    for (size_t i = 0; i < 4; i++)
+        snprintf(random + 16 * i, 17, "%016llx", (unsigned long long)entropy_u64());
+    const bool created = create_secret_file(
+        path, password.len > 0 ? password : bytes_of_str(random));
+    if (!created && errno != EEXIST) {
+        convert_fail(c, NULL, "cannot create %s: %s", path, strerror(errno));
+        return;
+    }
+    if (secret_load(path, &saved, &why) &&
+        (password.len == 0 || bytes_equal(secret_bytes(&saved), password)))
+        return;
+    if (created) unlink(path);
+    if (created)
+        convert_fail(c, NULL,
+                     "a password file cannot hold this password: it must be one line of "
+                     "at most %d bytes; change the password",
+                     CONFIG_SECRET_MAX);
+    else
+        convert_fail(
+            c, NULL,
+            "%s exists and does not have the password of Redis; remove the file, "
+            "or choose another file",
+            path);
+}
+
+/* Makes the server require `password`, which is empty if only its hash is known. */
+static void set_password(struct conversion *c, const struct redis_line *line,
+                         struct bytes password)
+{
+    const char *given = c->options->password_file;
+
+    if (given == NULL) {
+        convert_warn(c, line,
+                     "the server does not start until " USUAL_PASSWORD_FILE " has the "
+                     "password of `default`; --write-password FILE creates such a file");
+    } else if (c->errors == 0) {
+        write_password(c, password);
+    }
+    char *absolute = given != NULL ? realpath(given, NULL) : NULL;
+    convert_set(c, "requirepass", "password-file",
+                absolute != NULL ? absolute : USUAL_PASSWORD_FILE);
+    free(absolute);
+}
+
+static bool has_password(const struct acl_user *user, struct bytes password)
+{
+    uint8_t hash[ACL_HASH_BYTES];
+
+    acl_password_hash(password, hash);
+    return acl_user_has_password(user, hash);
+}
+
+/* Returns the text of one of the user's passwords, or nothing if only hashes are known. */
+static struct bytes known_password(const struct acl_user *user,
+                                   const struct redis_line *line,
+                                   struct bytes requirepass)
+{
+    if (has_password(user, requirepass)) return requirepass;
+    for (uint32_t i = line->n - 1; i > 0; i--) {
+        const struct bytes rule = line->args[i];
+        if (rule.at[0] != '>') continue;
+        const struct bytes text = {rule.at + 1, rule.len - 1};
+        if (has_password(user, text)) return text;
+    }
+    return BYTES_OF("");
+}
+
+/* Translates the `user` line of `default`. As in Redis, it overrides `requirepass`. */
+static void convert_default_line(struct users *u, const struct redis_line *line,
+                                 struct bytes requirepass)
+{
+    struct conversion *c = u->c;
+    struct acl_user *user = build_user(u, line);
+    const struct bytes password = known_password(user, line, requirepass);
+
+    c->is_open = user->enabled && user->nopass;
+    if (requirepass.len > 0 && !has_password(user, requirepass)) {
+        convert_mark(c, "requirepass");
+        convert_warn(c, convert_find(c, "requirepass"),
+                     "ignored, as in Redis, because the user `default` is defined");
+    }
+    if (user->enabled && user->n_passwords > 0 && password.len == 0)
+        convert_warn(c, line,
+                     "only a hash of the password of `default` is known; write the "
+                     "password into the password file yourself");
+    if (user->enabled && user->n_passwords > 1)
+        convert_warn(c, line,
+                     "`default` keeps one of its %u passwords; `second-password-file` "
+                     "adds another",
+                     user->n_passwords);
+    if (!c->is_open) set_password(c, line, user->enabled ? password : BYTES_OF(""));
+    if (!user->unrestricted || !user->enabled)
+        convert_warn(c, line,
+                     "`default` has all permissions until you run the ACL commands");
+    put_user(u, user, !c->is_open);
+    acl_user_free(user);
+}
+
+static void convert_default(struct users *u, const struct redis_line *line)
+{
+    struct conversion *c = u->c;
+    const struct redis_line *required = convert_find(c, "requirepass");
+    const struct bytes password = required != NULL ? required->args[0] : BYTES_OF("");
+
+    if (line != NULL) {
+        convert_default_line(u, line, password);
+        return;
+    }
+    c->is_open = password.len == 0;
+    if (!c->is_open) set_password(c, required, password);
+    if (u->denials.len > 0)
+        buf_putf(&c->acl_commands, "ACL SETUSER default%.*s\n", (int)u->denials.len,
+                 (const char *)u->denials.at);
+}
+
+/* Returns whether a `user` line has a valid name that no later line repeats. */
+static bool check_name(struct conversion *c, const struct redis_line *line)
+{
+    const char *wrong = line->n == 0 ? "expected a name" : acl_name_error(line->args[0]);
+
+    for (const struct redis_line *l = line;
+         wrong == NULL && (l = convert_next(c, l, "user")) != NULL;)
+        if (l->n > 0 && bytes_equal(l->args[0], line->args[0]))
+            wrong = "a later line defines the same user, which Redis refuses";
+    if (wrong != NULL) convert_fail(c, line, "%s", wrong);
+    return wrong == NULL;
+}
+
+void convert_users(struct conversion *c)
+{
+    const struct redis_line *channels = convert_find(c, "acl-pubsub-default");
+    const struct redis_line *default_line = NULL;
+    struct users u = {
+        c, channels != NULL && bytes_equal_nocase(channels->args[0], "allchannels"),
+        buf_new(c->mem)};
+    uint32_t n = 0;
+
+    convert_mark(c, "user");
+    convert_mark(c, "acl-pubsub-default");
+    deny_renamed(&u);
+    for (const struct redis_line *l = NULL; (l = convert_next(c, l, "user")) != NULL;) {
+        if (++n > META_USERS_MAX) {
+            convert_fail(c, l, "too many users: at most %d", META_USERS_MAX);
+            break;
+        }
+        if (!check_name(c, l)) continue;
+        if (bytes_equal(l->args[0], BYTES_OF("default"))) {
+            default_line = l;
+            continue;
+        }
+        struct acl_user *user = build_user(&u, l);
+        if (user->enabled && user->nopass) c->nopass_user = l;
+        if (user->n_passwords > 0) c->has_hashes = true;
+        put_user(&u, user, false);
+        acl_user_free(user);
+    }
+    /* This command is last, because it can take away the permission to run the others. */
+    convert_default(&u, default_line);
+    buf_free(&u.denials);
+}

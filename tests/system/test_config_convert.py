@@ -1,0 +1,319 @@
+# SPDX-License-Identifier: Apache-2.0
+"""`sennit config convert` translates every directive of real servers, and never opens access."""
+import os
+import re
+import subprocess
+
+import pytest
+
+from certs import Authority
+from cluster import SENNIT, free_port, run
+from redis_servers import ALL, DEBIAN, Redis, program_of
+from wire import Conn, table
+
+
+@pytest.fixture(autouse=True)
+def in_tmp_path(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def write(path, text):
+    with open(path, "wb") as f:
+        f.write(text if isinstance(text, bytes) else text.encode())
+
+
+def convert(text, *args, code=0):
+    write("redis.conf", text)
+    done = run("config", "convert", "redis.conf", *args)
+    assert done.returncode == code, done.stderr
+    assert code == 0 or done.stdout == ""
+    return done
+
+
+def settings(done):
+    return dict(re.findall(r"(?m)^([a-z-]+) = (.*)$", done.stdout))
+
+
+def commands(done):
+    return re.findall(r"(?m)^#> (.*)$", done.stdout)
+
+
+def assert_valid(done):
+    write("sennit.conf", done.stdout)
+    checked = run("config", "check", "sennit.conf")
+    assert checked.returncode == 0, checked.stderr
+
+
+class Converted:
+    """A server that runs with a translated file, on loopback, after the printed commands."""
+
+    def __init__(self, done):
+        assert_valid(done)
+        self.port = free_port()
+        self.commands = commands(done)
+        self.process = subprocess.Popen(
+            [SENNIT, "server", "--config", "sennit.conf", "--data", "data", "--http", "off",
+             "--client", f"127.0.0.1:{self.port}", "--peer", f"127.0.0.1:{free_port()}"])
+
+    def admin(self, *lines):
+        return subprocess.run(["redis-cli", "-s", "data/admin.sock"], input="\n".join(lines),
+                              capture_output=True, text=True, timeout=30).stdout.split("\n")[:-1]
+
+    def __enter__(self):
+        try:
+            assert run("cluster", "wait", "--server", "data/admin.sock").returncode == 0
+            assert self.admin(*self.commands) == ["OK"] * len(self.commands)
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *_):
+        self.process.kill()
+        self.process.wait(10)
+
+
+def stock_file(release):
+    root = os.path.dirname(os.path.dirname(program_of(release)))
+    path = "/etc/redis/redis.conf" if release == DEBIAN else f"{root}/etc/redis.conf"
+    if not os.access(path, os.R_OK):
+        pytest.skip(f"cannot read {path}")
+    with open(path) as f:
+        return f.read()
+
+
+def assert_every_directive_is_reported(text, done):
+    assert "unknown directive" not in done.stderr
+    comments = set(re.split(r"[\s:]+", " ".join(re.findall(r"(?m)^#.*", done.stdout))))
+    assert set(re.findall(r"(?m)^[a-z][\w-]+", text)) - comments == set()
+
+
+@pytest.mark.long_except(DEBIAN, "redis-8.8")
+@pytest.mark.parametrize("release", ALL[:-1])
+def test_stock_files(release):
+    text = stock_file(release)
+    done = convert(text)
+    assert_every_directive_is_reported(text, done)
+    assert settings(done)["client"] == "127.0.0.1:6379"
+    with Converted(done) as server, Conn(server.port) as c:
+        assert table(c("KEYSPACE", "INFO", "default"))["mode"] == b"primary"
+        assert c("SET", "a", 1) == "OK"
+
+    examples = set(re.findall(r"(?m)^# ?([a-z][a-z0-9]*(?:[-_][a-z0-9]+)+) \S+(?: \S+)?$", text))
+    assert len(examples) > 50
+    errors = run("config", "check", *[f"--{name}=x" for name in examples]).stderr
+    assert not re.search(r"unknown flag '[^']*'( \(did you mean|;)", errors)
+
+
+@pytest.mark.parametrize("release", ALL)
+def test_every_directive_of_a_real_server_is_known(release):
+    with Redis(release) as redis:
+        values = table(redis.ask("CONFIG", "GET", "*"))
+        text = "".join(f'{name} "{value.decode()}"\n' for name, value in values.items())
+        done = convert(text)
+        assert_every_directive_is_reported(text, done)
+        assert_valid(done)
+    assert len(values) > 150
+
+
+def test_syntax_units_and_repeated_directives():
+    done = convert("""
+        MAXMEMORY 1G
+        maxclients 5
+        \tmaxclients\t"\\x37\\x37"
+        proto-max-bulk-len 2MB
+        client-query-buffer-limit 2m
+        maxmemory-clients 10%
+        lua-time-limit 1500
+        loglevel 'WARNING'
+        slowlog-max-len 1000000
+        slowlog-log-slower-than -1
+        notify-keyspace-events KEAo
+        client-output-buffer-limit normal 1k 1kb 3
+        client-output-buffer-limit "pubsub 2g 0 0"
+        slave-announce-ip 192.0.2.1
+        min-slaves-to-write 1
+        appendonly yes
+        appendfsync always
+        timeout 5
+        timeout 0
+        slaveof 192.0.2.2 6379
+        maxmemry 1gb
+        """)
+    assert_valid(done)
+    assert settings(done) == {
+        "client": "127.0.0.1:6379", "advertise-client": "192.0.2.1:6379", "memory": "1000000000",
+        "maxclients": "77", "proto-max-bulk-len": "2mb", "client-query-buffer-limit": "2000000",
+        "maxmemory-clients": "10%", "busy-reply-threshold": "1500ms", "log-level": "warn",
+        "slowlog-max-len": "10000", "slowlog-log-slower-than": "-1",
+        "notify-keyspace-events": "KEA", "disconnect-on-outage": "yes",
+        "client-output-buffer-limit":
+            '"normal 1000 1024 3 slave 268435456 67108864 60 pubsub 2000000000 0 0"'}
+    assert commands(done) == [
+        "KEYSPACE ALTER default MODE primary READ leader DURABILITY fsync ACK 1 REPLICAS 3"]
+    assert set(re.findall(r"redis.conf:\d+: ([\w-]+)", done.stderr)) == {
+        "slowlog-max-len", "notify-keyspace-events", "min-slaves-to-write", "slaveof", "maxmemry"}
+
+
+def test_a_cache_evicts_only_with_a_limit():
+    assert "maxmemory-policy" not in settings(convert("maxmemory-policy allkeys-lfu"))
+    with Converted(convert("maxmemory-policy allkeys-lfu\nmaxmemory 10mb")) as server:
+        with Conn(server.port) as c:
+            info = table(c("KEYSPACE", "INFO", "default"))
+            assert (info["evict"], int(info["maxmemory"])) == (b"lfu", 10 << 20)
+
+
+@pytest.mark.parametrize("save", [
+    lambda t: t.replace("\n", "\r\n").encode(), lambda t: t.encode("utf-8-sig"),
+    lambda t: t.encode("utf-16"), lambda t: t.rstrip().encode(),
+    lambda t: t.replace(" ", "\t").replace("\n", " \n").encode()])
+def test_the_way_a_file_is_saved_does_not_matter(save):
+    text = "requirepass sésame\n# note\n\nport 7000\nuser app on >a ~* +@all\n"
+    clean = convert(text, "--write-password", "password")
+    assert convert(save(text), "--write-password", "password").stdout == clean.stdout
+    with open("password") as f:
+        assert f.read() == "sésame\n"
+
+
+def test_includes():
+    os.makedirs("base/conf.d")
+    write("base/conf.d/1.conf", "port 1\nmaxclients 3")
+    write("base/conf.d/2.conf", "port 2\nmaxclients 4")
+    done = convert("port 3\ndir base\ninclude conf.d/*.conf\nmaxclients 5")
+    assert [settings(done)[name] for name in ("client", "maxclients", "data")] == [
+        "127.0.0.1:2", "5", "base/sennit-data"]
+    assert "# base/conf.d/2.conf:1: port" in done.stdout
+
+
+@pytest.mark.parametrize("text,error", [
+    ("include redis.conf\n" * 9, "redis.conf:1: include: files are nested too deeply"),
+    ("include missing", "cannot read missing: No such file"),
+    ("include /dev/zero", "at most 8 MB"),
+    ("hz 1\n" * 10001, "redis.conf:10001: too many directives"),
+    ('\nrequirepass "hunter2', "redis.conf:2: unbalanced quotes"),
+    ("requirepass=hunter2", "must be `name value`"),
+    ("hunter2", "must be `name value`"),
+    ("requirepass hunter2 # note", "requirepass: expected one argument"),
+    ("memory = 1gb", "must be `name value`"),
+    ("port 70000", "port: the value must be a number from 0 to 65535"),
+    ("maxmemory 1.5gb", "maxmemory: a size must be a whole number"),
+    ("maxmemory 99999999999999gb", "maxmemory: a size must be a whole number"),
+    ("protected-mode maybe", "must be yes or no"),
+    ('dir .\ntls-port 1\ntls-cert-file "a\\ninsecure = yes"', "must be UTF-8 text on one line"),
+    ("user a\nuser a", "a later line defines the same user"),
+    ("user a\naclfile users.acl", "Redis refuses an ACL file together with `user` lines"),
+    (b"REDIS0010\0", "is not text")], ids=lambda value: str(value)[:30])
+def test_bad_files_are_refused(text, error):
+    stderr = convert(text, code=2).stderr
+    assert error in stderr and "hunter2" not in stderr
+
+
+@pytest.mark.parametrize("text,client,insecure,warning", [
+    ("", "127.0.0.1:6379", None, "listens only on loopback"),
+    ("bind 192.0.2.1", "127.0.0.1:6379", None, "listens only on loopback"),
+    ("bind 127.0.0.1 192.0.2.1\nprotected-mode no", "192.0.2.1:6379", "yes", "without a password"),
+    ("bind 192.0.2.1\nprotected-mode no\nrequirepass a", "192.0.2.1:6379", None, ""),
+    ("bind 192.0.2.1\nprotected-mode no\nuser default off", "192.0.2.1:6379", None, ""),
+    ("bind ::1\nport 60000", "[::1]:60000", None, ""),
+    ("port 0\nunixsocket /run/redis.sock", "127.0.0.1:6379", None, "every local user")])
+def test_the_server_is_no_more_exposed_than_redis(text, client, insecure, warning):
+    done = convert(text, "--write-password", "password")
+    assert_valid(done)
+    found = settings(done)
+    assert (found["client"], found.get("insecure")) == (client, insecure)
+    assert warning in done.stderr
+    if client.startswith("192"):
+        assert (found["peer"], found["http"]) == ("127.0.0.1:16379", "127.0.0.1:8379")
+
+
+def test_passwords_are_never_printed():
+    text = ("requirepass 'hunter2 #1'\nmasterauth hunter2\nuser app on >hunter2\n"
+            "user bad on hunter2\nrename-command CONFIG hunter2\n"
+            "tls-port 1\ntls-key-file-pass hunter2\n")
+    done = convert(text)
+    assert "hunter2" not in done.stdout + done.stderr
+    assert settings(done)["password-file"] == "/etc/sennit/password"
+    assert "--write-password" in done.stderr and os.listdir() == ["redis.conf"]
+
+    convert(text, "--write-password", "password")
+    assert os.stat("password").st_mode & 0o777 == 0o600
+    assert "exists" in convert("requirepass other", "--write-password", "password", code=2).stderr
+    with open("password") as f:
+        assert f.read() == "hunter2 #1\n"
+    assert "one line" in convert('requirepass "a\\nb"', "--write-password", "p2", code=2).stderr
+    assert not os.path.exists("p2")
+
+
+def verdicts(port):
+    """Returns whether each login and each command succeeds."""
+    found = []
+    for user, password in (("default", "new"), ("default", "old"), ("app", "a b"), ("app", "gone"),
+                           ("ops", "o"), ("off", "x")):
+        with Conn(port) as c:
+            found += [not hasattr(c(*command), "code") for command in (
+                ("GET", "a"), ("AUTH", user, password), ("GET", "app:1"), ("SET", "app:1", 1),
+                ("GET", "it's"), ("SET", "log:1", 1), ("GET", "log:1"), ("KEYS", "*"),
+                ("FLUSHALL",), ("PUBLISH", "news", 1), ("PUBLISH", "other", 1))]
+    return found
+
+
+def test_users_have_the_same_permissions_as_in_redis():
+    text = r"""
+        requirepass old
+        acl-pubsub-default allchannels
+        rename-command FLUSHALL ""
+        rename-command keys secret
+        user default on >new ~* +@all -set
+        user app on ">a b" >gone <gone ~app:* "~it's" +@read +@write (%W~log:* +@all)
+        user ops on >o ~* resetchannels &news +@all
+        user off off >x ~* +@all
+        """
+    done = convert(text, "--write-password", "password")
+    assert convert(text, "--commands").stdout.splitlines() == commands(done)
+    with Redis(DEBIAN, "--include", os.path.abspath("redis.conf")) as redis:
+        expected = verdicts(redis.port)
+    with Converted(done) as server:
+        assert verdicts(server.port) == expected
+        assert "no permissions" in server.admin("ACL DRYRUN ops KEYSPACE FLUSH default")[0]
+    assert 10 < sum(expected) < len(expected) - 10
+
+
+@pytest.mark.parametrize("release", ["redis-6.2", "redis-8.8", "valkey-9.1"])
+def test_an_acl_file_that_a_real_server_has_saved(release):
+    write("users.acl", "")
+    with Redis(release, "--aclfile", os.path.abspath("users.acl")) as redis, redis.conn() as c:
+        assert c("ACL", "SETUSER", "app", "on", ">a", '~"a*', "+@all", "-debug") == "OK"
+        if release != "redis-6.2":
+            assert c("ACL", "SETUSER", "app", "(~b* +get)") == "OK"
+        has_databases = c("ACL", "SETUSER", "one", "on", ">a", "~*", "+@all", "db=1") == "OK"
+        assert c("ACL", "SETUSER", "default", ">d") == "OK" and c("ACL", "SAVE") == "OK"
+    done = convert("aclfile users.acl", "--write-password", "password")
+    assert "only a hash of the password of `default` is known" in done.stderr
+    assert ("one is disabled" in done.stderr) == has_databases == (release == "valkey-9.1")
+    with Converted(done) as server, Conn(server.port) as c:
+        assert c("GET", "a").code == "NOAUTH"
+        assert c("AUTH", "one", "a").code == "WRONGPASS"
+        assert (c("AUTH", "app", "a"), c("GET", '"a1')) == ("OK", None)
+        assert c("GET", "c").code == "NOPERM"
+
+
+def test_tls():
+    authority = Authority("certs")
+    issued = authority.issue("redis", hosts=("127.0.0.1",))
+    text = (f"bind 127.0.0.1\ntls-cert-file {issued.cert}\ntls-key-file {issued.key}\n"
+            f"tls-ca-cert-file {authority.root.cert}\ntls-protocols 'TLSv1.1 TLSv1.3'\n")
+    assert not any(name.startswith("tls") for name in settings(convert(text)))
+    done = convert(text + "tls-port 6380")
+    assert_valid(done)
+    assert [settings(done)[name] for name in (
+        "client", "tls-clients", "tls-auth-clients", "tls-protocols")] == [
+        "127.0.0.1:6380", "require", "yes", "TLSv1.3"]
+    assert "plain text port 6379 is dropped" in done.stderr
+
+
+def test_a_server_names_this_command():
+    write("redis.conf", "# Redis\nport 6379\nrequirepass hunter2=x\nmaxclients 10\n")
+    for args in (["--config", "redis.conf"], ["redis.conf"]):
+        done = run("server", *args)
+        line, = done.stderr.splitlines()
+        assert done.returncode == 2 and "`sennit config convert" in line

@@ -21,7 +21,8 @@ struct command {
 
 static const struct command commands[] = {
     {"server", "run a server", command_server},
-    {"config", "check a server's configuration, or print a sample file", command_config},
+    {"config", "check a config file, print a sample, or translate a redis.conf",
+     command_config},
     {"cert", "create or show TLS certificates", command_cert},
     {"up", "run a local cluster in the foreground", command_up},
     {"status", "show the health of a cluster, its servers and its keyspaces",
@@ -35,6 +36,7 @@ static const struct command commands[] = {
      command_backup},
     {"restore", "restore a backup into a running cluster", command_restore},
     {"import", "import an RDB file, or migrate from a running Redis", command_import},
+    {"export", "write the data to an RDB file for Redis or Valkey", command_export},
     {"bench", "measure the throughput and latency of sennit or Redis", command_bench},
 };
 enum { COMMANDS = sizeof commands / sizeof commands[0] };

@@ -15,7 +15,7 @@ int cli_main(int argc, const char *const *argv);
 
 /* Runs `sennit server`, which is one server in the foreground. */
 int command_server(int n, const char *const *args);
-/* Runs `sennit config`, which checks a configuration or prints a sample file. */
+/* Runs `sennit config`, which checks, prints or translates a config file. */
 int command_config(int n, const char *const *args);
 /* Runs `sennit cert`, which creates and shows certificates. */
 int command_cert(int n, const char *const *args);
@@ -39,6 +39,8 @@ int command_backup(int n, const char *const *args);
 int command_restore(int n, const char *const *args);
 /* Runs `sennit import`, which imports an RDB file or a running Redis server. */
 int command_import(int n, const char *const *args);
+/* Runs `sennit export`, which writes an RDB file. */
+int command_export(int n, const char *const *args);
 /* Runs `sennit bench`, the load generator. */
 int command_bench(int n, const char *const *args);
 

@@ -6,6 +6,8 @@
  * taken before the first is read (see holds.h), so losing any of their leaders restarts
  * the whole set. MODE multi and MODE paxos shards are backed up one at a time, and a
  * failure restarts only that shard. */
+#include "cli/backup/backup.h"
+
 #include <stdio.h>
 #include <string.h>
 #include <unistd.h>
@@ -48,6 +50,7 @@ struct options {
     const char *dir;
     struct words keyspaces; /* The --keyspace names. Empty means all keyspaces. */
     bool verify, json, without_users;
+    bool is_temporary; /* The backup is for backup_take(). */
 };
 
 struct run {
@@ -594,12 +597,38 @@ static int take(struct run *r)
     r->from = &r->link;
     r->progress = progress_begin("backed up", 0, 0);
     if (take_all(r)) {
+        if (r->opts->is_temporary) return 0;
         /* The backup is complete even if this fails. Older servers lack the command. */
         (void)link_call(&r->link, 2, (const char *const[]){"BACKUP", "DONE"});
         return print_result(r, "backed up");
     }
     backup_dir_discard(&r->dir, &r->manifest);
+    if (r->opts->is_temporary) return 1;
     return problem("no backup was made; the partial files were removed");
+}
+
+static int run_with(const struct options *opts)
+{
+    static struct run run;
+
+    run.opts = opts;
+    run.mem = memory_new(0);
+    run.dir.fd = -1;
+    run.now = run.manifest = manifest_new(&run.mem);
+    const int code = opts->verify ? verify(&run) : take(&run);
+    link_close(&run.link);
+    backup_dir_close(&run.dir);
+    manifest_free(&run.now);
+    manifest_free(&run.manifest);
+    return code;
+}
+
+bool backup_take(const struct target *target, const char *dir)
+{
+    const struct options opts = {
+        .target = *target, .dir = dir, .without_users = true, .is_temporary = true};
+
+    return run_with(&opts) == 0;
 }
 
 /* ---- the command line ---- */
@@ -628,7 +657,6 @@ static int read_options(struct options *w, int n, const char *const *args)
 
 int command_backup(int n, const char *const *args)
 {
-    static struct run run;
     struct options opts = {.target = target_default()};
 
     if (wants_help(n, args)) {
@@ -638,14 +666,5 @@ int command_backup(int n, const char *const *args)
     const int wrong = read_options(&opts, n, args);
     if (wrong != 0) return wrong;
 
-    run.opts = &opts;
-    run.mem = memory_new(0);
-    run.dir.fd = -1;
-    run.now = run.manifest = manifest_new(&run.mem);
-    const int code = opts.verify ? verify(&run) : take(&run);
-    link_close(&run.link);
-    backup_dir_close(&run.dir);
-    manifest_free(&run.now);
-    manifest_free(&run.manifest);
-    return code;
+    return run_with(&opts);
 }

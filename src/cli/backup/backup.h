@@ -1,0 +1,10 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Lets other commands take a backup as `sennit backup` does. */
+#pragma once
+
+#include "cli/cli.h"
+
+/* Backs up all keyspaces and the functions, but not the users, to the empty directory
+ * `dir`. Shows the progress, but prints no result, and does not count as a backup in the
+ * server's metrics. On failure, prints the error and returns false. */
+MUST_USE bool backup_take(const struct target *target, const char *dir);

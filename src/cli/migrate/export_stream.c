@@ -1,0 +1,148 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Joins the parts of a stream. See export_stream.h. */
+#include "cli/migrate/export_stream.h"
+
+#include "data/rdb/stream_dump.h"
+
+enum {
+    TIME_BYTES = 8,
+    /* The last ID, the first ID, the greatest deleted ID and the entries added. */
+    COUNTER_LENGTHS = 2 + 2 + 2 + 1,
+    GROUP_LENGTHS = 2 + 1, /* The last ID and the entries read. */
+};
+
+static void copy_lengths(struct export_input *in, unsigned n, struct buf *out)
+{
+    while (n-- > 0) {
+        const uint64_t v = export_input_length(in);
+        if (out != NULL) dump_put_length(out, v);
+    }
+}
+
+/* Reads a name. Returns false if `is_open` is set and the name is `*current`. Otherwise
+ * makes it the current name and returns true. */
+static bool read_new_name(struct export_stream *s, struct export_input *in,
+                          struct buf *current, bool is_open)
+{
+    const uint64_t len = export_input_length(in);
+
+    if (len > in->left) export_input_reject(in);
+    if (in->failed) return false;
+    s->name.len = 0;
+    export_input_read(in, buf_extend(&s->name, len), len);
+    if (is_open && bytes_equal(buf_bytes(&s->name), buf_bytes(current))) return false;
+    current->len = 0;
+    buf_put(current, s->name.at, s->name.len);
+    return true;
+}
+
+static void put_name(struct export_file *out, const struct buf *name)
+{
+    dump_put_length(&out->buffer, name->len);
+    export_file_put(out, buf_bytes(name));
+}
+
+static void end_entries(struct export_stream *s)
+{
+    if (s->has_groups) return;
+    export_file_end_count(s->out, &s->nodes);
+    dump_put_length(&s->out->buffer, s->entries);
+    export_file_put(s->out, buf_bytes(&s->counters));
+    s->groups = export_file_begin_count(s->out);
+    s->has_groups = true;
+}
+
+static void end_consumer(struct export_stream *s)
+{
+    if (s->in_consumer) export_file_end_count(s->consumer_file, &s->owned);
+    s->in_consumer = false;
+}
+
+static void end_group(struct export_stream *s)
+{
+    if (!s->in_group) return;
+    end_consumer(s);
+    export_file_end_count(s->out, &s->pending);
+    dump_put_length(&s->out->buffer, s->consumers);
+    export_file_move(s->consumer_file, s->out);
+    s->in_group = false;
+}
+
+static void add_consumer(struct export_stream *s, struct export_input *in)
+{
+    struct export_file *out = s->consumer_file;
+    const bool is_new = read_new_name(s, in, &s->consumer, s->in_consumer);
+
+    if (is_new) {
+        end_consumer(s);
+        put_name(out, &s->consumer);
+    }
+    export_input_copy(in, TIME_BYTES, is_new ? out : NULL);
+    if (s->reads_active)
+        export_input_copy(in, TIME_BYTES, is_new && s->writes_active ? out : NULL);
+    if (is_new) {
+        s->owned = export_file_begin_count(out);
+        s->consumers++;
+        s->in_consumer = true;
+    }
+    for (uint64_t n = export_input_length(in); n > 0 && !in->failed; n--, s->owned.n++)
+        export_input_copy(in, STREAM_RAW_ID, out);
+}
+
+static void add_group(struct export_stream *s, struct export_input *in)
+{
+    const bool is_new = read_new_name(s, in, &s->group, s->in_group);
+
+    end_entries(s);
+    if (is_new) {
+        end_group(s);
+        put_name(s->out, &s->group);
+    }
+    copy_lengths(in, GROUP_LENGTHS, is_new ? &s->out->buffer : NULL);
+    if (is_new) {
+        s->pending = export_file_begin_count(s->out);
+        s->groups.n++;
+        s->consumers = 0;
+        s->in_group = true;
+    }
+    for (uint64_t n = export_input_length(in); n > 0 && !in->failed;
+         n--, s->pending.n++) {
+        export_input_copy(in, STREAM_RAW_ID + TIME_BYTES, s->out);
+        copy_lengths(in, 1, &s->out->buffer);
+    }
+    for (uint64_t n = export_input_length(in); n > 0 && !in->failed; n--)
+        add_consumer(s, in);
+}
+
+void export_stream_begin(struct export_stream *s)
+{
+    s->counters = s->group = s->consumer = s->name = buf_new(s->out->buffer.mem);
+    s->nodes = export_file_begin_count(s->out);
+}
+
+void export_stream_part(struct export_stream *s, struct export_input *in)
+{
+    uint64_t n = export_input_length(in);
+
+    if (n > 0 && s->has_groups) export_input_reject(in);
+    for (; n > 0 && !in->failed; n--, s->nodes.n++) {
+        export_input_string(in, s->out);
+        export_input_string(in, s->out);
+    }
+    s->entries += export_input_length(in);
+    s->counters.len = 0;
+    copy_lengths(in, COUNTER_LENGTHS, &s->counters);
+    for (n = export_input_length(in); n > 0 && !in->failed; n--)
+        add_group(s, in);
+}
+
+void export_stream_end(struct export_stream *s)
+{
+    end_entries(s);
+    end_group(s);
+    export_file_end_count(s->out, &s->groups);
+    buf_free(&s->counters);
+    buf_free(&s->group);
+    buf_free(&s->consumer);
+    buf_free(&s->name);
+}

@@ -1,0 +1,31 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Joins the parts of a backed-up stream (data/rdb/stream_dump.h) into one RDB value.
+ *
+ * A part may continue the last group and the last consumer of the previous part. RDB has
+ * all pending entries of a group before the group's consumers, so the consumers wait in a
+ * second file until their group is complete. */
+#pragma once
+
+#include "cli/migrate/export_input.h"
+
+struct export_stream {
+    struct export_file *out, *consumer_file;
+    /* The parts have the consumers' active times, and the output has them. */
+    bool reads_active, writes_active;
+    /* The entries are complete, a group is open, and a consumer of that group is open. */
+    bool has_groups, in_group, in_consumer;
+    uint64_t entries;
+    struct buf counters; /* The stream's IDs and counters, which every part repeats. */
+    struct buf group, consumer,
+        name; /* The open group and consumer; the last name read. */
+    struct export_count nodes, groups, pending, owned;
+    uint64_t consumers;
+};
+
+/* Starts a value. The caller must first set the files and the two active flags, and zero
+ * the other fields. */
+void export_stream_begin(struct export_stream *s);
+/* Adds a part, whose first byte has been read. */
+void export_stream_part(struct export_stream *s, struct export_input *in);
+/* Completes the value and frees the buffers. */
+void export_stream_end(struct export_stream *s);

@@ -165,10 +165,10 @@ static void limit_wait_at_site(struct server *s, struct request *r)
     heap_set(&s->route->timers, &r->timer, end_ns);
 }
 
-/* Returns the refusal that ends a write's wait for eviction after half the request timeout,
- * and otherwise `refusal`. A server that forwarded the write thus receives OOM before its
- * own timeout expires. */
-static enum shard_refusal limit_eviction_wait(struct server *s, struct request *r,
+/* Returns SHARD_OVER_LIMIT if a write has waited for eviction for half the request timeout
+ * while the shard admitted no write, and otherwise `refusal`. A write that only waits for
+ * its turn is treated like a throttled one, and does not time out. */
+static enum shard_refusal limit_eviction_wait(struct server *s, const struct request *r,
                                               enum shard_refusal refusal)
 {
     if (refusal != SHARD_EVICTING) return refusal;
@@ -177,7 +177,6 @@ static enum shard_refusal limit_eviction_wait(struct server *s, struct request *
     const uint64_t began_ns = since.ns > r->born.ns ? since.ns : r->born.ns;
 
     if (!r->throttled) keyspace_stats_of_group(s, r->group)->shards.evict_waits++;
-    r->throttled = true;
     return since.ns != 0 && s->now.ns > began_ns + server_request_timeout_ns(s) / 2
                ? SHARD_OVER_LIMIT
                : refusal;
@@ -190,7 +189,8 @@ static bool is_refused(struct server *s, struct request *r, enum shard_refusal r
     refusal = limit_eviction_wait(s, r, refusal);
     if (refusal == SHARD_OVER_LIMIT || refusal == SHARD_VALUE_OVER_LIMIT)
         keyspace_stats_of_group(s, r->group)->shards.evict_refusals++;
-    const bool throttled = refusal == SHARD_THROTTLED || refusal == SHARD_AWAITS_MEMORY;
+    const bool throttled = refusal == SHARD_THROTTLED || refusal == SHARD_AWAITS_MEMORY ||
+                           refusal == SHARD_EVICTING;
     const enum error_code o = throttled ? throttle_wait(s, r, refusal)
                                         : request_refusal_error(s, refusal);
 

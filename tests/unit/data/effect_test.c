@@ -150,7 +150,7 @@ static void what_cannot_be_is_refused(void **state)
     malformed("\0\0\0", 3);                          /* Kind 0. */
     malformed("\77\0\0", 3);                         /* Unknown kind. */
     malformed("\5\1\0", 3);                          /* CLEAR with EFFECT_CREATED. */
-    malformed("\5\200\0", 3);                        /* CLEAR with EFFECT_ORDERED. */
+    malformed("\5\202\0", 3);                        /* Evicted and expired. */
     malformed("\5\40\0", 3);                         /* CLEAR with EFFECT_ENDED. */
     malformed("\5\12\0", 3);                         /* Both ABSENT and EXPIRED. */
     malformed("\4\10\1k\0\0\0\0\0\0\0\0", 12);       /* DEADLINE with EFFECT_ABSENT. */

@@ -44,9 +44,7 @@ static void keyspaces_come_change_and_go(void **state)
     assert_reply(&w, "KEYSPACE CREATE cart MODE raft SHARDS 4 REPLICAS 5", ":2\r\n");
     assert_reply(&w, "KEYSPACE LIST", "*2\r\n$7\r\ndefault\r\n$4\r\ncart\r\n");
     assert_reply(&w, "KEYSPACE ALTER cart READ any MAXLAG 100", ":2\r\n");
-    assert_reply(&w, "KEYSPACE ALTER cart MAXMEMORY 1gb",
-                 "-BADPOLICY MAXMEMORY and EVICT are not available until all servers run "
-                 "a version that supports them\r\n");
+    assert_reply(&w, "KEYSPACE ALTER cart MAXMEMORY 1gb", ":2\r\n");
     assert_reply(&w, "KEYSPACE ALTER cart READ any", ":2\r\n");
     const struct meta_keyspace *k = meta_keyspace_named(&w.meta, BYTES_OF("cart"));
     assert_int_equal(k->policy.read, READ_ANY);

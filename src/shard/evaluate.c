@@ -334,7 +334,7 @@ static bool run_in_mirror(struct shard *s, const struct shard_request *q,
         shard_reply_error(s, reply, refusal, NULL);
         return false;
     }
-    if (!run_commands(s, q, reply, may_write_now && q->imports == s->limit.mirror))
+    if (!run_commands(s, q, reply, may_write_now && (q->imports || !s->limit.mirror)))
         return false;
     if (s->view.entry_bytes(s) != before) mirror_note_effects(s, q);
     return true;

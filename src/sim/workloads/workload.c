@@ -113,8 +113,10 @@ static void replied(void *ctx, struct bytes reply)
     check(m->waits);
     /* A repeated KEYSPACE CREATE finds that an earlier attempt has succeeded. */
     if (says_keyspace_exists(reply)) reply = BYTES_OF("+OK\r\n");
-    const bool is_denial = reply_begins(reply, "-ERR ACL failure in script");
-    if ((reply_begins(reply, "-ERR") && !is_denial) ||
+    const char *expected = m->run->world->plan->workload->expected_error;
+    const bool is_expected = reply_begins(reply, "-ERR ACL failure in script") ||
+                             (expected != NULL && reply_begins(reply, expected));
+    if ((reply_begins(reply, "-ERR") && !is_expected) ||
         reply_begins(reply, "-WRONGTYPE") || reply_begins(reply, "-NOGROUP"))
         world_fail(m->run->world, "workload client %u received an unexpected error: %.*s",
                    m->number, (int)reply.len - 2, (const char *)reply.at);

@@ -61,6 +61,8 @@ struct workload {
      * outstanding. */
     bool open_loop;
     bool owns_keyspace; /* The basic clients do not use the keyspace "own". */
+    /* The beginning of an error with the code ERR that does not fail the run, or NULL. */
+    const char *expected_error;
     const char *stuck;  /* The failure message if the workload does not finish. */
 };
 
@@ -109,6 +111,8 @@ extern const struct workload workload_halted_member;
 extern const struct workload workload_flipped_bytes;
 /* Tests eviction. See eviction.c. */
 extern const struct workload workload_eviction;
+/* Tests a live migration. See mirror.c. */
+extern const struct workload workload_mirror;
 /* Tests numbered databases. See databases.c. */
 extern const struct workload workload_databases;
 /* Tests commands that keep a server busy. See heavy.c. */

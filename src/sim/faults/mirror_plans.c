@@ -1,0 +1,23 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The plan for a live migration. See workloads/mirror.c. The rows of `faults` have the same
+ * columns as in plan.c. */
+#include "sim/faults/plan.h"
+#include "sim/workloads/workload.h"
+
+/* clang-format off */
+static const struct plan plans[] = {
+    {
+        .name = "mirror",
+        .about = "two imports write to a mirror that is then promoted: kills, power cuts "
+                 "and cut links",
+        .machines = 3, .shards = 1, .faults_ms = 10000, .workload = &workload_mirror,
+        .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_KILL, 1, 3, 50, 2000, 0, 0}, {FAULT_POWER, 0, 2, 50, 2000, 0, 0},
+            {FAULT_CUT_BOTH, 1, 3, 500, 3000, 0, 0}, {FAULT_BREAK, 0, 3, 0, 0, 0, 0},
+        },
+        .marks = {MARK_open, MARK_kills}, .n_marks = 2,
+    },
+};
+/* clang-format on */
+const struct plan_table mirror_plans = PLAN_TABLE(plans);

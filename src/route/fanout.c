@@ -22,6 +22,8 @@
  * The shards leave out the keys that the client's user may not access. DBSIZE reveals no
  * names, and counts all keys.
  *
+ * MIRROR WRITTEN and MIRROR RESET work like a DBSIZE of one keyspace.
+ *
  * A flush continues if its client disconnects. The other commands stop. */
 #include <stdio.h>
 

@@ -294,10 +294,7 @@ static bool open_mirror(struct follow *f, struct source *s,
     uint32_t n;
     struct source_master *masters = source_masters(s, info, &n);
 
-    if (masters == NULL) {
-        problem("%s", s->error);
-        return false;
-    }
+    if (masters == NULL) return source_report(s);
     const struct source_master *own = masters;
     while (!own->is_source)
         own++;
@@ -320,7 +317,7 @@ static bool prepare(struct follow *f)
                 source_inspect(&source, &info);
 
     if (!good) {
-        problem("%s", source.error);
+        source_report(&source);
     } else if (f->options->action == IMPORT_FOLLOW) {
         good = open_mirror(f, &source, &info);
     } else {

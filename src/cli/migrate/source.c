@@ -22,6 +22,12 @@ bool source_fail(struct source *s, const char *what, struct bytes text)
     return false;
 }
 
+bool source_report(const struct source *s)
+{
+    fprintf(stderr, "sennit: %s\n", s->error);
+    return false;
+}
+
 bool source_lose(struct source *s)
 {
     char text[2 * sizeof s->client.error];

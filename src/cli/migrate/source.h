@@ -3,7 +3,7 @@
  * the source, reads its replication state, and checks that it can be imported.
  *
  * On failure, functions return false or NULL and set `error`, in which any text from the
- * server is escaped. They print nothing. */
+ * server is escaped. Only source_report() prints it. */
 #pragma once
 
 #include "cli/migrate/apply.h"
@@ -50,6 +50,8 @@ void source_close(struct source *s);
 bool source_fail(struct source *s, const char *what, struct bytes text);
 /* Closes the connection after a failed call on `client`, and sets `error`. Returns false. */
 bool source_lose(struct source *s);
+/* Prints `error`, without the hints of problem(), which refer to sennit. Returns false. */
+bool source_report(const struct source *s);
 /* Sends a command and returns the reply. An error reply counts as a failure. */
 const struct value *source_call(struct source *s, int n, const char *const *args);
 #define SOURCE_CALL(s, ...)                                                              \

@@ -262,10 +262,8 @@ static bool confirm_switch(struct switch_session *s)
 static bool run_switch(struct switch_session *s, uint64_t *paused_ms)
 {
     if (s->masters->position.phase == PHASE_PROMOTED) return confirm_switch(s);
-    if (!source_check_sentinels(&s->masters->source)) {
-        problem("%s", s->masters->source.error);
-        return false;
-    }
+    if (!source_check_sentinels(&s->masters->source))
+        return source_report(&s->masters->source);
     catch_signals();
     /* A PING of the source can arrive too late for step 3, so one attempt is not enough. */
     for (int i = 0; i < ATTEMPTS; i++) {

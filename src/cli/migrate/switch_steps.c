@@ -9,12 +9,6 @@
 #define PAUSE_MS "30000"
 #define TEN_YEARS_MS "315360000000"
 
-static bool source_failed(const struct source *source)
-{
-    problem("%s", source->error);
-    return false;
-}
-
 static bool sennit_replied(const struct switch_master *m, enum apply_result result)
 {
     if (result != APPLY_OK) problem("%s", apply_error(m->apply));
@@ -29,7 +23,7 @@ static bool open_master(struct switch_session *s, const struct source_master *fo
     struct switch_master *m = &s->masters[s->n_masters++];
 
     if (!source_open(&m->source, &target) || !source_fence(&m->source, CONNECTION_NAME))
-        return source_failed(&m->source);
+        return source_report(&m->source);
     m->apply = apply_open(s->options, found->name, NULL);
     return m->apply != NULL;
 }
@@ -45,7 +39,7 @@ bool switch_open(struct switch_session *s, const struct import_options *options)
     if (source_open(&source, &options->source) && source_inspect(&source, &info))
         found = source_masters(&source, &info, &n);
     source_close(&source);
-    if (found == NULL) return source_failed(&source);
+    if (found == NULL) return source_report(&source);
     s->is_cluster = info.is_cluster;
     s->masters = calloc(n, sizeof *s->masters);
     check(s->masters != NULL);
@@ -73,7 +67,7 @@ void switch_close(struct switch_session *s)
 bool switch_read_sources(struct switch_session *s)
 {
     for (struct switch_master *m = s->masters; m < s->masters + s->n_masters; m++)
-        if (!source_read_info(&m->source, &m->info)) return source_failed(&m->source);
+        if (!source_read_info(&m->source, &m->info)) return source_report(&m->source);
     return true;
 }
 
@@ -128,7 +122,7 @@ static bool pause_for(struct switch_session *s, const char *ms)
 {
     for (struct switch_master *m = s->masters; m < s->masters + s->n_masters; m++)
         if (SOURCE_CALL(&m->source, "CLIENT", "PAUSE", ms, "WRITE") == NULL)
-            return source_failed(&m->source);
+            return source_report(&m->source);
     return true;
 }
 
@@ -144,13 +138,13 @@ bool switch_unpause(struct switch_session *s)
     for (struct switch_master *m = s->masters; m < s->masters + s->n_masters; m++) {
         if (SOURCE_CALL(&m->source, "CLIENT", "UNPAUSE") != NULL) continue;
         if (s->is_cluster) {
-            good = source_failed(&m->source);
+            good = source_report(&m->source);
             continue;
         }
         struct source again;
         if (!source_open(&again, &m->source.target) ||
             SOURCE_CALL(&again, "CLIENT", "UNPAUSE") == NULL)
-            good = source_failed(&again);
+            good = source_report(&again);
         source_close(&again);
     }
     return good;
@@ -165,7 +159,7 @@ bool switch_freeze(struct switch_session *s)
     if (s->is_cluster) return pause_for(s, TEN_YEARS_MS);
     snprintf(port, sizeof port, "%u", (unsigned)address.port);
     return SOURCE_CALL(source, "REPLICAOF", address.host, port) != NULL ||
-           source_failed(source);
+           source_report(source);
 }
 
 bool switch_unfreeze(struct switch_session *s)
@@ -176,7 +170,7 @@ bool switch_unfreeze(struct switch_session *s)
     const bool good = m->source.is_open && switch_read_sources(s) &&
                       (!m->info.is_replica ||
                        SOURCE_CALL(&m->source, "REPLICAOF", "NO", "ONE") != NULL ||
-                       source_failed(&m->source));
+                       source_report(&m->source));
     return switch_unpause(s) && good;
 }
 

@@ -21,6 +21,7 @@ from systems import Redis, Sennit, Server, fail, redis_client, wait_until
 
 RATE = 50000
 KEYS = 100000
+DATABASES = 8  # Each becomes a keyspace, which the switch must make writable.
 
 Successor = tuple[Server, Callable[[], object]]  # The following server, and its switch.
 
@@ -85,6 +86,9 @@ def migrate(directory: str, name: str, seconds: float) -> dict[str, float]:
     source = Redis(directory, 1, "no")
     master = source.servers[0]
     fill(source, KEYS)
+    with redis_client(master) as c:
+        for database in range(1, DATABASES):
+            c.copy("key:%012d" % 0, "key", destination_db=str(database))
     with (sennit_successor if name == "sennit" else redis_successor)(source) as (target, switch):
         wait_until(lambda: target.answers(None), 60, f"a reply of {target.name}")
         lag_ms(master, target)

@@ -118,6 +118,44 @@ def test_every_mode_and_database(make_cluster, tmp_path):
             assert redis.ask("GET", "cart:1") == b"latest"
 
 
+def test_expired_keys_and_fields_are_left_out(server, tmp_path):
+    with server.conn() as c:
+        # A mirror keeps expired data until its import deletes the data.
+        run_all(c, [("KEYSPACE", "CREATE", "m", "MODE", "raft", "MIRROR", "yes"),
+                    ("CLIENT", "IMPORT", "ON"), ("SET", "m:key", "v", "PXAT", 1000),
+                    ("HSET", "m:some", "a", 1, "b", 2), ("HSET", "m:all", "a", "x" * 2_000_000),
+                    *[("HPEXPIREAT", key, 1000, "FIELDS", 1, "a") for key in ("m:some", "m:all")]])
+    try:
+        assert "1 keys" in (out := export(server, tmp_path / "a.rdb").stdout)
+        assert "2 skipped as expired" in out
+    finally:
+        assert server.ask("KEYSPACE", "ALTER", "m", "MIRROR", "no") == "OK"
+    with Redis(DEBIAN, load=tmp_path / "a.rdb") as redis:
+        assert (redis.ask("DBSIZE"), redis.ask("HGETALL", "m:some")) == (1, [b"b", b"2"])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("release,format_", [
+    (DEBIAN, "redis-7.0"), ("redis-8.8", "redis-7.4"), ("valkey-9.1", "valkey-9")])
+def test_import_and_export_are_a_round_trip(make_cluster, tmp_path, release, format_):
+    s = make_cluster(1)[0]
+    assert s.ask("KEYSPACE", "CREATE", "cache", "MODE", "primary", "SHARDS", 3) == "OK"
+    with Redis(release) as source, source.conn(timeout=60) as a:
+        for database in (0, 1):
+            a("SELECT", database)
+            fill(a)
+        done = run("import", "--server", f"127.0.0.1:{s.port}", "--db", "1=cache", source.save())
+        assert done.returncode == 0, done.stderr
+        export(s, tmp_path / "a.rdb", "--db", "1=cache", "--format", format_)
+        with Redis(release, load=tmp_path / "a.rdb") as back, back.conn() as b:
+            for database in (0, 1):
+                assert a("SELECT", database) == b("SELECT", database)
+                assert differences(a, b) == []
+        # The import also reads the file, and finds that every key is unchanged.
+        done = run("import", "--server", f"127.0.0.1:{s.port}", "--db", "1=cache", tmp_path / "a.rdb")
+        assert "imported: 0 keys" in done.stdout, done.stderr
+
+
 def test_a_backup_is_converted_without_a_server_and_verified(server, tmp_path):
     server.ask("SET", "a", "some value")
     assert run("backup", "--server", f"127.0.0.1:{server.port}", tmp_path / "b").returncode == 0

@@ -210,6 +210,8 @@ def test_bad_files_are_refused(text, error):
 
 @pytest.mark.parametrize("text,client,insecure,warning", [
     ("", "127.0.0.1:6379", None, "listens only on loopback"),
+    ("# port 1", "127.0.0.1:6379", None, "has no directives"),
+    ("aclfile /dev/null\nbind ::1\nrequirepass a", "[::1]:6379", None, "sennit requires it"),
     ("bind 192.0.2.1", "127.0.0.1:6379", None, "listens only on loopback"),
     ("bind 127.0.0.1 192.0.2.1\nprotected-mode no", "192.0.2.1:6379", "yes", "without a password"),
     ("bind 192.0.2.1\nprotected-mode no\nrequirepass a", "192.0.2.1:6379", None, ""),

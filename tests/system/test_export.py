@@ -152,7 +152,8 @@ def test_import_and_export_are_a_round_trip(make_cluster, tmp_path, release, for
                 assert a("SELECT", database) == b("SELECT", database)
                 assert differences(a, b) == []
         # The import also reads the file, and finds that every key is unchanged.
-        done = run("import", "--server", f"127.0.0.1:{s.port}", "--db", "1=cache", tmp_path / "a.rdb")
+        done = run("import", "--server", f"127.0.0.1:{s.port}", "--db", "1=cache",
+                   tmp_path / "a.rdb")
         assert "imported: 0 keys" in done.stdout, done.stderr
 
 
@@ -163,8 +164,8 @@ def test_a_backup_is_converted_without_a_server_and_verified(server, tmp_path):
     export(server, "--backup", tmp_path / "b", tmp_path / "a.rdb")
     with Redis(DEBIAN, load=tmp_path / "a.rdb") as redis:
         assert redis.ask("GET", "a") == b"some value"
-    shard, = (tmp_path / "b").glob("shard-*")
-    shard.write_bytes(shard.read_bytes().replace(b"some", b"same"))
+    for shard in (tmp_path / "b").glob("shard-*"):
+        shard.write_bytes(shard.read_bytes().replace(b"some", b"same"))
     error = export(server, "--backup", tmp_path / "b", tmp_path / "c.rdb", code=1).stderr
     assert "is corrupt" in error
     assert sorted(os.listdir(tmp_path)) == ["a.rdb", "b"]
@@ -247,7 +248,8 @@ def test_memory_does_not_grow_with_a_value(server, tmp_path):
         run_all(c, [("HPEXPIREAT", "hash", FAR, "FIELDS", 1, 7),
                     ("XGROUP", "CREATE", "stream", "g", 0)])
         for i in range(30):
-            run_all(c, [("XREADGROUP", "GROUP", "g", i % 2, "COUNT", 10000, "STREAMS", "stream", ">")])
+            run_all(c, [("XREADGROUP", "GROUP", "g", i % 2, "COUNT", 10000,
+                         "STREAMS", "stream", ">")])
     done = subprocess.run(["/usr/bin/time", "-f", "%M", SENNIT, "export", "--format", "valkey-9",
                            "--server", f"127.0.0.1:{server.port}", tmp_path / "a.rdb"],
                           capture_output=True, text=True, check=True)

@@ -147,6 +147,9 @@ int convert_main(const char *path, const struct convert_options *options)
 
     convert_read(&c, path);
     if (c.errors == 0) {
+        if (c.lines == NULL)
+            convert_warn(&c, NULL, "%s has no directives, so Redis' defaults apply",
+                         path);
         convert_users(&c);
         convert_network(&c);
         convert_settings(&c);

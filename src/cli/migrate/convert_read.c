@@ -101,7 +101,9 @@ static void read_include(struct conversion *c, const struct place *at,
 static bool is_name(struct bytes word)
 {
     for (size_t i = 0; i < word.len; i++)
-        if (!isalnum(word.at[i]) && memchr("-_.", word.at[i], 3) == NULL) return false;
+        if (!isalnum(word.at[i]) && word.at[i] != '-' && word.at[i] != '_' &&
+            word.at[i] != '.')
+            return false;
     return word.len > 0 && word.len <= NAME_BYTES_MAX;
 }
 

@@ -310,6 +310,11 @@ static void convert_default(struct users *u, const struct redis_line *line)
     }
     c->is_open = password.len == 0;
     if (!c->is_open) set_password(c, required, password);
+    const struct redis_line *acl_file = convert_find(c, "aclfile");
+    if (!c->is_open && acl_file != NULL && acl_file->args[0].len > 0)
+        convert_warn(c, required,
+                     "Redis ignores this password because of `aclfile`, but sennit "
+                     "requires it; check that the clients send the password");
     if (u->denials.len > 0)
         buf_putf(&c->acl_commands, "ACL SETUSER default%.*s\n", (int)u->denials.len,
                  (const char *)u->denials.at);

@@ -70,7 +70,7 @@ static void print_result(const struct export_job *job)
     const struct export_options *o = job->options;
     const struct export_counts *n = &job->counts;
     const uint64_t bytes = export_file_size(job->out);
-    const double seconds = progress_seconds(job->progress);
+    const double seconds = (double)(clock_ms() - job->begun_ms) / 1000;
     char size[UNIT_TEXT_MAX];
 
     warn_about(n->without_field_ttls, "hashes that lost their field TTLs");
@@ -104,6 +104,7 @@ static bool write_file(struct export_job *job, struct export_dir *dir)
 
     job->out = &out;
     job->spare = &spare;
+    *job->progress = progress_begin("exported", 0, 0);
     for (uint32_t i = 0; i < job->manifest->n_shards; i++)
         job->progress->of_bytes += job->manifest->shards[i].size;
     const bool good = export_dir_create_files(dir, &out.fd, &spare.fd) &&
@@ -122,10 +123,11 @@ static bool write_file(struct export_job *job, struct export_dir *dir)
 static bool export(const struct export_options *o, struct export_dir *dir)
 {
     struct mem mem = memory_new(0);
-    struct progress progress = progress_begin("exported", 0, 0);
+    struct progress progress;
     struct backup_dir backup;
     struct manifest manifest;
-    struct export_job job = {o, &backup, &manifest, .progress = &progress};
+    struct export_job job = {o, &backup, &manifest, .progress = &progress,
+                             .begun_ms = clock_ms()};
 
     if (o->backup == NULL && !backup_take(&o->target, dir->path)) return false;
     bool good = backup_dir_open(&backup, &mem, o->backup != NULL ? o->backup : dir->path,

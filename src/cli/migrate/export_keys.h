@@ -33,6 +33,7 @@ struct export_job {
     const struct manifest *manifest;
     struct export_file *out, *spare;
     struct progress *progress;
+    uint64_t begun_ms; /* When the export began, before the backup. */
     struct export_counts counts;
 };
 

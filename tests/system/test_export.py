@@ -76,7 +76,7 @@ def test_field_ttls_need_a_decision(filled, tmp_path):
 def test_a_stream_that_would_crash_valkey_needs_a_decision(server, tmp_path):
     server.ask("XADD", "s\x1b", "1-0", "f", "x" * 16378)
     assert "key 's\\x1b' is a stream" in export(server, tmp_path / "a.rdb", code=1).stderr
-    export(server, tmp_path / "a.rdb", "--redis-7-only")
+    export(server, tmp_path / "a.rdb", "--old-stream-encoding")
     with Redis(DEBIAN, load=tmp_path / "a.rdb") as redis:
         assert redis.ask("XREVRANGE", "s\x1b", "+", "-") == [[b"1-0", [b"f", b"x" * 16378]]]
 

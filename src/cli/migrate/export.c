@@ -25,7 +25,7 @@ static const char help[] =
     "                           into database N, without its prefix; may be repeated\n"
     "  --drop-field-ttls        for redis-7.0, make hash fields with a TTL permanent\n"
     "  --latest-sibling         keep only the latest of a key's concurrent values\n"
-    "  --redis-7-only           allow rare stream entries that only Redis 7 can load\n"
+    "  --old-stream-encoding    allow rare stream entries that only Redis 7 can load\n"
     "  --backup DIR             convert this backup; needs no server\n"
     "  --overwrite              replace FILE if it exists\n"
     "  --json                   print the result as JSON\n" HELP_SERVER "\n"
@@ -157,7 +157,7 @@ static int read_options(struct export_options *o, int n, const char *const *args
         {"--db", .values = &databases, .wants = "N=KEYSPACE"},
         {"--drop-field-ttls", .set = &o->drop_field_ttls},
         {"--latest-sibling", .set = &o->latest_sibling},
-        {"--redis-7-only", .set = &o->redis_7_only},
+        {"--old-stream-encoding", .set = &o->old_stream_encoding},
         {"--backup", .value = &o->backup, .wants = "a directory"},
         {"--overwrite", .set = &o->overwrite},
         {"--json", .set = &o->json}};
@@ -179,8 +179,8 @@ static int read_options(struct export_options *o, int n, const char *const *args
     if (o->drop_field_ttls && o->format != EXPORT_REDIS_7_0)
         return usage_error("export: --format %s keeps field TTLs; omit --drop-field-ttls",
                            format);
-    if (o->redis_7_only && o->format == EXPORT_VALKEY_9)
-        return usage_error("export: --redis-7-only contradicts --format valkey-9");
+    if (o->old_stream_encoding && o->format == EXPORT_VALKEY_9)
+        return usage_error("export: --old-stream-encoding contradicts --format valkey-9");
     o->file = words.all[0];
     return 0;
 }

@@ -232,10 +232,10 @@ static void check_stream_version(struct writer *w)
     uint16_t version;
 
     export_input_read(&w->in, &version, sizeof version);
-    if (version == 0 && !w->in.failed && !w->job->options->redis_7_only)
+    if (version == 0 && !w->in.failed && !w->job->options->old_stream_encoding)
         refuse_key(w, "is a stream with a name or value of exactly 16378, 2097146 or "
                       "268435450 bytes, which Redis 8.8 refuses and which crashes Valkey "
-                      "9.1; delete that entry, or use --redis-7-only");
+                      "9.1; delete that entry, or use --old-stream-encoding");
 }
 
 /* Writes the value of a KEY record, which is a whole value or the part `part`. */

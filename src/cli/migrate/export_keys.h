@@ -17,7 +17,7 @@ struct export_options {
     /* The values of --db. A rule's `source` is the database in the RDB file. */
     struct database_rule rules[CLI_ARGS_MAX];
     int n_rules;
-    bool drop_field_ttls, latest_sibling, redis_7_only, overwrite, json;
+    bool drop_field_ttls, latest_sibling, old_stream_encoding, overwrite, json;
 };
 
 /* The numbers of keys that were written, left out, or written without some data. */

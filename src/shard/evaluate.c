@@ -6,6 +6,7 @@
 #include "script/cache.h"
 #include "shard/absent_keys.h"
 #include "shard/corruption.h"
+#include "shard/evict/access.h"
 #include "shard/evict/admit.h"
 #include "shard/evict/size.h"
 #include "shard/mirror.h"
@@ -302,6 +303,7 @@ static bool run_commands(struct shard *s, const struct shard_request *q,
         };
         s->reads_at.ms = (q->commands[i]->flags & CF_WRITE) != 0 ? 0 : q->now.ms;
         if (UNLIKELY(s->events != NULL)) event_next_command(s->events);
+        if (s->history != NULL) access_next_command(s);
         command_run(&call);
         stopped |= fails_import(q, reply->out, at);
         /* A command in a shared entry stops only to wait for memory, and has then changed

@@ -37,8 +37,8 @@ def policy(server):
 
 
 def restore_old(c, key):
-    assert c("SET", key, "v") == "OK"
-    assert c("RESTORE", key, 0, c("DUMP", key), "REPLACE", "IDLETIME", OLD_S) == "OK"
+    payload = c.pipeline([("SET", "dumped", "v"), ("DUMP", "dumped")])[1]
+    assert c("RESTORE", key, 0, payload, "IDLETIME", OLD_S) == "OK"
 
 
 def write(server, prefix, count, value_bytes, database=0):
@@ -132,7 +132,8 @@ def test_the_two_settings_of_redis_make_a_cache(make_cluster, servers, memory_mb
 
 
 def test_databases_share_the_memory_and_only_the_largest_evict(make_cluster):
-    server = make_cluster(1, args=["--memory", "16mb"])[0]
+    server = make_cluster(1)[0]
+    assert server.ask("CONFIG", "SET", "maxmemory", "16mb") == "OK"
     pool = 12 * MB
 
     def sizes():

@@ -6,10 +6,13 @@
 #include "shard/shard_state.h"
 
 enum { HASH_BYTES = 4 };
+#define NO_HASH UINT64_MAX
 
 struct shard_access {
     struct instant now;    /* The time that was last passed to the history. */
     uint32_t last_applied; /* The hash of the key of the last applied effect. */
+    /* The hash of the key that the running command looked up last, or NO_HASH. */
+    uint64_t last_found;
     struct buf report;
 };
 
@@ -37,6 +40,9 @@ static void view_record(void *ctx, struct bytes key, bool despite_no_touch)
 
     if (s->request == NULL || (s->request->no_touch && !despite_no_touch)) return;
     const uint32_t hash = history_hash(key);
+    /* A command on a collection looks its key up again after each change. */
+    if (hash == s->access->last_found) return;
+    s->access->last_found = hash;
     if (s->lead_term.v == 0 && report->len < ACCESS_REPORT_BYTES_MAX)
         buf_put_u32(report, hash);
     record(s, hash, request_time(s));
@@ -82,6 +88,11 @@ void access_free(struct shard *s)
     s->access = NULL;
     s->view.record = NULL;
     s->view.access = NULL;
+}
+
+void access_next_command(struct shard *s)
+{
+    s->access->last_found = NO_HASH;
 }
 
 void access_record_effect(struct shard *s, const struct effect *e)

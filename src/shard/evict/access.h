@@ -19,6 +19,8 @@ enum { ACCESS_REPORT_BYTES_MAX = 64 << 10 };
 void access_follow_policy(struct shard *s);
 /* Frees the history. */
 void access_free(struct shard *s);
+/* Reports that a command begins. The replica must have a history. */
+void access_next_command(struct shard *s);
 /* Records a write that a follower applies. The replica must have a history. */
 void access_record_effect(struct shard *s, const struct effect *e);
 

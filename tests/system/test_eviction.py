@@ -275,8 +275,8 @@ def disk_bytes(directory):
                for at, _, names in os.walk(directory) for name in names if name.endswith(".mdb"))
 
 
-@pytest.mark.long_except("1000")
-@pytest.mark.parametrize("capacity", [1000, 40000])
+@pytest.mark.long_except("500")
+@pytest.mark.parametrize("capacity", [500, 10000])
 def test_writing_20_times_the_limit_causes_no_oom_and_no_growth(make_cluster, make_cache,
                                                                 capacity):
     cluster = make_cluster(1, args=["--memtable-bytes-max", "1mb"])

@@ -108,15 +108,16 @@ static void unknown_command(struct server *s, struct client *c, const struct byt
     buf_free(&text);
 }
 
-/* Replies to the handshake of a Redis replica, and returns whether `name` is part of it.
+/* Replies to the handshake of a Redis replica, and returns whether `args` is part of it.
  * After a live migration, the old Redis server is configured as a replica of sennit, which
  * makes it read-only. After NOMASTERLINK, Redis keeps its data and retries once a second.
  * After any other error, Redis retries immediately. */
-static bool reply_replica(struct server *s, struct client *c, struct bytes name)
+static bool reply_replica(struct server *s, struct client *c, const struct bytes *args,
+                          uint32_t n_args)
 {
-    if (bytes_equal_nocase(name, "replconf"))
+    if (n_args > 1 && bytes_equal_nocase(args[0], "replconf"))
         client_ctx_simple(s, &c->client_ctx, "OK");
-    else if (bytes_equal_nocase(name, "psync"))
+    else if (bytes_equal_nocase(args[0], "psync"))
         client_ctx_error(s, &c->client_ctx,
                          "NOMASTERLINK PSYNC is not supported: a Redis server can't "
                          "replicate from sennit; copy the data with `sennit export`");
@@ -130,7 +131,7 @@ void unknown_reply(struct server *s, struct client *c, const struct bytes *args,
 {
     const struct command *container;
 
-    if (reply_replica(s, c, args[0])) return;
+    if (reply_replica(s, c, args, n_args)) return;
     for (size_t i = 0; i < sizeof absent / sizeof *absent; i++)
         if (reply_absent(s, c, &absent[i], args, n_args)) return;
     (void)command_find(args, n_args, &container);

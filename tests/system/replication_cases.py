@@ -7,8 +7,8 @@ FAR and FARS are a time in the future, in milliseconds and in seconds. `sleep` w
 """
 
 STREAM = ("xadd s@ 1-1 a 1 ; xadd s@ 2-1 a 2 ; xadd s@ 3-1 a 3 ; xadd s@ 4-1 a 4 ; "
-          "xgroup create s@ g 0 ; xgroup create s@ h 0 ; xreadgroup group g c count 3 streams s@ > ; "
-          "xreadgroup group h d count 2 streams s@ >")
+          "xgroup create s@ g 0 ; xgroup create s@ h 0 ; "
+          "xreadgroup group g c count 3 streams s@ > ; xreadgroup group h d count 2 streams s@ >")
 SETS = "sadd a@ 1 2 3 x ; sadd b@ 2 3 4 y"
 ZSETS = "zadd a@ 1 p 2 q 3 r 4.5 s ; zadd b@ 2 q 7 r 9 t"
 LIST = "rpush a@ 3 1 2 5 4 1"
@@ -23,10 +23,12 @@ setex a@ 900 v ; psetex b@ 900000 v ; set c@ 1 ; set c@ 2 pxat 1 ; incr c@
 set a@ 1 ; set a@ 2 ifeq 1 ; set b@ 1 ; set b@ 2 ifne 7 ; set c@ 2 ifdne 0123456789abcdef ex 900
 set a@ 1 ; set a@ 2 ifeq 1 get px 900000 ; set b@ ifeq ; set b@ ex ifeq ifeq
 mset a@ 1 b@ 2 c@ 3 ; msetnx d@ 1 e@ 2 ; del a@ x@ ; unlink b@ e@ ; getdel c@
-msetex 2 a@ 1 b@ 2 ex 900 ; msetex 2 c@ 1 d@ 2 nx pxat FAR ; msetex 1 a@ 3 xx keepttl ; msetex 1 b@ 4
+msetex 2 a@ 1 b@ 2 ex 900 ; msetex 2 c@ 1 d@ 2 nx pxat FAR ; msetex 1 a@ 3 xx keepttl ; \
+msetex 1 b@ 4
 set a@ 1 ; msetex 2 a@ 1 b@ 2 pxat 1 ; incr a@ ; incr b@
 mset a@ 1 b@ 1 c@ 1 d@ 1 ; delex a@ ; delex b@ ifeq 1 ; delex c@ ifne 1 ; delifeq d@ 1
-incr a@ ; incrby a@ 7 ; decr a@ ; decrby a@ 2 ; incrbyfloat b@ 1.5 ; expire b@ 900 ; incrbyfloat b@ 1e3
+incr a@ ; incrby a@ 7 ; decr a@ ; decrby a@ 2 ; incrbyfloat b@ 1.5 ; expire b@ 900 ; \
+incrbyfloat b@ 1e3
 increx a@ ; increx a@ byint 5 ex 900 ; increx b@ byfloat 1.5 ; increx a@ byint 1 ; increx c@ persist
 mset a@ 1 b@ 1 c@ 1 ; getex a@ ex 900 ; getex b@ pxat FAR ; getex b@ persist ; getex c@ pxat 1
 mset a@ 1 b@ 1 c@ 1 d@ 1 ; expire a@ 900 ; pexpire b@ 900000 ; expireat c@ FARS ; pexpireat d@ FAR
@@ -50,7 +52,8 @@ pfadd a@ 1 2 3 ; pfdebug todense a@ ; pfadd a@ 4
 {LIST} ; sort a@ desc limit 0 4 store b@ ; sadd c@ z y x ; sort c@ alpha store d@
 {SETS} ; srem a@ 1 ; smove a@ b@ x ; spop b@ ; spop b@ 2 ; spop a@ 9
 {SETS} ; sinterstore c@ a@ b@ ; sunionstore d@ a@ b@ ; sdiffstore e@ a@ b@
-{ZSETS} ; zincrby a@ 0.1 p ; zadd a@ gt ch 9 q ; zadd a@ incr 1 r ; zrem a@ s ; zpopmin b@ ; zpopmax b@
+{ZSETS} ; zincrby a@ 0.1 p ; zadd a@ gt ch 9 q ; zadd a@ incr 1 r ; zrem a@ s ; zpopmin b@ ; \
+zpopmax b@
 {ZSETS} ; bzpopmin a@ 1 ; bzpopmax x@ a@ 1 ; zmpop 1 b@ min ; bzmpop 1 1 b@ max count 1
 {ZSETS} ; zremrangebyrank a@ 0 0 ; zremrangebyscore a@ 4 5 ; zremrangebylex b@ [t +
 {ZSETS} ; zunionstore c@ 2 a@ b@ weights 2 3 ; zinterstore d@ 2 a@ b@ aggregate max
@@ -58,11 +61,13 @@ pfadd a@ 1 2 3 ; pfdebug todense a@ ; pfadd a@ 4
 {GEO} ; geosearchstore a@ g@ fromlonlat 15 37 byradius 200 km ; georadius g@ 15 37 100 km store b@
 {GEO} ; georadiusbymember g@ Palermo 200 km store a@
 {HASH} ; hmset h@ e 5 ; hsetnx h@ f 6 ; hdel h@ a ; hincrby h@ b 5 ; hincrbyfloat h@ c 0.5
-{HASH} ; hexpire h@ 900 fields 2 a x ; hpexpire h@ 900000 nx fields 1 b ; hexpireat h@ FARS fields 1 c
+{HASH} ; hexpire h@ 900 fields 2 a x ; hpexpire h@ 900000 nx fields 1 b ; \
+hexpireat h@ FARS fields 1 c
 {HASH} ; hpexpireat h@ FAR fields 3 a b c ; hpersist h@ fields 1 a ; hincrbyfloat h@ b 0.5
 {HASH} ; hexpire h@ 0 fields 1 a ; hpexpire h@ 10 fields 1 b ; sleep ; hincrby h@ b 1
 {HASH} ; hgetdel h@ fields 1 a ; hgetex h@ ex 900 fields 2 b c ; hgetex h@ persist fields 1 c
-{HASH} ; hsetex h@ fxx ex 900 fields 1 a 9 ; hsetex h@ keepttl fields 1 a 8 ; hsetex h@ fnx fields 1 z 1
+{HASH} ; hsetex h@ fxx ex 900 fields 1 a 9 ; hsetex h@ keepttl fields 1 a 8 ; \
+hsetex h@ fnx fields 1 z 1
 hsetex h@ nx pxat FAR fields 1 a 1 ; hsetex h@ xx fields 1 b 2 ; hsetex h@ pxat 1 fields 1 b 3
 {HASH} ; hexpire h@ 900 fields 1 a ; rename h@ i@ ; restore j@ 0 DUMP:i@
 {HASH} ; hexpire h@ 900 fields 1 a nx ; hsetex h@ fields 1 b 1 ex 900 ; hgetex h@ fields 1 c ex 900
@@ -71,7 +76,8 @@ xadd s@ * a 1 ; xadd s@ * a 2 ; xadd s@ maxlen 2 * a 3 ; xadd t@ nomkstream * a 
 {STREAM} ; xtrim s@ maxlen ~ 0 limit 1000 ; xadd s@ minid ~ 3 limit 10 9-1 a 1
 {STREAM} ; xclaim s@ g e 0 1-1 2-1 ; xautoclaim s@ h e 0 0 count 1 ; xgroup createconsumer s@ g f
 {STREAM} ; xdel s@ 1-1 ; xautoclaim s@ g e 0 0 ; xclaim s@ h d 0 1-1 ; xgroup delconsumer s@ h d
-{STREAM} ; xgroup setid s@ g 1-1 ; xgroup destroy s@ h ; xsetid s@ 9-9 ; xgroup create t@ g $ mkstream
+{STREAM} ; xgroup setid s@ g 1-1 ; xgroup destroy s@ h ; xsetid s@ 9-9 ; \
+xgroup create t@ g $ mkstream
 {STREAM} ; xreadgroup group g n noack streams s@ >
 {STREAM} ; xsetid s@ 9-9 entriesadded 20 maxdeletedid 0-5 ; xgroup create s@ i 2-1 entriesread 2
 {STREAM} ; xdelex s@ ids 1 1-1 ; xdelex s@ keepref ids 1 4-1
@@ -81,8 +87,10 @@ xadd s@ * a 1 ; xadd s@ * a 2 ; xadd s@ maxlen 2 * a 3 ; xadd t@ nomkstream * a 
 {STREAM} ; xack s@ h 1-1 ; xackdel s@ g acked ids 3 1-1 2-1 3-1
 {STREAM} ; xadd s@ keepref maxlen 4 5-1 a 5 ; xtrim s@ maxlen 3 keepref
 {STREAM} ; xadd s@ delref maxlen 4 5-1 a 5 ; xtrim s@ minid 3 delref
-{STREAM} ; xack s@ g 1-1 3-1 ; xack s@ h 1-1 ; xtrim s@ maxlen 1 acked ; xadd s@ acked maxlen 1 6-1 a 1
-xadd s@ idmp p 1 * a 1 ; xadd s@ idmp p 1 * a 1 ; xadd s@ idmpauto p * a 2 ; xcfgset s@ idmp-duration 50
+{STREAM} ; xack s@ g 1-1 3-1 ; xack s@ h 1-1 ; xtrim s@ maxlen 1 acked ; \
+xadd s@ acked maxlen 1 6-1 a 1
+xadd s@ idmp p 1 * a 1 ; xadd s@ idmp p 1 * a 1 ; xadd s@ idmpauto p * a 2 ; \
+xcfgset s@ idmp-duration 50
 {STREAM} ; xidmprecord s@ p 1 1-1 ; xreadgroup group g e claim 0 streams s@ >
 multi ; incr a@ ; select 3 ; lpush b@ 1 ; select 0 ; incr a@ ; exec
 eval redis.call('incr',KEYS[1]);redis.call('set',KEYS[2],math.random(99),'ex',900) 2 a@ b@

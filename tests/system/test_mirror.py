@@ -64,7 +64,8 @@ def test_only_an_import_writes_to_a_mirror(three, mirror):
         "OK", 1]
     assert is_read_only(mirror("SET", "k", 1))
     assert "mirror (read-only)" in run("status", "--server", address(three[0])).stdout
-    assert three[0].ask("KEYSPACE", "CREATE", "m", "MODE", "multi", "MIRROR", "yes").code == "BADPOLICY"
+    reply = three[0].ask("KEYSPACE", "CREATE", "m", "MODE", "multi", "MIRROR", "yes")
+    assert reply.code == "BADPOLICY"
 
 
 def test_nothing_expires_until_the_promotion(three, mirror):
@@ -203,7 +204,8 @@ def test_a_second_import_does_not_load_a_snapshot_concurrently():
 @pytest.mark.long
 def test_a_flush_of_one_master_keeps_the_keys_of_the_other():
     options = (DEBIAN, "--cluster-enabled", "yes", "--cluster-port")
-    with Cluster(1) as cluster, Redis(*options, free_port()) as a, Redis(*options, bus := free_port()) as b:
+    bus = free_port()
+    with Cluster(1) as cluster, Redis(*options, free_port()) as a, Redis(*options, bus) as b:
         a.ask("CLUSTER", "ADDSLOTSRANGE", 0, 8191)
         b.ask("CLUSTER", "ADDSLOTSRANGE", 8192, 16383)
         a.ask("CLUSTER", "MEET", "127.0.0.1", b.port, bus)

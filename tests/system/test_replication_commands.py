@@ -75,7 +75,9 @@ def stream_of(c, key):
 def hash_of(c, key):
     flat = c("HGETALL", key)
     times = c("HPEXPIRETIME", key, "FIELDS", len(flat) // 2, *flat[::2])
-    return sorted(zip(flat[::2], flat[1::2], [-1] * len(flat) if isinstance(times, Error) else times))
+    if isinstance(times, Error):  # The release has no TTLs on fields.
+        times = [-1] * len(flat)
+    return sorted(zip(flat[::2], flat[1::2], times))
 
 
 def string_of(c, key):
@@ -169,7 +171,8 @@ def test_flushes_swaps_functions_and_messages():
 
         fill(0)
         fill(1)
-        c.transaction(("INCR", "n"), ("FLUSHALL",), ("INCR", "n"), ("SELECT", 0), ("INCR", "wide:n"))
+        c.transaction(("INCR", "n"), ("FLUSHALL",), ("INCR", "n"), ("SELECT", 0),
+                      ("INCR", "wide:n"))
         assert_equal(redis, sennit, process)
         fill(2)
         c.pipeline([("FLUSHDB",), ("INCR", "two"), ("SWAPDB", 0, 2), ("INCR", "wide:n"),

@@ -276,3 +276,20 @@ def test_the_backup_of_a_mirror_is_restored_as_an_ordinary_keyspace(three, mirro
         assert sorted(other[0].ask("KEYS", "*")) == [b"a", b"wide:b"]
         assert other[0].ask("MIRROR", "POSITION", "backup") == b""
         assert other[0].ask("SET", "wide:b", 3) == "OK"
+
+
+@pytest.mark.long
+def test_the_promotion_is_not_acknowledged_while_a_leader_accepts_the_import(make_cluster):
+    cluster = make_cluster(3, partitions=True, args=["--request-timeout", "1s"])
+    assert cluster[0].ask("KEYSPACE", "CREATE", "lone", "MODE", "raft", "REPLICAS", 1,
+                          "MIRROR", "yes") == "OK"
+    leader = cluster.wait_leader("lone")
+    other = cluster.others(leader)[0]
+    promote = ("KEYSPACE", "ALTER", "lone", "MIRROR", "no")
+    with importer(leader) as c:
+        cluster.isolate(leader)
+        wait_until(lambda: "not yet in effect" in other.ask(*promote), 60)
+        assert c("INCR", "lone:n") == 1
+        cluster.heal()
+        wait_until(lambda: other.ask(*promote) == "OK", 60)
+        assert is_read_only(c("INCR", "lone:n"))

@@ -73,6 +73,8 @@ static const struct travels {
      TEXT("\2\10WITHDRAW\20\5\0\0\0\6\0\0\0\7\0\0\0\0\0\0\0")},
     {{.kind = META_COMMAND_READMIT, .group = {5}, .server = {6}, .version = 7},
      TEXT("\2\7READMIT\20\5\0\0\0\6\0\0\0\7\0\0\0\0\0\0\0")},
+    {{.kind = META_COMMAND_SWAP_MIRROR, .databases = {1, 2}, .name = TEXT("db1")},
+     TEXT("\3\13SWAP_MIRROR\10\1\0\0\0\2\0\0\0\3db1")},
     {{.kind = META_COMMAND_EVICT, .evict = 2}, TEXT("\2\5EVICT\4\2\0\0\0")},
 };
 enum { ORDERS = sizeof orders / sizeof orders[0], ARGS = 2 + META_COMMAND_ROWS_MAX + 1 };

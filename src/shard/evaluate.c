@@ -55,6 +55,13 @@ static bool stages_too_much(const struct shard *s)
            bytes - STAGED_BYTES > STAGED_TIMES * raft_uncommitted_bytes(s->raft);
 }
 
+static bool writes(const struct shard_request *q)
+{
+    for (uint32_t i = 0; i < q->n_commands; i++)
+        if (q->commands[i]->flags & CF_WRITE) return true;
+    return false;
+}
+
 static bool may_grow(const struct shard_request *q)
 {
     for (uint32_t i = 0; i < q->n_commands; i++)
@@ -103,8 +110,9 @@ static enum shard_refusal may_write(const struct shard *s, const struct shard_re
 {
     const enum shard_refusal refusal = may_propose(s, q);
 
-    return UNLIKELY(s->eviction != NULL) && refusal == SHARD_TAKEN ? admit_request(s, q)
-                                                                   : refusal;
+    if (LIKELY(s->eviction == NULL) || refusal != SHARD_TAKEN || !writes(q))
+        return refusal;
+    return admit_request(s, q);
 }
 
 enum shard_refusal shard_may_write(const struct shard *s, const struct shard_request *q)
@@ -112,13 +120,6 @@ enum shard_refusal shard_may_write(const struct shard *s, const struct shard_req
     const enum shard_refusal refusal = may_serve(s);
 
     return refusal == SHARD_TAKEN ? may_write(s, q) : refusal;
-}
-
-static bool writes(const struct shard_request *q)
-{
-    for (uint32_t i = 0; i < q->n_commands; i++)
-        if (q->commands[i]->flags & CF_WRITE) return true;
-    return false;
 }
 
 /* Returns whether a failover has discarded the log entry that the client's WATCH saw.
@@ -203,7 +204,8 @@ static void undo(struct shard *s, const struct shard_request *q, struct buf *out
 static enum error_code full_error(const struct shard *s, const struct shard_request *q)
 {
     if (q->log_full || s->disk_full) return ERROR_FULL_DISK;
-    if (UNLIKELY(s->eviction != NULL) && admit_refuses_script(s, q)) return ERROR_OOM;
+    if (UNLIKELY(s->eviction != NULL) && writes(q) && admit_refuses_script(s, q))
+        return ERROR_OOM;
     if (LIKELY((q->pressure & (PRESSURE_FULL | PRESSURE_HOLDS_GROWTH)) == 0))
         return ERROR_NONE;
     return q->claims && !(q->pressure & PRESSURE_FULL) ? ERROR_NONE : ERROR_FULL_MEMORY;

@@ -8,6 +8,7 @@
 #include "base/check.h"
 #include "base/temporary.h"
 #include "data/multi/crdt_collection.h"
+#include "store/last_place.h"
 #include "store/quarantine.h"
 
 /* Limits for the pools of free chunks (struct grave). Some freed memory is kept for
@@ -376,11 +377,17 @@ bool store_find(struct store *s, struct bytes key, struct item *out)
 {
     const struct node *n = hand_record(&s->at_hand, key);
 
+    s->last_place = n != NULL ? s->at_hand.record : key_place_of(key).v;
     if (n != NULL)
         node_item(n, out);
-    else if (!find_at(s, key_place_of(key).v, key, out))
+    else if (!find_at(s, s->last_place, key, out))
         return false;
     return LIKELY(s->quarantine == NULL) || !quarantine_has_collection(s, key, out);
+}
+
+struct key_place store_last_place(const struct store *s)
+{
+    return (struct key_place){s->last_place};
 }
 
 bool store_find_system(struct store *s, struct bytes key, struct item *out)

@@ -227,6 +227,7 @@ struct store {
     struct store_config config;
     struct kv_reader *reader;
     struct root root;
+    uint64_t last_place; /* The result of store_last_place(). */
 
     struct overlay overlay;
     struct node *first_staged, *last_staged;

@@ -198,7 +198,7 @@ def test_every_changeable_setting_survives_a_restart(make_cluster, tmp_path):
     assert path.read_text() == sample
 
     words = {"yes": "no", "no": "yes", "info": "warn", "25%": "100mb", "": "Ex$",
-             "connection,admin": "write", "auto": "yes"}
+             "connection,admin": "write", "auto": "yes", "noeviction": "allkeys-lru"}
     names = re.findall(r"^# CONFIG SET.*\n#(\S+)", sample, re.M)
     assert "memtable-bytes-max" in names
     # The settings that name credentials need real files. Their own tests save them.

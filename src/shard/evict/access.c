@@ -4,6 +4,7 @@
 
 #include "shard/evict/history.h"
 #include "shard/shard_state.h"
+#include "store/last_place.h"
 
 enum { HASH_BYTES = 4 };
 #define NO_HASH UINT64_MAX
@@ -39,7 +40,9 @@ static void view_record(void *ctx, struct bytes key, bool despite_no_touch)
     struct buf *report = &s->access->report;
 
     if (s->request == NULL || (s->request->no_touch && !despite_no_touch)) return;
-    const uint32_t hash = history_hash(key);
+    /* An ordinary access directly follows the lookup that found the key. */
+    const uint32_t hash = despite_no_touch ? history_hash(key)
+                                           : history_hash_at(store_last_place(s->store));
     /* A command on a collection looks its key up again after each change. */
     if (hash == s->access->last_found) return;
     s->access->last_found = hash;

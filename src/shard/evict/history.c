@@ -55,7 +55,7 @@ struct history {
     uint32_t n_queued, queued[QUEUE_MAX];
 };
 
-static struct bucket *bucket_at(const struct history *h, uint32_t i)
+static inline struct bucket *bucket_at(const struct history *h, uint32_t i)
 {
     return &h->segments[i / SEGMENT_BUCKETS][i % SEGMENT_BUCKETS];
 }
@@ -66,22 +66,29 @@ static uint32_t nonzero(uint32_t hash)
     return hash | UINT32_C(1) << 31;
 }
 
-static struct bucket *bucket_of(const struct history *h, uint32_t hash)
+static inline struct bucket *bucket_of(const struct history *h, uint32_t hash)
 {
     const uint32_t i = hash & h->mask;
 
     return bucket_at(h, i < h->n ? i : i & h->mask >> 1);
 }
 
-/* Returns the index of the entry with this stored hash, or WAYS. The loop has no branch,
- * because the CPU could not predict it. */
-static uint32_t way_of(const struct bucket *b, uint32_t stored)
+/* Returns the index of the entry with this stored hash, or WAYS. The entries are compared
+ * as vectors, because the CPU could not predict the branches of a loop. */
+static inline uint32_t way_of(const struct bucket *b, uint32_t stored)
 {
-    uint32_t way = WAYS;
+    typedef int32_t four __attribute__((vector_size(16)));
+    four low, high;
+    uint64_t halves[2];
 
-    for (uint32_t i = 0; i < WAYS; i++)
-        way -= (b->hashes[i] == stored ? UINT32_MAX : 0) & (WAYS - i);
-    return way;
+    memcpy(&low, b->hashes, sizeof low);
+    memcpy(&high, b->hashes + 4, sizeof high);
+    /* At most one entry matches, so at most one lane is not 0. */
+    const four found = ((low == (int32_t)stored) & (four){8, 7, 6, 5}) |
+                       ((high == (int32_t)stored) & (four){4, 3, 2, 1});
+    memcpy(halves, &found, sizeof halves);
+    const uint64_t both = halves[0] | halves[1];
+    return WAYS - (uint32_t)(both | both >> 32);
 }
 
 static uint32_t count_of(const struct history *h, uint32_t stamp)

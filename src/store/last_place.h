@@ -1,0 +1,8 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Lets a caller reuse the hash that a lookup has computed. */
+#pragma once
+
+#include "store/store.h"
+
+/* Returns key_place_of() of the key that was last passed to store_find(). */
+struct key_place store_last_place(const struct store *s);

@@ -118,6 +118,7 @@ def test_every_directive_of_a_real_server_is_known(release):
 
 def test_syntax_units_and_repeated_directives():
     done = convert("""
+        dir ./
         MAXMEMORY 1G
         maxclients 5
         \tmaxclients\t"\\x37\\x37"
@@ -146,7 +147,7 @@ def test_syntax_units_and_repeated_directives():
         "maxclients": "77", "proto-max-bulk-len": "2mb", "client-query-buffer-limit": "2000000",
         "maxmemory-clients": "10%", "busy-reply-threshold": "1500ms", "log-level": "warn",
         "slowlog-max-len": "10000", "slowlog-log-slower-than": "-1",
-        "notify-keyspace-events": "KEA", "disconnect-on-outage": "yes",
+        "data": "sennit-data", "notify-keyspace-events": "KEA", "disconnect-on-outage": "yes",
         "client-output-buffer-limit":
             '"normal 1000 1024 3 slave 268435456 67108864 60 pubsub 2000000000 0 0"'}
     assert commands(done) == [
@@ -305,7 +306,8 @@ def test_tls():
     text = (f"bind 127.0.0.1\ntls-cert-file {issued.cert}\ntls-key-file {issued.key}\n"
             f"tls-ca-cert-file {authority.root.cert}\ntls-protocols 'TLSv1.1 TLSv1.3'\n")
     assert not any(name.startswith("tls") for name in settings(convert(text)))
-    done = convert(text + "tls-port 6380")
+    done = convert(text + "tls-port 6380\ncluster-enabled yes\ncluster-announce-port 7")
+    assert settings(done)["advertise-client"] == "127.0.0.1:7"
     assert_valid(done)
     assert [settings(done)[name] for name in (
         "client", "tls-clients", "tls-auth-clients", "tls-protocols")] == [

@@ -94,10 +94,12 @@ static void set_other_ports(struct conversion *c, int64_t port)
 static void set_advertised(struct conversion *c, const struct endpoint *client)
 {
     const bool in_cluster = convert_switch(c, "cluster-enabled", false);
+    const bool has_tls_port = c->has_tls && convert_number(c, "cluster-announce-tls-port",
+                                                           UINT16_MAX, 0) != 0;
     const char *host_name = in_cluster ? "cluster-announce-ip" : "replica-announce-ip";
-    const char *port_name = !in_cluster  ? "replica-announce-port"
-                            : c->has_tls ? "cluster-announce-tls-port"
-                                         : "cluster-announce-port";
+    const char *port_name = !in_cluster    ? "replica-announce-port"
+                            : has_tls_port ? "cluster-announce-tls-port"
+                                           : "cluster-announce-port";
     const struct redis_line *host = convert_find(c, host_name);
     const int64_t port = convert_number(c, port_name, UINT16_MAX, 0);
     const bool has_host = host != NULL && host->args[0].len > 0;

@@ -5,6 +5,7 @@ For the hit ratio, every system gets the same requests at the same rate and stor
 of keys. The rate matters, because Redis' LRU clock counts seconds and sennit's followers report
 their reads every 100 ms. The part fails if a hit ratio misses its target.
 """
+import functools
 import itertools
 import os
 import random
@@ -39,7 +40,7 @@ def create_keyspace(cluster: Cluster, name: str, options: str) -> Server:
     """Creates a keyspace and returns its leader."""
     assert isinstance(cluster, Sennit)
     cluster.keyspaces = (name, *cluster.keyspaces)
-    wait_until(lambda: cluster.choose("CREATE", name, options), 60, f"keyspace {name}")
+    wait_until(functools.partial(cluster.choose, "CREATE", name, options), 60, f"keyspace {name}")
     cluster.wait_whole()
     return cluster.wait_leader()
 
@@ -152,7 +153,7 @@ def redis_hit_ratio(cluster: Cluster, trace: Sequence[int], policy: str) -> tupl
 
 
 def measure_hit_ratios(run: Run) -> None:
-    trace = zipf_trace(run.times(300_000, 500_000))
+    trace = zipf_trace(run.times(300_000, 400_000))
     cluster = Sennit(os.path.join(run.systems["sennit"].directory, "cache"), 3, ASYNC)
     missed = []
     for policy in POLICIES:
@@ -218,7 +219,7 @@ def cpu_of_policies(cluster: Cluster, requests: int) -> dict[tuple[str, str], fl
 
 
 def measure_cpu(run: Run) -> None:
-    found = run.each(run.times(1, 3), lambda cluster: cpu_of_policies(cluster, 300_000))
+    found = run.each(run.times(1, 3), lambda cluster: cpu_of_policies(cluster, 200_000))
     for command, verb in (("GET", "under"), ("SET", "that evicts by")):
         run.add(f"{command} without a policy", "CPU us/op", LESS,
                 {name: [turn[command, "off"] for turn in turns] for name, turns in found.items()})

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The plans in which all servers have the same --join list. See bootstrap.h. plan.h describes the fields. */
+/* The plans in which all servers have the same --join list. See bootstrap.h. plan.h
+ * describes the fields. */
 #include "sim/faults/plan.h"
 
 #define LATENCIES                                                                        \

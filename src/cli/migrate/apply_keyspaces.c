@@ -111,9 +111,53 @@ bool targets_have_mirror(struct apply *a, bool *any)
     return visit_targets(a, note_mirror, any) == APPLY_OK;
 }
 
+/* Sends MIRROR no on a connection of its own, without waiting for the reply. Clears
+ * *is_complete if the command could not be sent. */
+static bool begin_promotion(struct apply *a, const char *name, bool is_mirror,
+                            bool *is_complete)
+{
+    const struct link *l = &a->target.link;
+    char text[NAME_TEXT + 80];
+
+    (void)is_mirror;
+    snprintf(text, sizeof text,
+             "*5\r\n$8\r\nKEYSPACE\r\n$5\r\nALTER\r\n$%zu\r\n%s\r\n"
+             "$6\r\nMIRROR\r\n$2\r\nno\r\n",
+             strlen(name), name);
+    if (a->n_promotions < PROMOTIONS_MAX) {
+        struct client *c = &a->promotions[a->n_promotions];
+        if (client_open(c, &l->servers[l->at], CALL_TIMEOUT_MS, l->target.credentials) &&
+            client_send(c, bytes_of_str(text))) {
+            a->n_promotions++;
+            return true;
+        }
+        client_close(c);
+    }
+    *is_complete = false;
+    return true;
+}
+
+static bool finish_promotion(struct apply *a, const char *name, bool is_mirror,
+                             bool *is_complete)
+{
+    return (*is_complete && !is_mirror) || set_mirror(a, name, is_mirror, &(bool){false});
+}
+
+/* A change of MIRROR takes about 200 ms, during which the source's writers are paused. So
+ * the keyspaces are changed concurrently. The second pass repeats the changes after a
+ * failure, and finds the databases that were created meanwhile. */
 enum apply_result apply_promote(struct apply *a)
 {
-    return visit_targets(a, set_mirror, &(bool){false});
+    bool is_complete = true;
+    const enum apply_result result = visit_targets(a, begin_promotion, &is_complete);
+    const struct value *reply;
+
+    while (a->n_promotions > 0) {
+        struct client *c = &a->promotions[--a->n_promotions];
+        if (!client_receive(c, &reply) || reply->kind == VALUE_ERROR) is_complete = false;
+        client_close(c);
+    }
+    return result == APPLY_OK ? visit_targets(a, finish_promotion, &is_complete) : result;
 }
 
 enum apply_result apply_demote(struct apply *a)

@@ -33,6 +33,8 @@ struct queued {
     uint8_t label[APPLY_LABEL_TEXT];
 };
 
+enum { PROMOTIONS_MAX = 64 };
+
 struct apply {
     struct mem mem;
     struct import_target target;
@@ -62,6 +64,9 @@ struct apply {
     uint32_t n_replies;    /* The number of replies that `request` gets. */
     uint64_t retry_end_ms; /* When retrying ends; 0 if the last attempt succeeded. */
     char error[2 * LINK_ERROR_MAX];
+    /* The connections on which apply_promote() waits for a reply. */
+    struct client promotions[PROMOTIONS_MAX];
+    uint32_t n_promotions;
 };
 
 /* ---- apply_link.c: requests to sennit ---- */

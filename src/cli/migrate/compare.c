@@ -103,12 +103,19 @@ static void report(struct compare *c, struct bytes key, struct difference d)
 
 /* ---- suspects ---- */
 
-static bool read_keys(const struct fingerprint_reader *r, const struct bytes *keys,
-                      uint32_t n, struct fingerprint *out)
+/* Prints a client's error and returns false. The hints of problem() refer to sennit's
+ * options, so they are left out for the source. */
+static bool read_failed(struct compare *c, const struct client *client)
 {
-    if (fingerprints_read(r, keys, n, out)) return true;
-    problem("%s", r->client->error);
-    return false;
+    if (client != &c->source.client) return !problem("%s", client->error);
+    snprintf(c->source.error, sizeof c->source.error, "the source: %s", client->error);
+    return source_report(&c->source);
+}
+
+static bool read_keys(struct compare *c, const struct fingerprint_reader *r,
+                      const struct bytes *keys, uint32_t n, struct fingerprint *out)
+{
+    return fingerprints_read(r, keys, n, out) || read_failed(c, r->client);
 }
 
 /* Waits until the import has applied what Redis has now. */
@@ -118,7 +125,7 @@ static bool wait_for_import(struct compare *c)
     struct source_info info;
     struct apply_state state;
 
-    if (!source_read_info(&c->source, &info)) return !problem("%s", c->source.error);
+    if (!source_read_info(&c->source, &info)) return source_report(&c->source);
     for (sleep_ms(ROUND_PAUSE_MS); c->import != NULL; sleep_ms(ROUND_PAUSE_MS)) {
         if (apply_read(c->import, &state) != APPLY_OK)
             return !problem("%s", apply_error(c->import));
@@ -159,8 +166,8 @@ static bool recheck_round(struct compare *c)
         uint32_t n = 0;
         for (; n < FINGERPRINT_KEYS_MAX && first + n < c->n_suspects; n++)
             keys[n] = (struct bytes){c->suspect_keys.at + s[n].key_at, s[n].key_len};
-        if (!read_keys(&c->sennit, keys, n, sennit) ||
-            !read_keys(&c->redis, keys, n, redis))
+        if (!read_keys(c, &c->sennit, keys, n, sennit) ||
+            !read_keys(c, &c->redis, keys, n, redis))
             return false;
         for (uint32_t i = 0; i < n; i++)
             if (judge(c, &s[i], &sennit[i], &redis[i], keys[i]))
@@ -188,8 +195,8 @@ static bool check_keys(struct compare *c, const struct bytes *keys, uint32_t n,
     struct fingerprint_reader reader = c->redis;
 
     reader.only_type = from_sennit;
-    if (!read_keys(&reader, keys, n, redis) ||
-        (!from_sennit && !read_keys(&c->sennit, keys, n, sennit)))
+    if (!read_keys(c, &reader, keys, n, redis) ||
+        (!from_sennit && !read_keys(c, &c->sennit, keys, n, sennit)))
         return false;
     for (uint32_t i = 0; i < n; i++) {
         const bool is_suspect = from_sennit
@@ -240,15 +247,18 @@ static bool scan(struct compare *c, const struct fingerprint_reader *side)
     char cursor[32] = "0", pattern[sizeof c->to.prefix + 1], text[LOAD_KEY_TEXT];
     const char *const args[] = {"SCAN", cursor, "MATCH", pattern, "COUNT", "1000"};
     const struct value *reply;
-    bool good = read_keys(side, NULL, 0, NULL); /* Selects the database. */
+    bool good = read_keys(c, side, NULL, 0, NULL); /* Selects the database. */
 
     snprintf(pattern, sizeof pattern, "%s*", side->prefix);
     while (good) {
         struct owned_reply page;
         if (!client_call(side->client, 6, args, &reply))
-            return !problem("%s", side->client->error);
-        if (reply->n != 2)
-            return !problem("SCAN failed: %s", load_key_text(reply->text, text));
+            return read_failed(c, side->client);
+        if (reply->n != 2) {
+            snprintf(side->client->error, sizeof side->client->error, "SCAN failed: %s",
+                     load_key_text(reply->text, text));
+            return read_failed(c, side->client);
+        }
         client_take(side->client, &page);
         const struct bytes next = value_text(value_at(page.reply, 0));
         snprintf(cursor, sizeof cursor, "%.*s", (int)next.len, (const char *)next.at);
@@ -298,7 +308,7 @@ static bool compare_databases(struct compare *c)
             return true;
         const struct value *size = c->source.is_open ? SOURCE_CALL(&c->source, "DBSIZE")
                                                      : NULL;
-        if (size == NULL || c->source.is_denied) return !problem("%s", c->source.error);
+        if (size == NULL || c->source.is_denied) return source_report(&c->source);
         if (!compare_database(c, database, size->integer > 0)) return false;
     }
 }
@@ -321,7 +331,7 @@ static bool open_source(struct compare *c)
     if (!source_open(&c->source, &c->options->source) ||
         !source_read_info(&c->source, &info) ||
         (masters = source_masters(&c->source, &info, &n)) == NULL)
-        return !problem("%s", c->source.error);
+        return source_report(&c->source);
     for (uint32_t i = 0; i < n; i++)
         if (masters[i].is_source) c->master = masters[i];
     free(masters);
@@ -333,7 +343,7 @@ static bool open_source(struct compare *c)
         .has_expiry_time = source_has_command(c, "pexpiretime"),
         .has_field_ttls = source_has_command(c, "hpexpiretime"),
     };
-    return c->source.is_open || !problem("%s", c->source.error);
+    return c->source.is_open || source_report(&c->source);
 }
 
 static bool run(struct compare *c)

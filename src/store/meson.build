@@ -4,6 +4,7 @@ core_sources += files(
     'due.c',
     'pages.c',
     'quarantine.c',
+    'sample.c',
     'scrub.c',
     'store.c',
     'ttl_count.c',

@@ -5,6 +5,8 @@
 
 #include "store/store.h"
 
+enum { SCAN_BYTES_PER_STEP = 4096 };
+
 struct store_scan {
     /* Where the scan begins. Afterwards, where the next scan continues. A scan stays within
      * the user keys or within the pages. */

@@ -64,6 +64,7 @@ static void verify_table(const struct store *s)
         const uint64_t *entry = index_find(&s->index, n->place, node_key(n));
 
         check(n->number == i && !n->dead && read_cache_is_changed(s, n));
+        check(memtable_is_deleted(s->memtable, i) == (n->what == NODE_GONE));
         check(entry != NULL && index_node(entry) == n);
     }
 }

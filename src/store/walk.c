@@ -7,7 +7,7 @@
 #include "store/quarantine.h"
 #include "store/scan.h"
 
-enum { LAYERS_MAX = 4, BYTES_PER_SCAN_STEP = 4096 };
+enum { LAYERS_MAX = 4 };
 
 struct layer {
     bool live;
@@ -275,7 +275,7 @@ static bool scan_item(struct store *s, struct store_scan *scan, const struct lay
         return --scan->steps > 0;
     }
     scan->steps -= 1 + (int64_t)((l->node == NULL ? l->record.len : key.len) /
-                                 BYTES_PER_SCAN_STEP);
+                                 SCAN_BYTES_PER_STEP);
     return scan->visit(scan->ctx, (struct key_place){l->place}, key, &item) &&
            scan->steps > 0;
 }

@@ -2,10 +2,12 @@
 /* Samples and ranks keys for eviction (victims.h). */
 #include "shard/evict/victims.h"
 
+#include <string.h>
+
 #include "shard/evict/history.h"
 #include "shard/shard_internal.h"
 #include "store/data_size.h"
-#include "store/scan.h"
+#include "store/sample.h"
 
 enum {
     SAMPLE_KEYS = 256,
@@ -85,13 +87,12 @@ static bool take(struct shard *s, struct bytes key, uint64_t least, struct victi
 
 struct sample {
     struct shard *s;
-    bool needs_ttl, uses_history;
+    bool needs_ttl;
+    bool reads_items; /* The keys are in `keys`. Otherwise they are in `refs`. */
     uint32_t n, wanted;
-    struct sampled {
-        uint64_t rank;
-        struct bytes key;
-        uint32_t hash;
-    } keys[SAMPLE_KEYS];
+    uint64_t ranks[SAMPLE_KEYS];
+    struct key_ref refs[SAMPLE_KEYS]; /* The places are always set. */
+    struct bytes keys[SAMPLE_KEYS];
 };
 
 static bool sample_key(void *ctx, struct key_place place, struct bytes key,
@@ -104,10 +105,17 @@ static bool sample_key(void *ctx, struct key_place place, struct bytes key,
     if ((x->needs_ttl && item->deadline_ms == 0) ||
         (s->claims != NULL && is_locked(s, key)))
         return true;
-    if (x->uses_history) history_prefetch(s->history, history_hash_at(place));
-    x->keys[x->n++] = (struct sampled){rank_of_item(s, item), key,
-                                       history_hash_at(place)};
+    x->ranks[x->n] = rank_of_item(s, item);
+    x->refs[x->n].place = place;
+    x->keys[x->n++] = key;
     return x->n < x->wanted;
+}
+
+/* Adds keys until the sample has x->wanted keys. Returns false at the end of the keys. */
+static bool sample_run(struct sample *x, struct store_scan *scan)
+{
+    return x->reads_items ? store_scan(x->s->store, scan)
+                          : store_sample(x->s->store, scan, x->refs, &x->n, x->wanted);
 }
 
 /* Deleted keys stay in the memtable until a checkpoint, and in a small cache they soon
@@ -132,53 +140,64 @@ static void sample_keys(struct shard *s, struct victims *v, struct sample *x)
         .ctx = x,
     };
 
+    x->s = s;
+    x->n = 0;
+    x->needs_ttl = needs_ttl(s);
+    x->reads_items = x->needs_ttl || s->limit.policy == EVICT_LRM || !scan.omits_staged;
+    memset(x->ranks, 0, sizeof x->ranks);
     for (uint32_t i = 0; i < VICTIMS_CURSORS; i++) {
         x->wanted = x->n + CURSOR_KEYS_MIN + CURSOR_KEYS_STEP * i;
         scan.from = v->cursors[i];
         scan.steps = CURSOR_STEPS;
-        if (!store_scan(s->store, &scan)) {
+        if (!sample_run(x, &scan)) {
             scan.from.v = 0;
-            if (x->n < x->wanted && !store_scan(s->store, &scan)) scan.from.v = 0;
+            if (x->n < x->wanted && !sample_run(x, &scan)) scan.from.v = 0;
         }
         v->cursors[i] = scan.from;
     }
     note_deleted(s, v, scan.deleted);
 }
 
-/* Sets `best` to the `n` keys of the sample with the highest ranks, highest first. */
-static void select_best(const struct sample *x, const struct sampled **best, uint32_t n)
+static void rank_by_history(struct shard *s, struct sample *x)
+{
+    (void)history_advance(s->history, store_count(s->store), s->now);
+    for (uint32_t i = 0; i < x->n; i++)
+        history_prefetch(s->history, history_hash_at(x->refs[i].place));
+    for (uint32_t i = 0; i < x->n; i++)
+        x->ranks[i] = history_coldness(s->history, history_hash_at(x->refs[i].place));
+}
+
+/* Sets `best` to the indexes of the sample's `n` highest ranks, highest first. */
+static void select_best(const struct sample *x, uint32_t *best, uint32_t n)
 {
     for (uint32_t i = 0; i < x->n; i++) {
-        const struct sampled *k = &x->keys[i];
-        if (i >= n && k->rank <= best[n - 1]->rank) continue;
+        if (i >= n && x->ranks[i] <= x->ranks[best[n - 1]]) continue;
         uint32_t at = i < n ? i : n - 1;
-        for (; at > 0 && best[at - 1]->rank < k->rank; at--)
+        for (; at > 0 && x->ranks[best[at - 1]] < x->ranks[i]; at--)
             best[at] = best[at - 1];
-        best[at] = k;
+        best[at] = i;
     }
 }
 
 static void find_candidates(struct shard *s, struct victims *v)
 {
-    const struct sampled *best[CANDIDATES_MAX];
+    uint32_t best[CANDIDATES_MAX];
     struct sample x;
 
-    x.s = s;
-    x.needs_ttl = needs_ttl(s);
-    x.uses_history = uses_history(s);
-    x.n = 0;
-    if (x.uses_history) (void)history_advance(s->history, store_count(s->store), s->now);
     sample_keys(s, v, &x);
-    for (uint32_t i = 0; x.uses_history && i < x.n; i++)
-        x.keys[i].rank = history_coldness(s->history, x.keys[i].hash);
-
+    if (uses_history(s)) rank_by_history(s, &x);
     const uint32_t n = (x.n + CANDIDATE_PART - 1) / CANDIDATE_PART;
     select_best(&x, best, n);
+    for (uint32_t i = 0; !x.reads_items && i < n; i++)
+        key_ref_prefetch(&x.refs[best[i]]);
+
     v->candidates.len = v->next = 0;
     for (uint32_t i = 0; i < n; i++) {
-        buf_put_u64(&v->candidates, best[i]->rank);
-        buf_put_blob(&v->candidates, best[i]->key);
-        store_prefetch_command(s->store, best[i]->key, BYTES_OF(""), BYTES_OF(""));
+        const struct bytes key = x.reads_items ? x.keys[best[i]]
+                                               : key_ref_key(&x.refs[best[i]]);
+        buf_put_u64(&v->candidates, x.ranks[best[i]]);
+        buf_put_blob(&v->candidates, key);
+        store_prefetch_command(s->store, key, BYTES_OF(""), BYTES_OF(""));
     }
     store_expected(s->store);
 }

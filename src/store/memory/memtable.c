@@ -31,7 +31,7 @@ struct memtable *memtable_new(struct mem *mem, struct grave *grave)
 
 static size_t piece_size(uint32_t piece)
 {
-    return (size_t)FIRST * sizeof(struct node *) << piece;
+    return (FIRST * sizeof(struct node *) + FIRST / 8) << piece;
 }
 
 /* The map t->due needs no separate free, because it is allocated in the `hints` arena. */
@@ -47,15 +47,38 @@ void memtable_free(struct memtable *t)
     mem_free(t->mem, t, sizeof *t);
 }
 
-/* Returns the address of the pointer to the key version (node) with insertion number
- * `number`. The pointers are in arrays of doubling length: t->piece[i] holds the numbers
- * from FIRST * (2^i - 1) on. */
+/* The pointers to the key versions (nodes) are in arrays of doubling length: t->piece[i]
+ * holds the insertion numbers from FIRST * (2^i - 1) on. */
+static uint32_t piece_of(uint32_t number)
+{
+    return 31 - (uint32_t)__builtin_clz(number / FIRST + 1);
+}
+
+/* Returns the address of the pointer to the node with this insertion number. */
 static struct node **place_of(const struct memtable *t, uint32_t number)
 {
-    const uint32_t from = number / FIRST + 1;
-    const uint32_t piece = 31 - (uint32_t)__builtin_clz(from);
+    const uint32_t piece = piece_of(number);
 
     return t->piece[piece] + (number - FIRST * ((1U << piece) - 1));
+}
+
+/* Returns the byte whose bit `number % 8` says whether the node is a deletion marker. */
+static uint8_t *deleted_bits_of(const struct memtable *t, uint32_t number)
+{
+    const uint32_t piece = piece_of(number);
+    uint8_t *bits = (uint8_t *)(t->piece[piece] + ((size_t)FIRST << piece));
+
+    return bits + (number - FIRST * ((1U << piece) - 1)) / 8;
+}
+
+bool memtable_is_deleted(const struct memtable *t, uint32_t number)
+{
+    return (*deleted_bits_of(t, number) >> number % 8 & 1) != 0;
+}
+
+static void flip_deleted(struct memtable *t, uint32_t number)
+{
+    *deleted_bits_of(t, number) ^= (uint8_t)(1U << number % 8);
 }
 
 struct node *memtable_node(const struct memtable *t, uint32_t number)
@@ -80,6 +103,7 @@ void memtable_replace(struct memtable *t, const struct node *old, struct node *n
 {
     n->number = old->number;
     *place_of(t, n->number) = n;
+    if (n->what != old->what) flip_deleted(t, n->number);
     count(t, n);
     t->bytes -= node_cost(old);
     if (old->evict_first) t->evict_first -= node_size(old);
@@ -111,7 +135,7 @@ void memtable_put(struct memtable *t, struct node *n)
     const uint32_t from = t->n / FIRST + 1;
 
     if (t->n % FIRST == 0 && (from & (from - 1)) == 0) {
-        const uint32_t piece = 31 - (uint32_t)__builtin_clz(from);
+        const uint32_t piece = piece_of(t->n);
         check(piece < MEMTABLE_PIECES);
         if (t->piece == NULL)
             t->piece = mem_zero(t->mem, MEMTABLE_PIECES * sizeof *t->piece);
@@ -120,6 +144,8 @@ void memtable_put(struct memtable *t, struct node *n)
     n->number = t->n++;
     t->n_late += n->late;
     *place_of(t, n->number) = n;
+    if (n->number % 8 == 0) *deleted_bits_of(t, n->number) = 0;
+    if (n->what == NODE_GONE) flip_deleted(t, n->number);
     count(t, n);
     tail_put(t, n);
 }

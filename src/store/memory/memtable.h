@@ -28,7 +28,8 @@ enum { MEMTABLE_PIECES = 28 };
 struct memtable {
     struct mem *mem;
     /* Pointers to the memtable's key versions (nodes), in order of insertion. They are
-     * split over MEMTABLE_PIECES arrays, each twice as long as the previous one. */
+     * split over MEMTABLE_PIECES arrays, each twice as long as the previous one. After
+     * each array, one bit per node says whether the node is a deletion marker. */
     struct node ***piece;
     uint32_t n;
     /* The insertion numbers of the memtable's keys, sorted in key order. */
@@ -70,6 +71,8 @@ void memtable_free(struct memtable *t);
 void memtable_put(struct memtable *t, struct node *n);
 /* Returns the version (node) of the key to which memtable_put() assigned `number`. */
 struct node *memtable_node(const struct memtable *t, uint32_t number);
+/* Returns whether memtable_node() would return a deletion marker, without reading it. */
+bool memtable_is_deleted(const struct memtable *t, uint32_t number);
 /* Replaces the key version `old` with `n`, which is a newer version of the same key or a
  * copy of `old`. */
 void memtable_replace(struct memtable *t, const struct node *old, struct node *n);

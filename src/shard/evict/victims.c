@@ -24,8 +24,9 @@ enum {
     STAGED_PART = 8,
     /* A checkpoint costs about as much as passing this many deleted keys in scans: a fixed
      * number, and a number per stored key. */
-    CHECKPOINT_DELETED = 128 << 10,
-    CHECKPOINT_DELETED_PER_KEY = 8,
+    CHECKPOINT_DELETED = 512 << 10,
+    CHECKPOINT_DELETED_PER_KEY = 32,
+    READ_TIMES = 4, /* A deleted key costs this many times more if the scan reads it. */
 };
 
 void victims_init(struct victims *v, struct mem *mem)
@@ -155,7 +156,7 @@ static void sample_keys(struct shard *s, struct victims *v, struct sample *x)
         }
         v->cursors[i] = scan.from;
     }
-    note_deleted(s, v, scan.deleted);
+    note_deleted(s, v, scan.deleted * (x->reads_items ? READ_TIMES : 1));
 }
 
 static void rank_by_history(struct shard *s, struct sample *x)

@@ -5,6 +5,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+enum { FEW_ITEMS = 32 };
+
 /* Copies the items to `to`, ordered by the byte of their heads at bit `shift`. Items with
  * the same byte keep their order. */
 static void distribute(const struct sort_item *from, struct sort_item *to, size_t n,
@@ -21,6 +23,18 @@ static void distribute(const struct sort_item *from, struct sort_item *to, size_
     }
     for (size_t i = 0; i < n; i++)
         to[next[from[i].head >> shift & 255]++] = from[i];
+}
+
+/* Sorts by insertion, which is stable and, for few items, much faster than counting. */
+static void sort_few(struct sort_item *items, size_t n)
+{
+    for (size_t i = 1; i < n; i++) {
+        const struct sort_item item = items[i];
+        size_t at = i;
+        for (; at > 0 && items[at - 1].head > item.head; at--)
+            items[at] = items[at - 1];
+        items[at] = item;
+    }
 }
 
 static void sort_by_heads(struct sort_item *items, size_t n, struct mem *mem)
@@ -48,7 +62,10 @@ static void sort_by_heads(struct sort_item *items, size_t n, struct mem *mem)
 void sort_items(struct sort_item *items, size_t n,
                 int (*compare)(const void *a, const void *b), struct mem *mem)
 {
-    sort_by_heads(items, n, mem);
+    if (n <= FEW_ITEMS)
+        sort_few(items, n);
+    else
+        sort_by_heads(items, n, mem);
     for (size_t first = 0, end = 0; compare != NULL && first < n; first = end) {
         while (end < n && items[end].head == items[first].head)
             end++;

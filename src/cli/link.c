@@ -89,13 +89,6 @@ bool link_to(struct link *l, uint32_t at)
     return l->open;
 }
 
-bool link_select(struct link *l, unsigned database)
-{
-    if (l->database == database) return true;
-    l->database = database;
-    return link_reconnect(l);
-}
-
 static uint32_t server_add(struct link *l, const struct endpoint *e)
 {
     uint32_t i = 0;

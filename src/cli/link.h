@@ -51,8 +51,6 @@ MUST_USE bool link_to(struct link *l, uint32_t at);
 /* Connects to `address` ("host:port") and adds it to the known servers. Returns false on
  * failure. */
 MUST_USE bool link_move(struct link *l, struct bytes address);
-/* Switches to `database`, by reconnecting if necessary. Returns false on failure. */
-MUST_USE bool link_select(struct link *l, unsigned database);
 /* Sends a command and returns the reply, which may be an error reply. If the connection
  * fails, closes it and returns NULL. */
 const struct value *link_call(struct link *l, int n, const char *const *args);

@@ -16,6 +16,7 @@ import redis_data
 from cluster import SENNIT, Cluster, free_port, run, wait_until
 from redis_data import FAR, contents, differences, differing, run_all
 from redis_servers import ALL, DEBIAN, Redis
+from wire import table
 
 MANY_KEYS = 100_000
 MANY_ELEMENTS = 100_000
@@ -159,13 +160,41 @@ def test_field_ttls_are_refused_in_mode_multi(server):
 def test_the_limits_of_the_cluster_are_checked(server, redis):
     create(server, "small", "MODE", "raft", "MAXMEMORY", "1mb")
     path = saved(redis, ["SET", "long", "x" * (2 << 20)], ["SET", "k" * 65536, 1])
-    refused(server, ["--db", "0=small", path], "key too long", "MAXMEMORY 1.0 MB", "about 2.1 MB")
+    refused(server, ["--db", "0=small", path], "key too long", "limited to 1.0 MB", "about 2.1 MB")
     assert server.ask("CONFIG", "SET", "proto-max-bulk-len", "1mb") == "OK"
     try:
         refused(server, [path], "'long'", "proto-max-bulk-len is 1048576")
     finally:
         assert server.ask("CONFIG", "SET", "proto-max-bulk-len", "512mb") == "OK"
     assert is_empty(server)
+
+
+def test_existing_keys_count_toward_the_size_limit(server, redis):
+    create(server, "cache", "MODE", "primary", "MAXMEMORY", "1mb", "EVICT", "lru")
+    path = saved(redis, ["DEBUG", "POPULATE", 600, "cache:a", 1000])
+    assert counts(imported(server, path)) == (600, 0, 0)
+    assert counts(imported(server, path)) == (0, 600, 0)
+    assert counts(imported(server, "--overwrite", path)) == (600, 0, 0)
+    path = saved(redis, ["FLUSHALL"], ["DEBUG", "POPULATE", 600, "cache:b", 1000])
+    for flags in ([], ["--overwrite"]):
+        refused(server, [*flags, path], "its keys and those of the file need about 1.2 MB",
+                "would be evicted")
+    assert server.ask("DBSIZE") == 600
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("per_key", [5, 20000])
+@pytest.mark.parametrize("write", ["'HSET', k, 'field' .. i, v", "'RPUSH', k, v", "'SADD', k, v",
+                                   "'ZADD', k, i, v", "'XADD', k, '*', 'field', v"])
+def test_the_size_of_collections_is_estimated_well(server, redis, write, per_key):
+    path = saved(redis, ["EVAL", f"for i = 1, 20000 do local k = 'c:' .. math.ceil(i / {per_key}) "
+                         f"local v = redis.sha1hex(i) redis.call({write}) end", 0])
+    create(server, "c", "MODE", "raft", "MAXMEMORY", "1gb")
+    imported(server, path)
+    size = table(server.ask("KEYSPACE", "INFO", "c"))["data_size"]
+    assert server.ask("KEYSPACE", "ALTER", "c", "MAXMEMORY", "1kb") == "OK"
+    number, unit = re.search(r"about ([0-9.]+) ([KM])B", refused(server, [path])).groups()
+    assert 0.8 < float(number) * (1 << 10 if unit == "K" else 1 << 20) / size < 1.15
 
 
 # ---- databases, TTLs and functions ----

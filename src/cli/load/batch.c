@@ -106,12 +106,14 @@ static void finish(struct load *l, struct batch_item *item, uint64_t *counter)
 /* Handles a key that does not exist, or no longer exists. */
 static void take_missing(struct load *l, struct batch_item *item)
 {
-    if (load_is_expired(l, item->key.expiry_ms))
+    if (load_is_expired(l, item->key.expiry_ms)) {
         finish(l, item, &l->tally->expired);
-    else if (l->compares_only)
+    } else if (l->compares_only) {
+        *item->key.missing_size += item->key.size;
         finish(l, item, &l->tally->set);
-    else
+    } else {
         item->step = STEP_WRITE;
+    }
 }
 
 static enum try_result take_comparison(struct load *l, struct batch_item *item,

@@ -70,6 +70,7 @@ static enum try_result look_up(struct large *v, bool *exists)
     const enum try_result result = query(v, &reply);
     if (result != TRY_DONE) return result;
     *exists = !load_says_missing(reply);
+    if (!*exists && v->load->compares_only) *v->key->missing_size += v->key->size;
     v->is_same = load_says_expiry(reply, v->key->expiry_ms);
     return TRY_DONE;
 }

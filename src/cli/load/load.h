@@ -47,6 +47,8 @@ struct load_key {
     uint64_t elements;
     bool has_field_ttls;
     bool strict; /* The key's keyspace has STRICT yes. */
+    /* With `compares_only`, `size` is added to *missing_size if the key does not exist. */
+    uint64_t size, *missing_size;
 };
 
 /* Receives the next bytes of a value. Returns false to stop. */

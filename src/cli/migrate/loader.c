@@ -13,6 +13,7 @@ struct run {
     const struct import_request *request;
     struct scan scan;
     struct import_libraries libraries;
+    struct capacity capacity;
     struct load load;
     struct load_tally tally;
     struct buf name, value;
@@ -92,6 +93,10 @@ static bool load_record(void *run, const struct rdb_record *record)
                                .elements = record->elements,
                                .has_field_ttls = record->has_field_ttls,
                                .strict = key.keyspace->strict};
+    if (r->load.compares_only) {
+        r->key.size = capacity_key_size(record, &key);
+        r->key.missing_size = &capacity_of(&r->capacity, &key)->missing;
+    }
     return load_select(&r->load, key.keyspace->database) && load_value(r);
 }
 
@@ -110,6 +115,7 @@ static bool run_pass(struct run *r, bool compares_only)
     r->tally = (struct load_tally){0};
     r->load.n_conflicts = 0;
     r->load.compares_only = compares_only;
+    r->load.overwrite = r->request->overwrite && !compares_only;
     const bool good = scan_run(&r->scan, compares_only ? "compared" : "imported",
                                load_record, r) &&
                       load_flush(&r->load);
@@ -131,8 +137,12 @@ static bool has_no_conflicts(const struct run *r)
 /* Runs the steps that write nothing, and fills in the result of a dry run. */
 static bool check_all(struct run *r, struct import_result *out)
 {
-    struct validation v = {r->target, &r->scan, &r->load, &r->libraries,
-                           out,       false,    false};
+    struct validation v = {.target = r->target,
+                           .scan = &r->scan,
+                           .load = &r->load,
+                           .libraries = &r->libraries,
+                           .capacity = &r->capacity,
+                           .result = out};
     const bool overwrite = r->request->overwrite;
 
     if (!validate_file(&v) ||
@@ -142,8 +152,12 @@ static bool check_all(struct run *r, struct import_result *out)
     r->load.keeps_server = v.has_multi_lists;
     out->libraries = r->libraries.n;
     out->imported = r->scan.progress.keys - out->expired;
-    if (overwrite || !v.may_have_conflicts) return true;
-    if (!run_pass(r, true) || !has_no_conflicts(r)) return false;
+    /* A live migration deletes the existing keys before it loads a snapshot. */
+    const bool is_tight = !r->request->keep_expired && capacity_is_tight(&r->capacity);
+    if (!v.may_have_conflicts || (overwrite && !is_tight)) return true;
+    if (!run_pass(r, true) || !capacity_check_missing(&r->capacity)) return false;
+    if (overwrite) return true;
+    if (!has_no_conflicts(r)) return false;
     out->imported = r->tally.set;
     out->already_present = r->tally.there;
     out->expired = r->tally.expired;
@@ -182,6 +196,7 @@ static bool run_steps(struct run *r, struct import_result *out)
             problem("the import is not complete; run the same command again to resume");
         return false;
     }
+    capacity_report_evictions(&r->capacity);
     /* A key whose write was repeated after an unknown result counts as `there`. */
     if (r->tally.there < out->already_present) out->already_present = r->tally.there;
     out->imported = r->tally.set + r->tally.there - out->already_present;
@@ -202,13 +217,13 @@ bool import_load(struct import_target *t, const struct import_request *request,
     struct run r = {.target = t,
                     .request = request,
                     .libraries = import_libraries_new(t->mem),
+                    .capacity = capacity_new(t),
                     .name = buf_new(t->mem),
                     .value = buf_new(t->mem),
                     .load = {.link = &t->link,
                              .mem = t->mem,
                              .progress = &r.scan.progress,
                              .tally = &r.tally,
-                             .overwrite = request->overwrite,
                              .keeps_expired = request->keep_expired,
                              .may_send = may_send,
                              .context = &r}};
@@ -219,6 +234,7 @@ bool import_load(struct import_target *t, const struct import_request *request,
     load_end(&r.load);
     scan_close(&r.scan);
     import_libraries_free(&r.libraries);
+    capacity_free(&r.capacity);
     buf_free(&r.name);
     buf_free(&r.value);
     return good;

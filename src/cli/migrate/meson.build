@@ -3,6 +3,7 @@ cli_sources += files(
     'apply_keyspaces.c',
     'apply_link.c',
     'apply_queue.c',
+    'capacity.c',
     'compare.c',
     'compare_read.c',
     'convert.c',

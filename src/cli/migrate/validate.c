@@ -5,10 +5,8 @@
 #include <stdarg.h>
 #include <stdio.h>
 
-#include "base/hash.h"
 #include "base/text.h"
 #include "cli/migrate/input.h"
-#include "cli/units.h"
 #include "data/multi/crdt_collection.h"
 #include "data/rdb/key.h"
 
@@ -16,16 +14,12 @@ enum {
     REFUSALS_SHOWN = 10,
     /* Older servers cannot decode all payloads, nor store collections in every mode. */
     FEATURE_LEVEL_NEEDED = 4,
-    /* The parts of the data size (shard/evict/limit.h) beside the names and values. */
-    KEY_OVERHEAD_BYTES = 64,
-    ELEMENT_OVERHEAD_BYTES = 5,
 };
 
 /* What the file has for one keyspace of the target. */
 struct usage {
     bool is_used;
-    uint64_t source;       /* The database from which the keys come. */
-    uint64_t *shard_bytes; /* With MAXMEMORY: the estimated data size of each shard. */
+    uint64_t source; /* The database from which the keys come. */
 };
 
 struct checker {
@@ -107,21 +101,6 @@ static void check_limits(struct checker *c, const struct rdb_record *r,
                (unsigned long long)argument_size(r), (unsigned long long)c->value_max);
 }
 
-static void add_size(struct checker *c, struct usage *usage, const struct rdb_record *r,
-                     const struct placed_key *key)
-{
-    const uint32_t n_shards = key->keyspace->n_shards;
-    const uint64_t value = r->length + r->elements * ELEMENT_OVERHEAD_BYTES;
-
-    if (key->keyspace->max_memory == 0) return;
-    if (usage->shard_bytes == NULL)
-        usage->shard_bytes = mem_zero(c->name.mem, n_shards * sizeof(uint64_t));
-    /* A sorted set stores each member twice, with its score. */
-    usage->shard_bytes[key_slot(key->name) * n_shards / SLOTS] +=
-        KEY_OVERHEAD_BYTES + key->name.len +
-        (r->type == ITEM_ZSET ? 2 * (value + r->elements * sizeof(double)) : value);
-}
-
 static void count_key(struct import_result *result, const struct rdb_record *r)
 {
     uint32_t i = 0;
@@ -171,7 +150,7 @@ static void check_key(struct checker *c, const struct rdb_record *r)
     usage->is_used = true;
     usage->source = r->database;
     check_limits(c, r, &key);
-    add_size(c, usage, r, &key);
+    capacity_add(v->capacity, r, &key);
     count_key(v->result, r);
     v->may_have_conflicts |= !key.keyspace->is_empty;
     v->has_multi_lists |= r->type == ITEM_LIST && key.keyspace->mode == TARGET_MULTI;
@@ -231,23 +210,6 @@ static bool servers_are_current(struct link *link)
     return true;
 }
 
-static bool fits_max_memory(const struct target_keyspace *k, const struct usage *usage)
-{
-    char needed_text[UNIT_TEXT_MAX], limit_text[UNIT_TEXT_MAX];
-    uint64_t needed = 0;
-
-    /* Each shard has an equal share of the limit, so the largest shard decides. */
-    for (uint32_t i = 0; usage->shard_bytes != NULL && i < k->n_shards; i++)
-        if (usage->shard_bytes[i] * k->n_shards > needed)
-            needed = usage->shard_bytes[i] * k->n_shards;
-    if (needed <= k->max_memory) return true;
-    problem("keyspace %s has MAXMEMORY %s, but the file's keys need about %s, so keys "
-            "would be %s; raise the limit with `sennit keyspace alter`",
-            k->name, size_text(k->max_memory, limit_text), size_text(needed, needed_text),
-            k->evicts ? "evicted" : "refused");
-    return false;
-}
-
 /* Returns false if a live migration owns the keyspace, and this is another import. */
 static bool is_writable(const struct validation *v, const struct target_keyspace *k)
 {
@@ -280,14 +242,9 @@ bool validate_file(struct validation *v)
     if (is_whole && c.n_refused > 1)
         problem("%llu keys or libraries cannot be stored",
                 (unsigned long long)c.n_refused);
-    for (uint32_t i = 0; i < t->n_keyspaces; i++) {
-        const struct target_keyspace *k = &t->keyspaces[i];
-        struct usage *usage = &c.usages[i];
-        if (is_whole && usage->is_used)
-            good = fits_max_memory(k, usage) && is_writable(v, k) && good;
-        if (usage->shard_bytes != NULL)
-            mem_free(t->mem, usage->shard_bytes, k->n_shards * sizeof(uint64_t));
-    }
+    for (uint32_t i = 0; is_whole && i < t->n_keyspaces; i++)
+        if (c.usages[i].is_used) good = is_writable(v, &t->keyspaces[i]) && good;
+    good = is_whole && capacity_check_file(v->capacity) && good;
     mem_free(t->mem, c.usages, t->n_keyspaces * sizeof *c.usages);
     buf_free(&c.name);
     buf_free(&c.cause);

@@ -6,6 +6,7 @@
 #pragma once
 
 #include "cli/load/load.h"
+#include "cli/migrate/capacity.h"
 #include "cli/migrate/libraries.h"
 #include "cli/migrate/loader.h"
 #include "cli/migrate/scan.h"
@@ -16,6 +17,7 @@ struct validation {
     struct scan *scan;
     const struct load *load; /* Decides which keys have expired. */
     struct import_libraries *libraries;
+    struct capacity *capacity;
     struct import_result *result; /* Receives the numbers of keys by database and type. */
 
     bool may_have_conflicts; /* A keyspace that receives keys is not empty. */

@@ -1,0 +1,51 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Checks that the keys of an RDB file fit into the keyspaces that have a size limit. A
+ * keyspace that evicts would accept all keys and then silently remove some of them.
+ *
+ * Sizes follow the formula of shard/evict/limit.h. They are exact for short strings and
+ * estimated for collections. The checks print an error and return false on failure. */
+#pragma once
+
+#include "cli/migrate/target.h"
+#include "data/rdb/file.h"
+
+struct keyspace_capacity {
+    char name[MANIFEST_NAME_MAX + 1];
+    bool evicts;
+    uint32_t n_shards;
+    /* From KEYSPACE INFO, before the import. */
+    uint64_t limit, existing, evicted;
+    uint64_t
+        *shard_bytes; /* The size of the file's keys by shard. NULL if there are none. */
+    uint64_t total;   /* The size of the file's keys. */
+    uint64_t missing; /* The size of those that the cluster lacks. Set by the loader. */
+};
+
+struct capacity {
+    struct import_target *target;
+    struct keyspace_capacity *keyspaces; /* In the order of target->keyspaces. */
+    uint32_t n;
+};
+
+/* Reads the limits and sizes of the target's keyspaces. */
+struct capacity capacity_new(struct import_target *target);
+void capacity_free(struct capacity *c);
+
+/* Returns the entry of a key's keyspace. The target must not have been refreshed since
+ * capacity_new(). */
+struct keyspace_capacity *capacity_of(const struct capacity *c,
+                                      const struct placed_key *key);
+/* Returns the data size of a key. */
+uint64_t capacity_key_size(const struct rdb_record *r, const struct placed_key *key);
+/* Counts a key of the file. */
+void capacity_add(struct capacity *c, const struct rdb_record *r,
+                  const struct placed_key *key);
+
+/* Checks that the file's keys would fit into empty keyspaces. */
+MUST_USE bool capacity_check_file(const struct capacity *c);
+/* Returns whether the file's keys fit beside the existing keys only if some are the same. */
+bool capacity_is_tight(const struct capacity *c);
+/* Checks that the missing keys fit beside the existing keys. */
+MUST_USE bool capacity_check_missing(const struct capacity *c);
+/* Warns about the keyspaces that have evicted keys since capacity_new(). */
+void capacity_report_evictions(const struct capacity *c);

@@ -336,32 +336,41 @@ def test_an_import_that_is_killed_within_a_collection_is_resumed(server, kind):
             assert differences(source, target) == []
 
 
-@pytest.mark.parametrize("mode", ["raft", "primary"])
-@pytest.mark.long_except("primary")
-def test_a_failover_loses_no_key(make_cluster, many_keys, mode):
-    """The followers of MODE primary are stopped, so the failover loses acknowledged keys."""
+def check_completes(process, server):
+    code, out, err = finished(process)
+    assert code == 0, err
+    assert counts(json.loads(out)) == (MANY_KEYS, 0, 0) and server.ask("DBSIZE") == MANY_KEYS
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", ["kill9", "pause"])
+def test_the_import_continues_through_a_failover(make_cluster, many_keys, fault):
     cluster = make_cluster(3)
-    if mode == "primary":
-        assert cluster[0].ask("KEYSPACE", "ALTER", "default", "MODE", "primary") == "OK"
+    leader = cluster.wait_leader()
+    process = paused_midway(leader, many_keys)
+    getattr(leader, fault)()
+    check_completes(process, cluster.others(leader)[0])
+
+
+def test_keys_that_a_failover_has_lost_are_written_again(make_cluster, many_keys):
+    cluster = make_cluster(3)
+    options = ["MODE", "primary", "FAILOVER", "manual"]
+    assert cluster[0].ask("KEYSPACE", "ALTER", "default", *options) == "OK"
     leader = cluster.wait_leader()
     followers = cluster.others(leader)
     process = paused_midway(leader, many_keys)
-    if mode == "primary":
-        before = leader.ask("DBSIZE")
-        for follower in followers:
-            follower.pause()
-        process.send_signal(signal.SIGCONT)
-        wait_until(lambda: leader.ask("DBSIZE") > before + 40000, 5, every_s=0.002)
-        process.send_signal(signal.SIGSTOP)
+    for follower in followers:
+        follower.kill9()
+    # The import has at most two batches in flight, so some of these keys are acknowledged.
+    enough = leader.ask("DBSIZE") + 20000
+    process.send_signal(signal.SIGCONT)
+    wait_until(lambda: leader.ask("DBSIZE") > enough, 120, every_s=0.001)
+    process.send_signal(signal.SIGSTOP)
     leader.kill9()
-    if mode == "primary":
-        for follower in followers:
-            follower.kill9()
-        for follower in followers:
-            follower.start()
-    code, out, err = finished(process)
-    assert code == 0, err
-    assert counts(json.loads(out)) == (MANY_KEYS, 0, 0) and followers[0].ask("DBSIZE") == MANY_KEYS
+    for follower in followers:
+        follower.start()
+    wait_until(lambda: followers[0].ask("FAILOVER", "default", "FORCE").startswith("OK"), 60)
+    check_completes(process, followers[0])
 
 
 def test_a_key_that_a_client_writes_meanwhile_is_kept(server, many_keys):

@@ -2,6 +2,7 @@
 /* Implements the loader's setup and the pieces of attempt.h. */
 #include "cli/load/load.h"
 
+#include <errno.h>
 #include <stdio.h>
 
 #include "base/text.h"
@@ -152,6 +153,9 @@ bool load_is_expired(const struct load *l, int64_t expiry_ms)
 
 static void lose_link(struct load *l)
 {
+    /* A server that hangs still accepts connections, so try the others first. */
+    if (errno == EAGAIN && !l->keeps_server)
+        l->link->at = (l->link->at + 1) % l->link->n_servers;
     snprintf(l->link->error, sizeof l->link->error, "%s", l->link->client.error);
     link_close(l->link);
 }
@@ -176,6 +180,7 @@ const struct value *load_receive(struct load *l)
 {
     const struct value *reply = NULL;
 
+    errno = 0;
     if (l->link->open && !client_receive(&l->link->client, &reply)) lose_link(l);
     return l->link->open ? reply : NULL;
 }

@@ -317,7 +317,7 @@ def test_a_killed_import_is_resumed(server, many_keys):
 
 
 @pytest.mark.parametrize("kind", ["list", "zset", "stream", "field-ttls"])
-@pytest.mark.long_except("list")
+@pytest.mark.long
 def test_an_import_that_is_killed_within_a_collection_is_resumed(server, kind):
     loop = f"for i = 1, {MANY_ELEMENTS} do %s end"
     size, body = {
@@ -461,7 +461,8 @@ def test_pipes_and_the_output_of_redis_cli(server, redis, tmp_path):
 @pytest.mark.parametrize("args", [[], ["a", "b"], ["--db", "cache", "a"], ["--db", "-1=x", "a"],
                                   ["--db", "1=x", "--db", "1=y", "a"], ["--follow"],
                                   ["--from", "127.0.0.1:1", "a"], ["--from-tls", "a"],
-                                  ["--from", "127.0.0.1:1", "--switch", "--rollback"]], ids=" ".join)
+                                  ["--from", "127.0.0.1:1", "--switch", "--rollback"]],
+                         ids=" ".join)
 def test_usage_errors(args):
     done = run("import", "--server", f"127.0.0.1:{free_port()}", *args)
     assert done.returncode == 2 and done.stderr.startswith("sennit: import: "), done

@@ -10,6 +10,8 @@ enum {
     /* The batches are large, so that many writes share each sync of the server's log. */
     BATCH_KEYS = 8192,
     BATCH_BYTES = 2 << 20,
+    /* A follower executes a long pipeline of reads much more slowly than short ones. */
+    READ_KEYS = 1024,
 };
 
 /* What happens to a key next. */
@@ -177,13 +179,14 @@ static enum try_result take_reply(struct load *l, struct batch_item *item,
 
 /* ---- running a batch ---- */
 
-/* Sends the commands of all keys that are at `step`. A failure closes the link, which
+/* Sends the commands of the keys in [from, to) that are at `step`. A failure closes the link, which
  * receive_step() then reports. */
-static void send_step(struct load *l, struct load_batch *b, enum step step)
+static void send_step(struct load *l, struct load_batch *b, enum step step, uint32_t from,
+                      uint32_t to)
 {
     struct reply out = load_commands(l);
 
-    for (uint32_t i = 0; i < b->n; i++) {
+    for (uint32_t i = from; i < to; i++) {
         if (b->items[i].step != step) continue;
         b->items[i].key.name.at = b->text.at + b->items[i].offset;
         put_step(l, &out, &b->items[i]);
@@ -191,11 +194,12 @@ static void send_step(struct load *l, struct load_batch *b, enum step step)
     load_send_commands(l);
 }
 
-static enum try_result receive_step(struct load *l, struct load_batch *b, enum step step)
+static enum try_result receive_step(struct load *l, struct load_batch *b, enum step step,
+                                    uint32_t from, uint32_t to)
 {
     enum try_result result = TRY_DONE;
 
-    for (uint32_t i = 0; i < b->n; i++) {
+    for (uint32_t i = from; i < to; i++) {
         struct batch_item *item = &b->items[i];
         if (item->step != step) continue;
         const struct value *reply = load_receive(l);
@@ -208,16 +212,27 @@ static enum try_result receive_step(struct load *l, struct load_batch *b, enum s
     return result;
 }
 
+static enum try_result run_step(struct load *l, struct load_batch *b, enum step step)
+{
+    const uint32_t most = step == STEP_WRITE ? BATCH_KEYS : READ_KEYS;
+    enum try_result result = TRY_DONE;
+
+    for (uint32_t from = 0; from < b->n && result == TRY_DONE; from += most) {
+        const uint32_t to = b->n - from < most ? b->n : from + most;
+        send_step(l, b, step, from, to);
+        result = receive_step(l, b, step, from, to);
+    }
+    return result;
+}
+
 /* Finishes all keys of a batch, and empties it. No reply may be outstanding. */
 static bool settle(struct load *l, struct load_batch *b)
 {
     while (b->n_done < b->n) {
         const uint32_t n_done = b->n_done;
         enum try_result result = TRY_DONE;
-        for (enum step step = 0; step < STEP_DONE && result == TRY_DONE; step++) {
-            send_step(l, b, step);
-            result = receive_step(l, b, step);
-        }
+        for (enum step step = 0; step < STEP_DONE && result == TRY_DONE; step++)
+            result = run_step(l, b, step);
         if (result == TRY_FAILED) return false;
         if ((result == TRY_AGAIN || b->n_done == n_done) && !load_wait(l)) return false;
     }
@@ -229,7 +244,7 @@ static bool settle(struct load *l, struct load_batch *b)
 
 static bool receive_writes(struct load *l, struct load_batch *b)
 {
-    return receive_step(l, b, STEP_WRITE) != TRY_FAILED;
+    return receive_step(l, b, STEP_WRITE, 0, b->n) != TRY_FAILED;
 }
 
 /* Sends the batch that was being filled, and finishes the previous batch. */
@@ -238,7 +253,7 @@ static bool submit(struct load *l)
     struct load_batch *previous = l->sent, *next = l->filling;
 
     if (!load_may_send(l)) return false;
-    send_step(l, next, STEP_WRITE);
+    send_step(l, next, STEP_WRITE, 0, next->n);
     if (!receive_writes(l, previous)) return false;
     if (previous->n_done < previous->n || next->looks_first)
         return receive_writes(l, next) && settle(l, previous) && settle(l, next);

@@ -53,7 +53,8 @@ def write(server, prefix, count, value_bytes, database=0):
 
 def metric(cluster, sample):
     pattern = re.compile(f"^{re.escape(sample)} (\\S+)$", re.M)
-    return sum(float(v) for s in cluster.servers for v in pattern.findall(s.http_get("/metrics")[2]))
+    texts = [s.http_get("/metrics")[2] for s in cluster.servers]
+    return sum(float(value) for text in texts for value in pattern.findall(text))
 
 
 # ---- maxmemory-policy ----
@@ -114,7 +115,7 @@ def test_the_policy_waits_for_the_upgrade(make_cluster, tmp_path_factory):
 
 @pytest.mark.long_except("1-16-4000")
 @pytest.mark.parametrize("servers, memory_mb, value_bytes",
-                         [(1, 16, 4000), (1, 32, 10), (1, 64, 100_000), (3, 32, 1000)])
+                         [(1, 16, 4000), (1, 16, 10), (1, 64, 100_000), (3, 16, 1000)])
 def test_the_two_settings_of_redis_make_a_cache(make_cluster, servers, memory_mb, value_bytes):
     cluster = make_cluster(servers)
     for s in cluster.servers:
@@ -272,7 +273,8 @@ def test_keys_that_only_followers_read_stay_and_evictions_are_reported(cluster, 
              for k in json.loads(follower.http_get("/api/status")[2])["keyspaces"]}
     assert shown[name] == (size, MB, evicted) and shown["default"] == (None, None, 0)
     address = ("--server", f"127.0.0.1:{follower.port}")
-    assert re.search(rf"{name} +{evict} +[\d.]+ .B +1(\.0+)? MB +\d", run("status", *address).stdout)
+    status = run("status", *address).stdout
+    assert re.search(rf"{name} +{evict} +[\d.]+ .B +1(\.0+)? MB +\d", status), status
     assert re.search(rf"{name} .* 1(\.0+)? MB +{evict}", run("keyspace", "list", *address).stdout)
     printed = json.loads(run("keyspace", "info", name, "--json", *address).stdout)
     assert printed["evicted_keys"] == evicted

@@ -86,13 +86,13 @@ def measure_import(run: Run) -> None:
             path = write_file(redis, statement, count)
             found = run.each(run.times(1, 2), lambda cluster: sennit_import(directory, path)
                              if isinstance(cluster, Sennit) else redis_load(redis))
-        for row_unit, better, figure in (
-                (unit, MORE, lambda turn: count / turn["seconds"]),
-                ("CPU us/op", LESS, lambda turn: turn["cpu_s"] * 1e6 / count),
-                ("reader MB", LESS, lambda turn: turn["peak"])):
+        for turn in (turn for turns in found.values() for turn in turns):
+            turn.update(rate=count / turn["seconds"], cpu=turn["cpu_s"] * 1e6 / count)
+        for what, row_unit, better in (("rate", unit, MORE), ("cpu", "CPU us/op", LESS),
+                                       ("peak", "reader MB", LESS)):
             run.add(f"import {title}, {count:,}", row_unit, better,
-                    {name: [figure(turn) for turn in turns] for name, turns in found.items()},
-                    drawn=row_unit == unit)
+                    {name: [turn[what] for turn in turns] for name, turns in found.items()},
+                    drawn=what == "rate")
 
 
 PARTS = (

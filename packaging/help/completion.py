@@ -20,7 +20,7 @@ class Context:
     name: str
     options: list[Option]
     words: list[tuple[str, str]]  # The possible arguments, each with a description.
-    takes_directory: bool = False
+    path: str = ""  # "DIR" or "FILE", if the argument is a path.
 
 
 def flags_in(command: Command) -> set[str]:
@@ -31,7 +31,8 @@ def leaf_context(command: Command, options: list[Option]) -> Context:
     usage = command.usage[0]
     words = [(word, "") for group in re.findall(r"[a-z]+(?:\|[a-z]+)+", usage)
              for word in group.split("|")]
-    return Context(command.name, [*options, HELP], words, usage.endswith("] DIR"))
+    path = re.search(r"\] (DIR|FILE)$", usage)
+    return Context(command.name, [*options, HELP], words, path[1] if path else "")
 
 
 def contexts(program: Program) -> list[Context]:
@@ -123,13 +124,14 @@ def bash(program: Program) -> str:
         flags = f"candidates='{' '.join(o.name for o in c.options)}'"
         other = f"candidates='{' '.join(word for word, _ in c.words)}'" if c.words else flags
         words += [f"        '{c.name}/-'*) {flags} ;;",
-                  f"        '{c.name}/'*) {paths['DIR'] if c.takes_directory else other} ;;"]
+                  f"        '{c.name}/'*) {paths.get(c.path, other)} ;;"]
     cases = ["    " + " | \\\n        ".join(patterns) + f") {action} ;;"
              for action, patterns in values.items()]
     return HEADER + (BASH.replace("@CONTEXTS@", case_of(contexts(program)))
                      .replace("@VALUES@", "\n".join(cases)).replace("@WORDS@", "\n".join(words)))
 
 
+ZSH_PATHS = {"FILE": "_files", "DIR": "_files -/"}
 ZSH = r"""
 local context_name='' word
 for word in "${(@)words[2,CURRENT-1]}"; do
@@ -149,7 +151,7 @@ def zsh_option(option: Option) -> str:
     if not needs_value(option):
         return f"{option.name}[{description}]"
     words = f"({' '.join(option.choices)})" if option.choices else " "
-    action = {"FILE": "_files", "DIR": "_files -/"}.get(option.placeholder, words)
+    action = ZSH_PATHS.get(option.placeholder, words)
     placeholder = option.placeholder.replace(":", r"\:")
     return f"*{option.name}=[{description}]:{placeholder}:{action}"
 
@@ -163,7 +165,7 @@ def zsh(program: Program) -> str:
     cases = []
     for c in contexts(program):
         words = " ".join(zsh_word(word, text) for word, text in c.words)
-        action = "_files -/" if c.takes_directory else f"(({words}))" if words else " "
+        action = ZSH_PATHS.get(c.path, f"(({words}))" if words else " ")
         specs = [*map(zsh_option, c.options), f"*:argument:{action}"]
         lines = " \\\n        ".join(["_arguments", *map(shlex.quote, specs)])
         cases.append(f"{shlex.quote(c.name)})\n    {lines}\n    ;;")
@@ -197,7 +199,7 @@ def fish(program: Program) -> str:
     for c in contexts(program):
         start = f"complete -c sennit -n '__sennit_in_context {c.name}'"
         lines += [f"{start} -a {word} -d {fish_quote(brief(text))}" for word, text in c.words]
-        lines += [f"{start} {directories}"] if c.takes_directory else []
+        lines += [f"{start} {directories if c.path == 'DIR' else '-F'}"] if c.path else []
         for o in c.options:
             words = f"-x -a '{' '.join(o.choices)}'" if o.choices else "-x"
             value = {"FILE": "-r -F", "DIR": f"-x {directories}"}.get(o.placeholder, words)

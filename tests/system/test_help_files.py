@@ -32,6 +32,7 @@ CASES = [
     ("sennit server --replace-l", {"--replace-lost"}),
     ("sennit probe r", {"ready"}),
     ("sennit backup my", {"mydir"}),
+    ("sennit import my", {"my.conf", "mydir"}),
 ]
 
 

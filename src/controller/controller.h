@@ -135,17 +135,8 @@ void reconcile_on_iteration(struct server *s);
 /* Reacts to changed metadata by creating replicas, updating peers and retrying waiting
  * requests. Does nothing if the metadata is unchanged. */
 void reconcile_follow(struct server *s);
-/* If this server leads the shard, takes the next step to change the shard's Raft
- * membership into the one that the cluster metadata asks for. */
-void reconcile_members(struct server *s, struct group_state *gs);
 /* Returns the index of the last meta shard entry that this server has applied. */
 struct log_index reconcile_known(const struct server *s);
-/* Evaluates a request to change the cluster metadata, on the meta leader. `args` is a
- * client's KEYSPACE, SERVER or FUNCTION command, or a meta command from server `from`
- * (wire/meta_command.def). Writes the effects to replicate into `change`, and the reply
- * into `reply`. */
-void reconcile_evaluate(struct server *s, struct server_id from, const struct bytes *args,
-                        uint32_t n_args, struct meta_change *change, struct reply *reply);
 /* Returns the configuration for a local replica of `group`. */
 struct shard_config reconcile_shard_config(struct server *s, struct group_id group);
 /* Returns whether server `id` is this server, or is connected and has sent a message
@@ -170,6 +161,26 @@ bool reconcile_tell(struct server *s, const struct meta_command *order);
  * shard. */
 const struct policy *reconcile_policy(const struct server *s,
                                       const struct meta_shard *shard);
+
+/* ---- meta_leader.c ---- */
+/* If this server is the meta leader, proposes the next change of the metadata. */
+void meta_leader_plan(struct server *s);
+/* Evaluates a request to change the cluster metadata, on the meta leader. `args` is a
+ * client's KEYSPACE, SERVER or FUNCTION command, or a meta command from server `from`
+ * (wire/meta_command.def). Writes the effects to replicate into `change`, and the reply
+ * into `reply`. */
+void meta_leader_evaluate(struct server *s, struct server_id from,
+                          const struct bytes *args, uint32_t n_args,
+                          struct meta_change *change, struct reply *reply);
+
+/* ---- membership.c ---- */
+/* If this server leads the shard, takes the next step to change the shard's Raft
+ * membership into the one that the cluster metadata asks for. */
+void membership_step(struct server *s, struct group_state *gs);
+/* Reports to the meta leader the shards whose membership has reached its target. */
+void membership_report_settled(struct server *s);
+/* Transfers leadership of a few shards to their preferred leaders. */
+void membership_balance_leaders(struct server *s);
 
 /* ---- absence.c ---- */
 /* Returns how many nanoseconds have passed since any meta leader last received a message

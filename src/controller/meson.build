@@ -10,6 +10,8 @@ core_sources += files(
     'join_request.c',
     'keyspace.c',
     'keyspace_close.c',
+    'membership.c',
+    'meta_leader.c',
     'meta_position.c',
     'propagation.c',
     'mutant_settings.c',

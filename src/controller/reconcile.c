@@ -3,36 +3,21 @@
  * the state that the metadata describes.
  *
  * Every server applies the meta shard's log and creates the replicas that the metadata
- * places on it. The meta leader chooses each shard's target membership (meta_plan()).
- * Each shard's leader moves the Raft membership toward that target (meta_next_config()).
+ * places on it. The meta leader chooses each shard's target membership (meta_leader.c).
+ * Each shard's leader moves the Raft membership toward that target (membership.c).
  * All of them act only on committed metadata. */
 #include "controller/controller.h"
-#include "controller/integrity.h"
 #include "controller/mutant_settings.h"
 #include "controller/users.h"
-#include "meta/default_eviction.h"
 #include "meta/functions.h"
-#include "meta/region_option.h"
 #include "meta/users.h"
-#include "meta/withdrawal.h"
 #include "peer/clocks.h"
-#include "peer/probe.h"
 #include "shard/corruption.h"
 #include "shard/evict/limit.h"
 
 enum {
     PLAN_MS = 200,
     ALIVE_MS = 3000,
-    CAUGHT_UP_ENTRIES = 1000,
-    /* Leadership returns to a preferred leader only after that server has been connected
-     * for this long. Only a few shards move per LEAD_EVERY_MS, so that a restart causes
-     * no burst of transfers. */
-    LEAD_STEADY_MS = 5000,
-    LEAD_EVERY_MS = 1000,
-    /* The number of leadership transfers allowed per LEAD_EVERY_MS is 1 plus the number
-     * of shards divided by this value, so that thousands of shards are balanced as
-     * quickly as hundreds. */
-    SHARDS_EACH_LEAD = 32,
 };
 
 /* ---- the in-memory metadata ---- */
@@ -394,7 +379,7 @@ void reconcile_begin(struct server *s)
     learn_from_log(s, gs);
 }
 
-/* ---- the meta leader ---- */
+/* ---- the health of servers ---- */
 
 static enum meta_health health_of(const struct server *s, struct server_id id)
 {
@@ -439,68 +424,6 @@ struct meta_judge reconcile_judge(struct server *s)
     };
 
     return (struct meta_judge){judge_health, judge_leader, s, judge_unfit, bugs};
-}
-
-static uint32_t speaks(void *ctx, struct server_id id)
-{
-    const struct server *s = ctx;
-    const uint32_t its = peer_feature(s, id);
-    if (s->config.mutant == MUTANT_absent_is_upgraded && its == 0)
-        return s->config.feature;
-    return its;
-}
-
-static void text_set(struct meta_text *t, struct bytes from)
-{
-    t->len = (uint8_t)(from.len < META_ADDRESS_MAX ? from.len : META_ADDRESS_MAX);
-    if (t->len > 0) memcpy(t->at, from.at, t->len);
-    t->at[t->len] = 0;
-}
-
-static void found_cluster(struct server *s, struct meta_change *change)
-{
-    struct meta_server self = {
-        .id = s->identity.server, .state = SERVER_ACTIVE, .joined = s->incarnation};
-    text_set(&self.name, bytes_of_str(s->identity.name));
-    text_set(&self.client, s->config.advertise_client);
-    text_set(&self.peer, s->config.advertise_peer);
-    text_set(&self.zone, s->config.zone);
-    if (s->config.feature >= META_FEATURE_REGIONS)
-        text_set(&self.region, s->config.region);
-    const struct probes *list = probes_of(s);
-    const bool forms = list != NULL && s->config.mutant != MUTANT_init_serves_early;
-    meta_found(change, s->identity.cluster, s->config.feature, forms ? list->n : 0, &self,
-               s->config.limits.evict_policy);
-}
-
-static void plan(struct server *s)
-{
-    struct group_state *gs = server_group_state_find(s, (struct group_id){META_GROUP});
-    if (gs == NULL || gs->shard == NULL || !shard_leads(gs->shard)) {
-        s->controller->plans_since.ns = 0;
-        return;
-    }
-    if (s->controller->plans_since.ns == 0) s->controller->plans_since = s->now;
-    absence_report(s);
-    /* Plan no metadata change while an earlier change is still uncommitted (staged). */
-    if (store_has_staged(shard_store(gs->shard))) return;
-    const struct meta_judge judge = reconcile_judge(s);
-    struct buf effects = buf_new(s->mem);
-    struct meta_change change = {&effects};
-    if (!s->meta.founded)
-        found_cluster(s, &change);
-    else if (!closings_settle(s, &change) && !force_plan(s, &change) &&
-             !meta_finish_forming(&s->meta, &judge, &change) &&
-             !meta_returned(&s->meta, &judge, &change) &&
-             !meta_raise(&s->meta, speaks, s, &change))
-        (void)meta_plan(&s->meta, &judge, &s->controller->planner, &change);
-    if (effects.len > 0) {
-        struct shard_reply_condition condition;
-        if (shard_propose_effects(gs->shard, buf_bytes(&effects), &condition) ==
-            SHARD_TAKEN)
-            group_state_touch(s, gs);
-    }
-    buf_free(&effects);
 }
 
 /* ---- reports to the meta leader ---- */
@@ -550,328 +473,6 @@ static void tell_moved(struct server *s)
     (void)reconcile_tell(s, &order);
 }
 
-/* Returns whether all learners have received the shard's data. A learner is a member
- * before it has received anything, so membership alone does not show that. An unreachable
- * learner is waited for only if it is new. The learners of the meta shard, which are all
- * non-voting servers, are never waited for. */
-static bool learners_are_filled(const struct server *s, const struct group_state *gs,
-                                const struct raft_info *info)
-{
-    struct raft_peer peer;
-
-    for (uint32_t i = 0; i < info->config.n_learners && gs->group.v != META_GROUP; i++) {
-        const struct server_id id = info->config.learners[i];
-        const bool known = raft_peer_of(shard_raft(gs->shard), id, &peer);
-        if (known && peer.filling) return false;
-        if (!reconcile_alive(s, id)) continue;
-        if (!known || peer.snapshotting || peer.match.v < info->config_index.v)
-            return false;
-    }
-    return true;
-}
-
-/* Sets `out` to the membership that the cluster metadata asks for in the local Raft
- * group. In MODE multi and MODE paxos, each replica is its own Raft group, so this server
- * is the only member. */
-static void target_of(const struct server *s, const struct meta_shard *record,
-                      const struct raft_info *info, struct meta_target *out)
-{
-    meta_target_of(&s->meta, record, out);
-    if (!meta_has_sites(&s->meta, record)) return;
-    out->version = info->config.version;
-    out->n_voters = 1;
-    out->voters[0] = s->identity.server;
-    out->n_learners = 0;
-}
-
-/* Returns whether this server leads the group and the Raft membership matches the one
- * that the metadata `record` asks for. The replicas on all other servers are then no
- * longer needed. */
-static bool has_arrived(struct server *s, struct group_state *gs,
-                        const struct meta_shard *record)
-{
-    struct meta_target target;
-    if (!group_state_leads(gs)) return false;
-    const struct raft_info info = shard_status(gs->shard);
-    target_of(s, record, &info, &target);
-    return !info.joint && info.config_committed &&
-           meta_config_is(&target, reconcile_policy(s, record), &info.config) &&
-           (meta_has_sites(&s->meta, record) ? sites_have_settled(s, gs, record)
-                                             : learners_are_filled(s, gs, &info));
-}
-
-static void tell_settled(struct server *s)
-{
-    struct meta_command o = {.kind = META_COMMAND_SETTLED};
-    if (s->controller->telling) return;
-    for (uint32_t i = 0; i < s->meta.n_shards && o.n_rows < META_COMMAND_ROWS_MAX; i++) {
-        const struct meta_shard *target = s->meta.shards[i];
-        if (target->settled) continue;
-        if (!has_arrived(s, server_group_state_find(s, target->group), target)) continue;
-        o.rows[o.n_rows++] = (struct meta_command_row){.group = target->group,
-                                                       .version = target->version};
-    }
-    if (o.n_rows > 0) (void)reconcile_tell(s, &o);
-}
-
-/* ---- requests to the meta leader ---- */
-
-/* Returns how long the member with this name has been unreachable, or 0 if unknown. */
-static uint64_t absence_of(const struct server *s, struct bytes name)
-{
-    const struct meta_server *member = meta_server_named(&s->meta, name);
-
-    if (s->config.mutant == MUTANT_replace_without_delay) return UINT64_MAX;
-    if (member == NULL || s->controller->plans_since.ns == 0) return 0;
-    return absence_ns(s, member->id);
-}
-
-/* Evaluates, on the meta leader, a server's request to join the cluster. Writes the
- * metadata updates to `change`, and the decision to `reply` as an encoded struct
- * joined. */
-static void evaluate_join(struct server *s, const struct meta_command *o,
-                          struct meta_change *change, struct reply *reply)
-{
-    const struct meta_judge judge = reconcile_judge(s);
-    struct server_id id;
-    struct buf why = buf_new(s->mem);
-    const struct meta_joiner joiner = {
-        .name = o->name,
-        .client = o->client,
-        .peer = o->peer,
-        .zone = o->zone,
-        .region = o->region,
-        .incarnation = o->incarnation,
-        .bug_same_id = s->config.mutant == MUTANT_same_id ||
-                       s->config.mutant == MUTANT_replace_same_id,
-        .replace_lost = o->kind == META_COMMAND_REJOIN || o->force != 0,
-        .absent_ns = absence_of(s, o->name),
-    };
-    struct joined j = {.ok = meta_join(&s->meta, &judge, &joiner, change, &id, &why)};
-    if (j.ok) {
-        j.cluster = s->identity.cluster;
-        j.server = id;
-        server_log(s, LOG_INFO, "server '%.*s' is joining from %.*s with id %u",
-                   (int)o->name.len, (const char *)o->name.at, (int)o->peer.len,
-                   (const char *)o->peer.at, id.v);
-    }
-    j.text = buf_bytes(&why);
-    joined_encode(reply->out, &j);
-    buf_free(&why);
-}
-
-static void evaluate_command(struct server *s, const struct bytes *args, uint32_t n_args,
-                             struct meta_change *change, struct reply *reply)
-{
-    const struct meta_judge judge = reconcile_judge(s);
-
-    if (bytes_equal_nocase(args[0], "server"))
-        meta_server_command(&s->meta, &judge, args, n_args, change, reply);
-    else if (bytes_equal_nocase(args[0], "function"))
-        meta_function_command(&s->meta, s->scripts, args, n_args, change, reply);
-    else if (bytes_equal_nocase(args[0], "acl"))
-        meta_users_command(&s->meta, buf_bytes(&s->users->committed), args, n_args,
-                           change, reply);
-    else
-        meta_command(&s->meta, &judge, args, n_args, change, reply);
-}
-
-void reconcile_evaluate(struct server *s, struct server_id from, const struct bytes *args,
-                        uint32_t n_args, struct meta_change *change, struct reply *reply)
-{
-    const struct meta_judge judge = reconcile_judge(s);
-    struct meta_command o;
-
-    if (!meta_command_decode(args, n_args, &o)) {
-        reply_error(reply, "ERR cannot decode the meta command from another server");
-        return;
-    }
-    switch (o.kind) {
-    case META_COMMAND_NONE: evaluate_command(s, args, n_args, change, reply); return;
-    case META_COMMAND_JOIN:
-    case META_COMMAND_JOIN_REGION:
-    case META_COMMAND_REJOIN: evaluate_join(s, &o, change, reply); return;
-    case META_COMMAND_DATABASE:
-        meta_database_make(&s->meta, &judge, o.databases[0], change, reply);
-        return;
-    case META_COMMAND_SWAP:
-    case META_COMMAND_SWAP_MIRROR:
-        meta_database_swap(&s->meta, o.databases, o.name, change, reply);
-        return;
-    case META_COMMAND_EVICT:
-        meta_default_eviction_set(&s->meta, o.evict, change, reply);
-        return;
-    case META_COMMAND_FORCE:
-    case META_COMMAND_HOME:
-    case META_COMMAND_MOVE: force_evaluate(s, &o, change, reply); return;
-    case META_COMMAND_MOVED:
-        (void)meta_update_self(&s->meta, o.server, o.client, o.peer, o.zone, change);
-        break;
-    case META_COMMAND_REGION:
-        (void)meta_update_region(&s->meta, o.server, o.region, change);
-        break;
-    case META_COMMAND_SETTLED:
-        for (uint32_t i = 0; i < o.n_rows; i++)
-            (void)meta_arrived(&s->meta, o.rows[i].group, o.rows[i].version, change);
-        break;
-    case META_COMMAND_PREFER:
-        (void)meta_prefer(&s->meta, o.group, o.server, change);
-        break;
-    case META_COMMAND_WITHDRAW:
-        (void)meta_withdraw(&s->meta, o.group, o.server, o.version,
-                            s->config.mutant == MUTANT_partner_waits, change);
-        break;
-    case META_COMMAND_READMIT:
-        (void)meta_readmit(&s->meta, o.group, o.server, o.version, change);
-        break;
-    case META_COMMAND_CLOSED:
-        closings_report(s, from, &o);
-        (void)closings_settle(s, change);
-        break;
-    case META_COMMAND_FENCED:
-        for (uint32_t i = 0; i < o.n_rows; i++)
-            force_report(s, o.server, &o.rows[i]);
-        break;
-    case META_COMMAND_KIND_END: check(false);
-    }
-    reply_ok(reply);
-}
-
-/* ---- the leader of each shard ---- */
-
-struct catching {
-    const struct server *server;
-    const struct group_state *gs;
-};
-
-static bool caught_up(void *ctx, struct server_id id)
-{
-    const struct catching *c = ctx;
-    if (id.v == c->server->identity.server.v) return true;
-    struct raft_peer peer;
-    const struct raft_info info = shard_status(c->gs->shard);
-    return raft_peer_of(shard_raft(c->gs->shard), id, &peer) && peer.active &&
-           !integrity_needs_repair(integrity_of_peer(c->server, c->gs, id)) &&
-           !peer.needs_repair && !peer.snapshotting && peer.match.v > 0 &&
-           peer.match.v + rtt_window(CAUGHT_UP_ENTRIES, RAFT_APPENDS_PER_SECOND,
-                                     peer_rtt_ns(c->server, id)) >=
-               info.last.v;
-}
-
-static bool filling(void *ctx, struct server_id id)
-{
-    const struct catching *c = ctx;
-    struct raft_peer peer;
-
-    return raft_peer_of(shard_raft(c->gs->shard), id, &peer) && peer.filling;
-}
-
-/* If the `target` membership does not have this leader as a voter, transfers leadership
- * to a caught-up voter that stays. Returns whether a transfer was started. If no voter is
- * ready, the remaining voters elect a leader after this server has left. */
-static bool leave_lead(struct server *s, struct group_state *gs,
-                       const struct meta_target *target, const struct raft_info *info)
-{
-    struct catching c = {s, gs};
-    if (is_in(target->voters, target->n_voters, s->identity.server)) return false;
-    for (uint32_t i = 0; i < target->n_voters; i++) {
-        const struct server_id to = target->voters[i];
-        if (!raft_members_has_voter(&info->config, to) || !caught_up(&c, to)) continue;
-        shard_transfer(gs->shard, to, s->now);
-        group_state_touch(s, gs);
-        return true;
-    }
-    return false;
-}
-
-/* Callers need to call this function only for the groups that were processed in this
- * event loop iteration. Every event that can allow a membership change, including a
- * change to the shard's metadata record, causes the group to be processed. */
-void reconcile_members(struct server *s, struct group_state *gs)
-{
-    const struct meta_shard *record = meta_shard(&s->meta, gs->group);
-    if (s->phase == PHASE_STOPPING || record == NULL) return;
-    if (meta_has_sites(&s->meta, record)) sites_look(s, gs, record);
-    if (!group_state_leads(gs)) return;
-    const struct raft_info info = shard_status(gs->shard);
-    if (info.joint || !info.config_committed || info.transferring) return;
-    struct catching c = {s, gs};
-    struct meta_target target;
-    struct raft_config next;
-    target_of(s, record, &info, &target);
-    const struct policy *policy = reconcile_policy(s, record);
-    const struct meta_seen seen = {caught_up, filling, &c};
-    if (!meta_next_config(&target, policy, &info.config, &seen, &next)) return;
-    if (leave_lead(s, gs, &target, &info)) return;
-    shard_change_config(gs->shard, &next, s->now);
-    group_state_touch(s, gs);
-}
-
-static bool can_lead(const struct server *s, const struct group_state *gs,
-                     const struct raft_info *info, struct server_id id)
-{
-    const struct peer *p = peer_find(s, id);
-    struct catching c = {s, gs};
-
-    return p != NULL && p->way != NULL && !clocks_off(s, id) &&
-           s->now.ns >= peer_way_since(p).ns + LEAD_STEADY_MS * MS_NS &&
-           raft_members_has_voter(&info->config, id) && caught_up(&c, id);
-}
-
-/* Returns the voter that is ready to lead and is in the earliest region of REGIONS, if that
- * region comes before this server's. Otherwise returns 0. This needs no meta leader. */
-static struct server_id lead_in_earlier_region(const struct server *s,
-                                               const struct group_state *gs,
-                                               const struct raft_info *info,
-                                               const struct policy *policy)
-{
-    struct server_id found = {0};
-
-    if (policy == NULL || s->config.mutant == MUTANT_region_leads_anywhere) return found;
-    uint32_t best = regions_row(policy, meta_region_of(&s->meta, s->identity.server));
-    for (uint32_t i = 0; i < info->config.n_voters && best > 0; i++) {
-        const struct server_id id = info->config.voters[i];
-        const uint32_t row = regions_row(policy, meta_region_of(&s->meta, id));
-        if (row >= best || !can_lead(s, gs, info, id)) continue;
-        best = row;
-        found = id;
-    }
-    return found;
-}
-
-/* Returns the server to which this leader should transfer leadership now, or 0 for none.
- * Normally that is the preferred leader, or else a voter in an earlier region. While the local clock is wrong, any voter that
- * is ready qualifies. */
-static struct server_id better_lead(const struct server *s, const struct group_state *gs)
-{
-    const struct server_id none = {0}, self = s->identity.server;
-    if (!group_state_leads(gs)) return none;
-    const struct meta_shard *target = meta_shard(&s->meta, gs->group);
-    if (target == NULL || (target->lead.v == self.v && !clocks_off(s, self))) return none;
-    const struct raft_info info = shard_status(gs->shard);
-    if (info.joint || info.transferring) return none;
-    if (can_lead(s, gs, &info, target->lead)) return target->lead;
-    for (uint32_t i = 0; i < info.config.n_voters && clocks_off(s, self); i++)
-        if (can_lead(s, gs, &info, info.config.voters[i])) return info.config.voters[i];
-    return lead_in_earlier_region(s, gs, &info, reconcile_policy(s, target));
-}
-
-/* Transfers leadership of a few shards to their preferred leaders. */
-static void balance_leads(struct server *s)
-{
-    uint32_t left = 1 + s->n_slots / SHARDS_EACH_LEAD;
-    if (s->now.ns < s->controller->lead_at.ns) return;
-    for (uint32_t i = 0; i < s->n_slots && left > 0; i++) {
-        struct group_state *gs = s->all_groups[i];
-        const struct server_id to = better_lead(s, gs);
-        if (to.v == 0) continue;
-        s->controller->lead_at.ns = s->now.ns + LEAD_EVERY_MS * MS_NS;
-        shard_transfer(gs->shard, to, s->now);
-        group_state_touch(s, gs);
-        left--;
-    }
-}
-
 void reconcile_on_iteration(struct server *s)
 {
     if (s->controller->meta_rebuild) reconcile_rebuild(s);
@@ -879,11 +480,11 @@ void reconcile_on_iteration(struct server *s)
     retire_on_iteration(s);
     if (s->now.ns < s->controller->plan_at.ns || s->phase == PHASE_STOPPING) return;
     s->controller->plan_at.ns = s->now.ns + PLAN_MS * MS_NS;
-    plan(s);
+    meta_leader_plan(s);
     if (s->phase == PHASE_RUNNING) {
         tell_moved(s);
         force_on_iteration(s);
-        tell_settled(s);
+        membership_report_settled(s);
     }
-    balance_leads(s);
+    membership_balance_leaders(s);
 }

@@ -61,7 +61,7 @@ static struct server_id find_successor(const struct server *s,
 }
 
 /* Exchanges the roles of this leader and a learner. The next leader restores the roles
- * from the shard's record once this replica is healthy (reconcile.c). */
+ * from the shard's record once this replica is healthy (membership.c). */
 static void swap_with_learner(struct server *s, struct group_state *gs,
                               const struct raft_members *members,
                               struct server_id learner)

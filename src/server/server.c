@@ -120,7 +120,7 @@ struct server *server_new(const struct server_config *config, struct instant now
     peers_begin(s, &peers_events);
     peers_listen(s, MESSAGE_CAUSAL, on_multi_message);
     peers_listen(s, MESSAGE_ACCESSES, access_reports_receive);
-    route_begin(s, reconcile_evaluate);
+    route_begin(s, meta_leader_evaluate);
     pubsub_begin(s);
     controller_begin(s);
     admin_begin(s, clients_add_up);
@@ -665,7 +665,7 @@ static void sweep_group(struct server *s, struct group_state *gs)
     access_reports_send(s, gs, true);
     doubt_sweep(s, gs);
     integrity_look(s, gs);
-    reconcile_members(s, gs);
+    membership_step(s, gs);
     /* Check for a role change to log. This periodic check is needed because the Raft
      * module produces no event when a learner becomes a follower or the reverse. */
     log_role(s, gs);

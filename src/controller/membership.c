@@ -1,0 +1,224 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The work of each shard's leader: it moves the Raft membership toward the target in the
+ * cluster metadata, reports when the two match, and transfers leadership to the preferred
+ * leader. */
+#include "controller/controller.h"
+#include "controller/integrity.h"
+#include "meta/region_option.h"
+#include "peer/clocks.h"
+
+enum {
+    CAUGHT_UP_ENTRIES = 1000,
+    /* Leadership returns to a preferred leader only after that server has been connected
+     * for this long. Only a few shards move per LEAD_EVERY_MS, so that a restart causes
+     * no burst of transfers. */
+    LEAD_STEADY_MS = 5000,
+    LEAD_EVERY_MS = 1000,
+    /* The number of leadership transfers allowed per LEAD_EVERY_MS is 1 plus the number
+     * of shards divided by this value, so that thousands of shards are balanced as
+     * quickly as hundreds. */
+    SHARDS_EACH_LEAD = 32,
+};
+
+/* ---- reporting settled shards ---- */
+
+/* Returns whether all learners have received the shard's data. A learner is a member
+ * before it has received anything, so membership alone does not show that. An unreachable
+ * learner is waited for only if it is new. The learners of the meta shard, which are all
+ * non-voting servers, are never waited for. */
+static bool learners_are_filled(const struct server *s, const struct group_state *gs,
+                                const struct raft_info *info)
+{
+    struct raft_peer peer;
+
+    for (uint32_t i = 0; i < info->config.n_learners && gs->group.v != META_GROUP; i++) {
+        const struct server_id id = info->config.learners[i];
+        const bool known = raft_peer_of(shard_raft(gs->shard), id, &peer);
+        if (known && peer.filling) return false;
+        if (!reconcile_alive(s, id)) continue;
+        if (!known || peer.snapshotting || peer.match.v < info->config_index.v)
+            return false;
+    }
+    return true;
+}
+
+/* Sets `out` to the membership that the cluster metadata asks for in the local Raft
+ * group. In MODE multi and MODE paxos, each replica is its own Raft group, so this server
+ * is the only member. */
+static void target_of(const struct server *s, const struct meta_shard *record,
+                      const struct raft_info *info, struct meta_target *out)
+{
+    meta_target_of(&s->meta, record, out);
+    if (!meta_has_sites(&s->meta, record)) return;
+    out->version = info->config.version;
+    out->n_voters = 1;
+    out->voters[0] = s->identity.server;
+    out->n_learners = 0;
+}
+
+/* Returns whether this server leads the group and the Raft membership matches the one
+ * that the metadata `record` asks for. The replicas on all other servers are then no
+ * longer needed. */
+static bool has_arrived(struct server *s, struct group_state *gs,
+                        const struct meta_shard *record)
+{
+    struct meta_target target;
+    if (!group_state_leads(gs)) return false;
+    const struct raft_info info = shard_status(gs->shard);
+    target_of(s, record, &info, &target);
+    return !info.joint && info.config_committed &&
+           meta_config_is(&target, reconcile_policy(s, record), &info.config) &&
+           (meta_has_sites(&s->meta, record) ? sites_have_settled(s, gs, record)
+                                             : learners_are_filled(s, gs, &info));
+}
+
+void membership_report_settled(struct server *s)
+{
+    struct meta_command o = {.kind = META_COMMAND_SETTLED};
+    if (s->controller->telling) return;
+    for (uint32_t i = 0; i < s->meta.n_shards && o.n_rows < META_COMMAND_ROWS_MAX; i++) {
+        const struct meta_shard *target = s->meta.shards[i];
+        if (target->settled) continue;
+        if (!has_arrived(s, server_group_state_find(s, target->group), target)) continue;
+        o.rows[o.n_rows++] = (struct meta_command_row){.group = target->group,
+                                                       .version = target->version};
+    }
+    if (o.n_rows > 0) (void)reconcile_tell(s, &o);
+}
+
+/* ---- changing the membership ---- */
+
+struct catching {
+    const struct server *server;
+    const struct group_state *gs;
+};
+
+static bool caught_up(void *ctx, struct server_id id)
+{
+    const struct catching *c = ctx;
+    if (id.v == c->server->identity.server.v) return true;
+    struct raft_peer peer;
+    const struct raft_info info = shard_status(c->gs->shard);
+    return raft_peer_of(shard_raft(c->gs->shard), id, &peer) && peer.active &&
+           !integrity_needs_repair(integrity_of_peer(c->server, c->gs, id)) &&
+           !peer.needs_repair && !peer.snapshotting && peer.match.v > 0 &&
+           peer.match.v + rtt_window(CAUGHT_UP_ENTRIES, RAFT_APPENDS_PER_SECOND,
+                                     peer_rtt_ns(c->server, id)) >=
+               info.last.v;
+}
+
+static bool filling(void *ctx, struct server_id id)
+{
+    const struct catching *c = ctx;
+    struct raft_peer peer;
+
+    return raft_peer_of(shard_raft(c->gs->shard), id, &peer) && peer.filling;
+}
+
+/* If the `target` membership does not have this leader as a voter, transfers leadership
+ * to a caught-up voter that stays. Returns whether a transfer was started. If no voter is
+ * ready, the remaining voters elect a leader after this server has left. */
+static bool leave_lead(struct server *s, struct group_state *gs,
+                       const struct meta_target *target, const struct raft_info *info)
+{
+    struct catching c = {s, gs};
+    for (uint32_t i = 0; i < target->n_voters; i++)
+        if (target->voters[i].v == s->identity.server.v) return false;
+    for (uint32_t i = 0; i < target->n_voters; i++) {
+        const struct server_id to = target->voters[i];
+        if (!raft_members_has_voter(&info->config, to) || !caught_up(&c, to)) continue;
+        shard_transfer(gs->shard, to, s->now);
+        group_state_touch(s, gs);
+        return true;
+    }
+    return false;
+}
+
+/* Callers need to call this function only for the groups that were processed in this
+ * event loop iteration. Every event that can allow a membership change, including a
+ * change to the shard's metadata record, causes the group to be processed. */
+void membership_step(struct server *s, struct group_state *gs)
+{
+    const struct meta_shard *record = meta_shard(&s->meta, gs->group);
+    if (s->phase == PHASE_STOPPING || record == NULL) return;
+    if (meta_has_sites(&s->meta, record)) sites_look(s, gs, record);
+    if (!group_state_leads(gs)) return;
+    const struct raft_info info = shard_status(gs->shard);
+    if (info.joint || !info.config_committed || info.transferring) return;
+    struct catching c = {s, gs};
+    struct meta_target target;
+    struct raft_config next;
+    target_of(s, record, &info, &target);
+    const struct policy *policy = reconcile_policy(s, record);
+    const struct meta_seen seen = {caught_up, filling, &c};
+    if (!meta_next_config(&target, policy, &info.config, &seen, &next)) return;
+    if (leave_lead(s, gs, &target, &info)) return;
+    shard_change_config(gs->shard, &next, s->now);
+    group_state_touch(s, gs);
+}
+
+/* ---- balancing leaders ---- */
+
+static bool can_lead(const struct server *s, const struct group_state *gs,
+                     const struct raft_info *info, struct server_id id)
+{
+    const struct peer *p = peer_find(s, id);
+    struct catching c = {s, gs};
+
+    return p != NULL && p->way != NULL && !clocks_off(s, id) &&
+           s->now.ns >= peer_way_since(p).ns + LEAD_STEADY_MS * MS_NS &&
+           raft_members_has_voter(&info->config, id) && caught_up(&c, id);
+}
+
+/* Returns the voter that is ready to lead and is in the earliest region of REGIONS, if that
+ * region comes before this server's. Otherwise returns 0. This needs no meta leader. */
+static struct server_id lead_in_earlier_region(const struct server *s,
+                                               const struct group_state *gs,
+                                               const struct raft_info *info,
+                                               const struct policy *policy)
+{
+    struct server_id found = {0};
+
+    if (policy == NULL || s->config.mutant == MUTANT_region_leads_anywhere) return found;
+    uint32_t best = regions_row(policy, meta_region_of(&s->meta, s->identity.server));
+    for (uint32_t i = 0; i < info->config.n_voters && best > 0; i++) {
+        const struct server_id id = info->config.voters[i];
+        const uint32_t row = regions_row(policy, meta_region_of(&s->meta, id));
+        if (row >= best || !can_lead(s, gs, info, id)) continue;
+        best = row;
+        found = id;
+    }
+    return found;
+}
+
+/* Returns the server to which this leader should transfer leadership now, or 0 for none.
+ * Normally that is the preferred leader, or else a voter in an earlier region. While the
+ * local clock is wrong, any voter that is ready qualifies. */
+static struct server_id better_lead(const struct server *s, const struct group_state *gs)
+{
+    const struct server_id none = {0}, self = s->identity.server;
+    if (!group_state_leads(gs)) return none;
+    const struct meta_shard *target = meta_shard(&s->meta, gs->group);
+    if (target == NULL || (target->lead.v == self.v && !clocks_off(s, self))) return none;
+    const struct raft_info info = shard_status(gs->shard);
+    if (info.joint || info.transferring) return none;
+    if (can_lead(s, gs, &info, target->lead)) return target->lead;
+    for (uint32_t i = 0; i < info.config.n_voters && clocks_off(s, self); i++)
+        if (can_lead(s, gs, &info, info.config.voters[i])) return info.config.voters[i];
+    return lead_in_earlier_region(s, gs, &info, reconcile_policy(s, target));
+}
+
+void membership_balance_leaders(struct server *s)
+{
+    uint32_t left = 1 + s->n_slots / SHARDS_EACH_LEAD;
+    if (s->now.ns < s->controller->lead_at.ns) return;
+    for (uint32_t i = 0; i < s->n_slots && left > 0; i++) {
+        struct group_state *gs = s->all_groups[i];
+        const struct server_id to = better_lead(s, gs);
+        if (to.v == 0) continue;
+        s->controller->lead_at.ns = s->now.ns + LEAD_EVERY_MS * MS_NS;
+        shard_transfer(gs->shard, to, s->now);
+        group_state_touch(s, gs);
+        left--;
+    }
+}

@@ -59,8 +59,10 @@ void checks_incarnation_ends(struct world *w, uint32_t machine)
 
 void checks_log_line(struct world *w, uint32_t machine, const char *text)
 {
-    /* The server recovers with a full snapshot, so no other rule would notice. */
-    if (strstr(text, "failed verification") != NULL)
+    /* The server recovers with a full snapshot, so no other rule would notice. A
+     * receiver with a changed byte may reuse that record, and then must fail. */
+    if (strstr(text, "failed verification") != NULL &&
+        !w->machines[machine].has_flipped_byte)
         world_fail(w, "s%u: a differential snapshot failed verification (CU1)",
                    machine + 1);
     if (strstr(text, "not written whole") != NULL) w->report.marks[MARK_torn_tails]++;

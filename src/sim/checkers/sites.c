@@ -8,6 +8,7 @@
 #include "base/hash.h"
 #include "context/context.h"
 #include "crdt/rows.h"
+#include "shard/corruption.h"
 #include "sim/checkers/sites_state.h"
 #include "sim/workloads/client.h"
 
@@ -676,7 +677,9 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
     look_halved(s, machine, shard);
     const uint64_t clashes = shard->config.counts->conflicts[shard->site->conflict];
     read_log(s, machine, shard, &info);
-    if (s->overruled && clashes == log->clashes && log->core == shard->site->causal)
+    /* A replica cannot find the conflicts of a key whose record is corrupt. */
+    if (s->overruled && clashes == log->clashes && log->core == shard->site->causal &&
+        !shard_is_corrupt(shard))
         world_fail(w, "s%" PRIu32 " has not recorded an overruled delete (Y14)",
                    machine + 1);
     /* A partly applied entry is in the version vector and has recorded some conflicts,

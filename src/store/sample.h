@@ -11,17 +11,24 @@
 /* Refers to a key until the next lookup or change. */
 struct key_ref {
     struct key_place place;
-    /* The key's memtable and its number there, or NULL if the key is only on disk. */
+    /* The key's memtable and its number there. If `memtable` is NULL, the key has been
+     * copied, and `number` is the offset of the copy in key_sample.copies. */
     const struct memtable *memtable;
-    uint32_t number;
-    struct bytes suffix, record; /* The key and the record in the storage engine. */
+    uint32_t number, len;
 };
 
-/* Works like store_scan() with `omits_staged`, but appends the keys to `refs` instead of
- * calling scan->visit(). Increases *n to at most `most`. */
-bool store_sample(struct store *s, struct store_scan *scan, struct key_ref *refs,
-                  uint32_t *n, uint32_t most);
-/* Starts to load the key into the CPU cache. */
-void key_ref_prefetch(const struct key_ref *ref);
-/* Returns the key. For a corrupt record, the result may be another key or no stored key. */
-struct bytes key_ref_key(const struct key_ref *ref);
+struct key_sample {
+    struct key_ref *refs;
+    uint32_t n, most; /* The number of keys in `refs`, and the number that is wanted. */
+    struct buf copies;
+};
+
+/* Works like store_scan() with `omits_staged`, but adds the keys to `sample` instead of
+ * calling scan->visit(). */
+bool store_sample(struct store *s, struct store_scan *scan, struct key_sample *sample);
+/* Adds a copy of a key to the sample. */
+void key_sample_add(struct key_sample *sample, struct key_place place, struct bytes key);
+/* Starts to load key number `i` into the CPU cache. */
+void key_sample_prefetch(const struct key_sample *sample, uint32_t i);
+/* Returns key number `i`. For a corrupt record, the result may not be a stored key. */
+struct bytes key_sample_key(const struct key_sample *sample, uint32_t i);

@@ -17,8 +17,8 @@ struct store_scan {
     /* Ignore uncommitted changes, which saves sorting the overlay. */
     bool omits_staged;
     uint64_t deleted; /* Increased by the number of deleted items that were passed. */
-    /* Returns false to end the scan. The arguments are valid until the next lookup or
-     * change, neither of which visit() may make. */
+    /* Returns false to end the scan. The arguments are valid only during the call, which
+     * must not use the store. */
     bool (*visit)(void *ctx, struct key_place place, struct bytes key,
                   const struct item *item);
     void *ctx;

@@ -242,6 +242,14 @@ def test_large_values_are_counted_in_memory_and_on_disk(make_cluster, make_cache
         cache.wait_count(100)
 
 
+def test_long_keys_on_disk_are_evicted(one, make_cache):
+    cache = make_cache(one, 5000, f"{FAST} EVICT random")
+    cache.run(("SET", cache.key(n) + "k" * (9 * KEY_BYTES), cache.value) for n in range(500))
+    assert isinstance(cache.c("KEYSPACE", "DIGEST", cache.name), list)
+    cache.alter("MAXMEMORY", 4800 * KEY_BYTES)
+    cache.wait_count(480)
+
+
 def test_flushdb_resets_the_size(one, make_cache):
     cache = make_cache(one, 1000, f"{FAST} DATABASE 5")
     assert cache.c("SELECT", 5) == "OK"

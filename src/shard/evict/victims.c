@@ -89,11 +89,10 @@ static bool take(struct shard *s, struct bytes key, uint64_t least, struct victi
 struct sample {
     struct shard *s;
     bool needs_ttl;
-    bool reads_items; /* The keys are in `keys`. Otherwise they are in `refs`. */
-    uint32_t n, wanted;
+    bool reads_items; /* The places of the committed keys are not enough. */
+    struct key_sample keys;
+    struct key_ref refs[SAMPLE_KEYS];
     uint64_t ranks[SAMPLE_KEYS];
-    struct key_ref refs[SAMPLE_KEYS]; /* The places are always set. */
-    struct bytes keys[SAMPLE_KEYS];
 };
 
 static bool sample_key(void *ctx, struct key_place place, struct bytes key,
@@ -102,21 +101,20 @@ static bool sample_key(void *ctx, struct key_place place, struct bytes key,
     struct sample *x = ctx;
     const struct shard *s = x->s;
 
-    if (x->n == x->wanted) return false;
+    if (x->keys.n == x->keys.most) return false;
     if ((x->needs_ttl && item->deadline_ms == 0) ||
         (s->claims != NULL && is_locked(s, key)))
         return true;
-    x->ranks[x->n] = rank_of_item(s, item);
-    x->refs[x->n].place = place;
-    x->keys[x->n++] = key;
-    return x->n < x->wanted;
+    x->ranks[x->keys.n] = rank_of_item(s, item);
+    key_sample_add(&x->keys, place, key);
+    return x->keys.n < x->keys.most;
 }
 
-/* Adds keys until the sample has x->wanted keys. Returns false at the end of the keys. */
+/* Adds keys until the sample has x->keys.most keys. Returns false at the end of the keys. */
 static bool sample_run(struct sample *x, struct store_scan *scan)
 {
     return x->reads_items ? store_scan(x->s->store, scan)
-                          : store_sample(x->s->store, scan, x->refs, &x->n, x->wanted);
+                          : store_sample(x->s->store, scan, &x->keys);
 }
 
 /* Deleted keys stay in the memtable until a checkpoint, and in a small cache they soon
@@ -142,17 +140,17 @@ static void sample_keys(struct shard *s, struct victims *v, struct sample *x)
     };
 
     x->s = s;
-    x->n = 0;
+    x->keys = (struct key_sample){.refs = x->refs, .copies = buf_new(s->config.mem)};
     x->needs_ttl = needs_ttl(s);
     x->reads_items = x->needs_ttl || s->limit.policy == EVICT_LRM || !scan.omits_staged;
     memset(x->ranks, 0, sizeof x->ranks);
     for (uint32_t i = 0; i < VICTIMS_CURSORS; i++) {
-        x->wanted = x->n + CURSOR_KEYS_MIN + CURSOR_KEYS_STEP * i;
+        x->keys.most = x->keys.n + CURSOR_KEYS_MIN + CURSOR_KEYS_STEP * i;
         scan.from = v->cursors[i];
         scan.steps = CURSOR_STEPS;
         if (!sample_run(x, &scan)) {
             scan.from.v = 0;
-            if (x->n < x->wanted && !sample_run(x, &scan)) scan.from.v = 0;
+            if (x->keys.n < x->keys.most && !sample_run(x, &scan)) scan.from.v = 0;
         }
         v->cursors[i] = scan.from;
     }
@@ -162,16 +160,16 @@ static void sample_keys(struct shard *s, struct victims *v, struct sample *x)
 static void rank_by_history(struct shard *s, struct sample *x)
 {
     (void)history_advance(s->history, store_count(s->store), s->now);
-    for (uint32_t i = 0; i < x->n; i++)
+    for (uint32_t i = 0; i < x->keys.n; i++)
         history_prefetch(s->history, history_hash_at(x->refs[i].place));
-    for (uint32_t i = 0; i < x->n; i++)
+    for (uint32_t i = 0; i < x->keys.n; i++)
         x->ranks[i] = history_coldness(s->history, history_hash_at(x->refs[i].place));
 }
 
 /* Sets `best` to the indexes of the sample's `n` highest ranks, highest first. */
 static void select_best(const struct sample *x, uint32_t *best, uint32_t n)
 {
-    for (uint32_t i = 0; i < x->n; i++) {
+    for (uint32_t i = 0; i < x->keys.n; i++) {
         if (i >= n && x->ranks[i] <= x->ranks[best[n - 1]]) continue;
         uint32_t at = i < n ? i : n - 1;
         for (; at > 0 && x->ranks[best[at - 1]] < x->ranks[i]; at--)
@@ -187,20 +185,20 @@ static void find_candidates(struct shard *s, struct victims *v)
 
     sample_keys(s, v, &x);
     if (uses_history(s)) rank_by_history(s, &x);
-    const uint32_t n = (x.n + CANDIDATE_PART - 1) / CANDIDATE_PART;
+    const uint32_t n = (x.keys.n + CANDIDATE_PART - 1) / CANDIDATE_PART;
     select_best(&x, best, n);
-    for (uint32_t i = 0; !x.reads_items && i < n; i++)
-        key_ref_prefetch(&x.refs[best[i]]);
+    for (uint32_t i = 0; i < n; i++)
+        key_sample_prefetch(&x.keys, best[i]);
 
     v->candidates.len = v->next = 0;
     for (uint32_t i = 0; i < n; i++) {
-        const struct bytes key = x.reads_items ? x.keys[best[i]]
-                                               : key_ref_key(&x.refs[best[i]]);
+        const struct bytes key = key_sample_key(&x.keys, best[i]);
         buf_put_u64(&v->candidates, x.ranks[best[i]]);
         buf_put_blob(&v->candidates, key);
         store_prefetch_command(s->store, key, BYTES_OF(""), BYTES_OF(""));
     }
     store_expected(s->store);
+    buf_free(&x.keys.copies);
 }
 
 /* ---- the search ---- */

@@ -571,6 +571,9 @@ bool request_read_local(struct server *s, struct group_state *gs, struct request
  * it. */
 static bool has_awaiting_reply(const struct client_ctx *c, const struct group_state *gs)
 {
+    /* A follower rarely has such replies. Searching the client's replies for each read
+     * would take quadratic time in a long pipeline. */
+    if (gs->route->awaiting == NULL) return false;
     for (const struct pending_reply *a = c->answers; a != NULL; a = a->next)
         if (a->state == PENDING_REPLY_AWAITING && a->gs == gs) return true;
     return false;

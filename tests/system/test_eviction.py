@@ -301,6 +301,19 @@ def test_writing_20_times_the_limit_causes_no_oom_and_no_growth(make_cluster, ma
 
 # ---- OOM ----
 
+def test_status_reports_a_keyspace_that_cannot_evict(one, make_cache):
+    def status():
+        return run("status", "--server", f"127.0.0.1:{one[0].port}")
+
+    cache = make_cache(one, 40, "MODE raft")
+    cache.fill_until_oom()
+    refusing = status()
+    assert refusing.returncode != 0
+    assert "no key can be evicted" in " ".join(refusing.stdout.split())
+    cache.alter("EVICT", "lru")
+    wait_until(lambda: "no key can be evicted" not in " ".join(status().stdout.split()))
+
+
 def test_without_a_policy_only_writes_that_add_data_fail(three, make_cache):
     cache = make_cache(three, 40, "MODE raft")
     assert cache.fill_until_oom() == 43

@@ -4,6 +4,8 @@
 #include "route/route.h"
 #include "route/stats/report.h"
 
+#define OVER_LIMIT "the data size limit is reached, and no key can be evicted"
+
 /* For each reason why a shard refuses writes, `why` explains the reason and `help`
  * advises the operator. `why` is part of the protocol between servers: a server's report
  * on a replica carries only this text, and the receiver looks the text up to find `help`.
@@ -31,6 +33,8 @@ static const struct {
      "the memory bound is reached; writes are refused",
      "delete keys, or raise the limit: CONFIG SET maxmemory applies immediately, and a "
      "larger --memory keeps it after a restart"},
+    {SHARD_OVER_LIMIT, OVER_LIMIT, OVER_LIMIT,
+     "delete keys, or change MAXMEMORY or EVICT: sennit keyspace alter --help"},
     {SHARD_CLOCK_OFF, "its clock is off, and the keyspace uses last-writer-wins",
      "its clock is off, and the latest write is kept",
      "correct the clock of that machine; writes resume automatically"},

@@ -34,6 +34,8 @@ struct follow {
     struct apply *apply, *observer;
     /* The import was started after a switch, and --overwrite allows it to start over. */
     bool replaces_promoted;
+    /* --overwrite asks for a new snapshot, whose loading has not begun yet. */
+    bool ignores_position;
     enum outcome load_outcome; /* Why a callback has stopped the loader. */
     struct resp_parser parser;
     struct buf unparsed;
@@ -124,7 +126,7 @@ static bool prepare_mirror(void *context)
         f->load_outcome = outcome;
         return false;
     }
-    f->replaces_promoted = false;
+    f->replaces_promoted = f->ignores_position = false;
     load->target.link.prepare = apply_mark_connection;
     if (link_reconnect(&load->target.link)) return import_target_refresh(&load->target);
     problem("%s", load->target.link.error);
@@ -234,7 +236,8 @@ static enum outcome handle_event(struct follow *f)
 static void publish_position(struct follow *f)
 {
     const struct apply_state *state = f->apply != NULL ? apply_position(f->apply) : NULL;
-    const bool follows = state != NULL && state->phase == PHASE_FOLLOWING;
+    const bool follows = state != NULL && state->phase == PHASE_FOLLOWING &&
+                         !f->ignores_position;
     const uint64_t committed = follows ? state->offset : 0;
     const struct receiver_status status = receiver_status(f->receiver);
 
@@ -254,8 +257,8 @@ static enum outcome follow_source(struct follow *f)
 
     if (outcome != OUTCOME_CONTINUE) return outcome;
     restart_parser(f, state.offset);
-    f->receiver = receiver_start(f->options,
-                                 state.phase == PHASE_FOLLOWING ? &state : NULL);
+    const bool resumes = state.phase == PHASE_FOLLOWING && !f->ignores_position;
+    f->receiver = receiver_start(f->options, resumes ? &state : NULL);
     if (f->receiver == NULL) return OUTCOME_FAILED;
     while ((outcome = handle_event(f)) == OUTCOME_CONTINUE)
         publish_position(f);
@@ -274,6 +277,7 @@ static bool check_position(struct follow *f, const struct source *s,
     if (outcome_of(f->apply, apply_read(f->apply, &state)) != OUTCOME_CONTINUE)
         return false;
     f->replaces_promoted = state.phase == PHASE_PROMOTED;
+    f->ignores_position = f->options->overwrite;
     if (f->options->overwrite) return true;
     if (state.phase == PHASE_PROMOTED)
         problem("the switch has already happened; use --rollback to undo the switch, or "

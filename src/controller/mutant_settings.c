@@ -35,6 +35,7 @@ static const size_t flag_offsets[MUTANT_END] = {
     SETS(mirror_expires, mirror_bugs.expires),
     SETS(mirror_unfenced, mirror_bugs.unfenced),
     SETS(mirror_untracked, mirror_bugs.untracked),
+    SETS(mirror_acks_early, mirror_bugs.acks_early),
     SETS(never_closed, bug_never_closed),
     SETS(site_halves, bugs.halves),
     SETS(site_unnamed, bugs.unnamed),

@@ -334,6 +334,7 @@ static bool run_in_mirror(struct shard *s, const struct shard_request *q,
     const enum error_code refusal = shard_mirror_refusal(s, q);
     const uint64_t before = s->view.entry_bytes(s);
 
+    s->proves |= q->imports || refusal != ERROR_NONE;
     if (refusal != ERROR_NONE) {
         shard_reply_error(s, reply, refusal, NULL);
         return false;

@@ -48,17 +48,34 @@ static enum shard_refusal record_create(struct shard *s)
     return refusal;
 }
 
+/* Returns whether the shard has no write record, or a committed record of a client's write.
+ * An uncommitted record may still be undone. */
+static bool is_final(const struct shard *s, enum write_record record,
+                     const struct item *item)
+{
+    return record == RECORD_ABSENT ||
+           (record == RECORD_WRITTEN && item->change.v <= s->applied.v);
+}
+
 bool mirror_tracks_writes(struct shard *s)
 {
     struct item item;
 
     if (!s->ready || s->site != NULL || s->acceptor != NULL) return false;
     const enum write_record record = record_find(s, &item);
-    /* An uncommitted record may still be undone. */
-    if (record == RECORD_ABSENT ||
-        (record == RECORD_WRITTEN && item.change.v <= s->applied.v))
-        s->untracked_term = s->lead_term;
+    if (is_final(s, record, &item)) s->untracked_term = s->lead_term;
     return record == RECORD_UNWRITTEN;
+}
+
+bool mirror_awaits_commit(struct shard *s)
+{
+    struct item item;
+
+    if (s->site != NULL || s->acceptor != NULL || s->config.mirror_bugs.acks_early)
+        return false;
+    if (s->limit.mirror) return true;
+    return s->untracked_term.v != s->lead_term.v &&
+           !is_final(s, record_find(s, &item), &item);
 }
 
 static bool has_write(const struct shard_request *q, bool counts_scripts)
@@ -161,6 +178,7 @@ void mirror_run(void *ctx, const struct command_call *call)
 {
     struct shard *s = ctx;
 
+    s->proves = true;
     if ((call->command->flags & CF_WRITE) != 0 && !call->imports)
         shard_reply_error(s, call->reply, ERROR_NOT_IMPORT, NULL);
     else if ((call->command->flags & CF_FANOUT) != 0)

@@ -14,6 +14,10 @@
  *      ALTER replies. A leader whose log has a newer version than its cluster metadata
  *      makes writes wait.
  *  M5  The first write of a client after the promotion is recorded in the same log entry.
+ *  M6  Replies wait for the commit even with ACK async, until the entry of M5 is committed.
+ *      A failover could otherwise lose one shard's part of a batch, but keep the position.
+ *  M7  Whatever the option READ says, a leader confirms its leadership before it replies to
+ *      an import or to a MIRROR command, and before it refuses a write under M1.
  *
  * The state is kept in system items (data/item.h), which a flush does not delete:
  *
@@ -27,6 +31,8 @@
 
 /* Returns whether the leader must check a client's writes against M4 and M5. */
 bool mirror_tracks_writes(struct shard *s);
+/* Returns whether the leader's replies must wait for the commit (M6). */
+bool mirror_awaits_commit(struct shard *s);
 /* Returns whether the leader may evaluate the request now (M4). May log the write
  * record. */
 enum shard_refusal mirror_may_run(struct shard *s, const struct shard_request *q);

@@ -6,6 +6,7 @@
 #include "shard/evict/access.h"
 #include "shard/evict/evict.h"
 #include "shard/evict/limit.h"
+#include "shard/mirror.h"
 #include "shard/multi/site.h"
 #include "shard/repair.h"
 
@@ -693,6 +694,7 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
     /* A reply that requires a commit also waits until the entry is applied, so that later
      * reads see the write. */
     s->acked = r.acked.v <= r.commit.v && s->applied.v < r.acked.v ? s->applied : r.acked;
+    if (s->acked.v > s->applied.v && mirror_awaits_commit(s)) s->acked = s->applied;
 
     transfer_on_iteration(s);
     transfer_install_on_iteration(s, out);

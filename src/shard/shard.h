@@ -379,7 +379,7 @@ struct shard_config {
      * keyspace. */
     bool bug_never_closed;
     struct mirror_bugs { /* The mutants mirror_* (context/mutant.def). */
-        bool unchecked, expires, unfenced, untracked;
+        bool unchecked, expires, unfenced, untracked, acks_early;
     } mirror_bugs;
     /* Bug: a script may list keys although other shards can contain matching keys. */
     bool bug_lists_part;

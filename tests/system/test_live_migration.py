@@ -360,6 +360,49 @@ def test_the_import_and_the_switch_survive_the_loss_of_the_leader(make_cluster, 
     assert resynchronizations(redis)[0] == 1
 
 
+@pytest.mark.long
+def test_failovers_with_ack_async_lose_no_imported_write(make_cluster, redis):
+    cluster = make_cluster(3, partitions=True)
+    assert cluster[0].ask("KEYSPACE", "CREATE", "wide", "MODE", "primary", "ACK", "async", "READ",
+                          "leader", "DURABILITY", "memory", "SHARDS", 4) == "OK"
+    keys = [f"key{i}" for i in range(32)]
+    first, second, third = cluster.servers
+
+    def write():
+        """Increments every key, and returns whether the import has acknowledged that."""
+        with redis.conn() as c:
+            c.pipeline([("INCR", key) for key in keys] * 10)
+            return c("WAIT", 1, 300) == 1
+
+    def make_primary(server):
+        wait_until(lambda: server.ask("FAILOVER", "wide", "TO", server.name) == "OK", 60)
+        wait_until(write, 60)
+
+    with following(redis, first, "--db", "0=wide"):
+        make_primary(first)
+        cluster.isolate(first)
+        assert not write()
+        first.kill9()
+        cluster.heal()
+        wait_until(write, 60)
+        cluster.restart(first)
+
+        make_primary(second)
+        with Writer(redis) as writer:
+            writer.wait_writes()
+            second.kill9()
+            writer.wait_writes()
+        wait_until(write, 60)
+        cluster.restart(second)
+
+        make_primary(third)
+        run_import(redis, third, "--switch", "--db", "0=wide")
+        third.kill9()
+    keys.append("count")
+    wait_until(lambda: first.ask("MGET", *[f"wide:{k}" for k in keys]) == redis.ask("MGET", *keys))
+    assert resynchronizations(redis)[0] == 1
+
+
 # ---- refusals ----
 
 MODULE = """
@@ -419,6 +462,9 @@ def test_an_unknown_command_stops_the_import_and_is_named(sennit):
         follower.start()
         assert follower.wait() == 1 and follower.text.count("VADD") == 2
         assert sennit.ask("GET", "n") == b"1" and resynchronizations(redis) == (1, 1)
+        assert c("DEL", "vectors") == 1 and c("INCR", "n") == 2
+        with following(redis, sennit, "--overwrite"):
+            assert sennit.ask("GET", "n") == b"2"
 
 
 # ---- TLS, passwords and Redis Cluster ----

@@ -827,6 +827,10 @@ enum shard_refusal shard_tell(struct shard *s, const struct txn_id *id, bool pre
     struct item item;
     const struct txn_open *o = shard_open(s, id);
     *state = o != NULL ? o->state : TXN_NOTHING;
+    /* With ACK async the reply does not wait for the commit. If a failover undid DONE after
+     * the asking shard had removed its record, this shard would abort. */
+    if (o != NULL && o->change.v > s->applied.v && raft_answers_at_once(s->raft))
+        *state = TXN_PREPARED;
     if (o == NULL && prepared && !s->config.txn_bugs.unmarked) {
         claims_begin(s);
         hmap_put(&s->claims->marks, txn_id_hash(id), s->claims);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The plan for a live migration. See workloads/mirror.c. The rows of `faults` have the same
+/* The plans for a live migration. See workloads/mirror.c. The rows of `faults` have the same
  * columns as in plan.c. */
 #include "sim/faults/plan.h"
 #include "sim/workloads/workload.h"
@@ -15,6 +15,20 @@ static const struct plan plans[] = {
         .faults = {
             {FAULT_KILL, 1, 3, 50, 2000, 0, 0}, {FAULT_POWER, 0, 2, 50, 2000, 0, 0},
             {FAULT_CUT_BOTH, 1, 3, 500, 3000, 0, 0}, {FAULT_BREAK, 0, 3, 0, 0, 0, 0},
+            {FAULT_POWER_ALL, 0, 2, 50, 300, 0, 0},
+        },
+        .marks = {MARK_open, MARK_kills}, .n_marks = 2,
+    },
+    {
+        .name = "mirror-async",
+        .about = "the same in MODE primary with ACK async and DURABILITY memory: kills "
+                 "and cut links",
+        .machines = 3, .shards = 1, .faults_ms = 10000, .workload = &workload_async_mirror,
+        .traits = PLAN_LOSSY,
+        .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_KILL, 2, 4, 50, 2000, 0, 0}, {FAULT_CUT_BOTH, 1, 3, 500, 3000, 0, 0},
+            {FAULT_BREAK, 0, 3, 0, 0, 0, 0},
         },
         .marks = {MARK_open, MARK_kills}, .n_marks = 2,
     },

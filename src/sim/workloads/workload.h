@@ -63,7 +63,7 @@ struct workload {
     bool owns_keyspace; /* The basic clients do not use the keyspace "own". */
     /* The beginning of an error with the code ERR that does not fail the run, or NULL. */
     const char *expected_error;
-    const char *stuck;  /* The failure message if the workload does not finish. */
+    const char *stuck; /* The failure message if the workload does not finish. */
 };
 
 /* Sends a command in RESP inline form, and adds the line ending. To pipeline commands,
@@ -111,8 +111,8 @@ extern const struct workload workload_halted_member;
 extern const struct workload workload_flipped_bytes;
 /* Tests eviction. See eviction.c. */
 extern const struct workload workload_eviction;
-/* Tests a live migration. See mirror.c. */
-extern const struct workload workload_mirror;
+/* Test a live migration into MODE raft, and into MODE primary. See mirror.c. */
+extern const struct workload workload_mirror, workload_async_mirror;
 /* Tests numbered databases. See databases.c. */
 extern const struct workload workload_databases;
 /* Tests commands that keep a server busy. See heavy.c. */

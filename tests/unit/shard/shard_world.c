@@ -364,6 +364,7 @@ static struct shards *world_of(uint32_t n, uint32_t founders,
     w->mem = mem_for_test();
     w->now.ns = SEC_NS;
     w->wall.ms = 1000000;
+    w->read = READ_LINEARIZABLE;
     w->dedup_max = 1000;
     w->dedup_keep_ns = 10 * SEC_NS;
     w->reply = buf_new(&w->mem);
@@ -462,7 +463,8 @@ enum shard_refusal shards_exec(struct shards *w, uint32_t id, const char *const 
         .now = wall_of(w, &w->at[id]),
         .exec = w->txn == NULL && (n > 1 || n_watches > 0),
         .log_behind = !wal_room(w->at[id].log->wal),
-        .read = READ_LINEARIZABLE,
+        .read = w->read,
+        .imports = w->imports,
         .claims = w->txn != NULL,
         .expects = w->expects,
         .reservation = w->reservation,

@@ -68,6 +68,8 @@ struct shards {
     /* The fields from `dedup` to `lines` are passed with every request until the test
      * resets them. `dedup` is the CLIENT REQUEST id, or NULL. */
     const char *dedup;
+    enum policy_read read; /* Initially READ_LINEARIZABLE. */
+    bool imports;          /* The client has sent CLIENT IMPORT ON. */
     /* If not NULL, requests are prepared as part of this cross-shard transaction. */
     const struct txn *txn;
     const struct reservation_request *reservation; /* Is sent with `txn`; may be NULL. */

@@ -194,6 +194,12 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
 {
     struct mirror_run *r = m->run->state;
 
+    /* A repeated KEYSPACE CREATE does not wait until the shards have started. */
+    if (reply_begins(reply, "-ERR") &&
+        !reply_begins(reply, "-ERR the import's stored position") &&
+        !reply_begins(reply, "-ERR keyspace 'mirror' has shards that have not started"))
+        world_fail(m->run->world, "workload client %u received an unexpected error: %.*s",
+                   m->number, (int)reply.len - 2, (const char *)reply.at);
     if (m->number <= IMPORT_B) import_told(m, &r->imports[m->number], fate, reply);
     if (m->number == WRITER) writer_told(m, fate, reply);
     if (fate != FATE_DONE) return;
@@ -206,7 +212,7 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
 #define MIRROR_WORKLOAD                                                                  \
     {                                                                                    \
         .state_bytes = sizeof(struct mirror_run), .ask = ask, .told = told,              \
-        .pause_ms = 30, .expected_error = "-ERR the import's stored position",           \
+        .pause_ms = 30, .expected_error = "-ERR",                                        \
         .stuck = "the mirror was not promoted, or accepts no writes",                    \
     }
 

@@ -127,7 +127,10 @@ static void report(struct server *s, const struct group_state *gs, bool is_probl
     const struct meta_keyspace *k = record == NULL
                                         ? NULL
                                         : meta_keyspace(&s->meta, record->keyspace);
-    const char *name = k == NULL ? "(meta)" : k->name.at;
+    /* The keyspace is unknown while the cluster metadata awaits repair. */
+    const char *name = k != NULL                   ? k->name.at
+                       : gs->group.v == META_GROUP ? "(meta)"
+                                                   : "(unknown)";
 
     server_log(s, is_problem ? LOG_ERROR : LOG_INFO, "%s: shard %u of keyspace %s: %s",
                is_problem ? "integrity problem" : "integrity restored", gs->group.v, name,

@@ -4,8 +4,21 @@
 
 #include "admin/check.h"
 
+/* Removes INTEGRITY_STRANDED from the end of `problem`. Returns whether it was there. */
+static bool take_stranded(struct bytes *problem)
+{
+    const struct bytes end = BYTES_OF(INTEGRITY_STRANDED);
+
+    if (problem->len < end.len ||
+        !bytes_equal((struct bytes){problem->at + problem->len - end.len, end.len}, end))
+        return false;
+    problem->len -= end.len;
+    return true;
+}
+
 enum integrity_state integrity_of_problem(struct bytes problem)
 {
+    (void)take_stranded(&problem);
     for (enum integrity_state state = INTEGRITY_DISPUTED;
          problem.len > 0 && state <= INTEGRITY_DIVERGED; state++)
         if (bytes_equal(problem, bytes_of_str(integrity_problem(state)))) return state;
@@ -16,7 +29,8 @@ struct tally {
     enum integrity_state worst;
     struct server_id server, unreachable; /* One server of each kind, or 0. */
     uint32_t healthy, corrupt;
-    uint32_t halted; /* The corrupt replicas that serve no keys. */
+    uint32_t halted;  /* The corrupt replicas that serve no keys. */
+    bool is_stranded; /* The replica on `server` is stranded (shard/repair.h). */
 };
 
 static struct tally count_replicas(const struct gather *g, const struct meta_shard *shard)
@@ -33,7 +47,11 @@ static struct tally count_replicas(const struct gather *g, const struct meta_sha
         t.healthy += state == INTEGRITY_HEALTHY;
         t.corrupt += integrity_needs_repair(state);
         t.halted += state > INTEGRITY_CORRUPT;
-        if (state <= t.worst) continue;
+        struct bytes problem = row->problem;
+        const bool is_stranded = take_stranded(&problem);
+        /* A stranded replica is named first, because its repair needs the operator. */
+        if (is_stranded == t.is_stranded ? state <= t.worst : t.is_stranded) continue;
+        t.is_stranded = is_stranded;
         t.worst = state;
         t.server = part->server;
     }
@@ -48,9 +66,10 @@ void health_explain_integrity(const struct server *s, const struct gather *g,
     const char *name = meta_server_name(&s->meta,
                                         is_rebuilt ? shard->withdrawn[0] : t.server);
 
-    snprintf(h->why, sizeof h->why, "shard %u on %s: %s%s", shard->group.v, name,
+    snprintf(h->why, sizeof h->why, "shard %u on %s: %s%s%s", shard->group.v, name,
              is_rebuilt ? "the replica was corrupt and is being rebuilt"
                         : integrity_problem(t.worst),
+             t.is_stranded ? INTEGRITY_STRANDED : "",
              t.healthy > 0 || t.worst == INTEGRITY_DISPUTED
                  ? ""
                  : "; no healthy replica is reachable");
@@ -65,6 +84,14 @@ void health_explain_integrity(const struct server *s, const struct gather *g,
         snprintf(h->help, sizeof h->help,
                  "nothing was changed; find out which replica is right, as described in "
                  "docs/operations/integrity.md");
+    } else if (t.healthy > 0 && t.is_stranded) {
+        snprintf(
+            h->help, sizeof h->help,
+            "no automatic repair is possible; copy the recent writes that you need "
+            "from %s, because the others will be lost; then restart it with an empty "
+            "data directory and run: sennit cluster replace %s; see "
+            "docs/operations/integrity.md",
+            name, name);
     } else if (t.healthy > 0) {
         snprintf(h->help, sizeof h->help,
                  "the repair is automatic; check the disk and the memory of %s", name);

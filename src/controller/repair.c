@@ -125,6 +125,8 @@ static bool can_take_over(struct server *s, struct group_state *gs, struct serve
     if (s->config.mutant == MUTANT_withdrawal_unverified) return outage_may_ask(s, id);
     if (state_of(s, gs, id) != INTEGRITY_HEALTHY) return false;
     if (shard_is_acceptor(gs->shard)) return true;
+    /* A withdrawal could never end, and would hide the writes that only this replica has. */
+    if (shard_is_stranded(gs->shard)) return false;
     for (uint32_t i = 0; shard_site(gs->shard, i, s->now, s->wall, &site); i++)
         if (site.id.v == id.v) return site.behind_ns < BEHIND_MAX_MS * MS_NS;
     return false;

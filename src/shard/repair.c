@@ -9,7 +9,11 @@
 #include "shard/repair.h"
 
 #include "shard/corruption.h"
+#include "shard/multi/site.h"
 #include "shard/shard_internal.h"
+
+#define CORRUPT_TEXT "the replica has corrupt records and awaits repair"
+#define HALTED_TEXT "the replica is corrupt and serves no keys until repaired"
 
 enum digest_step {
     STEP_NONE = 0, /* No digest was requested, or the index was missed. */
@@ -54,12 +58,25 @@ const char *integrity_problem(enum integrity_state state)
 {
     static const char *const texts[INTEGRITY_STATE_END] = {
         [INTEGRITY_DISPUTED] = "the replicas have different data, and no majority agrees",
-        [INTEGRITY_CORRUPT] = "the replica has corrupt records and awaits repair",
-        [INTEGRITY_HALTED] = "the replica is corrupt and serves no keys until repaired",
+        [INTEGRITY_CORRUPT] = CORRUPT_TEXT,
+        [INTEGRITY_HALTED] = HALTED_TEXT,
         [INTEGRITY_DIVERGED] = "the replica differs from the majority and awaits repair",
     };
 
     return texts[state];
+}
+
+bool shard_is_stranded(const struct shard *s)
+{
+    return s->site != NULL && shard_is_corrupt(s) &&
+           causal_must_send_state(s->site->causal);
+}
+
+const char *shard_integrity_problem(const struct shard *s)
+{
+    if (!shard_is_stranded(s)) return integrity_problem(shard_integrity(s));
+    return shard_is_halted(s) ? HALTED_TEXT INTEGRITY_STRANDED
+                              : CORRUPT_TEXT INTEGRITY_STRANDED;
 }
 
 void shard_set_verdict(struct shard *s, enum raft_verdict verdict)

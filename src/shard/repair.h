@@ -13,6 +13,17 @@ enum integrity_state shard_integrity(const struct shard *s);
 /* Returns the description of `state` in a server's report, or NULL for a healthy replica.
  * Other servers recognize these texts, so a change needs a new feature level. */
 const char *integrity_problem(enum integrity_state state);
+/* A corrupt MODE multi replica is "stranded" if it has writes that no other replica has and
+ * that its log no longer contains. A state transfer could send those writes, but the
+ * receiver would take each corrupt key for a deleted one. The corrupt records may also be the
+ * only copies of acknowledged writes. So only an operator may give up such a replica.
+ *
+ * The report of a stranded replica has this text after that of integrity_problem(). */
+#define INTEGRITY_STRANDED "; it cannot send some writes that no other replica has"
+/* Returns whether the replica is stranded. */
+bool shard_is_stranded(const struct shard *s);
+/* Returns the replica's integrity_problem(), with INTEGRITY_STRANDED if that applies. */
+const char *shard_integrity_problem(const struct shard *s);
 /* Saves what a comparison has found. */
 void shard_set_verdict(struct shard *s, enum raft_verdict verdict);
 

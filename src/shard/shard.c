@@ -789,8 +789,7 @@ const char *shard_problem(const struct shard *s)
 {
     struct raft_info info;
     raft_info(s->raft, &info);
-    if (shard_integrity(s) != INTEGRITY_HEALTHY)
-        return integrity_problem(shard_integrity(s));
+    if (shard_integrity(s) != INTEGRITY_HEALTHY) return shard_integrity_problem(s);
     if (info.rebooted)
         return "the machine lost power; the replica counts in no quorum until it has "
                "caught up";

@@ -146,13 +146,21 @@ static void run_fault_phase(struct world *w)
     world_heal(w);
 }
 
+static void wait_repaired(struct world *w)
+{
+    if (world_run(w, w->time.now_ns + repair_ns, flipped_byte_all_repaired)) return;
+    if (flipped_byte_replace_stranded(w))
+        wait_clients(w, lost_disk_all_back, calm_ns,
+                     "the server of a stranded replica has not rejoined (RP5)");
+    wait_clients(w, flipped_byte_all_repaired, SEC_NS,
+                 "after the time for repairs, a changed record is not replaced (RP5)");
+}
+
 static void run_quiet_period(struct world *w)
 {
     wait_clients(w, lost_disk_all_back, calm_ns,
                  "a server that lost its disk has not rejoined");
-    if (flipped_byte_is_planned(w->plan))
-        wait_clients(w, flipped_byte_all_repaired, repair_ns,
-                     "a changed record is not found or not replaced (RP5)");
+    if (flipped_byte_is_planned(w->plan)) wait_repaired(w);
     clients_probe(w);
     wait_clients(w, clients_operator_done, calm_ns,
                  "in the quiet period, a write is not accepted");

@@ -2,6 +2,7 @@
 """A replica with wrong data is found, reported and repaired, and KEYSPACE CHECK says so."""
 import json
 import os
+import shutil
 
 import pytest
 
@@ -139,6 +140,44 @@ def test_without_a_healthy_replica_nothing_changes(cluster, mode):
                         for _, result in check(server, name).values()] == [True] * 3, 30)
     for s in cluster:
         assert (s.ask("GET", lost), s.ask("GET", kept)) == (b"new", kept_value)
+
+
+@pytest.mark.long
+def test_a_replica_that_cannot_send_its_writes_waits_for_the_operator(make_cluster):
+    cluster = make_cluster(3, args=("--read-cache-bytes-max", "0", "--wal-keep", "0"),
+                           partitions=True)
+    healthy, victim = cluster[0], cluster[2]
+    (key, value), = store(cluster, "far", MODES["multi"]).items()
+    cluster.isolate(victim)
+    assert victim.ask("SET", "far:sole", "copy") == "OK"
+    for _ in range(140):  # These writes push the previous one out of the log.
+        assert victim.ask("SET", "far:filler", os.urandom(1 << 20)) == "OK"
+    victim.terminate()
+    flip_stored_byte(victim, value)
+    cluster.restart(victim)
+    assert victim.ask("GET", key).code == "CORRUPT"
+    cluster.heal()
+
+    def status_has_advice():
+        status = " ".join(cli(healthy, "status").stdout.split())
+        return all(part in status for part in ("cannot send some writes", "no automatic repair",
+                                               f"sennit cluster replace {victim.name}"))
+    wait_until(status_has_advice, 30, every_s=0.2)
+    assert check(healthy, "far") == only(cluster, victim, ("corruption", "unrepaired"))
+    assert (healthy.ask("GET", key), healthy.ask("GET", "far:sole")) == (value, None)
+
+    # The advice ends the problem.
+    wait_until(lambda: victim.ask("GET", "far:sole") == b"copy", 30)
+    assert healthy.ask("SET", "far:sole", "copy") == "OK"
+    victim.terminate()
+    shutil.rmtree(victim.data)
+    victim.start(join=healthy.advertised)
+    result = cli(healthy, "cluster", "replace", victim.name)
+    assert result.returncode == 0, result.stderr
+    cluster.wait_equal_digests("far")
+    assert check(healthy, "far") == only(cluster, None, None)
+    for s in cluster:
+        assert (s.ask("GET", key), s.ask("GET", "far:sole")) == (value, b"copy")
 
 
 @pytest.mark.long

@@ -349,6 +349,10 @@ bool causal_site(const struct causal *c, uint32_t i, struct instant now,
  * replica. */
 bool causal_missing(const struct causal *c, uint32_t i, struct instant now,
                     struct server_id *from, uint64_t *ns);
+/* Returns whether this replica has a change that is neither in its log any more nor on any
+ * other replica. Only a state transfer can send such a change. Returns false unless there
+ * are other replicas, and all of them are connected and have reported their status. */
+bool causal_must_send_state(const struct causal *c);
 /* Returns the bytes of received entries that await delivery. */
 uint64_t causal_buffered(const struct causal *c);
 /* Returns a replica whose status message or entries this replica must receive before it

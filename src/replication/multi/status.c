@@ -111,6 +111,15 @@ bool causal_missing(const struct causal *c, uint32_t i, struct instant now,
     return true;
 }
 
+bool causal_must_send_state(const struct causal *c)
+{
+    for (uint32_t i = 0; i < c->n_peers; i++)
+        if (!c->peers[i].up || c->peers[i].cursor == CAUSAL_WAITS) return false;
+    for (uint32_t i = 0; i < c->before.n && c->n_peers > 0; i++)
+        if (causal_copies(c, c->before.at[i]) == 0) return true;
+    return false;
+}
+
 uint64_t causal_buffered(const struct causal *c)
 {
     uint64_t bytes = 0;

@@ -2,7 +2,12 @@
 /* Changes bytes in the storage engine. See flipped_byte.h. */
 #include "sim/faults/flipped_byte.h"
 
+#include <string.h>
+
 #include "shard/corruption.h"
+#include "shard/multi/site.h"
+#include "shard/repair.h"
+#include "sim/faults/lost_disk.h"
 #include "store/disk/record.h"
 
 enum { LOOK_MS = 100 };
@@ -77,6 +82,44 @@ void flipped_byte_inject(struct world *w, struct machine *m, uint32_t n)
                   c.chosen.at[0], len);
     }
     if (!m->has_flipped_byte) on_look(m, 0, 0);
+}
+
+/* Returns whether the replica `s` has writes that each other replica lacks. */
+static bool has_sole_copy(struct world *w, const struct shard *s)
+{
+    const struct vector *own = causal_durable_vector(s->site->causal);
+
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        const struct shard *other = world_replica(&w->machines[i], shard_group(s));
+        if (other != NULL && other != s &&
+            vector_covers(causal_vector(other->site->causal), own))
+            return false;
+    }
+    return true;
+}
+
+static bool reports_stranded(struct world *w, const struct machine *m)
+{
+    const struct shard *s = world_replica(m, world_first_group(w));
+    const char *problem = s == NULL ? NULL : shard_problem(s);
+
+    if (problem == NULL || strstr(problem, INTEGRITY_STRANDED) == NULL) return false;
+    if (!has_sole_copy(w, s))
+        world_fail(w, "%s reports writes that no other replica has, but has none (RP5)",
+                   m->name);
+    return true;
+}
+
+bool flipped_byte_replace_stranded(struct world *w)
+{
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        if (!reports_stranded(w, &w->machines[i])) continue;
+        world_log(w, "the operator replaces %s, whose replica is stranded",
+                  w->machines[i].name);
+        lost_disk_replace(w, &w->machines[i]);
+        return true;
+    }
+    return false;
 }
 
 bool flipped_byte_all_repaired(struct world *w)

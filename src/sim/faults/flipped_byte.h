@@ -5,7 +5,9 @@
  * ordinary checkers find wrong replies, lost writes and replicas that differ.
  *
  *    RP5  Without any command from an operator, every changed record is found and
- *         replaced. */
+ *         replaced. The only exception is a stranded MODE multi replica (shard/repair.h).
+ *         That replica keeps its data and reports its state, and the operator's
+ *         replacement of the server ends the problem. */
 #pragma once
 
 #include "sim/world/world.h"
@@ -15,5 +17,9 @@
 bool flipped_byte_is_planned(const struct plan *plan);
 /* Changes one byte in each of `n` random records of the machine. */
 void flipped_byte_inject(struct world *w, struct machine *m, uint32_t n);
+/* Replaces the server that reports a stranded replica, and returns whether there is one.
+ * Fails the run if another replica has all writes of that replica. Call this when the time for
+ * automatic repairs is over. */
+bool flipped_byte_replace_stranded(struct world *w);
 /* Returns whether all changed records have been replaced (RP5). */
 bool flipped_byte_all_repaired(struct world *w);

@@ -127,17 +127,22 @@ static void on_found(void *ctx, uint64_t machine, uint64_t lost_number)
     world_start(w, m->index);
 }
 
-static void lose(struct world *w, uint64_t number, struct machine *m)
+static void give_up_server(struct world *w, struct machine *m)
 {
-    const struct fault *f = &w->schedule.faults[number];
-
     m->lost_id = server_self(m->process->server);
     w->disks_lost++;
     w->report.marks[MARK_power_cuts]++;
     world_kill(w, m->index, true);
+    if (w->founder == m->index) w->founder = m->index == 0;
+}
+
+static void lose(struct world *w, uint64_t number, struct machine *m)
+{
+    const struct fault *f = &w->schedule.faults[number];
+
+    give_up_server(w, m);
     if (finder(w) != NULL) keep_old_disk(w, number, m, finder(w));
     world_wipe(w, m->index);
-    if (w->founder == m->index) w->founder = m->index == 0;
     timeline_at(&w->time, w->time.now_ns + f->lasts_ns, on_again, w, number, m->index);
 }
 
@@ -183,6 +188,29 @@ void lost_disk_begin(struct world *w, uint64_t number)
      * lost. */
     f->b = 0;
     on_look(w, number, 0);
+}
+
+/* Sends SERVER REPLACE every second until the machine's server is ready. */
+static void on_replace(void *ctx, uint64_t machine, uint64_t unused)
+{
+    struct world *w = ctx;
+    const struct process *process = w->machines[machine].process;
+
+    (void)unused;
+    if (process != NULL && process->ready) {
+        w->disks_lost--;
+        return;
+    }
+    clients_server(w, META_COMMAND_RENEW, (uint32_t)machine, 0);
+    timeline_at(&w->time, w->time.now_ns + SEC_NS, on_replace, w, machine, 0);
+}
+
+void lost_disk_replace(struct world *w, struct machine *m)
+{
+    give_up_server(w, m);
+    world_wipe(w, m->index);
+    on_again(w, 0, m->index);
+    on_replace(w, m->index, 0);
 }
 
 bool lost_disk_all_back(struct world *w)

@@ -20,6 +20,9 @@
 /* Begins the fault with index `number` in the schedule. The disk is lost as soon as the
  * cluster can tolerate that. */
 void lost_disk_begin(struct world *w, uint64_t number);
+/* Restarts the machine's running server with an empty disk and lets it rejoin, as an
+ * operator would. */
+void lost_disk_replace(struct world *w, struct machine *m);
 /* Returns whether every server that lost its disk is ready again. */
 bool lost_disk_all_back(struct world *w);
 /* Returns the number of machines that run a server from the start. With PLAN_FOUND, also

@@ -673,6 +673,8 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
      * later checkpoint would compact the log, and the checker could then no longer find
      * which entries the restart lost. */
     begin_incarnation(s, machine, shard, &info);
+    /* The server of a halted replica forwards all requests. */
+    if (shard_is_halted(shard)) log->serves_ns = 0;
     if (!shard_leads(shard)) return true;
     look_halved(s, machine, shard);
     const uint64_t clashes = shard->config.counts->conflicts[shard->site->conflict];

@@ -156,6 +156,17 @@ bool corruption_run_or_halt(struct shard *s, void (*run)(const void *arg),
 
 /* ---- work without a client ---- */
 
+bool corruption_site_try(struct shard *s, void (*run)(const void *arg), const void *arg)
+{
+    if (store_try(s->store, run, arg)) return true;
+    /* Discard the entry that the call was building. Later calls skip the key. */
+    if (!s->open && !site_is_applying(s)) {
+        store_unstage(s->store, (struct log_index){raft_last(s->raft).v + 1});
+        s->entry.len = 0;
+    }
+    return false;
+}
+
 struct site_expiry_call {
     struct shard *s;
     struct wall now;
@@ -173,13 +184,7 @@ bool corruption_site_expire(struct shard *s, struct wall now)
 {
     struct site_expiry_call call = {.s = s, .now = now}, *arg = &call;
 
-    if (store_try(s->store, expire_site, &arg)) return call.has_more;
-    /* Discard the entry that the cleanup was building. Later cleanups skip the key. */
-    if (!s->open && !site_is_applying(s)) {
-        store_unstage(s->store, (struct log_index){raft_last(s->raft).v + 1});
-        s->entry.len = 0;
-    }
-    return true;
+    return !corruption_site_try(s, expire_site, &arg) || call.has_more;
 }
 
 struct acceptor_message {

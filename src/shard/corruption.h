@@ -46,7 +46,10 @@ void corruption_cut_entry(struct shard *s, size_t len);
  * work whose results go to other replicas. Returns false if the replica is halted. */
 bool corruption_run_or_halt(struct shard *s, void (*run)(const void *arg),
                             const void *arg);
-/* Calls site_expire(), and abandons its entry if a page is corrupt. */
+/* Calls run(arg), which is background work of a MODE multi replica. If a page is corrupt,
+ * abandons the entry of that work and returns false. */
+bool corruption_site_try(struct shard *s, void (*run)(const void *arg), const void *arg);
+/* Calls site_expire() through corruption_site_try(). */
 bool corruption_site_expire(struct shard *s, struct wall now);
 /* These call acceptor_receive(), acceptor_on_iteration() and site_state_step() through
  * corruption_run_or_halt(). The last returns false if the replica is halted. */

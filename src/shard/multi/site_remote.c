@@ -16,6 +16,7 @@
  *
  * A crash before step 4 leaves nothing of the entry on disk. Code that cannot wait for
  * step 4 calls site_finish_entry(). */
+#include "shard/corruption.h"
 #include "shard/multi/site.h"
 
 enum {
@@ -201,6 +202,14 @@ bool site_take(void *ctx, const struct causal_entry *e)
     return true;
 }
 
+static void run_queued_work(const void *arg)
+{
+    struct shard *s = *(struct shard *const *)arg;
+
+    site_extend_queued(s);
+    (void)site_restore_queued(s);
+}
+
 void site_remote_delivered(struct shard *s)
 {
     struct site *site = s->site;
@@ -209,8 +218,7 @@ void site_remote_delivered(struct shard *s)
      * not stay in the buffer. */
     if (site->remote.has_malformed) causal_discard(site->causal, (struct server_id){0});
     site->remote.has_malformed = false;
-    site_extend_queued(s);
-    (void)site_restore_queued(s);
+    (void)corruption_site_try(s, run_queued_work, &s);
 }
 
 bool site_remote_can_work(const struct shard *s)

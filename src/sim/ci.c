@@ -17,6 +17,8 @@ struct tally {
     uint64_t marks[PLANS_MAX][MARK_END];
     uint64_t longest_ns[PLANS_MAX];
     uint32_t good[PLANS_MAX], bad[PLANS_MAX];
+    /* For each plan, a bit for each seed below 64 that has passed without a mutant. */
+    uint64_t sound_seeds[PLANS_MAX];
 };
 
 static void count(struct tally *t, bool ok)
@@ -261,9 +263,9 @@ void mutants_list(void)
 }
 
 struct hunt {
-    const struct tally *tally;
+    struct tally *tally;
     enum mutant mutant;
-    uint32_t n_plans;
+    uint32_t n_plans, runs_done;
     /* Number of seeds to skip, so that the search starts at the seed that detected this
      * deliberate bug (mutant) in the past. The skipped seeds are tried last. */
     uint64_t seeds_skipped;
@@ -295,6 +297,7 @@ static bool hunt_next(void *ctx, uint32_t i, struct run_options *out)
 {
     const struct hunt *h = ctx;
 
+    i += h->runs_done;
     i = (uint32_t)((i + h->seeds_skipped * h->n_plans) % mutants[h->mutant].runs_max);
     out->plan = plan_named(mutants[h->mutant].plans[i % h->n_plans]);
     check(out->plan != NULL);
@@ -302,6 +305,23 @@ static bool hunt_next(void *ctx, uint32_t i, struct run_options *out)
     out->mutant = h->mutant;
     out->seconds_max = h->tally->order->run_seconds_max;
     return true;
+}
+
+/* Returns whether a run passes without its mutant. Many mutants are caught by the same plan
+ * and seed, so the result is remembered. */
+static bool passes_without_mutant(struct tally *t, struct run_options order)
+{
+    const uint64_t bit = order.seed < 64 ? UINT64_C(1) << order.seed : 0;
+    struct report r;
+    uint32_t plan = 0;
+
+    while (plan_at(plan) != order.plan)
+        plan++;
+    if ((t->sound_seeds[plan] & bit) != 0) return true;
+    order.mutant = MUTANT_NONE;
+    run_in_child(&order, &r);
+    if (r.verdict == REPORT_PASSED) t->sound_seeds[plan] |= bit;
+    return r.verdict == REPORT_PASSED;
 }
 
 static bool hunt_done(void *ctx, uint32_t i, const struct run_options *order,
@@ -313,11 +333,7 @@ static bool hunt_done(void *ctx, uint32_t i, const struct run_options *order,
     if (report->verdict != REPORT_FAILED || h->caught) return !h->caught;
     /* The failure counts only if the deliberate bug (mutant) caused it, so the same run
      * must pass without that bug. */
-    struct run_options sound = *order;
-    struct report r;
-    sound.mutant = MUTANT_NONE;
-    run_in_child(&sound, &r);
-    if (r.verdict != REPORT_PASSED) return true;
+    if (!passes_without_mutant(h->tally, *order)) return true;
     h->caught = true;
     h->plan = order->plan;
     h->seed = order->seed;
@@ -337,13 +353,13 @@ static void run_mutants(struct tally *t)
             wanted = wanted || strcmp(m->plans[h.n_plans], t->order->plan) == 0;
         if (!wanted) continue;
         h.seeds_skipped = seeds_before_hint(t->order, m->name);
-        const struct run_batch batch = {
-            .n = m->runs_max,
-            .jobs = t->order->jobs,
-            .ctx = &h,
-            .next = hunt_next,
-            .done = hunt_done,
-        };
+        /* The first run usually catches the mutant, so a concurrent run would be wasted. */
+        struct run_batch batch = {
+            .n = 1, .jobs = 1, .ctx = &h, .next = hunt_next, .done = hunt_done};
+        run_batch(&batch);
+        h.runs_done = 1;
+        batch.n = h.caught ? 0 : m->runs_max - 1;
+        batch.jobs = t->order->jobs;
         run_batch(&batch);
         count(t, h.caught);
         if (h.caught)

@@ -48,6 +48,9 @@ struct group_state {
     struct shard *shard; /* The local replica, or NULL if there is none. */
     /* The replica must not serve requests, because it is being removed or lacks data. */
     bool withheld;
+    /* The replica is the learner of a MODE paxos shard with an even number of replicas. It
+     * has no data and is withheld, but status reports it as healthy. */
+    bool is_site_learner;
     /* Timer that fires when the local replica next has work to do, such as an election
      * timeout. */
     struct heap_node timer;

@@ -88,7 +88,7 @@ static void end(struct server *s, struct group_state *gs)
     shard_free(gs->shard);
     gs->shard = NULL;
     gs->controller->retiring = RETIRE_NOT;
-    gs->withheld = false;
+    gs->withheld = gs->is_site_learner = false;
     gs->controller->keep_from.v = gs->controller->keep_upto.v =
         gs->controller->released.v = 0;
     gs->route->hint.v = 0;
@@ -237,6 +237,7 @@ static void begin(struct server *s, struct group_state *gs,
         keep_unconfirmed(s, gs, target);
     gs->controller->retiring = RETIRE_WAIT;
     gs->withheld = true;
+    gs->is_site_learner = false;
     vouch_end(s, gs);
     group_state_retry(s, gs);
 }

@@ -32,8 +32,6 @@ static void note_site_left(struct server *s, struct group_state *gs)
     group_state_touch(s, gs);
 }
 
-/* Returns whether the record lists server `id` as a voter. A MODE paxos shard with an even
- * number of replicas also has a learner, which has no data and must forward requests. */
 static bool is_voter(const struct meta_shard *record, struct server_id id)
 {
     for (uint8_t i = 0; i < record->n_voters; i++)
@@ -46,8 +44,10 @@ void sites_look(struct server *s, struct group_state *gs, const struct meta_shar
     const struct server_id self = s->identity.server;
 
     if (gs->shard == NULL || gs->controller->retiring != RETIRE_NOT) return;
+    gs->is_site_learner = meta_server_has(record, self) && !is_voter(record, self);
     const bool ready = shard_sites_ready(gs->shard, &self, 1);
-    const bool withheld = !is_voter(record, self) || !ready ||
+    const bool withheld = !meta_server_has(record, self) || !ready ||
+                          gs->is_site_learner ||
                           shard_service(gs->shard) == SERVICE_WITHHELD;
     if (!withheld) gs->route->site_left = (struct shard_position){0};
     if (gs->withheld == withheld) return;

@@ -43,7 +43,7 @@ foreach t : fuzz_targets
         include_directories: [src_inc, include_directories('../unit')],
         link_with: [sennit_core, fuzz_support],
         dependencies: lua,
-        c_args: fuzzer_args,
+        c_args: fuzzer_args + ['-D_GNU_SOURCE'],
         link_args: '-fsanitize=fuzzer',
     )
 endforeach

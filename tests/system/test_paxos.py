@@ -40,6 +40,7 @@ def test_every_server_reads_at_once_what_any_has_written(agreed):
 def test_a_server_with_a_learner_forwards_requests(agreed):
     assert agreed[0].ask("KEYSPACE", "CREATE", "even", "MODE", "paxos", "REPLICAS", 2) == "OK"
     assert [server.ask("INCR", "even:n") for server in agreed] == [1, 2, 3]
+    wait_until(lambda: b"replica not created yet" not in sum(agreed[0].ask("SHARD", "LIST"), []))
     assert agreed[0].ask("KEYSPACE", "DROP", "even") == "OK"
 
 

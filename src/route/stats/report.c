@@ -50,7 +50,8 @@ static struct group_state *group_state_kept(const struct server *s, struct group
 {
     struct group_state *gs = server_group_state_find(s, group);
 
-    if (gs != NULL && gs->shard != NULL && shard_service(gs->shard) == SERVICE_WITHHELD)
+    if (gs != NULL && gs->shard != NULL &&
+        (gs->is_site_learner || shard_service(gs->shard) == SERVICE_WITHHELD))
         return gs;
     return group_state_replica(gs) == NULL ? NULL : gs;
 }

@@ -82,7 +82,7 @@ struct site_receiver {
      * The session remains after the last record, for the final report. */
     struct catch_up *session;
     struct site_records old[2];
-    uint64_t shared; /* The number of received cells that this replica has too. */
+    uint64_t shared;     /* The number of received cells that this replica has too. */
     struct cell_walk at; /* Position of the scan over this replica's own checkpoint. */
     /* Last entry of this replica's log that the new, merged store (`next`) contains. */
     struct log_index applied;

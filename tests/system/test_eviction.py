@@ -301,7 +301,9 @@ def test_writing_20_times_the_limit_causes_no_oom_and_no_growth(make_cluster, ma
 
 # ---- OOM ----
 
-def test_status_reports_a_keyspace_that_cannot_evict(one, make_cache):
+def test_status_reports_a_keyspace_that_cannot_evict(make_cluster, make_cache):
+    one = make_cluster(1)  # The shared cluster has full keyspaces of other tests.
+
     def status():
         return run("status", "--server", f"127.0.0.1:{one[0].port}")
 

@@ -57,7 +57,7 @@ def test_losses_one_after_the_other(make_cluster):
     assert first.ask("GET", "stale:a") == b"1"
     seen = look(first)
     assert "partitioned" in seen["summary"] and seen["help"]
-    assert seen["members"]["writable"] == 0
+    wait_until(lambda: look(first)["members"]["writable"] == 0)  # The meta shard has its own timer.
 
     second.start()
     wait_until(lambda: health(first) == (WEAK, 1, 1, 0), 20)

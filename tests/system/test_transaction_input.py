@@ -127,6 +127,7 @@ def test_who_waits_too_long_for_keys_of_others_has_done_nothing(shops):
         return None not in leaders and len(set(leaders)) == 3 and leaders
     one, other, silent = wait_until(placed)
     assert one.ask("MSET", "a:t", "old", "b:t", "old", "t", "old") == "OK"
+    wait_until(lambda: other.info()["transactions_prepared"] == "0")
     for server in shops:
         assert server.ask("CONFIG", "SET", "request-timeout", "300") == "OK"
     with one.conn() as first, other.conn() as second:

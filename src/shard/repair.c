@@ -111,7 +111,9 @@ static bool awaits_snapshot(const struct shard *s)
 
 struct log_index shard_awaited_index(const struct shard *s)
 {
-    return awaits_snapshot(s) && !s->install.active ? s->applied : (struct log_index){0};
+    /* Keep asking during a transfer, because the sender may fail before its end. A leader
+     * that is already sending ignores the request. */
+    return awaits_snapshot(s) && !s->install.whole ? s->applied : (struct log_index){0};
 }
 
 void shard_send_snapshot(struct shard *s, struct server_id to, struct log_index index,

@@ -44,7 +44,7 @@ enum shard_service shard_service(const struct shard *s);
  * snapshot at its applied index stays recent enough. A `leader` of 0 ends this state. */
 void shard_await_snapshot(struct shard *s, struct server_id leader);
 /* Returns the log index that the awaited snapshot must include. Returns 0 if no snapshot
- * is awaited, or if one is arriving. */
+ * is awaited, or if one has arrived. */
 struct log_index shard_awaited_index(const struct shard *s);
 /* Sends a snapshot that includes `index` to the follower `to`. If this leader has no such
  * checkpoint, only requests one; the follower repeats its request. */

@@ -55,6 +55,23 @@ def fill_hash(server, key):
     return values[500]
 
 
+@pytest.mark.parametrize("neighbours", [0, 2])
+def test_a_paxos_flush_does_not_skip_a_corrupt_key(single, neighbours):
+    server, key, value = single[0], "paxos:{f}corrupt", unique()
+    for i in range(neighbours):
+        assert server.ask("SET", f"paxos:{{f}}{i}", i) == "OK"
+    assert server.ask("SET", key, value) == "OK"
+    checkpoint(single, "paxos")
+    flip_stored_byte(server, value)
+    refused = server.ask("KEYSPACE", "FLUSH", "paxos")
+    assert server.ask("DEL", key) == 1
+    assert is_corrupt(refused), refused
+    assert server.ask("KEYSPACE", "FLUSH", "paxos") == "OK"
+    assert server.ask("KEYS", "paxos:*") == []
+    wait_until(lambda: number(server, "corrupt_records") == 0)
+    assert server.ask("SET", "paxos:other", 1) == "OK"
+
+
 @pytest.mark.parametrize("mode", MODES)
 def test_a_corrupt_string_fails_until_it_is_overwritten(single, mode):
     server, key, value = single[0], f"{mode}:{{t}}string", unique()

@@ -296,6 +296,8 @@ enum shard_refusal acceptor_run(struct shard *s, const struct shard_request *q,
     *condition = (struct shard_reply_condition){0};
     if (names.apart) return answer_with(s, reply, ERROR_BUCKETS);
     if (has_flag(q, CF_FANOUT) && !paxos_may_survey(s->acceptor->core)) return SHARD_BUSY;
+    if (!names.any && is_flush(q) && acceptor_flush_meets_corruption(s, q))
+        return SHARD_CORRUPT;
     if (!names.any && is_flush(q))
         return acceptor_flush_skips(s, q, reply, condition)
                    ? SHARD_TAKEN

@@ -147,6 +147,8 @@ void acceptor_catch_up_on_iteration(struct shard *s);
 void acceptor_confirm_range(struct shard *s, const struct shard_request *q,
                             uint32_t first, uint32_t last,
                             struct shard_reply_condition *condition);
+/* Returns whether the next step of FLUSHALL would skip a corrupt key. */
+bool acceptor_flush_meets_corruption(struct shard *s, const struct shard_request *q);
 /* Handles one step of FLUSHALL, whose optional argument is the position in the key order
  * at which to continue. If the hash slot at that position is empty here, replies with the
  * position of the next key (or OK at the end), makes the reply wait until a majority

@@ -6,6 +6,7 @@
 #include "base/text.h"
 #include "meta/meta.h"
 #include "shard/paxos/acceptor.h"
+#include "store/corruption.h"
 
 /* One step of FLUSHALL deletes at most FLUSHED_PER_ENTRY keys of its own hash slot. The
  * step works ahead on at most AHEAD_SLOTS further slots and about AHEAD_KEYS keys. */
@@ -103,15 +104,48 @@ void acceptor_catch_up_on_iteration(struct shard *s)
 
 /* ---- FLUSHALL ---- */
 
-bool acceptor_flush_skips(struct shard *s, const struct shard_request *q,
-                          struct reply *reply, struct shard_reply_condition *condition)
+static struct key_place flush_start(const struct shard_request *q)
 {
-    struct key_place at = {0};
     int64_t place;
+
+    if (q->n_args[0] > 1 && parse_i64(q->args[0][1], &place))
+        return (struct key_place){(uint64_t)place};
+    return (struct key_place){0};
+}
+
+/* Returns whether a step that starts at `at` would skip a corrupt key. Such a key would
+ * survive the flush on the other replicas. */
+static bool meets_corruption(struct shard *s, struct key_place at)
+{
+    const uint64_t failures = store_failures(s->store);
+    uint32_t first = PAXOS_BUCKETS, skip = 0;
+    struct key_place next;
     struct bytes key;
     struct item item;
 
-    if (q->n_args[0] > 1 && parse_i64(q->args[0][1], &place)) at.v = (uint64_t)place;
+    for (uint32_t n = 0;
+         n <= FLUSHED_PER_ENTRY && store_walk(s->store, at, skip, &next, &key, &item);
+         n++) {
+        if (n == 0) first = key_slot(key);
+        if (key_slot(key) != first) break;
+        skip = next.v == at.v ? skip + 1 : 1;
+        at = next;
+    }
+    return store_take_failures(s->store, failures);
+}
+
+bool acceptor_flush_meets_corruption(struct shard *s, const struct shard_request *q)
+{
+    return meets_corruption(s, flush_start(q));
+}
+
+bool acceptor_flush_skips(struct shard *s, const struct shard_request *q,
+                          struct reply *reply, struct shard_reply_condition *condition)
+{
+    struct key_place at = flush_start(q);
+    struct bytes key;
+    struct item item;
+
     uint32_t first = acceptor_bucket_at(at), last = PAXOS_BUCKETS - 1;
     clamp_to_shard(s, &first, &last);
     const bool found = first <= last && store_walk(s->store, at, 0, &at, &key, &item);
@@ -174,6 +208,7 @@ void acceptor_flush_ahead(struct shard *s)
 
     for (uint32_t n = 0; n < AHEAD_SLOTS && keys < AHEAD_KEYS; n++) {
         if (++bucket == PAXOS_BUCKETS || raft_may_propose(s->raft) != RAFT_PROPOSED ||
+            meets_corruption(s, acceptor_place(bucket)) ||
             !store_walk(s->store, acceptor_place(bucket), 0, &at, &key, &item))
             return;
         bucket = key_slot(key);

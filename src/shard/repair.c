@@ -113,7 +113,9 @@ struct log_index shard_awaited_index(const struct shard *s)
 {
     /* Keep asking during a transfer, because the sender may fail before its end. A leader
      * that is already sending ignores the request. */
-    return awaits_snapshot(s) && !s->install.whole ? s->applied : (struct log_index){0};
+    const bool has_arrived = s->install.active && s->install.whole;
+
+    return awaits_snapshot(s) && !has_arrived ? s->applied : (struct log_index){0};
 }
 
 void shard_send_snapshot(struct shard *s, struct server_id to, struct log_index index,

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests how servers agree on the cluster time (peer/clock.h). The test controls each
  * server's clocks and the delay of the clock readings ("words") that the servers
- * exchange. C1 to C5 are the invariants in peer/clock.h. */
+ * exchange. C1 to C7 are the invariants in peer/clock.h. */
 #include "unit.h"
 
 #include <string.h>

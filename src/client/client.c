@@ -618,10 +618,12 @@ static size_t commands_run(struct server *s, struct client *c, struct bytes run)
             c->client_ctx.choked = exceeds_limits(s, c, 2);
             continue;
         }
-        if (must_wait(s, c, command, parsed.args, parsed.n_args)) return at;
-        if (UNLIKELY(s->client->wide.is_limited) &&
-            wide_read_waits(s, c, command, parsed.args, parsed.n_args))
+        if (must_wait(s, c, command, parsed.args, parsed.n_args) ||
+            (UNLIKELY(s->client->wide.is_limited) &&
+             wide_read_waits(s, c, command, parsed.args, parsed.n_args))) {
+            c->want = parsed.used; /* The command keeps its grant (input_turn.h, I5). */
             return at;
+        }
         at += parsed.used;
         if (UNLIKELY(c->extra) && extra_is_refused(s, c, command)) return at;
         if (s->route->lent != NULL)

@@ -66,7 +66,8 @@ struct client {
     bool extra;
     /* Why the connection is being dropped, for the log. Valid if `dropped` is set. */
     const char *why;
-    size_t want; /* The parser needs at least this many unparsed bytes to continue. */
+    /* The size of the next command as far as it is known, if the command has not started. */
+    size_t want;
     struct input_turn turn;
     /* The next command spans shards, and has waited for memory since `throttled_at`. */
     bool throttled;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Admits large input in turn. input_turn.h defines the terms and the rules I1 to I4. */
+/* Admits large input in turn. input_turn.h defines the terms and the rules I1 to I5. */
 #include "client/input_turn.h"
 
 #include "client/client.h"
@@ -74,12 +74,21 @@ static bool try_share(struct server *s, struct client *c)
     return true;
 }
 
+/* Returns whether the client's command has arrived completely but has not started. */
+static bool is_complete(const struct client *c)
+{
+    return c->want > 0 && c->in.len - c->in_at >= c->want;
+}
+
 /* Gives a grant to the client that has the turn (I2), if memory allows that. `stalled` is
- * an older client that has stopped sending, or NULL. */
-static void try_turn(struct server *s, struct client *c, struct client *stalled)
+ * an older client that has stopped sending, or NULL. `after_complete` is true if an older
+ * client's complete command is waiting to start (I5). */
+static void try_turn(struct server *s, struct client *c, struct client *stalled,
+                     bool after_complete)
 {
     const uint64_t bytes = next_grant(&c->turn), more = bytes - c->turn.granted;
 
+    if (after_complete && !mem_room(s->mem, COPIES * bytes)) return;
     if (throttle_delays_input(s, bytes + more)) {
         s->route->throttle.wanted_bytes = bytes + more;
     } else if (stalled == NULL || mem_room(s->mem, more)) {
@@ -94,12 +103,16 @@ static void try_turn(struct server *s, struct client *c, struct client *stalled)
 void input_turns_on_iteration(struct server *s)
 {
     struct client *stalled = NULL;
-    bool has_turn = true;
+    bool has_turn = true, after_complete = false;
 
     if (s->client->turns.n_waiting == 0) return;
     s->route->throttle.wanted_bytes = 0;
     for (struct chain_link *at = s->client->turns.all.first; at != NULL; at = at->next) {
         struct client *c = client_at(at);
+        if (is_complete(c)) {
+            after_complete = true;
+            continue;
+        }
         if (!c->turn.waits && s->now.ns > c->turn.moved.ns + STALLED_MS * MS_NS) {
             /* A client that the server has paused is not at fault. */
             if (client_awaits_input(c) &&
@@ -107,7 +120,8 @@ void input_turns_on_iteration(struct server *s)
                 stalled = c;
             continue;
         }
-        if (c->turn.waits && !try_share(s, c) && has_turn) try_turn(s, c, stalled);
+        if (c->turn.waits && !try_share(s, c) && has_turn)
+            try_turn(s, c, stalled, after_complete);
         has_turn = false;
     }
 }

@@ -12,7 +12,9 @@
  *      completes, even though the size of a command is not known in advance.
  *  I3  A client that stops sending loses the turn. It is disconnected if it continues to
  *      hold memory that the next client needs.
- *  I4  A command that can never fit gets FULL immediately, and its bytes are skipped. */
+ *  I4  A command that can never fit gets FULL immediately, and its bytes are skipped.
+ *  I5  A complete command that cannot start yet, for example during CLIENT PAUSE, keeps its
+ *      grant. Meanwhile the next client gets the turn only if its grant fits as well. */
 #pragma once
 
 #include "base/chain.h"

@@ -70,8 +70,11 @@ def test_fast_writers_wait_on_every_path(make_cluster):
     assert peak < TARGET_BYTES
 
 
-def test_large_requests_are_admitted_in_turn(make_cluster):
+@pytest.mark.parametrize("pause_ms", [0, 2000])
+def test_large_requests_are_admitted_in_turn(make_cluster, pause_ms):
+    """During a pause, the requests that have arrived wait in the input buffers."""
     cluster = make_keyspace(make_cluster, 1, "MODE raft")
+    assert cluster[0].ask("CLIENT", "PAUSE", pause_ms, "WRITE") == "OK"
     replies, peak = write_fast(cluster.servers, ["plain"] * 8, 20 * MB, 160)
     assert replies == {"OK"}
     assert peak < TARGET_BYTES

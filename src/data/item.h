@@ -86,6 +86,9 @@ enum system_kind {
     SYSTEM_DEAD = 8,
     SYSTEM_SIZE = 9,    /* The shard's data size (src/shard/evict/size.h). */
     SYSTEM_MIRROR = 10, /* The position of an import (src/shard/mirror.h). */
+    /* The seal of a source, or what a destination has received from one source
+     * (src/shard/reshard). */
+    SYSTEM_RESHARD = 11,
     SYSTEM_KIND_END,
 };
 enum { SYSTEM_KEY_MAX = 256, SYSTEM_META_MAX = 32, SYSTEM_VALUE_MAX = 8 * 1024 };

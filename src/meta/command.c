@@ -363,6 +363,7 @@ static const char *state_name(enum meta_keyspace_state state)
     case KEYSPACE_ACTIVE: return "active";
     case KEYSPACE_REFUSED: return "refused";
     case KEYSPACE_DROPPING: return "dropping";
+    case KEYSPACE_STAGING: return "staging";
     case KEYSPACE_STATE_END: break;
     }
     check(false);

@@ -95,6 +95,7 @@ uint32_t meta_closes(const struct meta_keyspace *k)
     case KEYSPACE_DROPPING: return k->id;
     case KEYSPACE_ACTIVE:
     case KEYSPACE_REFUSED:
+    case KEYSPACE_STAGING:
     case KEYSPACE_STATE_END: break;
     }
     return 0;

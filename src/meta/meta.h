@@ -10,7 +10,7 @@
  *    "c"         struct meta_cluster          "s/<id>"   struct meta_server
  *    "k/<name>"  struct meta_keyspace         "g/<id>"   struct meta_shard
  *    "f/<name>"  a library of functions (functions.h)
- *    "u"         all ACL users (users.h)
+ *    "u"         all ACL users (users.h)      "r"        struct meta_reshard
  *
  * Each value is a record: one version byte (1), then the fields in order. Every server
  * keeps an in-memory copy (struct meta) by calling meta_apply() for each committed effect
@@ -37,6 +37,7 @@
 #include "base/ids.h"
 #include "data/item.h"
 #include "meta/policy.h"
+#include "meta/reshard_record.h"
 #include "replication/raft/raft.h"
 #include "resp/reply.h"
 
@@ -114,8 +115,9 @@ enum {
     /* The region of a server, the REGIONS option, and more than
      * META_REPLICAS_LEVEL_3_MAX servers in a list of a shard's record. */
     META_FEATURE_REGIONS = 4,
-    META_FEATURE_EVICT = 4,  /* The keyspace options MAXMEMORY and EVICT. */
-    META_FEATURE_MIRROR = 4, /* The keyspace option MIRROR. */
+    META_FEATURE_EVICT = 4,   /* The keyspace options MAXMEMORY and EVICT. */
+    META_FEATURE_MIRROR = 4,  /* The keyspace option MIRROR. */
+    META_FEATURE_RESHARD = 4, /* Online resharding (reshard_record.h). */
     /* The maximum number of servers. Every server is a member of the Raft group that
      * stores the cluster metadata, so the limit is that of a Raft group. */
     META_SERVERS_MAX = RAFT_PEERS_MAX,
@@ -190,6 +192,9 @@ enum meta_keyspace_state {
     /* The keyspace is being dropped. Commands on its keys are still routed to its shards,
      * which refuse them. */
     KEYSPACE_DROPPING,
+    /* The keyspace holds the destinations of a resharding. No key is routed to it, and
+     * clients do not see it. */
+    KEYSPACE_STAGING,
     KEYSPACE_STATE_END
 };
 
@@ -274,6 +279,7 @@ struct meta {
     uint32_t n_keyspaces;
     struct meta_shard **shards; /* Sorted by group id. */
     uint32_t n_shards;
+    struct meta_reshard reshard;
     /* Incremented by every change. Routing caches compare this value. */
     uint64_t version;
     /* The value of `version` at the last change to any metadata record except a shard's

@@ -126,6 +126,7 @@ enum error_code request_refusal_error(const struct server *s, enum shard_refusal
     case SHARD_TAKEN:
     case SHARD_NOT_LEADER:
     case SHARD_NOT_READY:
+    case SHARD_SEALED:
     case SHARD_CLOSED:
     case SHARD_BEHIND:
     case SHARD_CLAIMED:

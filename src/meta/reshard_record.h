@@ -1,0 +1,50 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The metadata record of a resharding, which is stored under the key "r".
+ *
+ * A resharding copies keys from existing shards (the sources) into new shards (the
+ * destinations), and then routes the keys to the destinations. KEYSPACE ALTER ... SHARDS
+ * and KEYSPACE CREATE ... ADOPT start one. At most one resharding runs in a cluster.
+ *
+ *                 all sources have caught up          all sources have sent END
+ *      COPYING ──────────────────────────► SEALING ────────────────────────► CLEANING
+ *       ▲   ▲───── the round is abandoned ────┘         (the cutover)
+ *       └── a restart: new destinations, and the next attempt
+ *
+ * Until the cutover, the destinations belong to a hidden staging keyspace and serve no
+ * clients. Cancelling a resharding drops that keyspace. After the cutover, the staging
+ * keyspace of ALTER ... SHARDS holds the sources until they are dropped. */
+#pragma once
+
+#include <stdint.h>
+
+enum reshard_kind {
+    RESHARD_SHARDS = 1, /* All keys of a keyspace move to a different number of shards. */
+    RESHARD_ADOPT, /* A new keyspace takes the keys with its prefix from `default`. */
+    RESHARD_KIND_END,
+};
+
+enum reshard_phase {
+    RESHARD_IDLE = 0, /* No resharding is running. */
+    /* The sources send a checkpoint and then their log, and keep serving clients. */
+    RESHARD_COPYING,
+    /* The sources hold requests for the moving keys, and send the rest of their log. */
+    RESHARD_SEALING,
+    /* The destinations serve the keys, and the old copies are being deleted. */
+    RESHARD_CLEANING,
+    RESHARD_PHASE_END,
+};
+
+struct meta_reshard {
+    enum reshard_phase phase;
+    enum reshard_kind kind;
+    uint32_t keyspace; /* The keyspace that the command named. */
+    /* The keyspace whose keys are copied: `keyspace` itself, or `default` for ADOPT. */
+    uint32_t source;
+    /* The keyspace that holds the destinations until the cutover. Each attempt has a new
+     * one, with new group ids. */
+    uint32_t staging;
+    uint32_t attempt; /* Counts from 1, and increases at each restart. */
+    /* The number of the newest sealing round. It never decreases, not even from one
+     * resharding to the next. The round is in progress only in RESHARD_SEALING. */
+    uint64_t round;
+};

@@ -1,0 +1,120 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The switches with which the simulator enables deliberate bugs (mutants) in a replica. */
+#pragma once
+
+#include <stdbool.h>
+
+/* Deliberate lock bugs that the simulator enables to test its checkers. All are false in
+ * production. */
+struct lock_bugs {
+    bool unlogged; /* Bug: a lock renewal with a longer TTL is not written to the log. */
+    bool unproved; /* Bug: LOCK RENEW replies without confirming leadership. */
+    bool shortens; /* Bug: LOCK RENEW can shorten the time for which a lock is held. */
+    /* Bug: a new fencing token is computed from the clock alone, so it may be lower than
+     * the previous token. */
+    bool forgets;
+    /* Bug: before a planned leader transfer, the leader does not log how much time each
+     * lock has left, so the new leader restarts the full TTLs. */
+    bool restarts;
+    /* Bug: a lock renewal does not update the remaining time in the log, so a new leader
+     * may end the lock too early. */
+    bool stale_remainder;
+};
+
+/* Deliberate MODE multi bugs that the simulator enables to test its checkers. All are
+ * false in production. */
+struct site_bugs {
+    /* Bug: only the first change in another replica's log entry is applied. */
+    bool halves;
+    /* Bug: SET and DEL do not list the versions of the key that they replace. */
+    bool unnamed;
+    /* Bug: under last-writer-wins, the write that arrives last wins, whatever its
+     * timestamp. */
+    bool last_wins;
+    /* Bug: log replay recomputes how each write changed the number of keys. Replay must
+     * instead use the flags that were logged with the write (W1 in multi/site.h). */
+    bool recounts;
+    /* Bug: the values that two clients write in one event loop iteration get the same
+     * version id (dot), so VSET and VDEL cannot distinguish them. */
+    bool one_dot;
+    /* Bug: a checkpoint contains writes that are not yet durable in the log. */
+    bool runs_ahead;
+    /* Bug: a replica that fetches another replica's whole state loses the entries that
+     * were added to its own log during that transfer. */
+    bool unreplayed;
+    bool joins_early; /* Bug: a new replica serves before catching up. */
+    /* Bug: removing an expired element of a collection also removes concurrent writes to
+     * that element. */
+    bool sweeps_by_time;
+    /* Bug: under last-writer-wins, an element of a collection survives a later DEL that
+     * had not seen the element. */
+    bool leaves_behind;
+    /* Bug: removing an element of a collection also removes versions that the removing
+     * replica had not seen. */
+    bool removes_all;
+    /* Bug: a replica that fetches another replica's whole state loses the collection
+     * elements that only the fetching replica has. */
+    bool own_elements_lost;
+    /* Bug: if a collection has expired at one replica while another extended its TTL, the
+     * expired elements are not restored. */
+    bool never_restores;
+    /* Bug: a TTL extension is not applied to the value that a concurrent PFADD or SETBIT
+     * wrote. */
+    bool never_extends;
+    /* Bug: a replica ignores a write that repeats a TTL extension. */
+    bool extends_once;
+    /* Bug: an increment of a counter discards earlier increments that have expired,
+     * although another replica may have extended their TTL concurrently. */
+    bool drops_rows;
+    /* Bug: a write from another replica is applied without its rule for merging with
+     * concurrent writes, such as "take the highest score" for ZADD GT. */
+    bool ignores_rules;
+    /* Bug: a delete that loses to a concurrent write is not recorded for the CONFLICTS
+     * command. */
+    bool hides_deletes;
+    /* Bug: a collection removes tombstones before every replica has received them. */
+    bool forgets_early;
+    /* Bug: a replica applies a whole backlog in one event loop iteration. */
+    bool unbudgeted;
+    /* Bug: a mass write from another replica also removes the concurrent elements. */
+    bool mass_unscanned;
+    /* Bug: the amount by which a mass write has reset a counter is never replicated. */
+    bool mass_unreset;
+    /* Bug: a request completes a partly applied entry instead of waiting for it. */
+    bool unwaited;
+};
+
+/* Deliberate bugs in cross-shard transactions that the simulator enables to test its
+ * checkers. All are false in production. */
+struct txn_bugs {
+    /* Bug: the shard prepares transactions although a backup has paused them. */
+    bool unheld;
+    /* Bug: a shard prepares a transaction after reporting to another shard that it has no
+     * record of that transaction. */
+    bool unmarked;
+    bool overwrite; /* Bug: a single-shard write ignores transaction locks. */
+    bool read_here; /* Bug: a follower read ignores transaction locks. */
+    bool look;      /* Bug: a check of watched keys ignores transaction locks. */
+    bool free_read; /* Bug: keys that a transaction only reads are not locked. */
+    /* Bug: a shard keeps no record (TXN_DONE) that it has committed a transaction, so
+     * other shards cannot learn the outcome from it. */
+    bool undone;
+    /* Bug: a shard reports that it has no record of a transaction without first
+     * confirming its leadership. */
+    bool unproved;
+};
+
+/* Deliberate eviction bugs for the simulator, which context/mutant.def describes. All are
+ * false in production. */
+struct evict_bugs {
+    bool on_follower, unlogged, pages_uncounted, rollback_counted, claimed, without_ttl;
+    bool ignores_staged, ignores_dead, never_waits, untracked;
+};
+
+/* Deliberate resharding bugs for the simulator. context/mutant.def describes each one
+ * under the name reshard_<field>. All are false in production. */
+struct reshard_bugs {
+    bool seal_unsynced, skips_entry, batch_twice, tails_uncommitted, keeps_tree_ids;
+    bool plain_rename, flush_after_end, serves_early, counts_old_end, ends_prepared;
+    bool omits_requests, omits_token, reopens_on_timer, reopens_adopted;
+};

@@ -311,6 +311,22 @@ static void put_slaves(const struct info *i, struct buf *out)
     }
 }
 
+static void put_io_threads(const struct server *s, struct buf *out)
+{
+    for (uint32_t i = 0;; i++) {
+        const size_t start = out->len;
+        char name[32];
+
+        snprintf(name, sizeof name, "io_thread_%u", i);
+        buf_putf(out, "%s:", name);
+        if (!info_host_value(s, out, name)) {
+            out->len = start;
+            return;
+        }
+        buf_putf(out, "\r\n");
+    }
+}
+
 static void put_peer_traffic(const struct server *s, struct buf *out)
 {
     uint32_t n = 0;

@@ -399,6 +399,25 @@ static void put_host_values(const struct scrape *m, const char *label, const cha
     }
 }
 
+/* Writes the CPU time of each thread that the host knows. */
+static void put_thread_times(const struct scrape *m)
+{
+    struct buf value = buf_new(m->s->mem);
+
+    for (uint32_t i = 0;; i++) {
+        char number[16], name[32];
+
+        snprintf(number, sizeof number, "%u", i);
+        snprintf(name, sizeof name, "io_thread_cpu_%u", i);
+        value.len = 0;
+        if (!info_host_value(m->s, &value, name)) break;
+        const size_t mark = prometheus_label(m->p, "thread", bytes_of_str(number));
+        prometheus_sample(m->p, buf_bytes(&value));
+        prometheus_labels_cut(m->p, mark);
+    }
+    buf_free(&value);
+}
+
 /* Writes the host's value FILE_reload_SUFFIX for each kind of file that is reloaded. */
 static void put_reloads(const struct scrape *m, const char *suffix)
 {

@@ -62,6 +62,7 @@ void config_default(struct config *c)
     *c = (struct config){
         .data = "./sennit-data",
         .client = {"127.0.0.1", 6379},
+        .io_threads = 1,
         .log_level = LOG_INFO,
         .tls_auto_reload_ns = 60 * SEC_NS,
         .client_output_limits = limits.client_output_limits,

@@ -73,7 +73,7 @@ struct config {
     bool http_off; /* `--http off` was given. An empty `http` means the default. */
     bool insecure, cross_shard, hang_up, redis_compatibility;
     uint64_t memory_bytes; /* Memory limit. 0 means unlimited. */
-    uint64_t clients_max;
+    uint64_t clients_max, io_threads;
     uint64_t client_memory;
     struct output_limits client_output_limits;
     uint64_t request_timeout_ns, busy_timeout_ns;

@@ -87,6 +87,7 @@ uint32_t acl_keyspace_argument(const struct command *c, uint32_t *access)
     case COMMAND_FAILOVER: return 1;
     case COMMAND_KEYSPACE_CREATE:
     case COMMAND_KEYSPACE_ALTER:
+    case COMMAND_KEYSPACE_CANCEL:
     case COMMAND_KEYSPACE_DROP:
     case COMMAND_KEYSPACE_FLUSH:
     case COMMAND_KEYSPACE_CHECK:

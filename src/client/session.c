@@ -162,6 +162,7 @@ static void other(struct server *s, struct client *c, const struct command *comm
     case COMMAND_FAILOVER: failover_begin(s, &c->client_ctx, args, n_args); return;
     case COMMAND_KEYSPACE_CREATE:
     case COMMAND_KEYSPACE_ALTER:
+    case COMMAND_KEYSPACE_CANCEL:
     case COMMAND_KEYSPACE_DROP:
     case COMMAND_SERVER_DRAIN:
     case COMMAND_SERVER_REMOVE:
@@ -265,6 +266,7 @@ bool session_waits_for_all(const struct client *c, const struct command *command
     case COMMAND_FAILOVER:
     case COMMAND_KEYSPACE_CREATE:
     case COMMAND_KEYSPACE_ALTER:
+    case COMMAND_KEYSPACE_CANCEL:
     case COMMAND_KEYSPACE_DROP:
     case COMMAND_KEYSPACE_CHECK:
     case COMMAND_KEYSPACE_DIGEST:

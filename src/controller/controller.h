@@ -114,6 +114,10 @@ struct controller {
     uint32_t n_refused;
     struct closing *closings;
     struct settling *settlings;
+    /* The state of the files in reshard/. Each is NULL until it is needed. */
+    struct reshard_reporter *reshard_reporter;
+    struct reshard_leader *reshard_leader;
+    struct reshard_cleanup *reshard_cleanups;
     /* The cluster metadata version at the last check for shards that must close because a
      * keyspace is being created or dropped. */
     uint64_t closings_seen;

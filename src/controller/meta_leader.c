@@ -193,6 +193,7 @@ void meta_leader_evaluate(struct server *s, struct server_id from,
         for (uint32_t i = 0; i < o.n_rows; i++)
             force_report(s, o.server, &o.rows[i]);
         break;
+    case META_COMMAND_RESHARD_REPORT: break;
     case META_COMMAND_KIND_END: check(false);
     }
     reply_ok(reply);

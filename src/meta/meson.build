@@ -1,3 +1,3 @@
 core_sources += files('command.c', 'default_eviction.c', 'force.c', 'functions.c', 'join.c', 'meta.c', 'pattern.c', 'place.c', 'plan.c', 'policy.c',
-                      'record.c', 'servers.c', 'keyspace_state.c', 'users.c', 'withdrawal.c',
+                      'record.c', 'reshard.c', 'servers.c', 'keyspace_state.c', 'users.c', 'withdrawal.c',
                       'place_region.c', 'region_option.c', 'survival.c')

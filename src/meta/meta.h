@@ -11,6 +11,7 @@
  *    "k/<name>"  struct meta_keyspace         "g/<id>"   struct meta_shard
  *    "f/<name>"  a library of functions (functions.h)
  *    "u"         all ACL users (users.h)      "r"        struct meta_reshard
+ *    "h/<id>"    struct meta_cutover
  *
  * Each value is a record: one version byte (1), then the fields in order. Every server
  * keeps an in-memory copy (struct meta) by calling meta_apply() for each committed effect
@@ -280,6 +281,11 @@ struct meta {
     struct meta_shard **shards; /* Sorted by group id. */
     uint32_t n_shards;
     struct meta_reshard reshard;
+    /* Two keyspaces that are part of the resharding's record: the staging keyspace, and
+     * the record that the cutover gives to reshard.keyspace. An unused one has id 0. */
+    struct meta_keyspace staging, planned;
+    struct meta_cutover *cutovers; /* The history of reshardings, oldest first. */
+    uint32_t n_cutovers;
     /* Incremented by every change. Routing caches compare this value. */
     uint64_t version;
     /* The value of `version` at the last change to any metadata record except a shard's
@@ -326,7 +332,8 @@ bool meta_same_region(const struct meta *m, struct server_id a, struct server_id
 const struct meta_server *meta_server_named(const struct meta *m, struct bytes name);
 /* Returns the keyspace with this name, or NULL. */
 const struct meta_keyspace *meta_keyspace_named(const struct meta *m, struct bytes name);
-/* Returns the keyspace with this id, or NULL. */
+/* Returns the keyspace with this id, or NULL. Also finds the hidden keyspaces of a
+ * resharding (reshard.h). */
 const struct meta_keyspace *meta_keyspace(const struct meta *m, uint32_t id);
 /* Returns the record of the shard, or NULL. */
 const struct meta_shard *meta_shard(const struct meta *m, struct group_id group);

@@ -15,7 +15,18 @@
  * keyspace of ALTER ... SHARDS holds the sources until they are dropped. */
 #pragma once
 
-#include <stdint.h>
+#include "base/ids.h"
+
+/* Shards with consecutive group ids, in the order of their hash slots. */
+struct group_range {
+    struct group_id first;
+    uint32_t n;
+};
+
+static inline bool group_range_has(struct group_range range, struct group_id group)
+{
+    return group.v - range.first.v < range.n;
+}
 
 enum reshard_kind {
     RESHARD_SHARDS = 1, /* All keys of a keyspace move to a different number of shards. */
@@ -34,6 +45,23 @@ enum reshard_phase {
     RESHARD_PHASE_END,
 };
 
+/* The cause of a restart or a cancellation. The numbers are stored and sent. */
+enum reshard_failure {
+    RESHARD_FAILURE_NONE = 0,
+    RESHARD_FAILURE_LEADER_CHANGE,
+    RESHARD_FAILURE_FLUSH,
+    RESHARD_FAILURE_LOG_GONE,
+    RESHARD_FAILURE_CORRUPT,
+    RESHARD_FAILURE_FORCE,
+    RESHARD_FAILURE_SERVER_LOST,
+    RESHARD_FAILURE_NO_SPACE,
+    RESHARD_FAILURE_NO_PROGRESS,
+    RESHARD_FAILURE_RECOVER,
+    RESHARD_FAILURE_CANCELLED,
+    RESHARD_FAILURE_END,
+};
+
+/* In RESHARD_IDLE, the other fields describe the last resharding. */
 struct meta_reshard {
     enum reshard_phase phase;
     enum reshard_kind kind;
@@ -46,5 +74,18 @@ struct meta_reshard {
     uint32_t attempt; /* Counts from 1, and increases at each restart. */
     /* The number of the newest sealing round. It never decreases, not even from one
      * resharding to the next. The round is in progress only in RESHARD_SEALING. */
+    uint64_t round;
+    struct group_range sources, destinations;
+    enum reshard_failure failure; /* The cause of the last restart or the cancellation. */
+    bool cancelled;
+    /* The staging keyspace of the first attempt, which identifies the resharding. */
+    uint32_t id;
+};
+
+/* One finished cutover, which is stored under the key "h/<first destination>". */
+struct meta_cutover {
+    enum reshard_kind kind;
+    uint32_t keyspace; /* The keyspace that received the destinations. */
+    struct group_range sources, destinations;
     uint64_t round;
 };

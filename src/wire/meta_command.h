@@ -36,6 +36,7 @@ struct meta_command_row {
 struct meta_command {
     enum meta_command_kind kind;
     struct bytes name, client, peer, zone, region;
+    struct bytes reports; /* Encoded by controller/reshard/report.c. */
     struct incarnation incarnation;
     struct server_id server;
     struct group_id group;

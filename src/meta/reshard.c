@@ -1,0 +1,176 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Looks up the running resharding and the history of cutovers. See reshard.h.
+ *
+ * The shards of a keyspace have consecutive group ids and divide the hash slots evenly
+ * (keyspace_state.c). A range of group ids therefore also describes the slots of shards
+ * whose records have been deleted. */
+#include "meta/reshard.h"
+
+#include "base/hash.h"
+
+/* Returns which of `n` shards holds the hash slot. Shard i begins at slot i * SLOTS / n. */
+static uint32_t index_of_slot(uint32_t slot, uint32_t n)
+{
+    return ((slot + 1) * n - 1) / SLOTS;
+}
+
+/* Returns the shards of `others` whose hash slots overlap those of `group`, which is one
+ * of the shards `own`. */
+static struct group_range overlap(struct group_range own, struct group_id group,
+                                  struct group_range others)
+{
+    const uint32_t i = group.v - own.first.v;
+    const uint32_t first = index_of_slot(i * SLOTS / own.n, others.n);
+    const uint32_t last = index_of_slot((i + 1) * SLOTS / own.n - 1, others.n);
+
+    return (struct group_range){{others.first.v + first}, last - first + 1};
+}
+
+enum reshard_role meta_reshard_role(const struct meta *m, struct group_id group)
+{
+    if (!meta_reshard_is_copying(m)) return RESHARD_ROLE_NONE;
+    if (group_range_has(m->reshard.sources, group)) return RESHARD_ROLE_SOURCE;
+    return group_range_has(m->reshard.destinations, group) ? RESHARD_ROLE_DESTINATION
+                                                           : RESHARD_ROLE_NONE;
+}
+
+bool meta_reshard_is_staged(const struct meta *m, const struct meta_shard *shard)
+{
+    return m->staging.id != 0 && shard->keyspace == m->staging.id;
+}
+
+struct bytes meta_reshard_prefix(const struct meta *m)
+{
+    if (m->reshard.phase == RESHARD_IDLE || m->reshard.kind != RESHARD_ADOPT)
+        return (struct bytes){NULL, 0};
+    return (struct bytes){(const uint8_t *)m->planned.name.at, m->planned.name.len};
+}
+
+const struct meta_shard *meta_reshard_destination(const struct meta *m, struct bytes key)
+{
+    const struct group_range to = m->reshard.destinations;
+    struct bytes prefix;
+
+    if (!meta_reshard_is_copying(m)) return NULL;
+    if (m->reshard.kind == RESHARD_ADOPT &&
+        !(meta_key_prefix(key, &prefix) && bytes_equal(prefix, meta_reshard_prefix(m))))
+        return NULL;
+    return meta_shard(m,
+                      (struct group_id){to.first.v + index_of_slot(key_slot(key), to.n)});
+}
+
+struct group_range meta_reshard_destinations(const struct meta *m, struct group_id source)
+{
+    if (meta_reshard_role(m, source) != RESHARD_ROLE_SOURCE)
+        return (struct group_range){.n = 0};
+    return overlap(m->reshard.sources, source, m->reshard.destinations);
+}
+
+enum reshard_round_state meta_reshard_round_state(const struct meta *m,
+                                                  struct group_id source, uint64_t round)
+{
+    const struct meta_reshard *r = &m->reshard;
+
+    if (round > r->round || (round == r->round && r->phase == RESHARD_SEALING))
+        return RESHARD_ROUND_OPEN;
+    /* A lagging replica may still have the seal of a round before the final one. */
+    for (uint32_t i = m->n_cutovers; i > 0 && m->cutovers[i - 1].round >= round; i--)
+        if (group_range_has(m->cutovers[i - 1].sources, source))
+            return RESHARD_ROUND_CUT_OVER;
+    return meta_shard(m, source) == NULL ? RESHARD_ROUND_CUT_OVER
+                                         : RESHARD_ROUND_ABANDONED;
+}
+
+/* Returns the cutover whose destinations include `group`, or NULL. */
+static const struct meta_cutover *cutover_into(const struct meta *m,
+                                               struct group_id group)
+{
+    uint32_t low = 0, high = m->n_cutovers;
+
+    while (low < high) {
+        const uint32_t middle = low + (high - low) / 2;
+        const struct meta_cutover *c = &m->cutovers[middle];
+        if (group_range_has(c->destinations, group)) return c;
+        if (c->destinations.first.v < group.v)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    return NULL;
+}
+
+bool meta_reshard_origin(const struct meta *m, struct group_id group,
+                         struct reshard_origin *out)
+{
+    const struct meta_reshard *r = &m->reshard;
+
+    if (meta_reshard_role(m, group) == RESHARD_ROLE_DESTINATION) {
+        *out = (struct reshard_origin){r->kind,
+                                       overlap(r->destinations, group, r->sources), 0};
+        return true;
+    }
+    const struct meta_cutover *c = cutover_into(m, group);
+    if (c == NULL) return false;
+    *out = (struct reshard_origin){c->kind, overlap(c->destinations, group, c->sources),
+                                   c->round};
+    return true;
+}
+
+/* Returns the cutover that replaced the shard `group`, or NULL. */
+static const struct meta_cutover *cutover_from(const struct meta *m,
+                                               struct group_id group)
+{
+    for (uint32_t i = m->n_cutovers; i > 0; i--) {
+        const struct meta_cutover *c = &m->cutovers[i - 1];
+        if (c->destinations.first.v <= group.v) break;
+        if (c->kind == RESHARD_SHARDS && group_range_has(c->sources, group)) return c;
+    }
+    return NULL;
+}
+
+uint32_t meta_reshard_successor(const struct meta *m, struct group_id old_group)
+{
+    const struct meta_cutover *c = cutover_from(m, old_group);
+
+    return c == NULL ? 0 : c->keyspace;
+}
+
+struct group_range meta_reshard_heirs(const struct meta *m, struct group_id old_group)
+{
+    const struct meta_cutover *c = cutover_from(m, old_group);
+
+    if (c == NULL) return (struct group_range){.n = 0};
+    return overlap(c->sources, old_group, c->destinations);
+}
+
+const char *reshard_phase_name(enum reshard_phase phase)
+{
+    static const char *const names[RESHARD_PHASE_END] = {
+        [RESHARD_IDLE] = "idle",
+        [RESHARD_COPYING] = "copying",
+        [RESHARD_SEALING] = "sealing",
+        [RESHARD_CLEANING] = "cleaning",
+    };
+
+    return names[phase];
+}
+
+const char *reshard_failure_text(enum reshard_failure failure)
+{
+    static const char *const texts[RESHARD_FAILURE_END] = {
+        [RESHARD_FAILURE_NONE] = "",
+        [RESHARD_FAILURE_LEADER_CHANGE] = "the leader of a source shard changed",
+        [RESHARD_FAILURE_FLUSH] = "a source shard was flushed",
+        [RESHARD_FAILURE_LOG_GONE] =
+            "a source shard no longer has the log entries to send",
+        [RESHARD_FAILURE_CORRUPT] = "a stored record failed its checksum",
+        [RESHARD_FAILURE_FORCE] = "FAILOVER ... FORCE replaced the leaders",
+        [RESHARD_FAILURE_SERVER_LOST] = "a new shard lost the majority of its servers",
+        [RESHARD_FAILURE_NO_SPACE] = "a disk is full",
+        [RESHARD_FAILURE_NO_PROGRESS] = "the copy did not catch up with the writes",
+        [RESHARD_FAILURE_RECOVER] = "sennit recover rebuilt the cluster",
+        [RESHARD_FAILURE_CANCELLED] = "KEYSPACE CANCEL was used",
+    };
+
+    return texts[failure];
+}

@@ -1,0 +1,79 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Lookups in the cluster metadata for the running resharding and for finished ones.
+ * reshard_record.h defines the terms, and reshard_change.h has the changes.
+ *
+ * The staging keyspace is not in m->keyspaces, and meta_keyspace_named() does not find
+ * it. The same holds for the new keyspace of an ADOPT before the cutover. Only
+ * meta_keyspace() and meta_shard_of() find these keyspaces, by id. The shards of the
+ * staging keyspace are in m->shards like all other shards. */
+#pragma once
+
+#include "meta/meta.h"
+
+enum reshard_role {
+    RESHARD_ROLE_NONE = 0,
+    RESHARD_ROLE_SOURCE,
+    RESHARD_ROLE_DESTINATION,
+};
+
+/* What the metadata says about the round for which a source is sealed. */
+enum reshard_round_state {
+    /* The round is in progress, or this server's metadata is older than the round. The
+     * source must stay sealed. */
+    RESHARD_ROUND_OPEN = 1,
+    RESHARD_ROUND_ABANDONED, /* The round ended without a cutover. The source may reopen. */
+    RESHARD_ROUND_CUT_OVER, /* The keys belong to the destinations. */
+};
+
+/* Returns whether a resharding is running and has not reached its cutover. */
+static inline bool meta_reshard_is_copying(const struct meta *m)
+{
+    return m->reshard.phase == RESHARD_COPYING || m->reshard.phase == RESHARD_SEALING;
+}
+
+/* Returns the shard's role in the current attempt. From the cutover on, every shard has
+ * RESHARD_ROLE_NONE. */
+enum reshard_role meta_reshard_role(const struct meta *m, struct group_id group);
+/* Returns whether the shard belongs to the staging keyspace, so that no key is routed to
+ * it. Such a shard is a destination before the cutover, or a source after it. */
+bool meta_reshard_is_staged(const struct meta *m, const struct meta_shard *shard);
+/* Returns the key prefix that the running ADOPT moves, also during the cleanup. The
+ * result is empty in all other cases, and is valid until the next meta_apply(). */
+struct bytes meta_reshard_prefix(const struct meta *m);
+/* Returns the destination of a key of a source. Returns NULL if the key stays in its
+ * source, or if meta_reshard_is_copying() is false. */
+const struct meta_shard *meta_reshard_destination(const struct meta *m, struct bytes key);
+/* Returns the destinations whose hash slots overlap those of `source`, in slot order. The
+ * range is empty unless the shard has RESHARD_ROLE_SOURCE. */
+struct group_range meta_reshard_destinations(const struct meta *m,
+                                             struct group_id source);
+/* Returns the state of the round for which the shard `source` is sealed. */
+enum reshard_round_state meta_reshard_round_state(const struct meta *m,
+                                                  struct group_id source, uint64_t round);
+
+/* The resharding that filled, or is filling, one destination. */
+struct reshard_origin {
+    enum reshard_kind kind;
+    /* The sources whose hash slots overlap those of the destination. Each sends an END. */
+    struct group_range sources;
+    uint64_t round; /* The round of the cutover, or 0 before the cutover. */
+};
+/* Fills `out` and returns true if the shard is or was a destination. The metadata keeps
+ * this information for as long as the shard exists. */
+bool meta_reshard_origin(const struct meta *m, struct group_id group,
+                         struct reshard_origin *out);
+/* Returns the id of the keyspace whose shards now hold the keys of `old_group`, a source
+ * of a finished KEYSPACE ALTER ... SHARDS. That keyspace may have been resharded again or
+ * dropped since. Returns 0 if the group is no former source, or if the history no longer
+ * has its resharding. */
+uint32_t meta_reshard_successor(const struct meta *m, struct group_id old_group);
+/* Returns the destinations that received the keys of the former source `old_group`, or an
+ * empty range in the cases in which meta_reshard_successor() returns 0. The destinations
+ * may be former sources themselves. */
+struct group_range meta_reshard_heirs(const struct meta *m, struct group_id old_group);
+
+/* Returns the name of a phase: "idle", "copying", "sealing" or "cleaning". */
+const char *reshard_phase_name(enum reshard_phase phase);
+/* Returns the cause of a restart or cancellation as a clause, such as "a source shard was
+ * flushed". The text is empty for RESHARD_FAILURE_NONE. */
+const char *reshard_failure_text(enum reshard_failure failure);

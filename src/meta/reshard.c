@@ -1,9 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Looks up the running resharding and the history of cutovers. See reshard.h.
  *
- * The shards of a keyspace have consecutive group ids and divide the hash slots evenly
- * (keyspace_state.c). A range of group ids therefore also describes the slots of shards
- * whose records have been deleted. */
+ * The shards of a keyspace divide the hash slots evenly (keyspace_state.c). A shard's
+ * position in a list therefore gives its slots, even after its record has been deleted. */
 #include "meta/reshard.h"
 
 #include "base/hash.h"
@@ -14,24 +13,44 @@ static uint32_t index_of_slot(uint32_t slot, uint32_t n)
     return ((slot + 1) * n - 1) / SLOTS;
 }
 
-/* Returns the shards of `others` whose hash slots overlap those of `group`, which is one
- * of the shards `own`. */
-static struct group_range overlap(struct group_range own, struct group_id group,
-                                  struct group_range others)
+/* Returns which of `n_others` shards share hash slots with shard `i` of `n`. The result
+ * counts from the group id `base`. */
+static struct group_range overlap(uint32_t i, uint32_t n, uint32_t base,
+                                  uint32_t n_others)
 {
-    const uint32_t i = group.v - own.first.v;
-    const uint32_t first = index_of_slot(i * SLOTS / own.n, others.n);
-    const uint32_t last = index_of_slot((i + 1) * SLOTS / own.n - 1, others.n);
+    const uint32_t first = index_of_slot(i * SLOTS / n, n_others);
+    const uint32_t last = index_of_slot((i + 1) * SLOTS / n - 1, n_others);
 
-    return (struct group_range){{others.first.v + first}, last - first + 1};
+    return (struct group_range){{base + first}, last - first + 1};
+}
+
+/* Returns the index of `group` in `list`, or list.n. */
+static uint32_t index_in(struct group_list list, struct group_id group)
+{
+    uint32_t i = 0;
+
+    while (i < list.n && list.at[i].v != group.v)
+        i++;
+    return i;
+}
+
+static struct group_list sources_of(struct group_id group,
+                                    struct group_range destinations,
+                                    struct group_list sources)
+{
+    const struct group_range part = overlap(group.v - destinations.first.v,
+                                            destinations.n, 0, sources.n);
+
+    return (struct group_list){sources.at + part.first.v, part.n};
 }
 
 enum reshard_role meta_reshard_role(const struct meta *m, struct group_id group)
 {
     if (!meta_reshard_is_copying(m)) return RESHARD_ROLE_NONE;
-    if (group_range_has(m->reshard.sources, group)) return RESHARD_ROLE_SOURCE;
-    return group_range_has(m->reshard.destinations, group) ? RESHARD_ROLE_DESTINATION
-                                                           : RESHARD_ROLE_NONE;
+    if (group_range_has(m->reshard.destinations, group)) return RESHARD_ROLE_DESTINATION;
+    const struct meta_shard *shard = meta_shard(m, group);
+    return shard != NULL && shard->keyspace == m->reshard.source ? RESHARD_ROLE_SOURCE
+                                                                 : RESHARD_ROLE_NONE;
 }
 
 bool meta_reshard_is_staged(const struct meta *m, const struct meta_shard *shard)
@@ -63,7 +82,9 @@ struct group_range meta_reshard_destinations(const struct meta *m, struct group_
 {
     if (meta_reshard_role(m, source) != RESHARD_ROLE_SOURCE)
         return (struct group_range){.n = 0};
-    return overlap(m->reshard.sources, source, m->reshard.destinations);
+    const struct meta_reshard *r = &m->reshard;
+    return overlap(index_of_slot(meta_shard(m, source)->slot_first, r->sources.n),
+                   r->sources.n, r->destinations.first.v, r->destinations.n);
 }
 
 enum reshard_round_state meta_reshard_round_state(const struct meta *m,
@@ -75,7 +96,7 @@ enum reshard_round_state meta_reshard_round_state(const struct meta *m,
         return RESHARD_ROUND_OPEN;
     /* A lagging replica may still have the seal of a round before the final one. */
     for (uint32_t i = m->n_cutovers; i > 0 && m->cutovers[i - 1].round >= round; i--)
-        if (group_range_has(m->cutovers[i - 1].sources, source))
+        if (index_in(m->cutovers[i - 1].sources, source) < m->cutovers[i - 1].sources.n)
             return RESHARD_ROUND_CUT_OVER;
     return meta_shard(m, source) == NULL ? RESHARD_ROUND_CUT_OVER
                                          : RESHARD_ROUND_ABANDONED;
@@ -106,13 +127,13 @@ bool meta_reshard_origin(const struct meta *m, struct group_id group,
 
     if (meta_reshard_role(m, group) == RESHARD_ROLE_DESTINATION) {
         *out = (struct reshard_origin){r->kind,
-                                       overlap(r->destinations, group, r->sources), 0};
+                                       sources_of(group, r->destinations, r->sources), 0};
         return true;
     }
     const struct meta_cutover *c = cutover_into(m, group);
     if (c == NULL) return false;
-    *out = (struct reshard_origin){c->kind, overlap(c->destinations, group, c->sources),
-                                   c->round};
+    *out = (struct reshard_origin){
+        c->kind, sources_of(group, c->destinations, c->sources), c->round};
     return true;
 }
 
@@ -123,7 +144,8 @@ static const struct meta_cutover *cutover_from(const struct meta *m,
     for (uint32_t i = m->n_cutovers; i > 0; i--) {
         const struct meta_cutover *c = &m->cutovers[i - 1];
         if (c->destinations.first.v <= group.v) break;
-        if (c->kind == RESHARD_SHARDS && group_range_has(c->sources, group)) return c;
+        if (c->kind == RESHARD_SHARDS && index_in(c->sources, group) < c->sources.n)
+            return c;
     }
     return NULL;
 }
@@ -140,7 +162,8 @@ struct group_range meta_reshard_heirs(const struct meta *m, struct group_id old_
     const struct meta_cutover *c = cutover_from(m, old_group);
 
     if (c == NULL) return (struct group_range){.n = 0};
-    return overlap(c->sources, old_group, c->destinations);
+    return overlap(index_in(c->sources, old_group), c->sources.n, c->destinations.first.v,
+                   c->destinations.n);
 }
 
 const char *reshard_phase_name(enum reshard_phase phase)

@@ -55,7 +55,7 @@ enum reshard_round_state meta_reshard_round_state(const struct meta *m,
 struct reshard_origin {
     enum reshard_kind kind;
     /* The sources whose hash slots overlap those of the destination. Each sends an END. */
-    struct group_range sources;
+    struct group_list sources;
     uint64_t round; /* The round of the cutover, or 0 before the cutover. */
 };
 /* Fills `out` and returns true if the shard is or was a destination. The metadata keeps

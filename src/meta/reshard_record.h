@@ -23,6 +23,14 @@ struct group_range {
     uint32_t n;
 };
 
+/* Shards in the order of their hash slots. The group ids of sources need not be
+ * consecutive, because `sennit recover` gives lost shards new ids. The array belongs to
+ * the metadata, and is valid until the next meta_apply(). */
+struct group_list {
+    const struct group_id *at;
+    uint32_t n;
+};
+
 static inline bool group_range_has(struct group_range range, struct group_id group)
 {
     return group.v - range.first.v < range.n;
@@ -75,7 +83,8 @@ struct meta_reshard {
     /* The number of the newest sealing round. It never decreases, not even from one
      * resharding to the next. The round is in progress only in RESHARD_SEALING. */
     uint64_t round;
-    struct group_range sources, destinations;
+    struct group_list sources;
+    struct group_range destinations;
     enum reshard_failure failure; /* The cause of the last restart or the cancellation. */
     bool cancelled;
     /* The staging keyspace of the first attempt, which identifies the resharding. */
@@ -86,6 +95,7 @@ struct meta_reshard {
 struct meta_cutover {
     enum reshard_kind kind;
     uint32_t keyspace; /* The keyspace that received the destinations. */
-    struct group_range sources, destinations;
+    struct group_list sources;
+    struct group_range destinations;
     uint64_t round;
 };

@@ -30,6 +30,9 @@ struct keyspace_stats {
     struct duration_histogram reads, writes;
     uint64_t errors[ERROR_LABELS];
     uint64_t discarded_writes; /* Changes of keys that a failover rolled back here. */
+    /* Requests that would fail if their keys were in different shards, and whose keys are
+     * in different hash slots (route/stats/cross_slot.h). */
+    uint64_t cross_slot_requests;
     struct shard_counts shards;
 };
 

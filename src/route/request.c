@@ -255,6 +255,7 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
         break;
     case FORWARD_SETTLE: *refusal = run_settle(gs, f, a, &condition); break;
     case FORWARD_TELL: *refusal = run_tell(s, gs, f, a, &condition); break;
+    case FORWARD_POSITIONS: *refusal = SHARD_NOT_LEADER; break;
     case FORWARD_WAIT:
     case FORWARD_LEAD:
     case FORWARD_KIND_END: check(false);

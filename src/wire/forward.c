@@ -9,7 +9,8 @@
  *    n_commands times:  varint n_args (at least 1), then n_args blobs
  *
  * The caller is a blob that is not empty. If the client's connection has flags, the caller
- * is instead an empty blob, u8 flags (1: import, 2: no-touch), and a blob that may be empty.
+ * is instead an empty blob, u8 flags (1: import, 2: no-touch, 4: adoption round), the
+ * adoption round as a varint if its flag is set, and a blob that may be empty.
  *
  * The body of a MESSAGE_FORWARD_REPLY is u64 id, u8 status, u64 term, u32 leader,
  * position, and then the reply bytes up to the end of the message.
@@ -20,7 +21,7 @@
 enum { RESP_BITS = 4, RESP_MASK = (1 << RESP_BITS) - 1 };
 enum { KIND_BITS = 4, KIND_MASK = (1 << KIND_BITS) - 1, FOLLOWS_BIT = 4 };
 enum { CALLER_BIT = 8 };
-enum { CLIENT_IMPORTS = 1, CLIENT_NO_TOUCH = 2, CLIENT_FLAGS_ALL = 3 };
+enum { CLIENT_IMPORTS = 1, CLIENT_NO_TOUCH = 2, HAS_ADOPTION_ROUND = 4, FLAGS_ALL = 7 };
 static_assert(FORWARD_KIND_END <= KIND_MASK + 1, "every kind must fit beside the limit");
 
 uint64_t forward_limit_bytes(uint8_t limit)
@@ -81,7 +82,8 @@ static bool get_position(struct cursor *in, struct forward_position *out)
 void forward_encode(struct buf *out, const struct forward *f)
 {
     const uint8_t flags = (uint8_t)(f->imports * CLIENT_IMPORTS |
-                                    f->no_touch * CLIENT_NO_TOUCH);
+                                    f->no_touch * CLIENT_NO_TOUCH |
+                                    (f->adoption_round != 0) * HAS_ADOPTION_ROUND);
     const bool has_caller = f->caller.len > 0 || flags != 0;
 
     check(is_valid(f));
@@ -96,6 +98,7 @@ void forward_encode(struct buf *out, const struct forward *f)
     if (flags != 0) {
         buf_put_blob(out, BYTES_OF(""));
         buf_put_u8(out, flags);
+        if (f->adoption_round != 0) buf_put_varint(out, f->adoption_round);
     }
     if (has_caller) buf_put_blob(out, f->caller);
     buf_put_varint(out, f->n_watches);
@@ -172,9 +175,12 @@ static bool get_caller(struct cursor *in, struct forward *f)
 
     if (!get_blob(in, &f->caller)) return false;
     if (f->caller.len > 0) return true;
-    if (!get_u8(in, &flags) || flags == 0 || flags > CLIENT_FLAGS_ALL) return false;
+    if (!get_u8(in, &flags) || flags == 0 || flags > FLAGS_ALL) return false;
     f->imports = (flags & CLIENT_IMPORTS) != 0;
     f->no_touch = (flags & CLIENT_NO_TOUCH) != 0;
+    if ((flags & HAS_ADOPTION_ROUND) != 0 &&
+        (!get_varint(in, &f->adoption_round) || f->adoption_round == 0))
+        return false;
     return get_blob(in, &f->caller);
 }
 

@@ -291,6 +291,9 @@ enum forward_kind {
     /* A blocking command such as BLPOP (route/blocking/waiters.h). Since feature level
      * 3. */
     FORWARD_BLOCK,
+    /* Confirm a client's positions in the sources of a resharding
+     * (route/source_positions.h). Since feature level 4. */
+    FORWARD_POSITIONS,
     FORWARD_KIND_END,
 };
 
@@ -358,6 +361,9 @@ struct forward {
     struct bytes caller;
     bool no_touch; /* The client has sent CLIENT NO-TOUCH ON. Since feature level 4. */
     bool imports;  /* The client has sent CLIENT IMPORT ON. Since feature level 4. */
+    /* For commands that visit every shard, such as FLUSHALL: the round of the newest ADOPT
+     * cutover that the sender knows, or 0 (route/cutover.h). Since feature level 4. */
+    uint64_t adoption_round;
     uint32_t n_watches, n_commands;
     struct cursor watches; /* The encoded watched keys; read with forward_next_watch(). */
     struct cursor commands; /* The encoded commands; read with forward_next_command(). */

@@ -112,6 +112,7 @@ struct controller {
     /* Ring buffer of the most recently refused keyspace creations. */
     struct keyspace_refused refused[KEYSPACES_REFUSED_KEPT];
     uint32_t n_refused;
+    struct reshard_senders *reshard_senders; /* See reshard/sender.h. */
     struct closing *closings;
     struct settling *settlings;
     /* The state of the files in reshard/. Each is NULL until it is needed. */

@@ -63,6 +63,7 @@ static const char *change_name(const struct effect *e)
     case EFFECT_WIPE: return "flush";
     case EFFECT_CUT: return "cut";
     case EFFECT_RENAME: return "rename";
+    case EFFECT_IMPORT: return "import";
     case EFFECT_SWEEP:
     case EFFECT_KIND_END: break;
     }

@@ -13,6 +13,7 @@ static bool flags_fit(enum effect_kind kind, uint8_t flags)
         if ((flags & EFFECT_ENDED) != 0) return flags == EFFECT_ENDED;
         return (flags & ~(EFFECT_CREATED | EFFECT_SYSTEM)) == 0 ||
                flags == (EFFECT_CREATED | EFFECT_ORDERED);
+    case EFFECT_IMPORT:
     case EFFECT_ADD: return (flags & ~EFFECT_CREATED) == 0;
     case EFFECT_CLEAR:
         if ((flags & ~EFFECT_ELEMENTS) == EFFECT_EVICTED) return true;
@@ -40,6 +41,15 @@ static bool system_sound(const struct effect *e)
            (e->flags & EFFECT_EXPIRED) == 0;
 }
 
+/* The value is not examined, because effect_encode_head() may not have its bytes. */
+static bool import_is_sound(const struct effect *e)
+{
+    if (e->field.len > 0 || e->meta.len > 0 || e->value.len == 0) return false;
+    if (item_has_fields(e->type)) return e->flags == EFFECT_CREATED;
+    return (e->type == ITEM_PAGE || e->type == ITEM_APART) && e->flags == 0 &&
+           e->key.len == PAGE_KEY_BYTES && e->deadline_ms == 0;
+}
+
 /* effect_encode() asserts that this function returns true, and effect_decode() rejects an
  * effect for which it returns false. */
 bool effect_is_sound(const struct effect *e)
@@ -53,6 +63,7 @@ bool effect_is_sound(const struct effect *e)
     if (typed && (e->type <= ITEM_NONE || e->type >= ITEM_TYPE_END)) return false;
     if (typed && item_has_fields(e->type) != (e->field.len > 0)) return false;
     if (typed && (e->flags & EFFECT_ORDERED) != 0 && e->type != ITEM_HASH) return false;
+    if (UNLIKELY(e->kind == EFFECT_IMPORT)) return import_is_sound(e);
     if (e->kind == EFFECT_CUT && e->field.len == 0) return false;
     if (e->field.len > 0 && !collection_takes(e)) return false;
     if (e->kind == EFFECT_RENAME && e->value.len > KEY_MAX) return false;
@@ -87,6 +98,11 @@ void effect_encode_head(struct buf *out, const struct effect *e)
         buf_put_u64(out, (uint64_t)e->delta);
         buf_put_varint(out, e->value.len);
         break;
+    case EFFECT_IMPORT:
+        buf_put_u8(out, (uint8_t)e->type);
+        buf_put_u64(out, (uint64_t)e->deadline_ms);
+        buf_put_varint(out, e->value.len);
+        break;
     case EFFECT_REMOVE: buf_put_blob(out, e->field); break;
     case EFFECT_CUT:
         buf_put_blob(out, e->field);
@@ -105,7 +121,7 @@ void effect_encode(struct buf *out, const struct effect *e)
 {
     buf_reserve(out, effect_size_max(e));
     effect_encode_head(out, e);
-    if (e->kind == EFFECT_PUT || e->kind == EFFECT_ADD)
+    if (e->kind == EFFECT_PUT || e->kind == EFFECT_ADD || e->kind == EFFECT_IMPORT)
         buf_put(out, e->value.at, e->value.len);
 }
 
@@ -125,7 +141,7 @@ static bool get_typed(struct cursor *in, struct effect *e)
     if (!get_u8(in, &type)) return false;
     e->type = (enum item_type)type;
     if (!get_i64(in, &e->deadline_ms)) return false;
-    if (!get_blob(in, &e->field)) return false;
+    if (e->kind != EFFECT_IMPORT && !get_blob(in, &e->field)) return false;
     if (e->kind == EFFECT_ADD && !get_i64(in, &e->delta)) return false;
     return get_blob(in, &e->value);
 }
@@ -145,6 +161,7 @@ static bool get_effect(struct cursor *in, struct effect *e)
 
     switch (e->kind) {
     case EFFECT_PUT:
+    case EFFECT_IMPORT:
     case EFFECT_ADD: return get_typed(in, e);
     case EFFECT_REMOVE: return get_blob(in, &e->field);
     case EFFECT_DEADLINE: return get_i64(in, &e->deadline_ms);

@@ -28,6 +28,7 @@
  *     DEADLINE  i64 deadline_ms
  *     CUT       blob field (start of the range), blob value (exclusive end)
  *     RENAME    blob value (the new key)
+ *     IMPORT    u8 type, i64 deadline_ms, blob value
  *     SWEEP     nothing; the key names the SYSTEM_DEAD item of the collection
  *     CLEAR     nothing
  *     WIPE      nothing; the key is empty
@@ -74,11 +75,15 @@ enum effect_kind {
     /* Frees some of the storage pages that a deleted collection still occupies. Large
      * collections are freed in several such steps. */
     EFFECT_SWEEP,
+    /* Creates a collection's record, or one of its pages, from the stored bytes in `value`.
+     * For a page, the type is ITEM_PAGE or ITEM_APART, and `key` is a page_key(). Only a
+     * resharding uses this effect. Since feature level 4. */
+    EFFECT_IMPORT,
     EFFECT_KIND_END,
 };
 
 enum effect_flag {
-    /* On PUT and ADD: the key is new, so the shard's key count increases. */
+    /* On PUT, ADD and IMPORT: the key is new, so the shard's key count increases. */
     EFFECT_CREATED = 1,
     EFFECT_EXPIRED = 2, /* On CLEAR: the key has expired. */
     /* On PUT, CLEAR and SWEEP: the key names an internal record of the shard (a system
@@ -111,10 +116,10 @@ enum item_type {
     /* A long string stored in chunks (chunks.h). Clients see a string. */
     ITEM_CHUNKS = 8,
     ITEM_TYPE_END,
-    /* Only for storage, never in an effect: one node (page) of the tree that holds a
+    /* Only in storage and in EFFECT_IMPORT: one node (page) of the tree that holds a
      * collection's elements. */
     ITEM_PAGE = 64,
-    /* Only for storage, never in an effect: the value of a collection element that is too
+    /* Only in storage and in EFFECT_IMPORT: the value of a collection element that is too
      * large for a page of the collection's tree, and so is stored separately. */
     ITEM_APART = 65,
 };
@@ -177,8 +182,8 @@ bool effect_is_sound(const struct effect *e);
 void effect_encode(struct buf *out, const struct effect *e);
 /* Returns an upper limit for the encoded size of the effect. */
 size_t effect_size_max(const struct effect *e);
-/* Works like effect_encode(), but omits the bytes of the value of a PUT or ADD. Those
- * bytes come last in the encoding. */
+/* Works like effect_encode(), but omits the bytes of the value of a PUT, ADD or IMPORT.
+ * Those bytes come last in the encoding. */
 void effect_encode_head(struct buf *out, const struct effect *e);
 /* Decodes the next effect of a payload. Returns EFFECT_END if no bytes are left. */
 MUST_USE enum effect_result effect_decode(struct cursor *in, struct effect *out);

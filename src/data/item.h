@@ -257,6 +257,12 @@ struct view {
      * callback is NULL, listing is always allowed. */
     enum error_code (*may_list)(void *ctx, const struct bytes *glob,
                                 struct key_place *begin, struct key_place *end);
+    /* Returns whether a resharding is moving the two keys to different shards. RENAME must
+     * then copy a collection's elements. May be NULL. */
+    bool (*will_separate)(void *ctx, struct bytes a, struct bytes b);
+    /* Returns whether a stored key has moved to another keyspace and awaits its deletion.
+     * Scans skip such a key. May be NULL. */
+    bool (*has_left)(void *ctx, struct bytes key);
     /* Returns the size in bytes of the effects emitted so far for the log entry that is
      * being built. May be NULL. */
     uint64_t (*entry_bytes)(void *ctx);

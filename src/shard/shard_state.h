@@ -176,6 +176,23 @@ struct shard_limit {
     uint64_t share_bytes;     /* The value of shard_set_evict_share(). */
 };
 
+/* The replica's part in a resharding (reshard/reshard.h). */
+struct shard_reshard {
+    bool may_be_sealed; /* If false, the newest state has no seal. */
+    bool importing;     /* See R5 in reshard/reshard.h. */
+    /* The replica has stopped importing, and only new contents of the store can change
+     * that. Also true for a shard that never was a destination. */
+    bool is_complete;
+    /* The current scan for old request ids removes all ids that sources have sent. */
+    bool sweeps_inherited;
+    uint32_t n_streams; /* The number of the destination's stream records. */
+    /* An upper limit for the number of request ids that sources have sent. */
+    uint64_t inherited_requests;
+    struct log_index ended;        /* The last entry that a source has sent, or 0. */
+    struct key_place delete_at;    /* Where the deletion of adopted keys continues. */
+    struct reshard_source *source; /* The leader's streams (reshard/source.h), or NULL. */
+};
+
 enum shard_job_kind {
     SHARD_JOB_NONE = 0,
     SHARD_JOB_CHECKPOINT,
@@ -366,6 +383,8 @@ struct shard {
     /* The state of repair.c, or NULL until the first comparison or repair. */
     struct shard_repair *repair;
     bool withholds; /* The replica awaits repair and serves no requests (repair.h). */
+
+    struct shard_reshard reshard;
 
     struct log_index released;
 };

@@ -440,6 +440,7 @@ static struct node *make_node(struct store *s, struct log_index index,
     switch (e->kind) {
     case EFFECT_PUT:
     case EFFECT_ADD: check(e->type > ITEM_NONE && e->type < ITEM_TYPE_END); break;
+    case EFFECT_IMPORT: break;
     case EFFECT_DEADLINE:
         if (!find_at(s, place, e->key, &item)) return NULL;
         if (item.value.at == NULL && item.value.len > 0)
@@ -550,6 +551,7 @@ static uint64_t place_of(const struct effect *e)
 {
     if (e->kind == EFFECT_WIPE) return 0;
     if (e->flags & EFFECT_SYSTEM) return system_place_of(e->key).v;
+    if (UNLIKELY(e->type >= ITEM_PAGE)) return page_place_of(e->key).v;
     return key_place_of(e->key).v;
 }
 

@@ -156,6 +156,9 @@ enum message_kind {
     /* The keys that a follower has read (src/server/access_reports.h). Since feature level
      * 4. */
     MESSAGE_ACCESSES,
+    /* A batch of a resharding, or the reply to one (src/shard/reshard/batch.h). Since
+     * feature level 4. */
+    MESSAGE_RESHARD,
     MESSAGE_KIND_END,
 };
 

@@ -101,7 +101,7 @@ void access_next_command(struct shard *s)
 void access_record_effect(struct shard *s, const struct effect *e)
 {
     if ((e->flags & EFFECT_SYSTEM) != 0 || e->kind == EFFECT_CLEAR ||
-        e->kind == EFFECT_WIPE || e->kind == EFFECT_SWEEP)
+        e->kind == EFFECT_WIPE || e->kind == EFFECT_SWEEP || e->type >= ITEM_PAGE)
         return;
     const uint32_t hash = history_hash(e->kind == EFFECT_RENAME ? e->value : e->key);
 

@@ -372,6 +372,7 @@ static void apply(struct naive *n, const struct effect *e)
     case EFFECT_REMOVE:
     case EFFECT_CUT:
     case EFFECT_SWEEP:
+    case EFFECT_IMPORT:
     case EFFECT_KIND_END: check(false);
     }
 }

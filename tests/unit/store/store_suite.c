@@ -186,6 +186,7 @@ static void model_do(struct model *m, const struct staged *op)
     case EFFECT_CUT:
     case EFFECT_RENAME:
     case EFFECT_SWEEP:
+    case EFFECT_IMPORT:
     case EFFECT_KIND_END: abort();
     }
 }

@@ -1,0 +1,61 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A replica's part in a resharding. meta/reshard_record.h describes the phases.
+ *
+ * The leader of each source sends one "stream" of numbered batches to each of its
+ * destinations (source.h). The stream first copies a checkpoint, and then "tails" the
+ * effects that were committed after that checkpoint. A destination logs each batch as one
+ * entry (destination.h). In a sealing round, the source logs a "seal", which stops the
+ * requests for the moving keys, and then sends a batch that is marked as the round's END.
+ *
+ *  R1  A sealed source refuses the requests for the moving keys with SHARD_SEALED, and
+ *      also the commands that visit every key. Its followers serve no such read. The
+ *      source still resolves prepared transactions, and replies to queries about them.
+ *  R2  Only the cluster metadata ends a seal: the round must have been abandoned.
+ *  R3  END follows every effect on the moving keys that was logged before the seal or by a
+ *      transaction that was prepared before the seal.
+ *  R4  Every replica syncs the seal and the batches, regardless of DURABILITY.
+ *  R5  A destination is "importing" until the replica has applied every END of the round
+ *      of the cutover. An importing replica refuses requests with SHARD_BEHIND, and
+ *      expires and evicts nothing.
+ *  R6  A destination logs the batches of one stream for each source, once and in order.
+ *
+ * The seal of ALTER ... SHARDS stays until the source is dropped. The seal of ADOPT covers
+ * only one prefix. After the cutover, that seal hides the source's copies of the adopted
+ * keys from scans and backups until the copies are deleted. */
+#pragma once
+
+#include "shard/shard.h"
+
+/* ---- sources ---- */
+
+struct shard_seal {
+    uint64_t round;
+    struct log_index index; /* The entry that wrote the seal, which may be uncommitted. */
+    /* The prefix of an ADOPT, or empty if all keys move. The bytes are valid until the
+     * next call on the shard. */
+    struct bytes prefix;
+};
+
+/* Fills `out` and returns true if the replica's newest state has a seal. */
+bool shard_reshard_seal(struct shard *s, struct shard_seal *out);
+/* Logs the deletion of some of the keys and locks that an ADOPT has moved away, without
+ * keyspace events. Returns true once none is left. Call this on the leader in each event
+ * loop iteration after the cutover, and then call shard_end_iteration(). */
+bool shard_reshard_delete_adopted(struct shard *s);
+/* Logs the removal of the seal, if the leader can log it now. Returns true once the
+ * removal is committed. The caller must then call shard_end_iteration(). */
+bool shard_reshard_unseal(struct shard *s);
+
+/* ---- destinations ---- */
+
+/* Returns whether the replica is a destination that cannot serve yet (R5). */
+bool shard_reshard_is_importing(const struct shard *s);
+/* Returns the round of the last END that the replica has from `source`, or 0. */
+uint64_t shard_reshard_ended(struct shard *s, struct group_id source);
+/* Compares a client's position in the log of the former source `source` with the data of
+ * the destination `s`. The result is POSITION_AHEAD while the replica is importing. If
+ * `source` has sent nothing to this destination, the result is POSITION_HERE. */
+enum shard_position_state shard_reshard_position(struct shard *s, struct group_id source,
+                                                 const struct shard_position *p);
+/* Returns whether the payload of a log entry is a batch that a source has sent. */
+bool reshard_entry_is_batch(struct bytes payload);

@@ -4,10 +4,13 @@
 #include <stdio.h>
 
 #include "base/hash.h"
+#include "meta/keyspace_shards.h"
 #include "meta/meta.h"
 #include "meta/place_region.h"
 #include "meta/record.h"
 #include "meta/region_option.h"
+#include "meta/reshard.h"
+#include "meta/reshard_change.h"
 
 enum { KEYSPACES_MAX = 1024, GROUPS_MAX = 16384 };
 
@@ -142,6 +145,8 @@ static bool may_create(const struct meta *m, struct bytes name, struct reply *re
             "ERR a keyspace name must be 1 to 64 of the characters A-Z a-z 0-9 _ . -");
         return false;
     }
+    if (meta_reshard_adopting(m, name) != NULL)
+        return !meta_reshard_forbids(m, m->planned.id, reply);
     const struct meta_keyspace *old = meta_keyspace_named(m, name);
     if (old != NULL) {
         reply_errorf(reply, "ERR keyspace '%.*s' %s", shown(name), (const char *)name.at,
@@ -152,13 +157,16 @@ static bool may_create(const struct meta *m, struct bytes name, struct reply *re
     return true;
 }
 
-/* Returns whether ADOPT appears as an option name in the `n` name-value arguments
- * `options`. An option value that happens to be "adopt" does not count. */
-static bool wants_adopt(const struct bytes *options, uint32_t n)
+/* Copies the `n` name-value arguments `options` to `rest`, without the first ADOPT that is
+ * in the place of a name. Returns the number of arguments in `rest`. */
+static uint32_t without_adopt(const struct bytes *options, uint32_t n, struct bytes *rest)
 {
-    for (uint32_t i = 0; i < n; i += 2)
-        if (bytes_equal_nocase(options[i], "adopt")) return true;
-    return false;
+    uint32_t n_rest = 0;
+
+    for (uint32_t i = 0; i < n; i++)
+        if (n_rest < i || i % 2 == 1 || !bytes_equal_nocase(options[i], "adopt"))
+            rest[n_rest++] = options[i];
+    return n_rest;
 }
 
 /* Returns the number of shards, including those of keyspaces that are still being
@@ -173,6 +181,23 @@ static uint32_t shards_to_be(const struct meta *m)
     return n;
 }
 
+/* Returns whether the cluster's limits allow `keyspaces` more keyspaces and `shards` more
+ * shards, and writes an error reply if not. */
+static bool is_within_limits(const struct meta *m, uint32_t keyspaces, uint32_t shards,
+                             struct reply *reply)
+{
+    const bool adopts = meta_reshard_adopting(m, meta_reshard_prefix(m)) != NULL;
+
+    if (m->n_keyspaces + adopts + keyspaces <= KEYSPACES_MAX &&
+        shards_to_be(m) + shards <= GROUPS_MAX)
+        return true;
+    reply_errorf(
+        reply, "FULL a cluster can have at most %d keyspaces and %d shards%s",
+        KEYSPACES_MAX, GROUPS_MAX,
+        keyspaces == 0 ? "; during a resharding, the old and the new shards count" : "");
+    return false;
+}
+
 /* Starts the creation of keyspace `k`, whose name and policy are already set. Replies
  * with the new id, or with an error. */
 static void create(const struct meta *m, const struct meta_judge *judge,
@@ -180,12 +205,7 @@ static void create(const struct meta *m, const struct meta_judge *judge,
 {
     struct meta_cluster cluster = m->cluster;
 
-    if (m->n_keyspaces >= KEYSPACES_MAX ||
-        shards_to_be(m) + k->policy.shards > GROUPS_MAX) {
-        reply_errorf(reply, "FULL a cluster can have at most %d keyspaces and %d shards",
-                     KEYSPACES_MAX, GROUPS_MAX);
-        return;
-    }
+    if (!is_within_limits(m, 1, k->policy.shards, reply)) return;
     check(cluster.next_keyspace < UINT32_MAX);
     k->id = cluster.next_keyspace++;
     k->state = KEYSPACE_CREATING;
@@ -205,12 +225,11 @@ static void on_create(const struct meta *m, const struct meta_judge *judge,
     struct meta_keyspace k = {.policy = policy_default(MODE_RAFT)};
 
     if (!may_create(m, args[2], reply)) return;
-    if (wants_adopt(args + 3, n_args - 3)) {
-        reply_error(reply, "BADPOLICY ADOPT is not available in this version; delete or "
-                           "move the keys first");
-        return;
-    }
-    if (!take_options(m, &k.policy, true, args + 3, n_args - 3, reply)) return;
+    struct bytes *options = mem_alloc(m->mem, n_args * sizeof *options);
+    const uint32_t n_options = without_adopt(args + 3, n_args - 3, options);
+    const bool is_valid = take_options(m, &k.policy, true, options, n_options, reply);
+    mem_free(m->mem, options, n_args * sizeof *options);
+    if (!is_valid) return;
     const struct meta_keyspace *other = m->databases[k.policy.database];
     if (k.policy.numbered && other != NULL) {
         reply_errorf(reply,
@@ -220,7 +239,10 @@ static void on_create(const struct meta *m, const struct meta_judge *judge,
         return;
     }
     meta_text_set(&k.name, args[2]);
-    create(m, judge, &k, out, reply);
+    if (n_options == n_args - 3)
+        create(m, judge, &k, out, reply);
+    else if (is_within_limits(m, 1, k.policy.shards, reply))
+        meta_reshard_begin(m, judge, RESHARD_ADOPT, &k, out, reply);
 }
 
 /* Returns the keyspace with this name. If there is none, writes an error reply and
@@ -230,54 +252,11 @@ static const struct meta_keyspace *named(const struct meta *m, struct bytes name
 {
     const struct meta_keyspace *k = meta_keyspace_named(m, name);
 
+    if (k == NULL) k = meta_reshard_adopting(m, name);
     if (k == NULL)
         reply_errorf(reply, "NOKEYSPACE there is no keyspace '%.*s'; see KEYSPACE LIST",
                      shown(name), (const char *)name.at);
     return k;
-}
-
-/* Returns whether changing a keyspace's options from `a` to `b` affects the Raft
- * membership or quorum rules of its shards. Such a change takes effect only after each
- * shard has changed its Raft configuration. MIRROR counts too, because the new
- * configuration makes every later leader follow the new value (shard/mirror.h). */
-static bool targets_differ(const struct policy *a, const struct policy *b)
-{
-    return a->mode != b->mode || a->ack != b->ack || a->durability != b->durability ||
-           a->failover != b->failover || a->replicas != b->replicas ||
-           a->learners != b->learners || !regions_equal(a, b) || a->mirror != b->mirror;
-}
-
-/* Updates the shard records of a keyspace whose options changed from `old` to `now`, if
- * the change affects Raft membership or quorum rules. Each shard gets a new version of
- * its desired membership (its target). The shard's `settled` flag is set again once its
- * leader has applied that version, which shows that the change is complete. */
-static void alter_shards(const struct meta *m, const struct meta_judge *judge,
-                         const struct meta_keyspace *old, const struct meta_keyspace *now,
-                         struct meta_change *out)
-{
-    const struct place_options options = place_options_of(&now->policy);
-    const bool moves_home = now->policy.n_regions > 0 &&
-                            (old->policy.n_regions == 0 ||
-                             strcmp(old->policy.regions[0].name,
-                                    now->policy.regions[0].name) != 0);
-    const struct meta_shard *s;
-
-    if (!targets_differ(&old->policy, &now->policy)) return;
-    struct place place = place_new(m, judge);
-    for (uint32_t i = 0; (s = meta_shard_of(m, now->id, i)) != NULL; i++) {
-        struct meta_shard next = *s;
-        if (next.decree == DECREE_FENCED || !place_shard(&place, &options, &next)) {
-            next.version++;
-            next.settled = false;
-        }
-        /* A new home region overrides the leader that an operator chose earlier. */
-        if (moves_home && !meta_has_sites(m, s)) {
-            next.pinned = false;
-            (void)place_lead(&place, &options, &next);
-        }
-        record_put_shard(out->effects, &next, false);
-    }
-    place_free(&place);
 }
 
 void meta_alter(const struct meta *m, const struct meta_judge *judge,
@@ -285,7 +264,7 @@ void meta_alter(const struct meta *m, const struct meta_judge *judge,
                 struct meta_change *out)
 {
     record_put_keyspace(out->effects, now, false);
-    alter_shards(m, judge, old, now, out);
+    keyspace_shards_transfer(m, judge, old, now, out);
 }
 
 static void on_alter(const struct meta *m, const struct meta_judge *judge,
@@ -293,7 +272,7 @@ static void on_alter(const struct meta *m, const struct meta_judge *judge,
                      struct reply *reply)
 {
     const struct meta_keyspace *old = named(m, args[2], reply);
-    if (old == NULL) return;
+    if (old == NULL || meta_reshard_forbids(m, old->id, reply)) return;
 
     if (old->state == KEYSPACE_DROPPING) {
         reply_errorf(reply, "ERR keyspace '%.*s' is being dropped", shown(args[2]),
@@ -302,7 +281,13 @@ static void on_alter(const struct meta *m, const struct meta_judge *judge,
     }
     struct meta_keyspace k = *old;
     if (!take_options(m, &k.policy, false, args + 3, n_args - 3, reply)) return;
-    if (targets_differ(&old->policy, &k.policy) && meta_has_unborn(m, k.id)) {
+    if (k.policy.shards != old->policy.shards) {
+        if (is_within_limits(m, 0, k.policy.shards, reply))
+            meta_reshard_begin(m, judge, RESHARD_SHARDS, &k, out, reply);
+        return;
+    }
+    if (keyspace_shards_must_change(&old->policy, &k.policy) &&
+        meta_has_unborn(m, k.id)) {
         /* Each initial voter of a new shard creates its replica independently from the
          * metadata, and all must use the same members and quorum rules. These options
          * therefore cannot change until the shard has started. */
@@ -327,6 +312,7 @@ static void on_drop(const struct meta *m, const struct meta_judge *judge,
         reply_error(reply, "ERR keyspace 'default' can't be dropped");
         return;
     }
+    if (meta_reshard_forbids(m, k->id, reply)) return;
 
     /* Until the creation completes, keys with the new keyspace's prefix belong to
      * keyspace `default`. A DROP would appear to delete those keys but would leave
@@ -341,6 +327,29 @@ static void on_drop(const struct meta *m, const struct meta_judge *judge,
     dropped.state = KEYSPACE_DROPPING;
     record_put_keyspace(out->effects, &dropped, false);
     reply_int(reply, k->id);
+}
+
+static void on_cancel(const struct meta *m, const struct meta_judge *judge,
+                      const struct bytes *args, uint32_t n_args, struct meta_change *out,
+                      struct reply *reply)
+{
+    (void)judge;
+    (void)n_args;
+    const struct meta_keyspace *k = named(m, args[2], reply);
+    if (k == NULL) return;
+
+    if (m->reshard.phase == RESHARD_IDLE || m->reshard.keyspace != k->id) {
+        reply_errorf(reply, "ERR keyspace '%s' is not being resharded", k->name.at);
+    } else if (m->reshard.phase == RESHARD_CLEANING) {
+        reply_errorf(
+            reply,
+            "ERR the resharding of keyspace '%s' can't be cancelled, because the "
+            "new shards already serve its keys",
+            k->name.at);
+    } else {
+        meta_reshard_cancel(m, RESHARD_FAILURE_CANCELLED, out);
+        reply_int(reply, k->id);
+    }
 }
 
 static void on_list(const struct meta *m, const struct meta_judge *judge,
@@ -470,6 +479,7 @@ static const struct subcommand {
     {"create", 3, UINT32_MAX, on_create},
     {"alter", 3, UINT32_MAX, on_alter},
     {"drop", 3, 3, on_drop},
+    {"cancel", 3, 3, on_cancel},
     {"list", 2, 2, on_list},
     {"info", 3, 3, on_info},
 };
@@ -494,7 +504,7 @@ void meta_command(const struct meta *m, const struct meta_judge *judge,
     }
     reply_errorf(reply,
                  "ERR unknown subcommand '%.*s' of KEYSPACE; use CREATE, ALTER, DROP, "
-                 "LIST or INFO",
+                 "CANCEL, LIST or INFO",
                  shown(args[1]), (const char *)args[1].at);
 }
 
@@ -525,6 +535,8 @@ void meta_database_make(const struct meta *m, const struct meta_judge *judge,
                      database, k.policy.regions[0].name);
         return;
     }
+    /* With more shards, scripts and BLMOVE would need hash tags in this database too. */
+    k.policy.shards = 1;
     k.policy.numbered = true;
     k.policy.database = (uint8_t)database;
     snprintf(name, sizeof name, "db%u", database);

@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "meta/record.h"
+#include "meta/reshard_change.h"
 
 static bool has_leader(const struct policy *p)
 {
@@ -49,6 +50,10 @@ void meta_default_eviction_set(const struct meta *m, uint32_t evict,
                            "keyspace 'default'");
         return;
     }
+    for (uint32_t i = 0; i < m->n_keyspaces; i++)
+        if (must_change(m->keyspaces[i], (enum evict_policy)evict) &&
+            meta_reshard_forbids(m, m->keyspaces[i]->id, reply))
+            return;
     for (uint32_t i = 0; i < m->n_keyspaces; i++) {
         if (!must_change(m->keyspaces[i], (enum evict_policy)evict)) continue;
         struct meta_keyspace k = *m->keyspaces[i];

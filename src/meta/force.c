@@ -4,6 +4,8 @@
 #include "meta/meta.h"
 #include "meta/record.h"
 #include "meta/region_option.h"
+#include "meta/reshard.h"
+#include "meta/reshard_change.h"
 
 static bool holds(const struct server_id *ids, uint8_t n, struct server_id id)
 {
@@ -257,6 +259,7 @@ void meta_move_home(const struct meta *m, const struct meta_judge *judge,
                     "ERR the keyspace is being created or dropped; nothing was changed");
         return;
     }
+    if (!force && meta_reshard_forbids(m, keyspace, reply)) return;
     struct meta_keyspace k = *old;
     struct buf why = buf_new(m->mem);
     if (!set_home(&k, region, &why) ||
@@ -272,6 +275,9 @@ void meta_move_home(const struct meta *m, const struct meta_judge *judge,
         /* After a forced failover, meta_plan() moves the votes to the home region. */
         record_put_keyspace(out->effects, &k, false);
         release_leaders(m, keyspace, force, out);
+        /* The destinations of a resharding would have the old home region. */
+        if (meta_reshard_is_copying(m) && m->reshard.source == keyspace)
+            meta_reshard_cancel(m, RESHARD_FAILURE_FORCE, out);
     }
     reply_ok(reply);
 }

@@ -20,32 +20,10 @@
  *
  * A keyspace with the DATABASE option is not selected by key prefix and cannot hide keys,
  * so it becomes ACTIVE immediately. */
-#include "base/hash.h"
+#include "meta/keyspace_shards.h"
 #include "meta/meta.h"
 #include "meta/place_region.h"
 #include "meta/record.h"
-
-/* Creates the shards of keyspace `k`, and divides the hash slots among them as evenly as
- * possible. */
-static void create_shards(const struct meta *m, const struct meta_judge *judge,
-                          const struct meta_keyspace *k, struct meta_change *out)
-{
-    const struct place_options options = place_options_of(&k->policy);
-    const uint32_t n = k->policy.shards;
-    struct place place = place_new(m, judge);
-
-    for (uint32_t i = 0; i < n; i++) {
-        struct meta_shard s = {
-            .group = {m->cluster.next_group + i},
-            .keyspace = k->id,
-            .slot_first = (uint16_t)(i * SLOTS / n),
-            .slot_last = (uint16_t)((i + 1) * SLOTS / n - 1),
-        };
-        check(place_shard(&place, &options, &s));
-        record_put_shard(out->effects, &s, true);
-    }
-    place_free(&place);
-}
 
 void meta_activate(const struct meta *m, const struct meta_judge *judge,
                    const struct meta_keyspace *old, struct meta_change *out)
@@ -60,7 +38,7 @@ void meta_activate(const struct meta *m, const struct meta_judge *judge,
     k.state = KEYSPACE_ACTIVE;
     record_put_cluster(out->effects, &cluster, false);
     record_put_keyspace(out->effects, &k, fresh);
-    create_shards(m, judge, &k, out);
+    keyspace_shards_create(m, judge, &k, out);
 }
 
 /* Refuses the creation of keyspace `old`, because `keys` existing keys already have its
@@ -81,11 +59,8 @@ static void refuse(const struct meta_keyspace *old, uint64_t keys,
 static void clear(const struct meta *m, const struct meta_keyspace *k,
                   struct meta_change *out)
 {
-    const struct meta_shard *s;
-
     record_clear_keyspace(out->effects, k);
-    for (uint32_t i = 0; (s = meta_shard_of(m, k->id, i)) != NULL; i++)
-        record_clear_shard(out->effects, s);
+    keyspace_shards_clear(m, k->id, out);
 }
 
 uint32_t meta_closes(const struct meta_keyspace *k)
@@ -125,6 +100,9 @@ bool meta_settle(const struct meta *m, const struct meta_judge *judge,
 
     for (uint32_t i = 0; i < m->n_keyspaces; i++) {
         const struct meta_keyspace *k = m->keyspaces[i];
+        /* The prefix of an adopting keyspace must not return to `default` while `default`
+         * still has old copies of the keys. */
+        if (m->reshard.phase != RESHARD_IDLE && m->reshard.keyspace == k->id) continue;
         if (meta_closes(k) == 0 || !all_closed(m, k, closed, ctx, &keys)) continue;
         if (k->state == KEYSPACE_DROPPING)
             clear(m, k, out);

@@ -8,6 +8,8 @@
 
 #include "base/hash.h"
 #include "meta/record.h"
+#include "meta/reshard.h"
+#include "meta/reshard_codec.h"
 
 enum { CAP_MIN = 8 };
 
@@ -203,6 +205,14 @@ static void remove_keyspace(struct meta *m, const struct meta_keyspace *k)
             hmap_put(&m->by_name, hash, m->keyspaces[i]);
 }
 
+/* Returns the keyspace with this id in m->keyspaces, or NULL. */
+static const struct meta_keyspace *listed_keyspace(const struct meta *m, uint32_t id)
+{
+    const uint32_t at = place_of(m->keyspaces, m->n_keyspaces, id);
+
+    return at < m->n_keyspaces && m->keyspaces[at]->id == id ? m->keyspaces[at] : NULL;
+}
+
 static bool put_keyspace(struct meta *m, struct bytes name, struct bytes value)
 {
     struct meta_keyspace record;
@@ -211,7 +221,7 @@ static bool put_keyspace(struct meta *m, struct bytes name, struct bytes value)
     if (!bytes_equal(meta_text_bytes(&record.name), name)) return false;
 
     const struct meta_keyspace *of_name = meta_keyspace_named(m, name);
-    const struct meta_keyspace *of_id = meta_keyspace(m, record.id);
+    const struct meta_keyspace *of_id = listed_keyspace(m, record.id);
     if (of_id != NULL && of_id != of_name) return false;
     if (of_name != NULL && of_id == NULL) remove_keyspace(m, of_name);
 
@@ -280,6 +290,8 @@ static bool apply_put(struct meta *m, const struct record_key *key, struct bytes
      * records. */
     case RECORD_LIBRARY: return true;
     case RECORD_SHARD: return put_shard(m, key->id, value);
+    case RECORD_RESHARD: return reshard_record_apply(m, value);
+    case RECORD_CUTOVER: return reshard_cutover_apply(m, key->id, value);
     }
     return false;
 }
@@ -289,7 +301,9 @@ static bool apply_clear(struct meta *m, const struct record_key *key)
     const struct meta_keyspace *k;
 
     switch (key->kind) {
-    case RECORD_CLUSTER: return false; /* The cluster record is never deleted. */
+    case RECORD_CLUSTER:
+    case RECORD_RESHARD: return false; /* These records are never deleted. */
+    case RECORD_CUTOVER: reshard_cutover_remove(m, key->id); return true;
     case RECORD_SERVER: remove_server(m, key->id); return true;
     case RECORD_KEYSPACE:
         k = meta_keyspace_named(m, key->name);
@@ -358,6 +372,7 @@ void meta_free(struct meta *m)
         remove_keyspace(m, m->keyspaces[m->n_keyspaces - 1]);
     while (m->n_shards > 0)
         remove_shard(m, m->shards[m->n_shards - 1]->group.v);
+    reshard_records_free(m);
     hmap_free(&m->by_name);
     hmap_free(&m->by_group);
     hmap_free(&m->by_keyspace);
@@ -435,9 +450,11 @@ const struct meta_keyspace *meta_keyspace_named(const struct meta *m, struct byt
 
 const struct meta_keyspace *meta_keyspace(const struct meta *m, uint32_t id)
 {
-    const uint32_t at = place_of(m->keyspaces, m->n_keyspaces, id);
+    const struct meta_keyspace *k = listed_keyspace(m, id);
 
-    return at < m->n_keyspaces && m->keyspaces[at]->id == id ? m->keyspaces[at] : NULL;
+    if (k != NULL || id == 0) return k;
+    if (id == m->staging.id) return &m->staging;
+    return id == m->planned.id && meta_reshard_is_copying(m) ? &m->planned : NULL;
 }
 
 const struct meta_shard *meta_shard(const struct meta *m, struct group_id group)
@@ -504,7 +521,8 @@ const struct meta_shard *meta_route(const struct meta *m, uint8_t database,
 
 uint8_t meta_database_of(const struct meta *m, const struct meta_keyspace *k)
 {
-    if (!k->policy.numbered) k = keyspace_default(m);
+    if (k->state == KEYSPACE_STAGING) k = listed_keyspace(m, m->reshard.source);
+    if (k == NULL || !k->policy.numbered) k = keyspace_default(m);
     return k == NULL ? 0 : k->policy.database;
 }
 

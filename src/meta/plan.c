@@ -7,6 +7,7 @@
 #include "meta/meta.h"
 #include "meta/place_region.h"
 #include "meta/record.h"
+#include "meta/reshard.h"
 #include "meta/withdrawal.h"
 
 enum {
@@ -112,19 +113,28 @@ static bool step_place(const struct meta *m, struct place *p, struct meta_shard 
     return options_of(m, p, s, &options) && place_shard(p, &options, s);
 }
 
+/* Returns whether the planner may move the shard's replicas or leader only to improve the
+ * balance. A new leader of a source restarts a resharding, a moving destination delays the
+ * cutover, and a former source is about to be dropped. */
+static bool may_balance(const struct meta *m, const struct meta_shard *s)
+{
+    return !meta_reshard_is_staged(m, s) &&
+           meta_reshard_role(m, s->group) == RESHARD_ROLE_NONE;
+}
+
 static bool step_improve(const struct meta *m, struct place *p, struct meta_shard *s)
 {
     struct place_options options;
 
-    return s->settled && s->n_withdrawn == 0 && options_of(m, p, s, &options) &&
-           place_improve(p, &options, s);
+    return s->settled && s->n_withdrawn == 0 && may_balance(m, s) &&
+           options_of(m, p, s, &options) && place_improve(p, &options, s);
 }
 
 static bool step_lead(const struct meta *m, struct place *p, struct meta_shard *s)
 {
     struct place_options options;
 
-    return s->group.v != META_GROUP && !meta_has_sites(m, s) &&
+    return s->group.v != META_GROUP && !meta_has_sites(m, s) && may_balance(m, s) &&
            options_of(m, p, s, &options) && place_lead(p, &options, s);
 }
 

@@ -78,7 +78,9 @@ static const struct policy_option options[OPTION_END] = {
         {"SHARDS", UINT8_MAX, "",
          "The number of shards among which the hash slots of the keyspace are "
          "divided. Each shard is replicated independently, so more shards spread "
-         "the load over more servers."},
+         "the load over more servers.\n\n"
+         "In MODE raft and primary, KEYSPACE ALTER can change the number while clients "
+         "use the keyspace. This resharding copies all keys into new shards."},
     [OPTION_ACK] =
         {"ACK", IN(PRIMARY), "MODE primary; raft always waits for a majority",
          "How many followers must have a write before the primary replies.\n\n"
@@ -660,10 +662,6 @@ static bool allowed_here(const struct policy *p, bool create, uint32_t given,
 {
     if (!create && given & 1u << OPTION_DATABASE) {
         buf_putf(why, "BADPOLICY DATABASE is set by CREATE and changed by SWAPDB");
-        return false;
-    }
-    if (!create && given & 1u << OPTION_SHARDS) {
-        buf_putf(why, "BADPOLICY SHARDS is set by CREATE and can't be altered");
         return false;
     }
     for (enum option o = OPTION_MODE; o < OPTION_END; o++) {

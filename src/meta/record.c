@@ -34,8 +34,9 @@ void meta_text_set(struct meta_text *out, struct bytes text)
 
 bool record_key_decode(struct bytes key, struct record_key *out)
 {
-    if (key.len == 1 && key.at[0] == 'c') {
-        *out = (struct record_key){.kind = RECORD_CLUSTER};
+    if (key.len == 1 && (key.at[0] == 'c' || key.at[0] == 'r')) {
+        *out = (struct record_key){.kind = key.at[0] == 'c' ? RECORD_CLUSTER
+                                                            : RECORD_RESHARD};
         return true;
     }
     if (key.len < 3 || key.at[1] != '/') return false;
@@ -54,10 +55,12 @@ bool record_key_decode(struct bytes key, struct record_key *out)
 
     int64_t id;
     if (!parse_i64(rest, &id) || id < 0 || id > UINT32_MAX) return false;
-    if (key.at[0] != 's' && key.at[0] != 'g') return false;
+    if (key.at[0] != 's' && key.at[0] != 'g' && key.at[0] != 'h') return false;
     if (key.at[0] == 's' && id == 0) return false;
     *out = (struct record_key){
-        .kind = key.at[0] == 's' ? RECORD_SERVER : RECORD_SHARD,
+        .kind = key.at[0] == 's'   ? RECORD_SERVER
+                : key.at[0] == 'g' ? RECORD_SHARD
+                                   : RECORD_CUTOVER,
         .id = (uint32_t)id,
     };
     return true;
@@ -87,7 +90,7 @@ static struct bytes key_of_name(uint8_t room[RECORD_KEY_MAX],
 
 /* ---- effects ---- */
 
-static struct buf value_new(const struct buf *effects)
+struct buf record_value_new(const struct buf *effects)
 {
     struct buf value = buf_new(effects->mem);
 
@@ -95,7 +98,7 @@ static struct buf value_new(const struct buf *effects)
     return value;
 }
 
-static void put(struct buf *effects, struct bytes key, struct buf *value, bool fresh)
+void record_put(struct buf *effects, struct bytes key, struct buf *value, bool fresh)
 {
     effect_encode(effects, &(struct effect){
                                .kind = EFFECT_PUT,
@@ -109,7 +112,7 @@ static void put(struct buf *effects, struct bytes key, struct buf *value, bool f
 
 void record_put_cluster(struct buf *effects, const struct meta_cluster *c, bool fresh)
 {
-    struct buf v = value_new(effects);
+    struct buf v = record_value_new(effects);
 
     buf_put_u64(&v, c->id.v);
     buf_put_u32(&v, c->feature);
@@ -117,12 +120,12 @@ void record_put_cluster(struct buf *effects, const struct meta_cluster *c, bool 
     buf_put_u32(&v, c->next_keyspace);
     buf_put_u32(&v, c->next_group);
     if (c->forming != 0) buf_put_u32(&v, c->forming);
-    put(effects, BYTES_OF("c"), &v, fresh);
+    record_put(effects, BYTES_OF("c"), &v, fresh);
 }
 
 void record_put_server(struct buf *effects, const struct meta_server *s, bool fresh)
 {
-    struct buf v = value_new(effects);
+    struct buf v = record_value_new(effects);
     uint8_t key[RECORD_KEY_MAX];
 
     buf_put_u32(&v, s->id.v);
@@ -135,29 +138,35 @@ void record_put_server(struct buf *effects, const struct meta_server *s, bool fr
     buf_put_u8(&v, s->shrink);
     buf_put_u32(&v, s->successor.v);
     if (s->region.len > 0) buf_put_blob(&v, meta_text_bytes(&s->region));
-    put(effects, key_of_id(key, 's', s->id.v), &v, fresh);
+    record_put(effects, key_of_id(key, 's', s->id.v), &v, fresh);
 }
 
-void record_put_keyspace(struct buf *effects, const struct meta_keyspace *k, bool fresh)
+void record_keyspace_encode(struct buf *out, const struct meta_keyspace *k)
 {
-    struct buf v = value_new(effects);
-    uint8_t key[RECORD_KEY_MAX];
-
-    buf_put_u32(&v, k->id);
-    buf_put_u8(&v, (uint8_t)k->state);
-    buf_put_u64(&v, k->hidden);
-    buf_put_blob(&v, meta_text_bytes(&k->name));
-    policy_encode(&v, &k->policy);
+    buf_put_u8(out, RECORD_VERSION);
+    buf_put_u32(out, k->id);
+    buf_put_u8(out, (uint8_t)k->state);
+    buf_put_u64(out, k->hidden);
+    buf_put_blob(out, meta_text_bytes(&k->name));
+    policy_encode(out, &k->policy);
     /* Omit the database fields when they are unused, so that version 0.1.0 can read the
      * record. */
     if (k->policy.numbered || k->policy.database != 0 || k->policy.n_regions > 0 ||
         policy_has_extension(&k->policy)) {
-        buf_put_u8(&v, k->policy.numbered);
-        buf_put_u8(&v, k->policy.database);
+        buf_put_u8(out, k->policy.numbered);
+        buf_put_u8(out, k->policy.database);
     }
-    policy_encode_extension(&v, &k->policy);
-    regions_encode(&v, &k->policy);
-    put(effects, key_of_name(key, &k->name), &v, fresh);
+    policy_encode_extension(out, &k->policy);
+    regions_encode(out, &k->policy);
+}
+
+void record_put_keyspace(struct buf *effects, const struct meta_keyspace *k, bool fresh)
+{
+    struct buf v = buf_new(effects->mem);
+    uint8_t key[RECORD_KEY_MAX];
+
+    record_keyspace_encode(&v, k);
+    record_put(effects, key_of_name(key, &k->name), &v, fresh);
 }
 
 static void put_ids(struct buf *out, const struct server_id *ids, uint8_t n)
@@ -171,7 +180,7 @@ static void put_ids(struct buf *out, const struct server_id *ids, uint8_t n)
 
 void record_put_shard(struct buf *effects, const struct meta_shard *s, bool fresh)
 {
-    struct buf v = value_new(effects);
+    struct buf v = record_value_new(effects);
     uint8_t key[RECORD_KEY_MAX];
 
     buf_put_u32(&v, s->group.v);
@@ -191,7 +200,7 @@ void record_put_shard(struct buf *effects, const struct meta_shard *s, bool fres
     put_ids(&v, s->learners, s->n_learners);
     put_ids(&v, s->old, s->n_old);
     if (s->n_withdrawn > 0) put_ids(&v, s->withdrawn, s->n_withdrawn);
-    put(effects, key_of_id(key, 'g', s->group.v), &v, fresh);
+    record_put(effects, key_of_id(key, 'g', s->group.v), &v, fresh);
 }
 
 void record_clear_keyspace(struct buf *effects, const struct meta_keyspace *k)
@@ -243,7 +252,7 @@ void record_clear_shard(struct buf *effects, const struct meta_shard *s)
 
 /* ---- reading ---- */
 
-static bool get_version(struct cursor *in)
+bool record_get_version(struct cursor *in)
 {
     uint8_t version;
 
@@ -273,7 +282,7 @@ bool record_cluster_decode(struct bytes in, struct meta_cluster *out)
     struct cursor c = cursor_of(in);
     struct meta_cluster v = {.feature = 0};
 
-    if (!get_version(&c)) return false;
+    if (!record_get_version(&c)) return false;
     if (!get_u64(&c, &v.id.v) || v.id.v == 0) return false;
     if (!get_u32(&c, &v.feature)) return false;
     if (!get_u32(&c, &v.next_server)) return false;
@@ -291,7 +300,7 @@ bool record_server_decode(struct bytes in, struct meta_server *out)
     struct meta_server v = {.region.len = 0};
     uint8_t state;
 
-    if (!get_version(&c)) return false;
+    if (!record_get_version(&c)) return false;
     if (!get_u32(&c, &v.id.v) || v.id.v == 0) return false;
     if (!get_u8(&c, &state) || state == 0 || state >= SERVER_STATE_END) return false;
     if (!get_text(&c, &v.name) || !get_text(&c, &v.client)) return false;
@@ -319,7 +328,7 @@ bool record_keyspace_decode(struct bytes in, struct meta_keyspace *out)
     struct meta_keyspace v;
     uint8_t state;
 
-    if (!get_version(&c)) return false;
+    if (!record_get_version(&c)) return false;
     if (!get_u32(&c, &v.id) || v.id == 0) return false;
     if (!get_u8(&c, &state) || state == 0 || state >= KEYSPACE_STATE_END) return false;
     if (!get_u64(&c, &v.hidden)) return false;
@@ -387,7 +396,7 @@ bool record_shard_decode(struct bytes in, struct meta_shard *out)
     struct cursor c = cursor_of(in);
     struct meta_shard v = {.n_voters = 0};
 
-    if (!get_version(&c)) return false;
+    if (!record_get_version(&c)) return false;
     if (!get_u32(&c, &v.group.v) || !get_u32(&c, &v.keyspace)) return false;
     if (!get_u16(&c, &v.slot_first) || !get_u16(&c, &v.slot_last)) return false;
     if (!get_u32(&c, &v.epoch)) return false;

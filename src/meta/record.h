@@ -19,13 +19,16 @@ enum record_kind {
     RECORD_SERVER,
     RECORD_KEYSPACE,
     RECORD_SHARD,
-    RECORD_LIBRARY
+    RECORD_LIBRARY,
+    RECORD_RESHARD,
+    RECORD_CUTOVER
 };
 
 /* A decoded key of the meta shard: the kind of record, and its id or name. */
 struct record_key {
     enum record_kind kind;
-    uint32_t id; /* The server id for RECORD_SERVER, or the group id for RECORD_SHARD. */
+    /* The server id for RECORD_SERVER, or the group id for RECORD_SHARD and RECORD_CUTOVER. */
+    uint32_t id;
     /* The keyspace name for RECORD_KEYSPACE, or the library name for RECORD_LIBRARY. */
     struct bytes name;
 };
@@ -52,6 +55,15 @@ void record_clear_library(struct buf *effects, const struct library *l);
 void record_clear_keyspace(struct buf *effects, const struct meta_keyspace *k);
 void record_clear_server(struct buf *effects, const struct meta_server *s);
 void record_clear_shard(struct buf *effects, const struct meta_shard *s);
+
+/* Returns a new value that has only the version byte. */
+struct buf record_value_new(const struct buf *effects);
+/* Appends to `effects` the update that stores `value` under `key`, and frees `value`. */
+void record_put(struct buf *effects, struct bytes key, struct buf *value, bool fresh);
+/* Reads the version byte of a value. Returns false if the version is unknown. */
+MUST_USE bool record_get_version(struct cursor *in);
+/* Appends the value of a keyspace's record, which record_keyspace_decode() reads. */
+void record_keyspace_encode(struct buf *out, const struct meta_keyspace *k);
 
 /* Returns whether `name` is a valid server or keyspace name: [A-Za-z0-9_.-]{1,64}. */
 bool meta_name_good(struct bytes name);

@@ -7,8 +7,8 @@
 
 #include "base/hash.h"
 
-/* Returns which of `n` shards holds the hash slot. Shard i begins at slot i * SLOTS / n. */
-static uint32_t index_of_slot(uint32_t slot, uint32_t n)
+/* Shard i begins at slot i * SLOTS / n. */
+uint32_t meta_reshard_index_of_slot(uint32_t slot, uint32_t n)
 {
     return ((slot + 1) * n - 1) / SLOTS;
 }
@@ -18,8 +18,8 @@ static uint32_t index_of_slot(uint32_t slot, uint32_t n)
 static struct group_range overlap(uint32_t i, uint32_t n, uint32_t base,
                                   uint32_t n_others)
 {
-    const uint32_t first = index_of_slot(i * SLOTS / n, n_others);
-    const uint32_t last = index_of_slot((i + 1) * SLOTS / n - 1, n_others);
+    const uint32_t first = meta_reshard_index_of_slot(i * SLOTS / n, n_others);
+    const uint32_t last = meta_reshard_index_of_slot((i + 1) * SLOTS / n - 1, n_others);
 
     return (struct group_range){{base + first}, last - first + 1};
 }
@@ -74,8 +74,8 @@ const struct meta_shard *meta_reshard_destination(const struct meta *m, struct b
     if (m->reshard.kind == RESHARD_ADOPT &&
         !(meta_key_prefix(key, &prefix) && bytes_equal(prefix, meta_reshard_prefix(m))))
         return NULL;
-    return meta_shard(m,
-                      (struct group_id){to.first.v + index_of_slot(key_slot(key), to.n)});
+    return meta_shard(m, (struct group_id){to.first.v + meta_reshard_index_of_slot(
+                                                            key_slot(key), to.n)});
 }
 
 struct group_range meta_reshard_destinations(const struct meta *m, struct group_id source)
@@ -83,8 +83,9 @@ struct group_range meta_reshard_destinations(const struct meta *m, struct group_
     if (meta_reshard_role(m, source) != RESHARD_ROLE_SOURCE)
         return (struct group_range){.n = 0};
     const struct meta_reshard *r = &m->reshard;
-    return overlap(index_of_slot(meta_shard(m, source)->slot_first, r->sources.n),
-                   r->sources.n, r->destinations.first.v, r->destinations.n);
+    return overlap(
+        meta_reshard_index_of_slot(meta_shard(m, source)->slot_first, r->sources.n),
+        r->sources.n, r->destinations.first.v, r->destinations.n);
 }
 
 enum reshard_round_state meta_reshard_round_state(const struct meta *m,

@@ -31,6 +31,8 @@ static inline bool meta_reshard_is_copying(const struct meta *m)
     return m->reshard.phase == RESHARD_COPYING || m->reshard.phase == RESHARD_SEALING;
 }
 
+/* Returns which of the `n` shards of a keyspace holds the hash slot, counting from 0. */
+uint32_t meta_reshard_index_of_slot(uint32_t slot, uint32_t n);
 /* Returns the shard's role in the current attempt. From the cutover on, every shard has
  * RESHARD_ROLE_NONE. */
 enum reshard_role meta_reshard_role(const struct meta *m, struct group_id group);

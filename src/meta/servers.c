@@ -7,6 +7,8 @@
 #include "meta/place.h"
 #include "meta/record.h"
 #include "meta/region_option.h"
+#include "meta/reshard.h"
+#include "meta/reshard_change.h"
 
 struct leaving {
     const struct meta *m;
@@ -320,8 +322,10 @@ void meta_recover(const struct meta *m, struct server_id self, struct cluster_id
     struct meta_cluster cluster = m->cluster;
 
     only_this_server(m, self, out);
+    meta_reshard_recover(m, out);
     for (uint32_t i = 0; i < m->n_shards; i++) {
         struct meta_shard s = *m->shards[i];
+        if (meta_reshard_role(m, s.group) == RESHARD_ROLE_DESTINATION) continue;
         const uint32_t begins = epoch(ctx, &s);
         if (begins == 0) {
             /* No replica of the shard survived. Use a new group id, so that votes and

@@ -1,0 +1,269 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Computes the metadata updates for each step of a resharding. See reshard_change.h. */
+#include "meta/reshard_change.h"
+
+#include "meta/keyspace_shards.h"
+#include "meta/place_region.h"
+#include "meta/record.h"
+#include "meta/reshard.h"
+#include "meta/reshard_codec.h"
+
+/* `sennit recover` skips this many rounds. The surviving server may have a source that is
+ * sealed for a round that the server's metadata does not show yet. */
+#define RECOVER_SKIPPED_ROUNDS (UINT64_C(1) << 32)
+
+/* ---- starting ---- */
+
+const struct meta_keyspace *meta_reshard_adopting(const struct meta *m, struct bytes name)
+{
+    const bool adopts = meta_reshard_is_copying(m) && m->reshard.kind == RESHARD_ADOPT;
+
+    return adopts && bytes_equal(meta_reshard_prefix(m), name) ? &m->planned : NULL;
+}
+
+bool meta_reshard_forbids(const struct meta *m, uint32_t keyspace, struct reply *reply)
+{
+    if (!meta_reshard_is_copying(m) ||
+        (keyspace != m->reshard.keyspace && keyspace != m->reshard.source))
+        return false;
+    reply_errorf(reply, error_row(ERROR_RESHARDING)->text, m->planned.name.at);
+    return true;
+}
+
+/* Returns whether a resharding from the keyspace `source` into `planned` may start, and
+ * writes an error reply if not. */
+static bool may_begin(const struct meta *m, const struct meta_keyspace *source,
+                      const struct meta_keyspace *planned, struct reply *reply)
+{
+    const struct policy *p = &planned->policy;
+    const bool adopts = source->id != planned->id;
+    const char *option = adopts ? "ADOPT" : "changing SHARDS";
+
+    if (p->mode != MODE_RAFT && p->mode != MODE_PRIMARY)
+        reply_errorf(
+            reply,
+            "BADPOLICY %s requires MODE raft or primary, but the keyspace is MODE "
+            "%s; move the keys with sennit backup and sennit restore",
+            option, policy_mode_name(p->mode));
+    else if (m->cluster.feature < META_FEATURE_RESHARD)
+        reply_errorf(reply,
+                     "BADPOLICY %s is not available until all servers run a version that "
+                     "supports it",
+                     option);
+    else if (adopts && p->numbered)
+        reply_error(reply, "BADPOLICY ADOPT can't be used with DATABASE, because such a "
+                           "keyspace has no key prefix");
+    else if (adopts && source->policy.mirror && !p->mirror)
+        reply_error(reply,
+                    "BADPOLICY keyspace 'default' has MIRROR yes; finish the import "
+                    "before you use ADOPT");
+    else if (m->reshard.phase != RESHARD_IDLE)
+        reply_errorf(reply, error_row(ERROR_RESHARDING)->text, m->planned.name.at);
+    else if (source->state != KEYSPACE_ACTIVE)
+        reply_errorf(reply, "ERR keyspace '%s' is still being created; try again",
+                     source->name.at);
+    else if (!place_has_home(m, p))
+        reply_errorf(reply,
+                     "BADPOLICY the home region '%s' has no active server for the new "
+                     "shards; start one, or change REGIONS",
+                     p->regions[0].name);
+    else
+        return true;
+    return false;
+}
+
+/* Stores `record` with a new staging keyspace and new destinations. `next_keyspace` is the
+ * first unused keyspace id. */
+static void begin_attempt(const struct meta *m, const struct meta_judge *judge,
+                          uint32_t next_keyspace, struct reshard_record *record,
+                          struct meta_change *out)
+{
+    struct meta_reshard *r = &record->reshard;
+    struct meta_cluster cluster = m->cluster;
+
+    r->phase = RESHARD_COPYING;
+    r->attempt++;
+    r->staging = next_keyspace;
+    r->destinations = (struct group_range){{cluster.next_group},
+                                           record->planned.policy.shards};
+    check(next_keyspace < UINT32_MAX &&
+          cluster.next_group < UINT32_MAX - r->destinations.n);
+    cluster.next_keyspace = next_keyspace + 1;
+    cluster.next_group += r->destinations.n;
+    record_put_cluster(out->effects, &cluster, false);
+    reshard_record_put(out->effects, m, record);
+    const struct meta_keyspace staging = reshard_record_staging(record);
+    keyspace_shards_create(m, judge, &staging, out);
+}
+
+void meta_reshard_begin(const struct meta *m, const struct meta_judge *judge,
+                        enum reshard_kind kind, const struct meta_keyspace *planned,
+                        struct meta_change *out, struct reply *reply)
+{
+    struct reshard_record record = {.planned = *planned};
+    struct group_id sources[POLICY_SHARDS_MAX];
+    uint32_t next_keyspace = m->cluster.next_keyspace, n = 0;
+    const struct meta_keyspace *source = meta_keyspace(
+        m, kind == RESHARD_ADOPT ? KEYSPACE_DEFAULT : planned->id);
+    const struct meta_shard *shard;
+
+    if (kind == RESHARD_ADOPT) {
+        record.planned.id = next_keyspace++;
+        record.planned.state = KEYSPACE_CREATING;
+    }
+    if (!may_begin(m, source, &record.planned, reply)) return;
+    while (n < POLICY_SHARDS_MAX && (shard = meta_shard_of(m, source->id, n)) != NULL)
+        sources[n++] = shard->group;
+    record.reshard = (struct meta_reshard){.id = next_keyspace,
+                                           .kind = kind,
+                                           .round = m->reshard.round,
+                                           .sources = {sources, n}};
+    begin_attempt(m, judge, next_keyspace, &record, out);
+    reply_int(reply, (int64_t)((uint64_t)record.reshard.id << RESHARD_REPLY_SHIFT |
+                               record.planned.id));
+}
+
+/* ---- rounds, restarts and cancellation ---- */
+
+void meta_reshard_seal(const struct meta *m, struct meta_change *out)
+{
+    struct reshard_record record = reshard_record_of(m);
+
+    check(m->reshard.phase == RESHARD_COPYING);
+    record.reshard.phase = RESHARD_SEALING;
+    record.reshard.round++;
+    reshard_record_put(out->effects, m, &record);
+}
+
+void meta_reshard_abandon(const struct meta *m, struct meta_change *out)
+{
+    struct reshard_record record = reshard_record_of(m);
+
+    check(m->reshard.phase == RESHARD_SEALING);
+    record.reshard.phase = RESHARD_COPYING;
+    reshard_record_put(out->effects, m, &record);
+}
+
+static void drop_staged_shards(const struct meta *m, struct meta_change *out)
+{
+    if (m->staging.id != 0) keyspace_shards_clear(m, m->staging.id, out);
+}
+
+static struct reshard_record cancelled_record(const struct meta *m,
+                                              enum reshard_failure cause)
+{
+    struct reshard_record record = reshard_record_of(m);
+
+    check(meta_reshard_is_copying(m));
+    record.reshard.phase = RESHARD_IDLE;
+    record.reshard.failure = cause;
+    record.reshard.cancelled = true;
+    return record;
+}
+
+void meta_reshard_cancel(const struct meta *m, enum reshard_failure cause,
+                         struct meta_change *out)
+{
+    const struct reshard_record record = cancelled_record(m, cause);
+
+    drop_staged_shards(m, out);
+    reshard_record_put(out->effects, m, &record);
+}
+
+void meta_reshard_restart(const struct meta *m, const struct meta_judge *judge,
+                          enum reshard_failure cause, struct meta_change *out)
+{
+    struct reshard_record record = reshard_record_of(m);
+
+    check(meta_reshard_is_copying(m));
+    if (m->reshard.attempt >= RESHARD_ATTEMPTS_MAX ||
+        !place_has_home(m, &m->planned.policy)) {
+        meta_reshard_cancel(m, cause, out);
+        return;
+    }
+    record.reshard.failure = cause;
+    drop_staged_shards(m, out);
+    begin_attempt(m, judge, m->cluster.next_keyspace, &record, out);
+}
+
+void meta_reshard_recover(const struct meta *m, struct meta_change *out)
+{
+    if (m->cluster.feature < META_FEATURE_RESHARD) return;
+
+    struct reshard_record record = reshard_record_of(m);
+    if (meta_reshard_is_copying(m)) {
+        record = cancelled_record(m, RESHARD_FAILURE_RECOVER);
+        drop_staged_shards(m, out);
+    }
+    record.reshard.round += RECOVER_SKIPPED_ROUNDS;
+    reshard_record_put(out->effects, m, &record);
+}
+
+/* ---- the cutover ---- */
+
+static bool has_destinations(const struct meta *m, const struct meta_cutover *c)
+{
+    for (uint32_t i = 0; i < c->destinations.n; i++)
+        if (meta_shard(m, (struct group_id){c->destinations.first.v + i}) != NULL)
+            return true;
+    return false;
+}
+
+/* Adds the running resharding to the history. Of the cutovers whose destinations are gone,
+ * only the newest RESHARD_HISTORY_MAX stay. */
+static void extend_history(const struct meta *m, struct meta_change *out)
+{
+    const struct meta_reshard *r = &m->reshard;
+    uint32_t n_unused = 0;
+
+    for (uint32_t i = m->n_cutovers; i > 0; i--)
+        if (!has_destinations(m, &m->cutovers[i - 1]) && ++n_unused > RESHARD_HISTORY_MAX)
+            reshard_cutover_clear(out->effects, &m->cutovers[i - 1]);
+    reshard_cutover_put(out->effects,
+                        &(struct meta_cutover){r->kind, r->keyspace, r->sources,
+                                               r->destinations, r->round});
+}
+
+/* Moves the sources into the staging keyspace. */
+static void stage_sources(const struct meta *m, struct meta_change *out)
+{
+    const struct meta_shard *shard;
+
+    for (uint32_t i = 0; (shard = meta_shard_of(m, m->reshard.source, i)) != NULL; i++) {
+        struct meta_shard next = *shard;
+        next.keyspace = m->reshard.staging;
+        record_put_shard(out->effects, &next, false);
+    }
+}
+
+void meta_reshard_cut_over(const struct meta *m, const struct meta_judge *judge,
+                           struct meta_change *out)
+{
+    const struct meta_keyspace *source = meta_keyspace(m, m->reshard.source);
+    const bool adopts = m->reshard.kind == RESHARD_ADOPT;
+    struct reshard_record record = reshard_record_of(m);
+
+    check(m->reshard.phase == RESHARD_SEALING && !meta_has_unborn(m, m->staging.id));
+    record.reshard.phase = RESHARD_CLEANING;
+    record.planned.state = KEYSPACE_ACTIVE;
+    record.former = source->policy;
+    if (!adopts) {
+        /* SWAPDB may have changed the number since the resharding began. */
+        record.planned.policy.database = source->policy.database;
+        stage_sources(m, out);
+    }
+    extend_history(m, out);
+    keyspace_shards_transfer(m, judge, &m->staging, &record.planned, out);
+    record_put_keyspace(out->effects, &record.planned, adopts);
+    reshard_record_put(out->effects, m, &record);
+}
+
+void meta_reshard_finish(const struct meta *m, struct meta_change *out)
+{
+    struct reshard_record record = reshard_record_of(m);
+
+    check(m->reshard.phase == RESHARD_CLEANING);
+    record.reshard.phase = RESHARD_IDLE;
+    drop_staged_shards(m, out);
+    reshard_record_put(out->effects, m, &record);
+}

@@ -1,0 +1,58 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The changes of the cluster metadata that make up a resharding. Each function appends the
+ * updates of one log entry to `out`. reshard_record.h shows the phases, and
+ * controller/reshard/leader.c decides when each change happens. */
+#pragma once
+
+#include "meta/meta.h"
+
+enum {
+    /* A resharding that needs more attempts than this is cancelled. */
+    RESHARD_ATTEMPTS_MAX = 32,
+    /* The number of cutovers that the history keeps although their destinations are gone. */
+    RESHARD_HISTORY_MAX = 256,
+    /* The meta leader replies to a command that starts a resharding with the keyspace id
+     * plus meta_reshard.id, shifted left by this number of bits. */
+    RESHARD_REPLY_SHIFT = 32,
+};
+
+/* ---- commands ---- */
+/* Returns the new keyspace of the running ADOPT if it has this name and has not reached
+ * its cutover. Otherwise returns NULL. */
+const struct meta_keyspace *meta_reshard_adopting(const struct meta *m,
+                                                  struct bytes name);
+/* Writes a TRYAGAIN error and returns true if a running resharding forbids changes to the
+ * keyspace. */
+bool meta_reshard_forbids(const struct meta *m, uint32_t keyspace, struct reply *reply);
+/* Starts a resharding whose cutover stores the keyspace record `planned`. For
+ * RESHARD_ADOPT, this function chooses the keyspace's id. Replies as RESHARD_REPLY_SHIFT
+ * describes, or writes only an error reply. The caller must check the cluster's limits on
+ * keyspaces and shards. */
+void meta_reshard_begin(const struct meta *m, const struct meta_judge *judge,
+                        enum reshard_kind kind, const struct meta_keyspace *planned,
+                        struct meta_change *out, struct reply *reply);
+
+/* ---- before the cutover ---- */
+/* Starts the next round. */
+void meta_reshard_seal(const struct meta *m, struct meta_change *out);
+/* Ends the running round without a cutover, which lets the sources reopen. */
+void meta_reshard_abandon(const struct meta *m, struct meta_change *out);
+/* Replaces the destinations with new, empty ones. Cancels the resharding instead if it has
+ * used all its attempts, or if its home region has no active server. */
+void meta_reshard_restart(const struct meta *m, const struct meta_judge *judge,
+                          enum reshard_failure cause, struct meta_change *out);
+/* Drops the destinations and ends the resharding. */
+void meta_reshard_cancel(const struct meta *m, enum reshard_failure cause,
+                         struct meta_change *out);
+/* Gives the destinations to the keyspace. Every source must have reported the END of the
+ * running round, and every destination must have started (meta_unborn()). */
+void meta_reshard_cut_over(const struct meta *m, const struct meta_judge *judge,
+                           struct meta_change *out);
+
+/* ---- after the cutover ---- */
+/* Drops the former sources, if there are any, and ends the resharding. */
+void meta_reshard_finish(const struct meta *m, struct meta_change *out);
+
+/* Appends the updates of `sennit recover`. These cancel a resharding that has not reached
+ * its cutover, and end every round that the lost servers may have started. */
+void meta_reshard_recover(const struct meta *m, struct meta_change *out);

@@ -1,0 +1,292 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Encodes and applies the records of resharding. See reshard_codec.h. */
+#include "meta/reshard_codec.h"
+
+#include <stdio.h>
+
+#include "meta/record.h"
+
+enum {
+    CUTOVER_KEY_MAX = 16,
+    /* The part of a keyspace's name that leaves space for "~" and a 32-bit id. */
+    STAGING_STEM_MAX = META_NAME_MAX - 11,
+};
+
+/* ---- the staging keyspace ---- */
+
+static bool has_former_sources(const struct meta_reshard *r)
+{
+    return r->phase == RESHARD_CLEANING && r->kind == RESHARD_SHARDS;
+}
+
+/* Returns the options of the destinations before the cutover. The destinations are placed
+ * as `planned` says, but commit like MODE raft and have no limit on their data. */
+static struct policy destination_policy(const struct policy *planned)
+{
+    struct policy p = policy_default(MODE_RAFT);
+
+    p.replicas = planned->replicas;
+    p.learners = planned->learners;
+    p.n_regions = planned->n_regions;
+    memcpy(p.regions, planned->regions, sizeof p.regions);
+    p.survive = planned->survive;
+    p.shards = planned->shards;
+    p.mirror = planned->mirror;
+    return p;
+}
+
+struct meta_keyspace reshard_record_staging(const struct reshard_record *record)
+{
+    const struct meta_reshard *r = &record->reshard;
+    struct meta_keyspace k = {.id = r->staging, .state = KEYSPACE_STAGING};
+    char name[META_NAME_MAX + 1];
+
+    if (has_former_sources(r))
+        k.policy = record->former;
+    else if (r->phase == RESHARD_COPYING || r->phase == RESHARD_SEALING)
+        k.policy = destination_policy(&record->planned.policy);
+    else
+        return (struct meta_keyspace){.id = 0};
+    /* No user's keyspace can have a "~" in its name. */
+    snprintf(name, sizeof name, "%.*s~%u", STAGING_STEM_MAX, record->planned.name.at,
+             k.id);
+    meta_text_set(&k.name, bytes_of_str(name));
+    return k;
+}
+
+struct reshard_record reshard_record_of(const struct meta *m)
+{
+    return (struct reshard_record){m->reshard, m->planned, m->staging.policy};
+}
+
+/* ---- writing ---- */
+
+static void put_shards(struct buf *out, struct group_list sources,
+                       struct group_range destinations)
+{
+    buf_put_u32(out, destinations.first.v);
+    buf_put_u32(out, destinations.n);
+    buf_put_u32(out, sources.n);
+    for (uint32_t i = 0; i < sources.n; i++)
+        buf_put_u32(out, sources.at[i].v);
+}
+
+static void put_keyspace(struct buf *out, const struct meta_keyspace *k)
+{
+    struct buf value = buf_new(out->mem);
+
+    record_keyspace_encode(&value, k);
+    buf_put_blob(out, buf_bytes(&value));
+    buf_free(&value);
+}
+
+void reshard_record_put(struct buf *effects, const struct meta *m,
+                        const struct reshard_record *record)
+{
+    const struct meta_reshard *r = &record->reshard;
+    struct buf v = record_value_new(effects);
+
+    buf_put_u64(&v, r->round);
+    if (r->id != 0) {
+        buf_put_u32(&v, r->id);
+        buf_put_u8(&v, (uint8_t)r->phase);
+        buf_put_u8(&v, (uint8_t)r->kind);
+        buf_put_u8(&v, (uint8_t)r->failure);
+        buf_put_u8(&v, r->cancelled);
+        buf_put_u32(&v, r->staging);
+        buf_put_u32(&v, r->attempt);
+        put_shards(&v, r->sources, r->destinations);
+        put_keyspace(&v, &record->planned);
+    }
+    if (has_former_sources(r)) {
+        struct meta_keyspace former = record->planned;
+        former.policy = record->former;
+        put_keyspace(&v, &former);
+    }
+    record_put(effects, BYTES_OF("r"), &v, m->reshard.id == 0 && m->reshard.round == 0);
+}
+
+static struct bytes cutover_key(char key[CUTOVER_KEY_MAX], const struct meta_cutover *c)
+{
+    snprintf(key, CUTOVER_KEY_MAX, "h/%u", c->destinations.first.v);
+    return bytes_of_str(key);
+}
+
+void reshard_cutover_put(struct buf *effects, const struct meta_cutover *cutover)
+{
+    struct buf v = record_value_new(effects);
+    char key[CUTOVER_KEY_MAX];
+
+    buf_put_u8(&v, (uint8_t)cutover->kind);
+    buf_put_u32(&v, cutover->keyspace);
+    buf_put_u64(&v, cutover->round);
+    put_shards(&v, cutover->sources, cutover->destinations);
+    record_put(effects, cutover_key(key, cutover), &v, true);
+}
+
+void reshard_cutover_clear(struct buf *effects, const struct meta_cutover *cutover)
+{
+    char key[CUTOVER_KEY_MAX];
+
+    effect_encode(effects, &(struct effect){.kind = EFFECT_CLEAR,
+                                            .key = cutover_key(key, cutover)});
+}
+
+/* ---- reading ---- */
+
+static void list_free(struct meta *m, struct group_list list)
+{
+    mem_free(m->mem, (void *)(uintptr_t)list.at, list.n * sizeof *list.at);
+}
+
+/* Reads a byte whose value must be at least `least` and below `end`. */
+static bool get_enum(struct cursor *in, uint8_t least, uint8_t end, uint8_t *out)
+{
+    return get_u8(in, out) && *out >= least && *out < end;
+}
+
+static bool is_shard_count(uint32_t n)
+{
+    return n >= 1 && n <= POLICY_SHARDS_MAX;
+}
+
+/* Reads the output of put_shards(). On success, the caller must free `sources`. */
+static bool get_shards(struct meta *m, struct cursor *in, struct group_list *sources,
+                       struct group_range *destinations)
+{
+    uint32_t n;
+
+    if (!get_u32(in, &destinations->first.v) || !get_u32(in, &destinations->n) ||
+        !get_u32(in, &n))
+        return false;
+    if (!is_shard_count(destinations->n) || !is_shard_count(n) ||
+        destinations->first.v == META_GROUP || cursor_left(in) < n * sizeof(uint32_t))
+        return false;
+    struct group_id *ids = mem_alloc(m->mem, n * sizeof *ids);
+    for (uint32_t i = 0; i < n; i++)
+        check(get_u32(in, &ids[i].v));
+    *sources = (struct group_list){ids, n};
+    return true;
+}
+
+static bool get_keyspace(struct cursor *in, struct meta_keyspace *out)
+{
+    struct bytes value;
+
+    if (!get_blob(in, &value) || !record_keyspace_decode(value, out)) return false;
+    /* The script points into `value`. Only MODE multi has a script. */
+    out->policy.script = (struct bytes){NULL, 0};
+    return out->policy.mode == MODE_RAFT || out->policy.mode == MODE_PRIMARY;
+}
+
+/* Reads the fields after the round. The caller must free out->reshard.sources. */
+static bool get_resharding(struct meta *m, struct cursor *in, struct reshard_record *out)
+{
+    struct meta_reshard *r = &out->reshard;
+    struct meta_keyspace former;
+    uint8_t phase, kind, failure, cancelled;
+
+    if (!get_u32(in, &r->id) || r->id == 0 ||
+        !get_enum(in, 0, RESHARD_PHASE_END, &phase) ||
+        !get_enum(in, 1, RESHARD_KIND_END, &kind) ||
+        !get_enum(in, 0, RESHARD_FAILURE_END, &failure) ||
+        !get_enum(in, 0, 2, &cancelled))
+        return false;
+    if (!get_u32(in, &r->staging) || r->staging < r->id || !get_u32(in, &r->attempt) ||
+        !get_shards(m, in, &r->sources, &r->destinations) ||
+        !get_keyspace(in, &out->planned))
+        return false;
+    r->phase = (enum reshard_phase)phase;
+    r->kind = (enum reshard_kind)kind;
+    r->failure = (enum reshard_failure)failure;
+    r->cancelled = cancelled == 1;
+    r->keyspace = out->planned.id;
+    r->source = r->kind == RESHARD_ADOPT ? KEYSPACE_DEFAULT : r->keyspace;
+    if (!has_former_sources(r)) return true;
+    if (!get_keyspace(in, &former)) return false;
+    out->former = former.policy;
+    return true;
+}
+
+bool reshard_record_apply(struct meta *m, struct bytes value)
+{
+    struct cursor in = cursor_of(value);
+    struct reshard_record record = {.reshard.id = 0};
+
+    if (!record_get_version(&in) || !get_u64(&in, &record.reshard.round)) return false;
+    if ((cursor_left(&in) > 0 && !get_resharding(m, &in, &record)) ||
+        cursor_left(&in) > 0) {
+        list_free(m, record.reshard.sources);
+        return false;
+    }
+    list_free(m, m->reshard.sources);
+    m->reshard = record.reshard;
+    m->planned = record.planned;
+    m->staging = reshard_record_staging(&record);
+    return true;
+}
+
+/* Returns the index of a cutover in the history, or the index at which to insert it. */
+static uint32_t cutover_index(const struct meta *m, uint32_t first_destination)
+{
+    uint32_t at = m->n_cutovers;
+
+    while (at > 0 && m->cutovers[at - 1].destinations.first.v >= first_destination)
+        at--;
+    return at;
+}
+
+static void resize_history(struct meta *m, uint32_t n)
+{
+    const size_t size = sizeof *m->cutovers;
+
+    if (n == 0) mem_free(m->mem, m->cutovers, m->n_cutovers * size);
+    m->cutovers = n == 0
+                      ? NULL
+                      : mem_resize(m->mem, m->cutovers, m->n_cutovers * size, n * size);
+    m->n_cutovers = n;
+}
+
+void reshard_cutover_remove(struct meta *m, uint32_t first_destination)
+{
+    const uint32_t at = cutover_index(m, first_destination);
+
+    if (at == m->n_cutovers || m->cutovers[at].destinations.first.v != first_destination)
+        return;
+    list_free(m, m->cutovers[at].sources);
+    memmove(&m->cutovers[at], &m->cutovers[at + 1],
+            (m->n_cutovers - at - 1) * sizeof *m->cutovers);
+    resize_history(m, m->n_cutovers - 1);
+}
+
+bool reshard_cutover_apply(struct meta *m, uint32_t first_destination, struct bytes value)
+{
+    struct cursor in = cursor_of(value);
+    struct meta_cutover c;
+    uint8_t kind;
+
+    if (!record_get_version(&in) || !get_enum(&in, 1, RESHARD_KIND_END, &kind) ||
+        !get_u32(&in, &c.keyspace) || !get_u64(&in, &c.round) ||
+        !get_shards(m, &in, &c.sources, &c.destinations))
+        return false;
+    if (cursor_left(&in) > 0 || c.destinations.first.v != first_destination) {
+        list_free(m, c.sources);
+        return false;
+    }
+    c.kind = (enum reshard_kind)kind;
+    reshard_cutover_remove(m, first_destination);
+    const uint32_t at = cutover_index(m, first_destination);
+    resize_history(m, m->n_cutovers + 1);
+    memmove(&m->cutovers[at + 1], &m->cutovers[at],
+            (m->n_cutovers - at - 1) * sizeof *m->cutovers);
+    m->cutovers[at] = c;
+    return true;
+}
+
+void reshard_records_free(struct meta *m)
+{
+    for (uint32_t i = 0; i < m->n_cutovers; i++)
+        list_free(m, m->cutovers[i].sources);
+    resize_history(m, 0);
+    list_free(m, m->reshard.sources);
+}

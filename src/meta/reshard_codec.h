@@ -1,0 +1,37 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Writes and applies the two records of resharding: "r" and "h/<first destination>".
+ * docs/internals/disk-format.md describes the bytes. */
+#pragma once
+
+#include "meta/meta.h"
+
+/* The contents of the record "r". */
+struct reshard_record {
+    struct meta_reshard reshard;
+    struct meta_keyspace planned;
+    /* The options of the staging keyspace after the cutover of ALTER ... SHARDS, which are
+     * the former options of the sources. All other staging keyspaces follow from
+     * `planned`. */
+    struct policy former;
+};
+
+/* Returns the record that `m` was built from. The result points into `m`. */
+struct reshard_record reshard_record_of(const struct meta *m);
+/* Returns the staging keyspace that a record describes. Its id is 0 if there is none. */
+struct meta_keyspace reshard_record_staging(const struct reshard_record *record);
+
+/* Each of these functions appends one update of the metadata `m` to `effects`. */
+void reshard_record_put(struct buf *effects, const struct meta *m,
+                        const struct reshard_record *record);
+void reshard_cutover_put(struct buf *effects, const struct meta_cutover *cutover);
+void reshard_cutover_clear(struct buf *effects, const struct meta_cutover *cutover);
+
+/* Each of these functions applies a stored value to `m`. A function returns false and
+ * changes nothing if the value is malformed. */
+MUST_USE bool reshard_record_apply(struct meta *m, struct bytes value);
+MUST_USE bool reshard_cutover_apply(struct meta *m, uint32_t first_destination,
+                                    struct bytes value);
+/* Removes a cutover from the history in `m`, if it is there. */
+void reshard_cutover_remove(struct meta *m, uint32_t first_destination);
+/* Frees the memory that the records of resharding use in `m`. */
+void reshard_records_free(struct meta *m);

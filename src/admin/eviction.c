@@ -2,6 +2,7 @@
 /* Sums the usage of a keyspace, and adds it to KEYSPACE INFO. See eviction.h. */
 #include "admin/eviction.h"
 
+#include "controller/reshard/control.h"
 #include "meta/record.h"
 #include "route/task.h"
 
@@ -56,29 +57,18 @@ static void reply_info(struct server *s, const struct gather *g, struct reply *r
 {
     enum { USAGE_PAIRS = 3 };
     const struct meta_keyspace *k = meta_keyspace(&s->meta, g->keyspace);
-    struct buf options = buf_new(s->mem);
-    int64_t n = 0;
 
     if (k == NULL) {
         reply_error(r, "NOKEYSPACE the keyspace has been dropped; see KEYSPACE LIST");
         return;
     }
-    const struct bytes args[] = {BYTES_OF("KEYSPACE"), BYTES_OF("INFO"),
-                                 meta_text_bytes(&k->name)};
     const struct keyspace_usage u = keyspace_usage_of(s, g, k->id);
-    /* The elements of this reply are the same in RESP2 and RESP3. */
-    meta_command(&s->meta, NULL, args, 3, NULL, &(struct reply){&options, 2});
-    struct cursor in = cursor_of(buf_bytes(&options));
-    const bool is_map = reply_read_head(&in, '*', &n);
-    check(is_map);
-    reply_map(r, (uint64_t)n / 2 + USAGE_PAIRS);
-    buf_put(r->out, in.at, cursor_left(&in));
+    keyspace_info_reply(s, meta_text_bytes(&k->name), USAGE_PAIRS, r);
     reply_pair_int(r, "data_size", u.is_known ? (int64_t)u.data_bytes : -1);
     reply_pair_int(r, "data_limit",
                    u.is_known || k->policy.maxmemory_bytes > 0 ? (int64_t)u.limit_bytes
                                                                : -1);
     reply_pair_uint(r, "evicted_keys", u.evicted);
-    buf_free(&options);
 }
 
 bool keyspace_info_with_usage(struct server *s, struct client_ctx *c, struct bytes name)

@@ -13,6 +13,7 @@
 #include "client/auth.h"
 #include "client/multi.h"
 #include "client/permission.h"
+#include "controller/reshard/control.h"
 #include "route/publish.h"
 
 static void wrong_arity(struct server *s, struct client *c, const struct command *command)
@@ -50,7 +51,10 @@ static void keyspace_read(struct server *s, struct client *c, const struct bytes
     struct meta_change change = {&effects};
     struct reply r = pending_reply_now(&c->client_ctx);
 
-    meta_command(&s->meta, NULL, args, n_args, &change, &r);
+    if (bytes_equal_nocase(args[1], "info"))
+        keyspace_info_reply(s, args[2], 0, &r);
+    else
+        meta_command(&s->meta, NULL, args, n_args, &change, &r);
     pending_reply_now_done(s, &c->client_ctx);
     check(effects.len == 0);
     buf_free(&effects);

@@ -4,6 +4,7 @@
 
 #include "controller/bootstrap.h"
 #include "controller/integrity.h"
+#include "controller/reshard/control.h"
 
 void controller_begin(struct server *s)
 {
@@ -24,6 +25,9 @@ void controller_group_free(struct server *s, struct group_state *gs)
 void controller_free(struct server *s)
 {
     closings_free(s);
+    reshard_reporter_free(s);
+    reshard_leader_free(s);
+    reshard_cleanups_free(s);
     bootstrap_free(s);
     buf_free(&s->controller->absences);
     mem_free(s->mem, s->controller, sizeof *s->controller);

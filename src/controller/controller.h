@@ -205,7 +205,7 @@ void admit_join(struct server *s, struct conn_id way, struct incarnation incarna
                 const struct join *j);
 
 /* ---- keyspace.c ---- */
-/* Runs KEYSPACE CREATE, ALTER or DROP for a client, and replies when the change is
+/* Runs KEYSPACE CREATE, ALTER, CANCEL or DROP for a client, and replies when the change is
  * complete. */
 void keyspace_change(struct server *s, struct client_ctx *c,
                      const struct command *command, const struct bytes *args,
@@ -231,6 +231,11 @@ void closings_report(struct server *s, struct server_id from,
  * that they no longer accept its keys. Returns true if effects were written to
  * `change`. */
 bool closings_settle(struct server *s, struct meta_change *change);
+/* Returns whether enough members of the shard are alive to acknowledge a write: a
+ * majority of the voters, and as many followers as ACK requires. With a single voter, the
+ * learners count as followers. */
+bool closings_can_commit(const struct server *s, const struct policy *policy,
+                         const struct meta_shard *shard);
 /* Frees all state of keyspace_close.c. */
 void closings_free(struct server *s);
 

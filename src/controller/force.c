@@ -17,6 +17,8 @@
 #include <stdio.h>
 
 #include "controller/controller.h"
+#include "meta/reshard.h"
+#include "meta/reshard_change.h"
 
 enum { REPORTS_WAIT_MS = 3000, WAIT_TIMEOUTS = 4 };
 
@@ -141,8 +143,9 @@ void force_report(struct server *s, struct server_id from,
 void force_evaluate(struct server *s, const struct meta_command *o,
                     struct meta_change *change, struct reply *reply)
 {
+    const struct meta_judge judge = reconcile_judge(s);
+
     if (o->kind == META_COMMAND_HOME) {
-        const struct meta_judge judge = reconcile_judge(s);
         meta_move_home(&s->meta, &judge, o->keyspace, o->region, o->force != 0, change,
                        reply);
         return;
@@ -150,6 +153,11 @@ void force_evaluate(struct server *s, const struct meta_command *o,
     if (o->kind == META_COMMAND_FORCE
             ? meta_force(&s->meta, o->keyspace, o->server, change)
             : meta_move_voter(&s->meta, o->keyspace, o->server, change)) {
+        /* A forced leader may lack the seal, or writes that the destinations have. The
+         * restart is in the same log entry, so that no cutover can come between. */
+        if (o->kind == META_COMMAND_FORCE && meta_reshard_is_copying(&s->meta) &&
+            s->meta.reshard.source == o->keyspace)
+            meta_reshard_restart(&s->meta, &judge, RESHARD_FAILURE_FORCE, change);
         reply_ok(reply);
         return;
     }

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Runs KEYSPACE CREATE, ALTER, DROP and SWAPDB on the server that the client is connected
+/* Runs KEYSPACE CREATE, ALTER, CANCEL, DROP and SWAPDB on the server that the client is connected
  * to.
  *
  * The meta leader only starts a CREATE or DROP, and replies with the keyspace id. The
@@ -10,9 +10,14 @@
  * ALTER also waits for the other servers to apply the change, because each server
  * enforces READ and MAXLAG from its own copy. A refused CREATE is visible in the metadata
  * only for an instant, so the latest refusals are remembered in case the meta leader's
- * reply arrives later. */
+ * reply arrives later.
+ *
+ * A command that starts a resharding first waits for that resharding to end, so that the
+ * client can start the next one. */
 #include "controller/controller.h"
 #include "controller/propagation.h"
+#include "meta/reshard.h"
+#include "meta/reshard_change.h"
 #include "meta/survival.h"
 
 enum {
@@ -32,7 +37,9 @@ struct change {
     /* Log index of the keyspace command in the meta shard. Until this server has applied
      * that index, its metadata cannot show whether the change is complete. */
     struct log_index begun;
-    enum { CREATE = 1, ALTER, DROP, SWAP } kind;
+    enum { CREATE = 1, ALTER, DROP, SWAP, CANCEL } kind;
+    /* The id of the resharding that the command started, until it has ended. Else 0. */
+    uint32_t resharding;
     bool has_regions; /* The command has the REGIONS option. */
     /* Waits for the other servers to apply the completed change. */
     struct propagation propagation;
@@ -111,8 +118,30 @@ static bool has_ended(struct server *s, struct change *w, const struct meta_keys
         if (w->has_regions && meta_region_misplaced(&s->meta, k) > 0) return false;
         return all_settled(s, w->keyspace) && all_have_heard(s, w);
     case DROP: return k == NULL;
+    case CANCEL:
     case SWAP: return all_have_heard(s, w);
     }
+    return true;
+}
+
+/* Writes an error reply and returns true if the command's resharding has been cancelled, or
+ * if its result is no longer known. */
+static bool has_resharding_failed(const struct server *s, const struct change *w,
+                                  struct reply *reply)
+{
+    const struct meta_reshard *r = &s->meta.reshard;
+
+    if (r->id != w->resharding)
+        reply_error(reply,
+                    "UNCERTAIN the resharding has ended and another one has begun; "
+                    "KEYSPACE INFO shows the result");
+    else if (r->cancelled)
+        reply_errorf(reply,
+                     "%s the resharding was cancelled, because %s; no keys were moved",
+                     r->failure == RESHARD_FAILURE_NO_SPACE ? "FULL" : "ERR",
+                     reshard_failure_text(r->failure));
+    else
+        return false;
     return true;
 }
 
@@ -127,11 +156,19 @@ static bool change_step(struct server *s, struct task *t)
     if (w->keyspace == 0) {
         if (!reply_read_int(t->last.bytes, &id) || id <= 0) return task_pass(t);
         w->keyspace = (uint32_t)id;
+        w->resharding = (uint32_t)((uint64_t)id >> RESHARD_REPLY_SHIFT);
         w->begun = t->last.index;
         t->deadline.ns = s->now.ns + WAIT_TIMEOUTS * server_request_timeout_ns(s);
     }
     const struct meta_keyspace *k = meta_keyspace(&s->meta, w->keyspace);
-    if (reconcile_known(s).v < w->begun.v || !has_ended(s, w, k)) return false;
+    if (reconcile_known(s).v < w->begun.v) return false;
+    if (w->resharding != 0) {
+        if (s->meta.reshard.id < w->resharding) return false;
+        if (has_resharding_failed(s, w, &reply)) return true;
+        if (s->meta.reshard.phase != RESHARD_IDLE) return false;
+        w->resharding = 0;
+    }
+    if (!has_ended(s, w, k)) return false;
     if (w->kind == CREATE)
         created(s, w, k, &reply);
     else
@@ -141,12 +178,15 @@ static bool change_step(struct server *s, struct task *t)
 
 static void change_too_late(struct server *s, struct task *t)
 {
+    const struct change *w = (const struct change *)(void *)t;
     struct reply reply = {&t->answer->bytes, 2};
 
     (void)s;
     reply_error(
         &reply,
-        ((struct change *)(void *)t)->kind == ALTER
+        w->resharding != 0 ? "UNCERTAIN the resharding has not finished yet; it "
+                             "continues, and KEYSPACE INFO shows its progress"
+        : w->kind == ALTER
             ? "UNCERTAIN the change is committed but not yet in effect in every shard; "
               "it continues, and the stricter rules apply until it completes; if a "
               "shard's voters are permanently lost, use FAILOVER ... FORCE"
@@ -184,9 +224,10 @@ void keyspace_change(struct server *s, struct client_ctx *c,
 {
     struct change *w = task_new(s, c, &change_kind);
 
-    w->kind = command->id == COMMAND_KEYSPACE_CREATE ? CREATE
-              : command->id == COMMAND_KEYSPACE_DROP ? DROP
-                                                     : ALTER;
+    w->kind = command->id == COMMAND_KEYSPACE_CREATE   ? CREATE
+              : command->id == COMMAND_KEYSPACE_DROP   ? DROP
+              : command->id == COMMAND_KEYSPACE_CANCEL ? CANCEL
+                                                       : ALTER;
     for (uint32_t i = 3; i < n_args; i += 2)
         w->has_regions |= bytes_equal_nocase(args[i], "regions");
     task_call(s, &w->task, request_to_meta(s, c->resp, args, n_args));

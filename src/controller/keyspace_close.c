@@ -396,10 +396,7 @@ static uint32_t alive(const struct server *s, const struct server_id *ids, uint3
     return there;
 }
 
-/* Returns whether enough members of the shard are alive to acknowledge a write: a
- * majority of the voters, and as many followers as ACK requires. With a single voter, the
- * learners count as followers. */
-static bool takes_writes(const struct server *s, const struct policy *policy,
+bool closings_can_commit(const struct server *s, const struct policy *policy,
                          const struct meta_shard *shard)
 {
     const bool alone = shard->n_voters == 1;
@@ -445,7 +442,7 @@ static bool is_closed(void *ctx, const struct meta_keyspace *k,
     const struct closing_report *r = report_of(t, shard->group, (struct server_id){0});
     if (r != NULL) *keys = r->keys;
     if (r != NULL) return true;
-    return k->state == KEYSPACE_DROPPING && !takes_writes(s, &k->policy, shard) &&
+    return k->state == KEYSPACE_DROPPING && !closings_can_commit(s, &k->policy, shard) &&
            !patient;
 }
 

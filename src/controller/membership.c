@@ -5,6 +5,7 @@
 #include "controller/controller.h"
 #include "controller/integrity.h"
 #include "meta/region_option.h"
+#include "meta/reshard.h"
 #include "peer/clocks.h"
 
 enum {
@@ -202,6 +203,10 @@ static struct server_id better_lead(const struct server *s, const struct group_s
     if (target == NULL || (target->lead.v == self.v && !clocks_off(s, self))) return none;
     const struct raft_info info = shard_status(gs->shard);
     if (info.joint || info.transferring) return none;
+    /* A new leader of a source would restart the resharding. */
+    if (meta_reshard_role(&s->meta, gs->group) == RESHARD_ROLE_SOURCE &&
+        !clocks_off(s, self))
+        return none;
     if (can_lead(s, gs, &info, target->lead)) return target->lead;
     for (uint32_t i = 0; i < info.config.n_voters && clocks_off(s, self); i++)
         if (can_lead(s, gs, &info, info.config.voters[i])) return info.config.voters[i];

@@ -2,6 +2,7 @@
 /* The work of the meta leader: it plans changes of the cluster metadata, and evaluates the
  * changes that clients and other servers request. */
 #include "controller/controller.h"
+#include "controller/reshard/control.h"
 #include "controller/users.h"
 #include "meta/default_eviction.h"
 #include "meta/functions.h"
@@ -49,6 +50,7 @@ void meta_leader_plan(struct server *s)
     struct group_state *gs = server_group_state_find(s, (struct group_id){META_GROUP});
     if (gs == NULL || gs->shard == NULL || !shard_leads(gs->shard)) {
         s->controller->plans_since.ns = 0;
+        reshard_leader_free(s);
         return;
     }
     if (s->controller->plans_since.ns == 0) s->controller->plans_since = s->now;
@@ -61,6 +63,7 @@ void meta_leader_plan(struct server *s)
     if (!s->meta.founded)
         found_cluster(s, &change);
     else if (!closings_settle(s, &change) && !force_plan(s, &change) &&
+             !reshard_leader_plan(s, &change) &&
              !meta_finish_forming(&s->meta, &judge, &change) &&
              !meta_returned(&s->meta, &judge, &change) &&
              !meta_raise(&s->meta, feature_level_of, s, &change))
@@ -193,7 +196,9 @@ void meta_leader_evaluate(struct server *s, struct server_id from,
         for (uint32_t i = 0; i < o.n_rows; i++)
             force_report(s, o.server, &o.rows[i]);
         break;
-    case META_COMMAND_RESHARD_REPORT: break;
+    case META_COMMAND_RESHARD_REPORT:
+        reshard_leader_receive(s, o.reports, change, reply);
+        return;
     case META_COMMAND_KIND_END: check(false);
     }
     reply_ok(reply);

@@ -8,6 +8,7 @@
  * All of them act only on committed metadata. */
 #include "controller/controller.h"
 #include "controller/mutant_settings.h"
+#include "controller/reshard/control.h"
 #include "controller/users.h"
 #include "meta/functions.h"
 #include "meta/users.h"
@@ -30,13 +31,21 @@ void reconcile_refuse_newer(struct server *s)
                 s->config.feature);
 }
 
-void reconcile_effect(void *ctx, const struct effect *e)
+static void apply_effect(struct server *s, const struct effect *e)
 {
-    struct server *s = ctx;
     if (users_apply_effect(s, e)) return;
     if (!meta_apply(&s->meta, e) || !meta_function_apply(s->scripts, e))
         reconcile_refuse_newer(s);
     keyspaces_note(s, e);
+}
+
+void reconcile_effect(void *ctx, const struct effect *e)
+{
+    struct server *s = ctx;
+    const struct meta_reshard before = s->meta.reshard;
+
+    apply_effect(s, e);
+    if (s->phase == PHASE_RUNNING) reshard_log_step(s, &before);
 }
 
 void reconcile_reset(void *ctx)
@@ -78,7 +87,7 @@ void reconcile_rebuild(struct server *s)
     while (store_walk(store, from, skip, &at, &key, &item)) {
         const struct effect e = {
             .kind = EFFECT_PUT, .type = item.type, .key = key, .value = item.value};
-        reconcile_effect(s, &e);
+        apply_effect(s, &e);
         skip = at.v == from.v ? skip + 1 : 1;
         from = at;
     }

@@ -16,6 +16,7 @@
 #include "context/out_of_space.h"
 #include "context/users.h"
 #include "controller/integrity.h"
+#include "controller/reshard/control.h"
 #include "peer/clock.h"
 #include "peer/clocks.h"
 #include "peer/idle_heartbeat.h"
@@ -847,6 +848,8 @@ void server_end_iteration(struct server *s, struct server_actions *out)
         reconcile_follow(s);
         start_follow_level(s);
         if (s->removed) retire_all(s);
+        more = reshard_cleanups_on_iteration(s) || more;
+        reshard_reports_on_iteration(s);
         more = closings_on_iteration(s) || s->n_dirty > 0 || more;
         checkpoints_on_iteration(s);
         sweep_on_iteration(s);
@@ -918,7 +921,7 @@ bool server_unsettled(const struct server *s)
 {
     for (uint32_t i = 0; i < s->meta.n_keyspaces; i++)
         if (meta_closes(s->meta.keyspaces[i]) != 0) return true;
-    return false;
+    return s->meta.reshard.phase != RESHARD_IDLE;
 }
 
 void server_verify(const struct server *s)

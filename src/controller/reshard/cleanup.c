@@ -1,0 +1,140 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The work of a former source's leader after the cutover.
+ *
+ * After ALTER ... SHARDS, the source only waits until its transaction records are gone,
+ * because other shards cannot query a dropped shard.
+ *
+ * After ADOPT, the source is a shard of `default`. The source closes the prefix as for any
+ * KEYSPACE CREATE, deletes its copies of the keys, and then removes the seal. The seal hides
+ * the copies, so it must go last.
+ *
+ * Every step can be repeated, so a new leader starts from the beginning. */
+#include "controller/reshard/control.h"
+#include "meta/record.h"
+#include "meta/reshard.h"
+#include "shard/reshard/reshard.h"
+#include "shard/txn/txn.h"
+
+enum { LOOK_MS = 100 };
+
+/* The former sources that this server leads and that have not finished their cleanup. */
+struct reshard_cleanup {
+    struct buf groups; /* An array of struct group_id. */
+    uint64_t meta_version;
+    struct instant look_at;
+};
+
+static bool is_cleaning(const struct meta *m, enum reshard_kind kind)
+{
+    return m->reshard.phase == RESHARD_CLEANING && m->reshard.kind == kind;
+}
+
+/* Returns the prefix of a finished ADOPT whose old keys the shard may still have, or an
+ * empty prefix. A seal can return after the cleanup has ended, if FAILOVER ... FORCE or
+ * `sennit recover` loses the last entries of the shard's log. */
+static struct bytes adopted_prefix(struct server *s, struct group_state *gs)
+{
+    struct shard_seal seal;
+
+    if (!shard_reshard_seal(gs->shard, &seal))
+        return is_cleaning(&s->meta, RESHARD_ADOPT) ? meta_reshard_prefix(&s->meta)
+                                                    : (struct bytes){NULL, 0};
+    if (meta_reshard_round_state(&s->meta, gs->group, seal.round) !=
+        RESHARD_ROUND_CUT_OVER)
+        return (struct bytes){NULL, 0};
+    return seal.prefix;
+}
+
+/* Takes the next step of the cleanup after an ADOPT. Returns true when all is done. */
+static bool step_adopted(struct server *s, struct group_state *gs, struct bytes prefix)
+{
+    const struct meta_keyspace *k = meta_keyspace_named(&s->meta, prefix);
+    const bool keeps_copies = s->config.mutant == MUTANT_reshard_reopens_adopted;
+    struct shard_closed closed;
+
+    if (k != NULL && k->state != KEYSPACE_CREATING && !k->policy.numbered) {
+        const struct bytes name = meta_text_bytes(&k->name);
+        const bool is_closed = shard_closed(gs->shard, name, &closed) &&
+                               closed.keyspace >= k->id;
+        if (!is_closed && shard_close(gs->shard, name, k->id, CLOSING_ALL) != SHARD_TAKEN)
+            return false;
+    }
+    return (keeps_copies || shard_reshard_delete_adopted(gs->shard)) &&
+           shard_reshard_unseal(gs->shard);
+}
+
+/* Advances the cleanup of one shard. Returns true if the shard needs no further steps. Sets
+ * `*has_logged` if the step added an entry to the shard's log. */
+static bool step(struct server *s, struct group_id group, bool *has_logged)
+{
+    struct group_state *gs = server_group_state_find(s, group);
+    const struct meta_shard *record = meta_shard(&s->meta, group);
+    enum reshard_kind kind = RESHARD_SHARDS;
+    uint32_t prepared;
+
+    if (record == NULL || !group_state_leads(gs)) return true;
+    if (meta_reshard_is_staged(&s->meta, record)) {
+        if (shard_n_open(gs->shard, &prepared) > 0) return false;
+    } else {
+        const struct bytes prefix = adopted_prefix(s, gs);
+        const struct log_index last = shard_status(gs->shard).last;
+        if (prefix.len == 0) return true;
+        kind = RESHARD_ADOPT;
+        const bool is_done = step_adopted(s, gs, prefix);
+        if (shard_status(gs->shard).last.v != last.v || !is_done)
+            group_state_touch(s, gs);
+        *has_logged |= shard_status(gs->shard).last.v != last.v;
+        if (!is_done) return false;
+    }
+    if (is_cleaning(&s->meta, kind))
+        reshard_report_send(s,
+                            &(struct reshard_report){.group = group,
+                                                     .staging = s->meta.reshard.staging,
+                                                     .term = shard_term(gs->shard),
+                                                     .state = RESHARD_STATE_CLEANED});
+    return true;
+}
+
+static void list_led_shards(struct server *s, uint32_t keyspace, struct buf *groups)
+{
+    const struct meta_shard *shard;
+
+    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, keyspace, i)) != NULL; i++)
+        if (group_state_leads(server_group_state_find(s, shard->group)))
+            buf_put(groups, &shard->group, sizeof shard->group);
+}
+
+bool reshard_cleanups_on_iteration(struct server *s)
+{
+    struct reshard_cleanup *c = s->controller->reshard_cleanups;
+    bool has_logged = false;
+    size_t kept = 0;
+
+    if (s->meta.n_cutovers == 0 || s->phase != PHASE_RUNNING) return false;
+    if (c == NULL) {
+        c = s->controller->reshard_cleanups = mem_zero(s->mem, sizeof *c);
+        c->groups = buf_new(s->mem);
+    }
+    if (c->meta_version != s->meta.version || s->now.ns >= c->look_at.ns) {
+        c->meta_version = s->meta.version;
+        c->look_at.ns = s->now.ns + LOOK_MS * MS_NS;
+        c->groups.len = 0;
+        list_led_shards(s, KEYSPACE_DEFAULT, &c->groups);
+        if (is_cleaning(&s->meta, RESHARD_SHARDS))
+            list_led_shards(s, s->meta.staging.id, &c->groups);
+    }
+    struct group_id *groups = (struct group_id *)(void *)c->groups.at;
+    for (size_t i = 0; i < c->groups.len / sizeof *groups; i++)
+        if (!step(s, groups[i], &has_logged)) groups[kept++] = groups[i];
+    c->groups.len = kept * sizeof *groups;
+    return has_logged;
+}
+
+void reshard_cleanups_free(struct server *s)
+{
+    struct reshard_cleanup *c = s->controller->reshard_cleanups;
+
+    if (c == NULL) return;
+    buf_free(&c->groups);
+    mem_free(s->mem, c, sizeof *c);
+}

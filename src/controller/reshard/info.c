@@ -1,0 +1,110 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Shows a resharding to operators: in the log, as cluster events, and in KEYSPACE INFO. */
+#include <stdio.h>
+
+#include "context/event_log.h"
+#include "controller/reshard/control.h"
+#include "meta/reshard.h"
+#include "meta/reshard_change.h"
+
+enum { STEP_TEXT_MAX = 256 };
+
+/* ---- the log and the events ---- */
+
+/* Describes the step that led from `before` to the current record. Returns false if the
+ * step only started or abandoned a round. */
+static bool describe_step(const struct meta *m, const struct meta_reshard *before,
+                          char text[STEP_TEXT_MAX])
+{
+    const struct meta_reshard *r = &m->reshard;
+    const uint32_t n = r->destinations.n;
+
+    if (r->id == 0 || (r->phase == before->phase && r->staging == before->staging))
+        return false;
+    if (r->cancelled)
+        snprintf(text, STEP_TEXT_MAX, "was cancelled, because %s; no keys were moved",
+                 reshard_failure_text(r->failure));
+    else if (r->phase == RESHARD_IDLE)
+        snprintf(text, STEP_TEXT_MAX, "has finished");
+    else if (r->phase == RESHARD_CLEANING)
+        snprintf(text, STEP_TEXT_MAX, "has cut over to %u new shard%s", n,
+                 n == 1 ? "" : "s");
+    else if (r->staging == before->staging)
+        return false;
+    else if (r->attempt > 1)
+        snprintf(text, STEP_TEXT_MAX, "has restarted with attempt %u, because %s",
+                 r->attempt, reshard_failure_text(r->failure));
+    else if (r->kind == RESHARD_ADOPT)
+        snprintf(text, STEP_TEXT_MAX, "has started: it adopts keys from 'default'");
+    else
+        snprintf(text, STEP_TEXT_MAX, "has started: from %u to %u shard%s", r->sources.n,
+                 n, n == 1 ? "" : "s");
+    return true;
+}
+
+void reshard_log_step(struct server *s, const struct meta_reshard *before)
+{
+    const struct meta_reshard *r = &s->meta.reshard;
+    const struct meta_text *name = &s->meta.planned.name;
+    char text[STEP_TEXT_MAX];
+
+    if (r->phase == RESHARD_SEALING && r->round != before->round)
+        server_log(
+            s, LOG_INFO,
+            "resharding of keyspace '%s' holds requests for the cutover (round %llu)",
+            name->at, (unsigned long long)r->round);
+    if (!describe_step(&s->meta, before, text)) return;
+    const bool has_failed = r->failure != RESHARD_FAILURE_NONE &&
+                            r->failure != RESHARD_FAILURE_CANCELLED &&
+                            (r->cancelled || r->phase == RESHARD_COPYING);
+    server_log(s, has_failed ? LOG_WARNING : LOG_INFO, "resharding of keyspace '%s' %s",
+               name->at, text);
+    event_log_add(s, has_failed ? CLUSTER_EVENT_RESHARD_FAILED : CLUSTER_EVENT_RESHARD,
+                  (struct bytes){NULL, 0},
+                  (struct bytes){(const uint8_t *)name->at, name->len},
+                  "The resharding of keyspace %s %s", name->at, text);
+}
+
+/* ---- KEYSPACE INFO ---- */
+
+/* Appends the fields about the resharding of the keyspace with this name, and returns their
+ * number. The cause of a cancellation stays until the next resharding begins. */
+static uint32_t put_fields(struct server *s, struct bytes name, struct reply *reply)
+{
+    const struct meta_reshard *r = &s->meta.reshard;
+    const struct meta_keyspace *k = meta_reshard_adopting(&s->meta, name);
+    const struct reshard_progress progress = reshard_progress(s);
+
+    if (k == NULL) k = meta_keyspace_named(&s->meta, name);
+    if (k == NULL || k->id != r->keyspace || (r->phase == RESHARD_IDLE && !r->cancelled))
+        return 0;
+    if (!r->cancelled) {
+        reply_pair_str(reply, "reshard_phase", reshard_phase_name(r->phase));
+        reply_pair_uint(reply, "reshard_shards", r->destinations.n);
+        reply_pair_uint(reply, "reshard_progress", progress.percent);
+        reply_pair_uint(reply, "reshard_lag_bytes", progress.lag_bytes);
+        reply_pair_uint(reply, "reshard_attempt", r->attempt);
+    }
+    reply_pair_str(reply, "reshard_last_failure", reshard_failure_text(r->failure));
+    return r->cancelled ? 1 : 6;
+}
+
+void keyspace_info_reply(struct server *s, struct bytes name, uint32_t more_pairs,
+                         struct reply *reply)
+{
+    const struct bytes args[] = {BYTES_OF("KEYSPACE"), BYTES_OF("INFO"), name};
+    struct buf elements = buf_new(s->mem);
+    /* The elements of this reply are the same in RESP2 and RESP3. */
+    struct reply inner = {&elements, 2};
+    int64_t n;
+
+    meta_command(&s->meta, NULL, args, 3, NULL, &inner);
+    more_pairs += put_fields(s, name, &inner);
+    struct cursor in = cursor_of(buf_bytes(&elements));
+    if (reply_read_head(&in, '*', &n))
+        reply_map(reply, (uint64_t)n / 2 + more_pairs);
+    else
+        in = cursor_of(buf_bytes(&elements));
+    buf_put(reply->out, in.at, cursor_left(&in));
+    buf_free(&elements);
+}

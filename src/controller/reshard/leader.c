@@ -1,0 +1,349 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Decides the steps of a resharding on the meta leader: when a round starts and is
+ * abandoned, the cutover, restarts, cancellation, and the end of the cleanup.
+ *
+ * The decisions rest on the committed metadata and on the newest report of each source.
+ * The reports and timers are only in memory. A new meta leader starts without them, and the
+ * sources repeat their reports.
+ *
+ *  L1  The cutover needs an END report from every source for the running round. Such a
+ *      report stays true for as long as the round runs, because a source reopens only after
+ *      the metadata shows that the round was abandoned. Every step is an entry of the meta
+ *      shard's log, so a round is either abandoned or cut over, never both.
+ *  L2  Timers only abandon, restart or cancel. A wrong clock cannot cause a cutover. */
+#include "controller/reshard/control.h"
+#include "meta/reshard.h"
+#include "meta/reshard_change.h"
+
+enum {
+    /* A round may take this long, or this many round trips if that is longer. Each
+     * abandoned round adds half of that time, so that slow disks can finish too. */
+    ROUND_MS = 1000,
+    ROUND_TRIPS = 16,
+    /* The pause after the first abandoned round. The pause doubles with each further one. */
+    BACKOFF_MS = 500,
+    BACKOFF_STEPS_MAX = 6,
+    /* The pause before the second attempt. Each further attempt waits this much longer. */
+    RESTART_PAUSE_MS = 100,
+    /* A report that is older than this does not show that its source has caught up. */
+    FRESH_MS = 1000,
+    NO_PROGRESS_MS = 5 * 60 * 1000,
+    /* The time after which the resharding stops waiting for a destination or a former
+     * source that has lost its servers. */
+    LOST_MS = 10000,
+};
+
+struct source_state {
+    struct reshard_report report; /* The state is 0 until a report has arrived. */
+    struct instant received_at;
+    uint64_t last_end; /* The newest round whose END the source has reported, or 0. */
+};
+
+/* The meta leader's knowledge of one attempt. */
+struct reshard_leader {
+    uint32_t staging;
+    struct instant began_at;
+    struct source_state *sources; /* In the order of their hash slots. */
+    uint32_t n_sources;
+    struct reshard_progress progress;
+    /* The phase and round in the metadata, and when this server first saw them. */
+    enum reshard_phase phase;
+    uint64_t round;
+    struct instant phase_at;
+    uint32_t n_abandoned;
+    /* When the copy last advanced or the lag last reached a new minimum. */
+    struct instant advanced_at;
+    uint64_t least_lag_bytes;
+    struct instant destinations_usable_at; /* When no destination had lost its servers. */
+};
+
+/* ---- following the metadata ---- */
+
+void reshard_leader_free(struct server *s)
+{
+    struct reshard_leader *l = s->controller->reshard_leader;
+
+    if (l == NULL) return;
+    mem_free(s->mem, l->sources, l->n_sources * sizeof *l->sources);
+    mem_free(s->mem, l, sizeof *l);
+    s->controller->reshard_leader = NULL;
+}
+
+/* Returns the state of the current attempt, or NULL if no resharding is running. */
+static struct reshard_leader *leader_of(struct server *s)
+{
+    const struct meta_reshard *r = &s->meta.reshard;
+    struct reshard_leader *l = s->controller->reshard_leader;
+
+    if (r->phase == RESHARD_IDLE || l == NULL || l->staging != r->staging) {
+        reshard_leader_free(s);
+        if (r->phase == RESHARD_IDLE) return NULL;
+        l = s->controller->reshard_leader = mem_zero(s->mem, sizeof *l);
+        l->staging = r->staging;
+        l->began_at = l->advanced_at = l->destinations_usable_at = s->now;
+        l->n_sources = r->sources.n;
+        l->sources = mem_zero(s->mem, l->n_sources * sizeof *l->sources);
+        l->least_lag_bytes = UINT64_MAX;
+    }
+    if (l->phase != r->phase || l->round != r->round) {
+        l->phase = r->phase;
+        l->round = r->round;
+        l->phase_at = s->now;
+    }
+    return l;
+}
+
+static bool has_passed(const struct server *s, struct instant since, uint64_t ns)
+{
+    return s->now.ns >= since.ns + ns;
+}
+
+/* Returns the record of source `i`. The sources are in the staging keyspace after the
+ * cutover of ALTER ... SHARDS. */
+static const struct meta_shard *source_at(const struct meta *m, uint32_t i)
+{
+    const bool is_staged = m->reshard.phase == RESHARD_CLEANING && m->staging.id != 0;
+
+    return meta_shard_of(m, is_staged ? m->staging.id : m->reshard.source, i);
+}
+
+/* ---- reports ---- */
+
+static void store_report(struct server *s, struct reshard_leader *l,
+                         const struct reshard_report *report)
+{
+    const struct meta_shard *shard = meta_shard(&s->meta, report->group);
+
+    if (shard == NULL || report->staging != l->staging) return;
+    const uint32_t i = meta_reshard_index_of_slot(shard->slot_first, l->n_sources);
+    struct source_state *source = &l->sources[i];
+    if (source_at(&s->meta, i) != shard || report->term.v < source->report.term.v ||
+        source->report.state == RESHARD_STATE_CLEANED)
+        return;
+    if (report->state == RESHARD_STATE_CLEANED) {
+        source->report.state = RESHARD_STATE_CLEANED;
+        return;
+    }
+    if (report->state == RESHARD_STATE_COPYING &&
+        (report->bytes_sent > source->report.bytes_sent ||
+         report->keys_sent > source->report.keys_sent)) {
+        l->advanced_at = s->now;
+        l->least_lag_bytes = UINT64_MAX;
+    }
+    if (report->state == RESHARD_STATE_ENDED && report->round > source->last_end)
+        source->last_end = report->round;
+    source->report = *report;
+    source->received_at = s->now;
+}
+
+/* Sums the reports, and notes whether the lag has fallen. */
+static void sum_progress(const struct server *s, struct reshard_leader *l)
+{
+    struct reshard_progress sum = {.percent = 0};
+    uint32_t n_reported = 0, n_copying = 0;
+
+    for (uint32_t i = 0; i < l->n_sources; i++) {
+        const struct reshard_report *r = &l->sources[i].report;
+        const bool is_copying = r->state == RESHARD_STATE_COPYING;
+        n_reported += r->state != 0;
+        n_copying += is_copying;
+        sum.keys_sent += is_copying && r->keys_sent < r->keys_total ? r->keys_sent
+                                                                    : r->keys_total;
+        sum.keys_total += r->keys_total;
+        sum.bytes_sent += r->bytes_sent;
+        sum.lag_bytes += r->lag_bytes;
+    }
+    const bool is_copied = n_reported == l->n_sources && n_copying == 0;
+    if (is_copied)
+        sum.percent = 100;
+    else if (sum.keys_total > 0)
+        sum.percent = (uint32_t)(99.0 * (double)sum.keys_sent / (double)sum.keys_total *
+                                 n_reported / l->n_sources);
+    if (is_copied && sum.lag_bytes < l->least_lag_bytes) {
+        l->least_lag_bytes = sum.lag_bytes;
+        l->advanced_at = s->now;
+    }
+    l->progress = sum;
+}
+
+/* Returns a report in the given state, or NULL if there is none. */
+static const struct reshard_report *report_in(const struct reshard_leader *l,
+                                              enum reshard_state state)
+{
+    for (uint32_t i = 0; i < l->n_sources; i++)
+        if (l->sources[i].report.state == state) return &l->sources[i].report;
+    return NULL;
+}
+
+/* ---- lost servers ---- */
+
+static uint32_t count_alive(const struct server *s, const struct server_id *ids,
+                            uint32_t n)
+{
+    uint32_t alive = 0;
+
+    for (uint32_t i = 0; i < n; i++)
+        alive += reconcile_alive(s, ids[i]);
+    return alive;
+}
+
+static bool has_majority(const struct server *s, const struct meta_shard *shard)
+{
+    return count_alive(s, shard->voters, shard->n_voters) > shard->n_voters / 2u;
+}
+
+/* Returns whether every destination can commit and settle. A new shard does not settle
+ * before all its learners have its data, and the planner does not change a new shard. */
+static bool are_destinations_usable(const struct server *s)
+{
+    const struct meta_shard *d;
+
+    for (uint32_t i = 0; (d = meta_shard_of(&s->meta, s->meta.staging.id, i)) != NULL;
+         i++)
+        if (!has_majority(s, d) ||
+            (meta_unborn(d) &&
+             count_alive(s, d->learners, d->n_learners) < d->n_learners))
+            return false;
+    return true;
+}
+
+/* ---- the steps ---- */
+
+/* Restarts or cancels the attempt if it has failed. Returns true if the attempt must not
+ * continue. */
+static bool step_failure(struct server *s, struct reshard_leader *l,
+                         struct meta_change *change)
+{
+    const struct meta_judge judge = reconcile_judge(s);
+    const struct reshard_report *restart = report_in(l, RESHARD_STATE_RESTART);
+    const uint64_t pause_ns = (uint64_t)s->meta.reshard.attempt * RESTART_PAUSE_MS *
+                              MS_NS;
+
+    if (are_destinations_usable(s)) l->destinations_usable_at = s->now;
+    if (report_in(l, RESHARD_STATE_NO_SPACE) != NULL)
+        meta_reshard_cancel(&s->meta, RESHARD_FAILURE_NO_SPACE, change);
+    else if (restart != NULL && l->phase == RESHARD_COPYING &&
+             !has_passed(s, l->began_at, pause_ns))
+        return true;
+    else if (restart != NULL)
+        meta_reshard_restart(&s->meta, &judge, restart->failure, change);
+    else if (has_passed(s, l->destinations_usable_at, server_timeout_ns(s, LOST_MS, 32)))
+        meta_reshard_restart(&s->meta, &judge, RESHARD_FAILURE_SERVER_LOST, change);
+    else if (has_passed(s, l->advanced_at, (uint64_t)NO_PROGRESS_MS * MS_NS))
+        meta_reshard_cancel(&s->meta, RESHARD_FAILURE_NO_PROGRESS, change);
+    else
+        return false;
+    return true;
+}
+
+static uint32_t backoff_steps(const struct reshard_leader *l)
+{
+    return l->n_abandoned < BACKOFF_STEPS_MAX ? l->n_abandoned : BACKOFF_STEPS_MAX;
+}
+
+static void step_copying(struct server *s, const struct reshard_leader *l,
+                         struct meta_change *change)
+{
+    const uint64_t fresh_ns = server_timeout_ns(s, FRESH_MS, 4);
+    const struct meta_shard *d;
+
+    if (l->n_abandoned > 0 &&
+        !has_passed(s, l->phase_at, (BACKOFF_MS * MS_NS) << (backoff_steps(l) - 1)))
+        return;
+    for (uint32_t i = 0; i < l->n_sources; i++) {
+        const struct source_state *source = &l->sources[i];
+        if (has_passed(s, source->received_at, fresh_ns) ||
+            (source->report.state != RESHARD_STATE_CAUGHT_UP &&
+             source->report.state != RESHARD_STATE_ENDED))
+            return;
+    }
+    /* Only settled destinations have all the replicas that the keyspace asks for. */
+    for (uint32_t i = 0; (d = meta_shard_of(&s->meta, l->staging, i)) != NULL; i++)
+        if (!d->settled) return;
+    meta_reshard_seal(&s->meta, change);
+}
+
+/* Returns the index of a source that has not reported the END of the running round, or
+ * l->n_sources if all have. */
+static uint32_t first_unended(const struct server *s, const struct reshard_leader *l)
+{
+    const bool counts_old = s->config.mutant == MUTANT_reshard_counts_old_report;
+
+    for (uint32_t i = 0; i < l->n_sources; i++) {
+        const struct source_state *source = &l->sources[i];
+        if (counts_old && source->last_end > 0) continue;
+        if (source->last_end != l->round) return i;
+    }
+    return l->n_sources;
+}
+
+static void step_sealing(struct server *s, struct reshard_leader *l,
+                         struct meta_change *change)
+{
+    const struct meta_judge judge = reconcile_judge(s);
+    const uint64_t limit_ns = server_timeout_ns(s, ROUND_MS, ROUND_TRIPS) *
+                              (2 + backoff_steps(l)) / 2;
+    const uint32_t unended = first_unended(s, l);
+
+    if (unended == l->n_sources) {
+        meta_reshard_cut_over(&s->meta, &judge, change);
+    } else if (has_passed(s, l->phase_at, limit_ns)) {
+        server_log(
+            s, LOG_WARNING,
+            "resharding of keyspace '%s': the cutover is postponed, because shard %u "
+            "did not finish round %llu within %llu ms",
+            s->meta.planned.name.at, source_at(&s->meta, unended)->group.v,
+            (unsigned long long)l->round, (unsigned long long)(limit_ns / MS_NS));
+        l->n_abandoned++;
+        meta_reshard_abandon(&s->meta, change);
+    }
+}
+
+/* As in KEYSPACE DROP, a former source that cannot commit is dropped after LOST_MS. The
+ * sources of an ADOPT stay, so each must delete its copies of the keys. */
+static void step_cleaning(struct server *s, const struct reshard_leader *l,
+                          struct meta_change *change)
+{
+    const bool skips_lost = s->meta.reshard.kind == RESHARD_SHARDS &&
+                            has_passed(s, l->phase_at, server_timeout_ns(s, LOST_MS, 32));
+
+    for (uint32_t i = 0; i < l->n_sources; i++) {
+        const struct meta_shard *shard = source_at(&s->meta, i);
+        if (l->sources[i].report.state == RESHARD_STATE_CLEANED) continue;
+        if (!skips_lost || closings_can_commit(s, &s->meta.staging.policy, shard)) return;
+    }
+    meta_reshard_finish(&s->meta, change);
+}
+
+bool reshard_leader_plan(struct server *s, struct meta_change *change)
+{
+    struct reshard_leader *l = leader_of(s);
+    const size_t before = change->effects->len;
+
+    if (l == NULL) return false;
+    const bool has_failed = l->phase != RESHARD_CLEANING && step_failure(s, l, change);
+    if (l->phase == RESHARD_CLEANING) step_cleaning(s, l, change);
+    if (l->phase == RESHARD_COPYING && !has_failed) step_copying(s, l, change);
+    if (l->phase == RESHARD_SEALING && !has_failed) step_sealing(s, l, change);
+    return change->effects->len > before;
+}
+
+void reshard_leader_receive(struct server *s, struct bytes reports,
+                            struct meta_change *change, struct reply *reply)
+{
+    struct reshard_leader *l = leader_of(s);
+    struct cursor in = cursor_of(reports);
+    struct reshard_report report;
+
+    if (l == NULL) {
+        reply_ok(reply);
+        return;
+    }
+    while (reshard_report_decode(&in, &report))
+        store_report(s, l, &report);
+    if (reports.len > 0) {
+        sum_progress(s, l);
+        (void)reshard_leader_plan(s, change);
+    }
+    reshard_progress_reply(reply, l->staging, &l->progress);
+}

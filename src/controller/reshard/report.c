@@ -1,0 +1,211 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Sends the reports of the sources that this server leads to the meta leader, all in one
+ * RESHARD_REPORT command, and keeps the progress from the reply. A server that leads no
+ * source sends the command without reports. docs/internals/wire-format.md has the bytes. */
+#include "controller/reshard/control.h"
+
+enum {
+    REPEAT_MS = 200,
+    ASK_PROGRESS_MS = 500,
+    /* A new state is sent without waiting for the replies to earlier commands, because one
+     * lost reply would otherwise make the round fail. */
+    IN_FLIGHT_MAX = 4,
+};
+
+struct reshard_reporter {
+    uint32_t staging;    /* The attempt that `reports` and `progress` belong to. */
+    struct hmap reports; /* Maps a group id to its newest struct reshard_report. */
+    bool is_urgent;      /* A state has changed since the last command. */
+    uint32_t n_in_flight;
+    struct instant sent_at;
+    struct reshard_progress progress;
+};
+
+/* ---- encoding ---- */
+
+static void report_encode(struct buf *out, const struct reshard_report *r)
+{
+    buf_put_u32(out, r->group.v);
+    buf_put_u32(out, r->staging);
+    buf_put_u64(out, r->term.v);
+    buf_put_u8(out, (uint8_t)r->state);
+    buf_put_u8(out, (uint8_t)r->failure);
+    buf_put_u64(out, r->round);
+    buf_put_u64(out, r->keys_sent);
+    buf_put_u64(out, r->keys_total);
+    buf_put_u64(out, r->bytes_sent);
+    buf_put_u64(out, r->lag_bytes);
+}
+
+bool reshard_report_decode(struct cursor *in, struct reshard_report *out)
+{
+    uint8_t state, failure;
+
+    if (!get_u32(in, &out->group.v) || !get_u32(in, &out->staging) ||
+        !get_u64(in, &out->term.v) || !get_u8(in, &state) || !get_u8(in, &failure))
+        return false;
+    if (state == 0 || state >= RESHARD_STATE_END || failure >= RESHARD_FAILURE_END)
+        return false;
+    out->state = (enum reshard_state)state;
+    out->failure = (enum reshard_failure)failure;
+    return get_u64(in, &out->round) && get_u64(in, &out->keys_sent) &&
+           get_u64(in, &out->keys_total) && get_u64(in, &out->bytes_sent) &&
+           get_u64(in, &out->lag_bytes);
+}
+
+void reshard_progress_reply(struct reply *reply, uint32_t staging,
+                            const struct reshard_progress *progress)
+{
+    struct buf out = buf_new(reply->out->mem);
+
+    buf_put_u32(&out, staging);
+    buf_put_u32(&out, progress->percent);
+    buf_put_u64(&out, progress->keys_sent);
+    buf_put_u64(&out, progress->keys_total);
+    buf_put_u64(&out, progress->bytes_sent);
+    buf_put_u64(&out, progress->lag_bytes);
+    reply_bulk(reply, buf_bytes(&out));
+    buf_free(&out);
+}
+
+static bool progress_decode(struct bytes reply, uint32_t *staging,
+                            struct reshard_progress *out)
+{
+    struct cursor in = cursor_of(reply);
+    struct bytes bulk;
+
+    if (!reply_read_bulk(&in, &bulk)) return false;
+    in = cursor_of(bulk);
+    return get_u32(&in, staging) && get_u32(&in, &out->percent) &&
+           get_u64(&in, &out->keys_sent) && get_u64(&in, &out->keys_total) &&
+           get_u64(&in, &out->bytes_sent) && get_u64(&in, &out->lag_bytes);
+}
+
+/* ---- the stored reports ---- */
+
+static void clear_reports(struct server *s, struct reshard_reporter *reporter)
+{
+    uint64_t at = 0, group;
+    void *report;
+
+    while (hmap_next(&reporter->reports, &at, &group, &report))
+        mem_free(s->mem, report, sizeof(struct reshard_report));
+    hmap_free(&reporter->reports);
+    reporter->reports = hmap_new(s->mem);
+}
+
+/* Returns the reporter, without anything that is left from an earlier attempt. */
+static struct reshard_reporter *reporter_of(struct server *s)
+{
+    struct reshard_reporter *reporter = s->controller->reshard_reporter;
+
+    if (reporter == NULL) {
+        reporter = s->controller->reshard_reporter = mem_zero(s->mem, sizeof *reporter);
+        reporter->reports = hmap_new(s->mem);
+    }
+    if (reporter->staging != s->meta.reshard.staging) {
+        clear_reports(s, reporter);
+        reporter->staging = s->meta.reshard.staging;
+        reporter->progress = (struct reshard_progress){.percent = 0};
+    }
+    return reporter;
+}
+
+void reshard_report_send(struct server *s, const struct reshard_report *report)
+{
+    if (s->meta.reshard.phase == RESHARD_IDLE ||
+        report->staging != s->meta.reshard.staging)
+        return;
+    struct reshard_reporter *reporter = reporter_of(s);
+    struct reshard_report *stored = hmap_find(&reporter->reports, report->group.v);
+
+    if (stored == NULL) {
+        stored = mem_zero(s->mem, sizeof *stored);
+        hmap_put(&reporter->reports, report->group.v, stored);
+    }
+    reporter->is_urgent |= stored->state != report->state ||
+                           stored->round != report->round;
+    *stored = *report;
+}
+
+struct reshard_progress reshard_progress(const struct server *s)
+{
+    const struct reshard_reporter *reporter = s->controller->reshard_reporter;
+    struct reshard_progress progress = {.percent = 0};
+
+    if (reporter != NULL && reporter->staging == s->meta.reshard.staging)
+        progress = reporter->progress;
+    if (s->meta.reshard.phase == RESHARD_SEALING ||
+        s->meta.reshard.phase == RESHARD_CLEANING)
+        progress.percent = 100;
+    if (s->meta.reshard.phase == RESHARD_CLEANING) progress.lag_bytes = 0;
+    return progress;
+}
+
+void reshard_reporter_free(struct server *s)
+{
+    struct reshard_reporter *reporter = s->controller->reshard_reporter;
+
+    if (reporter == NULL) return;
+    clear_reports(s, reporter);
+    hmap_free(&reporter->reports);
+    mem_free(s->mem, reporter, sizeof *reporter);
+    s->controller->reshard_reporter = NULL;
+}
+
+/* ---- sending ---- */
+
+/* Errors are ignored, because the command is repeated. */
+static void on_reply(struct server *s, struct request *r,
+                     const struct forward_reply *reply, enum error_code outcome)
+{
+    struct reshard_reporter *reporter = s->controller->reshard_reporter;
+    struct reshard_progress progress;
+    uint32_t staging;
+
+    (void)r;
+    if (reporter == NULL) return;
+    reporter->n_in_flight--;
+    if (outcome == ERROR_NONE && progress_decode(reply->bytes, &staging, &progress) &&
+        staging == reporter->staging)
+        reporter->progress = progress;
+}
+
+static bool still_leads(const struct server *s, const struct reshard_report *report)
+{
+    const struct group_state *gs = server_group_state_find(s, report->group);
+
+    return group_state_leads(gs) && shard_term(gs->shard).v == report->term.v;
+}
+
+static void send_reports(struct server *s, struct reshard_reporter *reporter)
+{
+    struct buf encoded = buf_new(s->mem);
+    uint64_t at = 0, group;
+    void *report;
+
+    while (hmap_next(&reporter->reports, &at, &group, &report))
+        if (still_leads(s, report)) report_encode(&encoded, report);
+    struct request *r = request_meta_command(
+        s, 2,
+        &(struct meta_command){.kind = META_COMMAND_RESHARD_REPORT,
+                               .reports = buf_bytes(&encoded)});
+    buf_free(&encoded);
+    reporter->is_urgent = false;
+    reporter->sent_at = s->now;
+    reporter->n_in_flight++;
+    r->done = on_reply;
+    request_submit(s, r);
+}
+
+void reshard_reports_on_iteration(struct server *s)
+{
+    if (s->meta.reshard.phase == RESHARD_IDLE || s->phase != PHASE_RUNNING) return;
+
+    struct reshard_reporter *reporter = reporter_of(s);
+    const uint64_t pause_ms = reporter->reports.count > 0 ? REPEAT_MS : ASK_PROGRESS_MS;
+    const bool is_due = reporter->n_in_flight == 0 &&
+                        s->now.ns >= reporter->sent_at.ns + pause_ms * MS_NS;
+    if (is_due || (reporter->is_urgent && reporter->n_in_flight < IN_FLIGHT_MAX))
+        send_reports(s, reporter);
+}

@@ -123,24 +123,6 @@ struct present {
 const char *present_version(const struct server *s);
 /* Returns the role in which this server appears to client `c`. */
 struct present present_to(const struct server *s, const struct client_ctx *c);
-/* A deal is the assignment of hash slots to servers under --present cluster. The masters
- * are normally the reachable servers (see steer_offers()), ordered by id, and each gets
- * an equal range of slots. Servers that can reach the same servers therefore report the
- * same assignment. */
-struct deal {
-    uint32_t n;
-    struct server_id masters[META_SERVERS_MAX];
-};
-/* Computes the current assignment of hash slots to servers for --present cluster. */
-void present_deal(const struct server *s, struct deal *out);
-/* Returns the hash slots that assignment `d` gives to its master number `i`. The `end` of
- * the range is exclusive. */
-struct slot_range deal_slots(const struct deal *d, uint32_t i);
-/* Returns the hash slots that whole-keyspace commands such as KEYS cover for client `c`.
- * Under --present cluster, each server appears as the master of one range of slots, and
- * the client combines the replies of all masters. The result is then this server's range.
- * Otherwise the result is all slots. */
-struct slot_range present_slots(const struct server *s, const struct client_ctx *c);
 /* Records what a command reveals about the kind of client (standalone, cluster or
  * Sentinel). Returns an error text if the command is a CLUSTER or SENTINEL command and
  * this server does not appear to the client as a cluster node or Sentinel. Otherwise

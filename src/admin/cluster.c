@@ -2,84 +2,26 @@
 /* Implements the CLUSTER subcommands in Redis Cluster's formats. The replies are only
  * routing hints, because every server accepts every request.
  *
- * The hash slots are those of the keyspace `default`, and the leader of each shard
- * appears as the master of its slots. CLUSTER NODES lists all other servers as replicas,
- * even those that store no replica. The reason is that clients add up DBSIZE and KEYS
- * over all masters, while each server answers those commands for the whole keyspace.
- * Clients choose where to read from CLUSTER SLOTS and CLUSTER SHARDS, so these list only
- * servers that store a replica.
+ * slot_map.h decides which server appears as the master of each hash slot. If one master
+ * has all slots, CLUSTER NODES lists all other servers as replicas, even those that store
+ * no replica. The reason is that clients add up DBSIZE and KEYS over all masters, while
+ * each server answers those commands for the whole keyspace. Clients choose where to read
+ * from CLUSTER SLOTS and CLUSTER SHARDS, so these list only servers that store a replica.
  *
- * Under --present cluster, the slots are divided among all reachable servers (struct
- * deal), and no replicas are listed. Some clients treat a server that is listed as both
- * master and replica as a replica only.
+ * Under --present cluster, no replicas are listed. Some clients treat a server that is
+ * listed as both master and replica as a replica only.
  *
  * A server without a quorum for `default` assigns the slots to the servers that it cannot
  * reach (steer.c). */
 #include "admin/admin.h"
+#include "admin/slot_map.h"
 #include "base/hash.h"
 #include "meta/record.h"
 #include "route/outage.h"
 
-/* ---- slot assignment ---- */
-
-/* The assignment of hash slots to masters that the CLUSTER commands report to one
- * client. */
-struct slot_view {
-    struct server *s;
-    bool away; /* This server has no quorum and sends clients to other servers. */
-    /* Under --present cluster, the even division of the hash slots among the servers.
-     * Otherwise deal.n is 0, and the masters are the leaders of the shards of keyspace
-     * `default`. */
-    struct deal deal;
-};
-
-static struct slot_view current_view(struct server *s)
-{
-    struct slot_view t = {.s = s, .away = steer_away_from(s, admin_default_shard(s, 0))};
-
-    if (present_to(s, s->admin->asking).deals) present_deal(s, &t.deal);
-    return t;
-}
-
-/* A range of hash slots with one master. */
-struct part {
-    uint32_t first, last;
-    struct server_id master;
-    /* The shard that holds this range of hash slots. NULL under --present cluster, where
-     * the ranges divide the slots evenly among the servers and do not correspond to
-     * shards. */
-    const struct meta_shard *shard;
-};
-
-/* Sets *out to slot range `i`. Returns false if there is no such range. */
-static bool part_of(const struct slot_view *t, uint32_t i, struct part *out)
-{
-    if (t->deal.n > 0) {
-        if (i >= t->deal.n) return false;
-        const struct slot_range slots = deal_slots(&t->deal, i);
-        *out = (struct part){slots.first, slots.end - 1, t->deal.masters[i], NULL};
-        return true;
-    }
-    const struct meta_shard *shard = admin_default_shard(t->s, i);
-    if (shard == NULL) return false;
-    *out = (struct part){shard->slot_first, shard->slot_last, admin_master(t->s, shard),
-                         shard};
-    return true;
-}
-
-static uint32_t parts_of(const struct slot_view *t)
-{
-    struct part part;
-    uint32_t n = 0;
-
-    while (part_of(t, n, &part))
-        n++;
-    return n;
-}
-
 /* Writes the servers to list for a slot range, including the master, and returns their
  * number. */
-static uint32_t copies_of(const struct part *p,
+static uint32_t copies_of(const struct slot_map_range *p,
                           struct server_id out[2 * META_REPLICAS_MAX])
 {
     if (p->shard != NULL) return admin_members(p->shard, out);
@@ -93,11 +35,10 @@ static uint32_t copies_of(const struct part *p,
  * masters changes, and is based on the wall clock so that it also grows across restarts.
  * Epochs of different servers are not comparable, because each server notices a failure
  * at its own time. Clients compare at most the epochs that one server reports. */
-static uint64_t epoch_of_deal(struct server *s, const struct deal *d)
+static uint64_t divided_epoch(const struct slot_map *t)
 {
-    const struct bytes masters = {(const uint8_t *)d->masters,
-                                  d->n * sizeof d->masters[0]};
-    const uint64_t seen = hash64(masters), now = (uint64_t)s->wall.ms / 1000;
+    struct server *s = t->s;
+    const uint64_t seen = t->hash, now = (uint64_t)s->wall.ms / 1000;
 
     if (seen != s->admin->deal_seen)
         s->admin->deal_epoch = now > s->admin->deal_epoch ? now
@@ -110,10 +51,10 @@ static uint64_t epoch_of_deal(struct server *s, const struct deal *d)
  * cluster, this is the Raft term of the first shard of keyspace `default`. The epoch
  * therefore grows with each new leader, and is equal on all servers that know that
  * leader. */
-static uint64_t epoch(const struct slot_view *t)
+static uint64_t epoch(const struct slot_map *t)
 {
     struct server *s = t->s;
-    if (t->deal.n > 0) return epoch_of_deal(s, &t->deal);
+    if (t->is_divided) return divided_epoch(t);
 
     const struct meta_shard *shard = admin_default_shard(s, 0);
     const struct group_state *gs = shard == NULL
@@ -124,12 +65,13 @@ static uint64_t epoch(const struct slot_view *t)
     return gs->shard != NULL ? shard_term(gs->shard).v : gs->route->hint_term.v;
 }
 
-static void node_slots(const struct slot_view *t, struct server_id id, struct buf *out)
+static void node_slots(const struct slot_map *t, struct server_id id, struct buf *out)
 {
-    struct part part;
+    struct slot_map_range part;
 
-    for (uint32_t i = 0; part_of(t, i, &part); i++)
-        if (part.master.v == id.v) buf_putf(out, " %u-%u", part.first, part.last);
+    for (uint32_t i = 0; slot_map_range(t, i, &part); i++)
+        if (part.master.v == id.v)
+            buf_putf(out, " %u-%u", part.slots.first, part.slots.end - 1);
 }
 
 /* Returns whether `host` is a name and not an IP address. CLUSTER NODES prints a host
@@ -159,7 +101,7 @@ static bool reads_names(const struct server *s, struct client_ctx *c)
     return c->reads_names;
 }
 
-static void node(const struct slot_view *t, const struct meta_server *server,
+static void node(const struct slot_map *t, const struct meta_server *server,
                  struct server_id master, bool with_name, struct buf *out)
 {
     const struct server *s = t->s;
@@ -169,7 +111,7 @@ static void node(const struct slot_view *t, const struct meta_server *server,
     struct buf slots = buf_new(s->mem);
 
     node_slots(t, server->id, &slots);
-    const bool replica = t->deal.n == 0 && slots.len == 0 && server->id.v != master.v;
+    const bool replica = !t->is_divided && slots.len == 0 && server->id.v != master.v;
     admin_address_of(s, server->id, &client);
     admin_address(meta_text_bytes(&server->peer), &peer);
     admin_node_id(s, server->id, id);
@@ -187,7 +129,7 @@ static void node(const struct slot_view *t, const struct meta_server *server,
     buf_free(&slots);
 }
 
-static void nodes(const struct slot_view *t, struct reply *r)
+static void nodes(const struct slot_map *t, struct reply *r)
 {
     struct server *s = t->s;
     const struct meta_shard *shard = admin_default_shard(s, 0);
@@ -217,22 +159,17 @@ static struct server_id leads(const struct server *s, const struct meta_shard *s
 
 /* Executes CLUSTER INFO. A slot counts as ok if its shard has a leader, regardless of
  * which server is reported as its master. */
-static void info(const struct slot_view *t, struct reply *r)
+static void info(const struct slot_map *t, struct reply *r)
 {
     struct server *s = t->s;
     struct buf text = buf_new(s->mem);
     const struct meta_shard *shard;
-    uint32_t slots = 0, led = 0, masters = 0;
+    uint32_t slots = 0, led = 0;
 
     for (uint32_t i = 0; (shard = admin_default_shard(s, i)) != NULL; i++) {
         const uint32_t n = (uint32_t)shard->slot_last - shard->slot_first + 1;
-        const struct server_id leader = leads(s, shard);
         slots += n;
-        if (leader.v != 0) led += n;
-        bool first = leader.v != 0;
-        for (uint32_t j = 0; first && j < i; j++)
-            first = leads(s, admin_default_shard(s, j)).v != leader.v;
-        masters += first;
+        if (leads(s, shard).v != 0) led += n;
     }
     buf_putf(&text,
              "cluster_enabled:1\r\ncluster_state:%s\r\ncluster_slots_assigned:%u\r\n"
@@ -240,7 +177,7 @@ static void info(const struct slot_view *t, struct reply *r)
              "cluster_known_nodes:%u\r\ncluster_size:%u\r\ncluster_current_epoch:%llu\r\n"
              "cluster_my_epoch:%llu\r\ncluster_feature_level:%u\r\n",
              led == slots && slots > 0 ? "ok" : "fail", slots, led, slots - led,
-             s->meta.n_servers, t->deal.n > 0 ? t->deal.n : masters,
+             s->meta.n_servers, t->is_divided ? slot_map_masters(t) : led > 0,
              (unsigned long long)epoch(t), (unsigned long long)epoch(t),
              s->meta.cluster.feature);
     reply_verbatim(r, "txt", buf_bytes(&text));
@@ -266,12 +203,12 @@ static void slot_node(const struct server *s, struct server_id id, struct reply 
 /* Executes CLUSTER SLOTS. Replicas that clients should not use, normally the unreachable
  * ones (steer_offers()), are left out. Clients read from the listed replicas and would
  * wait for a replica that is down. */
-static void slots(const struct slot_view *t, struct reply *r)
+static void slots(const struct slot_map *t, struct reply *r)
 {
-    struct part part;
+    struct slot_map_range part;
 
-    reply_array(r, parts_of(t));
-    for (uint32_t i = 0; part_of(t, i, &part); i++) {
+    reply_array(r, t->n_ranges);
+    for (uint32_t i = 0; slot_map_range(t, i, &part); i++) {
         struct server_id all[2 * META_REPLICAS_MAX];
         const uint32_t n_all = copies_of(&part, all);
         uint32_t others = 0;
@@ -279,8 +216,8 @@ static void slots(const struct slot_view *t, struct reply *r)
             if (all[j].v != part.master.v && steer_offers(t->s, t->away, all[j]))
                 all[others++] = all[j];
         reply_array(r, 3u + others);
-        reply_int(r, part.first);
-        reply_int(r, part.last);
+        reply_int(r, part.slots.first);
+        reply_int(r, part.slots.end - 1);
         slot_node(t->s, part.master, r);
         for (uint32_t j = 0; j < others; j++)
             slot_node(t->s, all[j], r);
@@ -306,7 +243,7 @@ static uint64_t offset_of(const struct server *s, const struct meta_shard *shard
 /* Writes the CLUSTER SHARDS entry of server `id` for the hash slot range `part`. Under
  * --present cluster a range does not correspond to a shard, so the replication offset is
  * taken from the first shard of keyspace `default`. */
-static void shard_node(const struct slot_view *t, const struct part *part,
+static void shard_node(const struct slot_map *t, const struct slot_map_range *part,
                        struct server_id id, struct reply *r)
 {
     const struct server *s = t->s;
@@ -334,19 +271,19 @@ static void shard_node(const struct slot_view *t, const struct part *part,
     reply_bulk_str(r, steer_offers(s, t->away, id) ? "online" : "fail");
 }
 
-static void shards(const struct slot_view *t, struct reply *r)
+static void shards(const struct slot_map *t, struct reply *r)
 {
-    struct part part;
+    struct slot_map_range part;
 
-    reply_array(r, parts_of(t));
-    for (uint32_t i = 0; part_of(t, i, &part); i++) {
+    reply_array(r, t->n_ranges);
+    for (uint32_t i = 0; slot_map_range(t, i, &part); i++) {
         struct server_id all[2 * META_REPLICAS_MAX];
         const uint32_t n_all = copies_of(&part, all);
         reply_map(r, 2);
         reply_bulk_str(r, "slots");
         reply_array(r, 2);
-        reply_int(r, part.first);
-        reply_int(r, part.last);
+        reply_int(r, part.slots.first);
+        reply_int(r, part.slots.end - 1);
         reply_bulk_str(r, "nodes");
         reply_array(r, n_all);
         for (uint32_t j = 0; j < n_all; j++)
@@ -358,9 +295,10 @@ void admin_cluster(struct server *s, const struct command *command,
                    const struct bytes *args, struct reply *r)
 {
     const struct meta_shard *shard = admin_default_shard(s, 0);
-    const struct slot_view t = current_view(s);
+    struct slot_map t;
     char text[ADMIN_NODE_ID_MAX];
 
+    slot_map_init(&t, s, s->admin->asking);
     if (shard != NULL) request_ask_leader(s, shard->group);
     switch ((int)command->id) {
     case COMMAND_CLUSTER_INFO: info(&t, r); return;

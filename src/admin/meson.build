@@ -16,7 +16,7 @@ core_sources += files(
     'info.c',
     'latency.c',
     'metrics.c',
-    'presentation.c',
+    'presentation.c', 'slot_map.c',
     'prometheus.c',
     'quorum.c',
     'regions.c',

@@ -6,12 +6,8 @@
  * only the commands for the kind that they expect. A few clients probe for each kind in
  * turn and use the first that works. These can be recognized: they send INFO or CONFIG
  * GET and then SENTINEL MASTERS, whereas a real Sentinel client starts with SENTINEL.
- * docs/guides/clients.md describes the libraries.
- *
- * Under --present cluster, each server appears as a master with a range of hash slots.
- * Each server still accepts requests for all slots, so clients are never redirected. The
- * slots may be reassigned whenever a server joins or fails. That moves only client
- * connections and no keys. */
+ * docs/guides/clients.md describes the libraries. slot_map.h describes the hash slots
+ * that cluster clients see. */
 #include <string.h>
 
 #include "admin/admin.h"
@@ -74,34 +70,9 @@ struct present present_to(const struct server *s, const struct client_ctx *c)
     return p;
 }
 
-void present_deal(const struct server *s, struct deal *out)
-{
-    const bool away = steer_away_from(s, admin_default_shard(s, 0));
-
-    out->n = 0;
-    for (uint32_t i = 0; i < s->meta.n_servers; i++)
-        if (steer_offers(s, away, s->meta.servers[i]->id))
-            out->masters[out->n++] = s->meta.servers[i]->id;
-}
-
-struct slot_range deal_slots(const struct deal *d, uint32_t i)
-{
-    return (struct slot_range){i * SLOTS / d->n, (i + 1) * SLOTS / d->n};
-}
-
 const char *present_version(const struct server *s)
 {
     return s->config.limits.redis_compatibility ? "7.4.0" : REDIS_VERSION;
-}
-
-struct slot_range present_slots(const struct server *s, const struct client_ctx *c)
-{
-    struct deal d = {0};
-
-    if (present_to(s, c).deals) present_deal(s, &d);
-    for (uint32_t i = 0; i < d.n; i++)
-        if (d.masters[i].v == s->identity.server.v) return deal_slots(&d, i);
-    return (struct slot_range){0, SLOTS};
 }
 
 static bool is_of(const struct command *command, const char *container)

@@ -5,6 +5,7 @@
 
 #include <stdlib.h>
 
+#include "admin/slot_map.h"
 #include "base/hash.h"
 #include "meta/pattern.h"
 
@@ -102,8 +103,8 @@ static bool may_inline(struct server *s, const struct client_ctx *c,
                        const struct exec_order *o, const struct exec_command *e)
 {
     const struct meta_shard *home = o->home.v == 0 ? NULL : meta_shard(&s->meta, o->home);
-    const struct slot_range slots = present_slots(s, c);
     const enum command_id id = e->command->id;
+    struct slot_set slots;
 
     if (home == NULL) return false;
     if (s->config.mutant == MUTANT_exec_inlines_all && id == COMMAND_DBSIZE) return true;
@@ -111,7 +112,7 @@ static bool may_inline(struct server *s, const struct client_ctx *c,
         return false;
     /* With --present cluster, commands such as KEYS and SCAN must report only this
      * server's hash slots. They then run as separate steps, outside the atomic batch. */
-    if ((e->command->flags & CF_READ) != 0 && (slots.first > 0 || slots.end < SLOTS))
+    if ((e->command->flags & CF_READ) != 0 && slot_map_own_slots(s, c, &slots))
         return false;
 
     struct buf space = buf_new(s->mem);

@@ -5,10 +5,11 @@
  *
  * A command whose result affects later commands (WATCH, WAIT, KEYSPACE and others) holds
  * the client: no further command is parsed until the command has finished. */
-#include "admin/check.h"
 #include <stdio.h>
 
+#include "admin/check.h"
 #include "admin/eviction.h"
+#include "admin/slot_map.h"
 #include "client/acl_command.h"
 #include "client/auth.h"
 #include "client/multi.h"
@@ -215,12 +216,21 @@ static void other(struct server *s, struct client *c, const struct command *comm
         admin(s, c, command, args, n_args);
 }
 
+static NOT_INLINED void begin_fanout(struct server *s, struct client *c,
+                                     const struct command *command,
+                                     const struct bytes *args, uint32_t n_args)
+{
+    struct slot_set slots;
+    const bool is_limited = slot_map_own_slots(s, &c->client_ctx, &slots);
+
+    fanout_begin(s, &c->client_ctx, command, args, n_args, is_limited ? &slots : NULL);
+}
+
 void session_execute(struct server *s, struct client *c, const struct command *command,
                      const struct bytes *args, uint32_t n_args)
 {
     if (command->flags & CF_FANOUT)
-        fanout_begin(s, &c->client_ctx, command, args, n_args,
-                     present_slots(s, &c->client_ctx));
+        begin_fanout(s, c, command, args, n_args);
     else if ((command->flags & CF_KEYLESS) && command->id != COMMAND_SELECT)
         keyless(s, c, command, args, n_args);
     else

@@ -13,9 +13,10 @@
  *
  * When the server presents itself as a Redis Cluster node (--present cluster), these
  * commands report only the keys in that node's hash slots, because clients query each
- * node and combine the results. Keys are ordered by hash slot, so the scan covers one
- * contiguous range. RANDOMKEY still picks from all keys, because clients send RANDOMKEY
- * to a single node, which may have no keys. FLUSHALL empties all slots.
+ * node and combine the results. Keys are ordered by hash slot, so the scan visits a
+ * shard once for each range of such slots. RANDOMKEY still picks from all keys, because
+ * clients send RANDOMKEY to a single node, which may have no keys. FLUSHALL empties all
+ * slots.
  *
  * KEYS and SCAN MATCH skip the shards and hash slots that cannot contain a match.
  *
@@ -32,6 +33,7 @@
 #include "meta/pattern.h"
 #include "route/authorize.h"
 #include "route/route.h"
+#include "route/slot_set.h"
 #include "shard/keyspace_error.h"
 
 enum {
@@ -61,6 +63,9 @@ struct fanout_shard {
     uint32_t ordinal;
     enum policy_read read;
     uint64_t maxlag_ms;
+    /* Only keys in these hash slots are reported. The range starts at 0 if it includes the
+     * shard's first slot, and ends at SLOTS if it includes the shard's last slot. */
+    struct slot_range slots;
 };
 
 struct fanout {
@@ -77,7 +82,7 @@ struct fanout {
     /* `at` is the index in `shards` of the shard being visited. `first` is the index of
      * the shard at which RANDOMKEY starts to look for a key. */
     uint32_t n_shards, at, first;
-    struct slot_range slots; /* Only keys in these hash slots are reported. */
+    struct slot_set slots; /* Only keys in these hash slots are reported. */
     uint64_t place, count;
     /* DBSIZE is scanning the current shard to count its keys, or RANDOMKEY is scanning for
      * a key that the client's user may access. */
@@ -137,6 +142,26 @@ static uint64_t place_of_slot(uint32_t slot)
     return (uint64_t)slot << PLACE_SLOT_SHIFT;
 }
 
+/* Appends one struct fanout_shard to `list` for each range of f->slots in the shard. */
+static void shard_add(const struct fanout *f, const struct meta_shard *shard,
+                      const struct policy *policy, uint32_t ordinal, struct buf *list)
+{
+    struct slot_range rest = {shard->slot_first, shard->slot_last + 1u}, run;
+
+    while ((run = slot_set_first_run(&f->slots, rest)).first < rest.end) {
+        const struct fanout_shard visit = {
+            .group = shard->group,
+            .ordinal = ordinal,
+            .read = policy->read,
+            .maxlag_ms = policy->maxlag_ms,
+            .slots = {run.first > shard->slot_first ? run.first : 0,
+                      run.end < rest.end ? run.end : SLOTS},
+        };
+        buf_put(list, &visit, sizeof visit);
+        rest.first = run.end;
+    }
+}
+
 /* Fills f->shards with the shards that the command must visit: those with hash slots in
  * f->slots. Skips keyspaces whose number, as stored in a SCAN cursor (ordinal_of()), is
  * below `from`. If `only` is not NULL, only that keyspace is used. Commands that report
@@ -147,9 +172,9 @@ static void shards_list(struct server *s, struct fanout *f, uint32_t from,
     const struct meta *m = &s->meta;
     const bool tells_keys = f->kind != FAN_FLUSH && f->kind != FAN_LOCKS &&
                             f->kind != FAN_MIRROR;
+    struct buf list = buf_new(s->mem);
+    const struct meta_shard *shard;
 
-    f->shards = mem_alloc(s->mem, m->n_shards * sizeof *f->shards);
-    uint32_t n = 0;
     for (uint32_t k = 0; k < m->n_keyspaces; k++) {
         const struct meta_keyspace *keyspace = m->keyspaces[k];
         if (keyspace->state != KEYSPACE_ACTIVE || ordinal_of(m, k) < from) continue;
@@ -158,22 +183,13 @@ static void shards_list(struct server *s, struct fanout *f, uint32_t from,
         if (only != NULL && keyspace != only && !spills) continue;
         if (tells_keys && meta_database_of(m, keyspace) != f->database) continue;
         if (f->kind == FAN_LOCKS && keyspace->policy.mode != MODE_RAFT) continue;
-        for (uint32_t i = 0; n < m->n_shards; i++) {
-            const struct meta_shard *shard = meta_shard_of(m, keyspace->id, i);
-            if (shard == NULL) break;
-            if (shard->slot_last < f->slots.first || shard->slot_first >= f->slots.end)
-                continue;
-            f->shards[n++] = (struct fanout_shard){
-                .group = shard->group,
-                .ordinal = ordinal_of(m, k),
-                .read = keyspace->policy.read,
-                .maxlag_ms = keyspace->policy.maxlag_ms,
-            };
-        }
+        for (uint32_t i = 0; (shard = meta_shard_of(m, keyspace->id, i)) != NULL; i++)
+            shard_add(f, shard, &keyspace->policy, ordinal_of(m, k), &list);
     }
-    f->shards = mem_resize(s->mem, f->shards, m->n_shards * sizeof *f->shards,
-                           n * sizeof *f->shards);
-    f->n_shards = n;
+    f->shards = mem_alloc(s->mem, list.len);
+    f->n_shards = (uint32_t)(list.len / sizeof *f->shards);
+    if (list.len > 0) memcpy(f->shards, list.at, list.len);
+    buf_free(&list);
 }
 
 /* Removes the shards and hash slots that cannot contain a match of `glob`. */
@@ -183,19 +199,21 @@ static void shards_filter(struct server *s, struct fanout *f, struct bytes glob)
     uint32_t n = 0;
 
     key_pattern_parse(&pattern, glob);
-    const bool in_our_slots = !pattern.has_slot || (pattern.slot >= f->slots.first &&
-                                                    pattern.slot < f->slots.end);
-    for (uint32_t i = 0; in_our_slots && i < f->n_shards; i++) {
-        const struct meta_shard *shard = meta_shard(&s->meta, f->shards[i].group);
-        if (key_pattern_may_match(&pattern, &s->meta, f->database, shard))
-            f->shards[n++] = f->shards[i];
+    for (uint32_t i = 0; i < f->n_shards; i++) {
+        struct fanout_shard visit = f->shards[i];
+        const struct meta_shard *shard = meta_shard(&s->meta, visit.group);
+
+        if (!key_pattern_may_match(&pattern, &s->meta, f->database, shard)) continue;
+        if (pattern.has_slot) {
+            if (pattern.slot < visit.slots.first || pattern.slot >= visit.slots.end)
+                continue;
+            visit.slots = (struct slot_range){pattern.slot, pattern.slot + 1u};
+        }
+        f->shards[n++] = visit;
     }
     f->shards = mem_resize(s->mem, f->shards, f->n_shards * sizeof *f->shards,
                            n * sizeof *f->shards);
     f->n_shards = n;
-    if (!pattern.has_slot) return;
-    f->slots = (struct slot_range){pattern.slot, pattern.slot + 1u};
-    f->place = place_of_slot(pattern.slot);
 }
 
 /* ---- sending a request to one shard ---- */
@@ -318,20 +336,21 @@ static bool walk_read(struct bytes part, struct walk_part *out)
 }
 
 /* Removes from a shard's SCAN result (`part`) the keys that come after the last hash slot
- * in f->slots, and ends the scan of this shard once that slot is passed. Returns false if
+ * being visited, and ends the scan of this shard once that slot is passed. Returns false if
  * the result is malformed. */
 static bool walk_cut(const struct fanout *f, struct walk_part *part)
 {
     struct cursor in = cursor_of(part->keys);
+    const uint32_t end = f->shards[f->at].slots.end;
 
-    if (f->slots.end == SLOTS) return true;
-    if (!part->end && part->place < place_of_slot(f->slots.end)) return true;
+    if (end == SLOTS) return true;
+    if (!part->end && part->place < place_of_slot(end)) return true;
     part->end = true;
     for (uint64_t n = 0; n < part->n_keys; n++) {
         const size_t before = (size_t)(in.at - part->keys.at);
         struct bytes key;
         if (!reply_read_bulk(&in, &key)) return false;
-        if (key_slot(key) < f->slots.end) continue;
+        if (key_slot(key) < end) continue;
         part->keys.len = before;
         part->n_keys = n;
         return true;
@@ -344,7 +363,7 @@ static bool walk_cut(const struct fanout *f, struct walk_part *part)
 static bool shard_next(struct server *s, struct fanout *f)
 {
     f->at++;
-    f->place = place_of_slot(f->slots.first);
+    f->place = place_of_slot(f->shards[f->at].slots.first);
     part_begin(s, f);
     return false;
 }
@@ -376,7 +395,7 @@ static bool scan_step(struct server *s, struct fanout *f, const struct walk_part
 
     const struct fanout_shard *next = &f->shards[f->at + 1];
     const struct meta_shard *shard = meta_shard(&s->meta, next->group);
-    uint32_t slot = f->slots.first;
+    uint32_t slot = next->slots.first;
     if (shard != NULL && shard->slot_first > slot) slot = shard->slot_first;
     return scan_end(f, cursor_of_place(next->ordinal, place_of_slot(slot)));
 }
@@ -438,14 +457,15 @@ static uint64_t keys_before(const struct meta_shard *shard, uint64_t n, uint32_t
 static void dbsize_count(struct server *s, struct fanout *f, uint64_t n)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, f->shards[f->at].group);
-    const bool all = f->slots.first == 0 && f->slots.end == SLOTS;
+    const struct slot_range slots = f->shards[f->at].slots;
+    const bool all = slots.first == 0 && slots.end == SLOTS;
 
     f->walks = !all && n > 0 && n <= DBSIZE_WALKED_MAX;
     if (all || shard == NULL)
         f->n_keys += n;
     else if (!f->walks)
-        f->n_keys += keys_before(shard, n, f->slots.end) -
-                     keys_before(shard, n, f->slots.first);
+        f->n_keys += keys_before(shard, n, slots.end) -
+                     keys_before(shard, n, slots.first);
 }
 
 static bool dbsize_read(struct server *s, struct fanout *f)
@@ -552,8 +572,9 @@ static void scan_skip(struct server *s, struct fanout *f, uint32_t ordinal,
     const uint64_t slot = place >> PLACE_SLOT_SHIFT;
 
     while (f->at < f->n_shards && f->shards[f->at].ordinal == ordinal) {
-        const struct meta_shard *shard = meta_shard(&s->meta, f->shards[f->at].group);
-        if (shard == NULL || slot <= shard->slot_last) {
+        const struct fanout_shard *visit = &f->shards[f->at];
+        const struct meta_shard *shard = meta_shard(&s->meta, visit->group);
+        if (shard == NULL || (slot <= shard->slot_last && slot < visit->slots.end)) {
             f->place = place;
             return;
         }
@@ -684,9 +705,23 @@ static bool locks_begin(struct server *s, struct fanout *f)
     return true;
 }
 
+/* Replies to SCAN, KEYS or DBSIZE on a server that appears as a master without slots. */
+static bool reply_no_keys(struct fanout *f)
+{
+    struct reply r = reply_of(f);
+
+    if (f->kind == FAN_SCAN) return scan_end(f, 0);
+    if (f->kind == FAN_KEYS)
+        reply_array(&r, 0);
+    else
+        reply_int(&r, 0);
+    return true;
+}
+
 static bool fanout_prepare(struct server *s, struct fanout *f)
 {
-    f->place = place_of_slot(f->slots.first);
+    if (slot_set_first_run(&f->slots, (struct slot_range){0, SLOTS}).first == SLOTS)
+        return reply_no_keys(f);
     switch (f->kind) {
     case FAN_SCAN: return scan_begin(s, f);
     case FAN_LOCKS:
@@ -763,6 +798,8 @@ static bool fanout_step(struct server *s, struct task *t)
 
     if (f->task.n_calls == 0) {
         if (fanout_prepare(s, f)) return true;
+        const uint64_t first = place_of_slot(f->shards[f->at].slots.first);
+        if (f->place < first) f->place = first;
         part_begin(s, f);
         return false;
     }
@@ -797,7 +834,7 @@ static const struct task_kind flush = {
 };
 
 void fanout_begin(struct server *s, struct client_ctx *c, const struct command *command,
-                  const struct bytes *args, uint32_t n_args, struct slot_range slots)
+                  const struct bytes *args, uint32_t n_args, const struct slot_set *slots)
 {
     if (command->id == COMMAND_CONFLICTS) {
         conflicts_begin(s, c, args, n_args);
@@ -812,7 +849,10 @@ void fanout_begin(struct server *s, struct client_ctx *c, const struct command *
     f->imports = c->imports;
     const bool all = kind == FAN_FLUSH || kind == FAN_RANDOMKEY || kind == FAN_LOCKS ||
                      kind == FAN_MIRROR;
-    f->slots = all ? (struct slot_range){0, SLOTS} : slots;
+    if (all || slots == NULL)
+        slot_set_add(&f->slots, (struct slot_range){0, SLOTS});
+    else
+        f->slots = *slots;
     f->text = buf_new(s->mem);
     f->keys = buf_new(s->mem);
     args_keep(s, f, args, n_args);

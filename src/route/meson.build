@@ -4,7 +4,7 @@ core_sources += files(
     'client_ctx.c',
     'client_ctx_reply.c',
     'client_memory.c',
-    'fanout.c',
+    'fanout.c', 'slot_set.c',
     'leader_transfer.c',
     'nearby.c',
     'outage.c',

@@ -205,14 +205,12 @@ void script_cache_command(struct server *s, const struct command *command,
                           const struct bytes *args);
 
 /* ---- fanout.c ---- */
-/* A range of Redis Cluster hash slots. `end` is exclusive. */
-struct slot_range {
-    uint32_t first, end;
-};
+struct slot_set;
 /* Starts a command that visits every shard. SCAN, KEYS and DBSIZE report only keys in
- * `slots`. The other commands ignore `slots`. */
+ * `slots`, or all keys if `slots` is NULL. The other commands ignore `slots`. */
 void fanout_begin(struct server *s, struct client_ctx *c, const struct command *command,
-                  const struct bytes *args, uint32_t n_args, struct slot_range slots);
+                  const struct bytes *args, uint32_t n_args,
+                  const struct slot_set *slots);
 /* Decodes a client's SCAN cursor into `place`, the position in the key order at which the
  * scan continues. Returns false if the cursor is invalid or belongs to another keyspace
  * than that of shard `group`. */

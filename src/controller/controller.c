@@ -5,6 +5,7 @@
 #include "controller/bootstrap.h"
 #include "controller/integrity.h"
 #include "controller/reshard/control.h"
+#include "controller/reshard/sender.h"
 
 void controller_begin(struct server *s)
 {
@@ -13,6 +14,7 @@ void controller_begin(struct server *s)
     peers_listen(s, MESSAGE_ABSENCE, absence_message);
     peers_listen(s, MESSAGE_INTEGRITY, integrity_message);
     s->controller->absences = buf_new(s->mem);
+    reshard_senders_begin(s);
 }
 
 void controller_group_free(struct server *s, struct group_state *gs)
@@ -28,6 +30,7 @@ void controller_free(struct server *s)
     reshard_reporter_free(s);
     reshard_leader_free(s);
     reshard_cleanups_free(s);
+    reshard_senders_free(s);
     bootstrap_free(s);
     buf_free(&s->controller->absences);
     mem_free(s->mem, s->controller, sizeof *s->controller);

@@ -17,6 +17,7 @@
 #include "context/users.h"
 #include "controller/integrity.h"
 #include "controller/reshard/control.h"
+#include "controller/reshard/sender.h"
 #include "peer/clock.h"
 #include "peer/clocks.h"
 #include "peer/idle_heartbeat.h"
@@ -217,6 +218,10 @@ void server_take_wal(struct server *s, const struct wal_out *out)
     if (out->written.v > s->written.v) s->written = out->written;
     for (uint32_t i = 0; i < out->n_reads; i++) {
         const struct wal_read_done *done = &out->reads[i];
+        if ((done->tag & RESHARD_READ_TAG) != 0) {
+            reshard_senders_on_load(s, done);
+            continue;
+        }
         struct group_state *gs = server_group_state_find(
             s, (struct group_id){(uint32_t)done->tag});
         if (gs == NULL || gs->shard == NULL) continue;
@@ -790,6 +795,7 @@ static struct instant wake_of(struct server *s, bool more)
     sooner(&wake, s->route->ask_at);
     sooner(&wake, s->route->tasks.wake);
     sooner(&wake, blocked_wake(s));
+    sooner(&wake, reshard_senders_wake(s));
     if (s->phase == PHASE_STOPPING)
         sooner(&wake, (struct instant){s->now.ns + STOP_QUIET_MS * MS_NS / 4});
     if (expiry_goes_on(s))
@@ -849,6 +855,7 @@ void server_end_iteration(struct server *s, struct server_actions *out)
         start_follow_level(s);
         if (s->removed) retire_all(s);
         more = reshard_cleanups_on_iteration(s) || more;
+        reshard_senders_on_iteration(s);
         reshard_reports_on_iteration(s);
         more = closings_on_iteration(s) || s->n_dirty > 0 || more;
         checkpoints_on_iteration(s);

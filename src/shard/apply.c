@@ -19,6 +19,7 @@
 #include "shard/corruption.h"
 #include "shard/evict/access.h"
 #include "shard/multi/site.h"
+#include "shard/reshard/hooks.h"
 
 enum {
     /* Maximum total entry_weight() that one replica applies per iteration. */
@@ -125,6 +126,7 @@ static uint64_t apply_effects(struct shard *s, const struct raft_entry *entry,
         if (stages) nodes = store_count_staged(s->store);
         if (!staged && s->history != NULL) access_record_effect(s, &e);
         if (!staged) close_note(s, &e);
+        if (UNLIKELY((e.flags & EFFECT_SYSTEM) != 0)) seal_note(s, &e);
         if (!staged) txn_note(s, entry->index, &e, true);
         if (s->config.on_effect != NULL && (e.flags & EFFECT_SYSTEM) == 0)
             s->config.on_effect(s->config.ctx, &e);

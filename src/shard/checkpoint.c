@@ -5,6 +5,7 @@
 #include "shard/corruption.h"
 #include "shard/multi/site.h"
 #include "shard/repair.h"
+#include "shard/reshard/hooks.h"
 #include "store/disk/export.h"
 
 enum {
@@ -48,6 +49,7 @@ struct store_export *shard_export(struct shard *s)
     const struct shard_config *c = &s->config;
     struct store_export *x = store_export_open(c->mem, c->kv, c->group);
 
+    if (x != NULL) seal_filter_export(s, x);
     if (x == NULL || s->site == NULL) return x;
     const struct store_base base = store_export_base(x);
     struct cells *cells = site_cells(s, &base);
@@ -205,6 +207,7 @@ struct log_index log_floor(const struct shard *s)
 {
     const struct log_index base = store_base(s->store).index;
 
+    if (UNLIKELY(s->reshard.source != NULL)) return source_log_floor(s, base);
     return s->site == NULL ? base : site_log_floor(s, base);
 }
 

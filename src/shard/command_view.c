@@ -10,6 +10,7 @@
 #include "shard/keyspace_error.h"
 #include "shard/mirror.h"
 #include "shard/multi/site.h"
+#include "shard/reshard/hooks.h"
 
 static bool shows_uncommitted(const struct shard *s)
 {
@@ -201,7 +202,10 @@ void shard_put(struct shard *s, const struct effect *e, const struct effect *sta
     if (s->site != NULL) stop_if_corrupt(s);
     close_note(s, staged);
     if (UNLIKELY(s->absent_keys.count > 0)) absent_keys_written(s, staged->key);
-    if (UNLIKELY((e->flags & EFFECT_SYSTEM) != 0)) raft_hurry(s->raft);
+    if (UNLIKELY((e->flags & EFFECT_SYSTEM) != 0)) {
+        raft_hurry(s->raft);
+        seal_note(s, e);
+    }
     if (UNLIKELY(s->awaits != NULL) && e->type != ITEM_STRING)
         s->awaits(s->awaits_ctx, e);
     if (notifications_is_tracked(s)) notifications_note(s, staged);
@@ -437,6 +441,7 @@ void evaluation_open(struct shard *s)
         .touch = view_touch,
         .await_memory = view_await_memory,
         .may_list = listing_check,
+        .will_separate = source_will_separate,
         .entry_bytes = view_entry_bytes,
         .guard = view_guard,
         .bugs = s->config.data_bugs,
@@ -449,6 +454,8 @@ void evaluation_refresh_view(struct shard *s)
     s->view.in_paxos = s->acceptor != NULL;
     s->view.orders_hashes = orders_hashes(s);
     s->view.batches = has_batches(s);
+    s->view.has_left = NULL;
+    if (UNLIKELY(s->reshard.may_be_sealed)) seal_refresh_view(s);
 }
 
 struct log_index evaluation_change(struct shard *s, struct bytes key, struct wall now)

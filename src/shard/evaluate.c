@@ -12,6 +12,7 @@
 #include "shard/mirror.h"
 #include "shard/multi/site.h"
 #include "shard/repair.h"
+#include "shard/reshard/hooks.h"
 
 enum {
     /* Writes wait if the uncommitted changes in memory (the overlay) exceed this size
@@ -717,6 +718,7 @@ bool evaluation_must_yield(const struct shard *s, const struct shard_request *q)
 enum shard_refusal evaluation_may_run(struct shard *s, const struct shard_request *q)
 {
     enum shard_refusal refusal = may_serve(s);
+    if (refusal == SHARD_TAKEN) refusal = reshard_refusal(s, q);
     if (refusal == SHARD_TAKEN) refusal = may_see(s, q);
     if (refusal == SHARD_TAKEN && UNLIKELY(mirror_is_involved(s, q)))
         refusal = mirror_may_run(s, q);

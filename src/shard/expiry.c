@@ -4,6 +4,7 @@
 #include "data/collection/field_ttl.h"
 #include "shard/corruption.h"
 #include "shard/mirror.h"
+#include "shard/reshard/hooks.h"
 
 enum { STAGED = 200 }; /* The number of changed items at which an entry is complete. */
 
@@ -60,6 +61,7 @@ bool shard_expire(struct shard *s, struct wall now, struct instant at)
     dedup_age(s, at);
     if (s->tidying.v <= s->applied.v) s->tidying.v = 0;
     if (!s->ready || raft_may_propose(s->raft) != RAFT_PROPOSED) return false;
+    if (reshard_is_frozen(s, BYTES_OF(""))) return false;
     if (s->site != NULL) return corruption_site_expire(s, now);
     if (s->acceptor != NULL) {
         const bool swept = sweep_dead_locally(s, now);
@@ -75,7 +77,8 @@ bool shard_expire(struct shard *s, struct wall now, struct instant at)
     uint32_t gone = 0;
     for (uint32_t n = 0; n < KEYS_PER_ENTRY && store_due(s->store, due, &steps, &key);
          n += gone) {
-        gone = txn_has_claimed(s, key) ? 0 : command_expire(&s->view, key, now);
+        const bool must_stay = txn_has_claimed(s, key) || reshard_is_frozen(s, key);
+        gone = must_stay ? 0 : command_expire(&s->view, key, now);
         if (gone == 0) break;
     }
     if (!shard_is_tidying(s)) {

@@ -3,6 +3,7 @@
  * follower's state is recent enough, either by a read round with the leader or by the
  * follower's lag. */
 #include "shard/corruption.h"
+#include "shard/reshard/hooks.h"
 #include "shard/shard_internal.h"
 
 bool shard_read_here(struct shard *s, const struct shard_request *q, struct reply *reply)
@@ -10,6 +11,7 @@ bool shard_read_here(struct shard *s, const struct shard_request *q, struct repl
     if (UNLIKELY(s->withholds)) return false;
     if (UNLIKELY(shard_is_halted(s))) return false;
     if (shard_is_applying(s) && !s->config.bug_partial_read) return false;
+    if (reshard_refusal(s, q) != SHARD_TAKEN) return false;
     if (close_refuses(s, q) || evaluation_must_yield(s, q)) return false;
     if (!s->config.txn_bugs.read_here && txn_makes_wait(s, q)) return false;
     evaluation_begin(s, q->now);

@@ -94,6 +94,32 @@ void mirror_note_effects(struct shard *s, const struct shard_request *q)
     if (!s->config.mirror_bugs.untracked) shard_emit(s, &e);
 }
 
+bool mirror_has_write_record(struct shard *s)
+{
+    struct item item;
+
+    return record_find(s, &item) != RECORD_ABSENT;
+}
+
+/* No import has written to a shard without a write record, so any key in that shard is a
+ * client's. */
+bool mirror_was_written(struct shard *s)
+{
+    struct item item;
+    const enum write_record record = record_find(s, &item);
+
+    return record == RECORD_WRITTEN ||
+           (record == RECORD_ABSENT && store_count(s->store) > 0);
+}
+
+void mirror_set_write_record(struct shard *s, bool is_written)
+{
+    const struct effect e = record_effect(is_written, mirror_has_write_record(s));
+
+    shard_emit(s, &e);
+    s->untracked_term.v = 0;
+}
+
 /* ---- admitting requests ---- */
 
 static bool has_old_metadata(const struct shard *s)
@@ -158,20 +184,16 @@ static void run_position(struct shard *s, const struct command_call *call)
     }
 }
 
-/* Executes this shard's part of MIRROR WRITTEN or MIRROR RESET. No import has written to a
- * shard without a write record, so any key in that shard is a client's. */
+/* Executes this shard's part of MIRROR WRITTEN or MIRROR RESET. */
 static void run_written(struct shard *s, const struct command_call *call)
 {
     struct item item;
     const enum write_record record = record_find(s, &item);
 
     evaluation_saw(s, false, NULL);
-    reply_int(call->reply, record == RECORD_WRITTEN ||
-                               (record == RECORD_ABSENT && store_count(s->store) > 0));
-    if (call->command->id != COMMAND_MIRROR_RESET || record != RECORD_WRITTEN) return;
-    const struct effect e = record_effect(false, true);
-    shard_emit(s, &e);
-    s->untracked_term.v = 0;
+    reply_int(call->reply, mirror_was_written(s));
+    if (call->command->id == COMMAND_MIRROR_RESET && record == RECORD_WRITTEN)
+        mirror_set_write_record(s, false);
 }
 
 void mirror_run(void *ctx, const struct command_call *call)

@@ -38,6 +38,12 @@ bool mirror_awaits_commit(struct shard *s);
 enum shard_refusal mirror_may_run(struct shard *s, const struct shard_request *q);
 /* Updates the write record after a request has emitted effects (M5). */
 void mirror_note_effects(struct shard *s, const struct shard_request *q);
+/* Returns whether the shard has a write record. */
+bool mirror_has_write_record(struct shard *s);
+/* Returns this shard's part of the reply to MIRROR WRITTEN. */
+bool mirror_was_written(struct shard *s);
+/* Adds an effect to the current entry that creates or replaces the write record. */
+void mirror_set_write_record(struct shard *s, bool is_written);
 /* Evaluates a MIRROR subcommand. `ctx` is the shard. */
 void mirror_run(void *ctx, const struct command_call *call);
 

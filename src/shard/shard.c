@@ -9,6 +9,7 @@
 #include "shard/mirror.h"
 #include "shard/multi/site.h"
 #include "shard/repair.h"
+#include "shard/reshard/hooks.h"
 
 /* Applying entries sends an event to the Raft core, which then needs another event loop
  * iteration. If that iteration is not urgent, it is scheduled with this delay. Under load
@@ -63,6 +64,7 @@ struct shard *shard_new(const struct shard_config *config, struct instant now)
         s->applied_term = base.term;
     }
     s->raft = raft_new(&s->config.raft, &start);
+    reshard_rebuild(s);
     return s;
 }
 
@@ -70,6 +72,7 @@ void shard_free(struct shard *s)
 {
     struct mem *mem = s->config.mem;
     transfer_end_all(s);
+    reshard_free(s);
     hold_end(s);
     repair_free(s);
     site_free(s);
@@ -432,6 +435,7 @@ static void follow_role(struct shard *s)
         store_drop_staged(s->store);
         if (notifications_is_tracked(s)) s->config.notifications->all_changed = true;
         hold_end(s);
+        source_end(s);
         lock_end(s);
         evict_end(s);
         absent_keys_forget(s);
@@ -549,6 +553,8 @@ static void write_log(struct shard *s, const struct raft_out *r, struct wal *wal
         s->logged_commit.v = r->state.trust == RAFT_TRUST_WHOLE ? r->state.commit.v : 0;
         s->logged_commit_at = lsn;
     }
+    const bool is_lazy = r->lazy &&
+                         !reshard_needs_sync(s, r->append_from, r->append_upto);
     for (uint64_t i = r->append_from.v; i != 0 && i <= r->append_upto.v; i++) {
         struct raft_entry e;
         const bool there = raft_entry_at(s->raft, (struct log_index){i}, &e);
@@ -559,14 +565,14 @@ static void write_log(struct shard *s, const struct raft_out *r, struct wal *wal
             .index = e.index,
             .term = e.term,
             .tag = (uint8_t)e.kind,
-            .lazy = r->lazy,
+            .lazy = is_lazy,
             .body = e.payload,
             .block = e.block,
         };
         lsn = wal_append(wal, &record);
     }
     s->appended = lsn;
-    pending_add(s, (struct shard_pending){r->mark, lsn, r->lazy});
+    pending_add(s, (struct shard_pending){r->mark, lsn, is_lazy});
 }
 
 /* Moves to `out` the queued Raft messages whose log writes are now durable. The other
@@ -660,6 +666,7 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
     lock_on_iteration(s);
     lock_carry_on_iteration(s);
     evict_on_iteration(s, wal, out);
+    reshard_before_output(s, out);
     evaluation_close(s);
     const struct log_index applied_before = s->applied, acked_before = s->acked;
     const bool ready_before = s->ready;
@@ -696,6 +703,7 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
     s->acked = r.acked.v <= r.commit.v && s->applied.v < r.acked.v ? s->applied : r.acked;
     if (s->acked.v > s->applied.v && mirror_awaits_commit(s)) s->acked = s->applied;
 
+    reshard_after_apply(s, out);
     transfer_on_iteration(s);
     transfer_install_on_iteration(s, out);
     if (r.quiet) checkpoint_on_idle(s);

@@ -188,8 +188,14 @@ struct shard_reshard {
     uint32_t n_streams; /* The number of the destination's stream records. */
     /* An upper limit for the number of request ids that sources have sent. */
     uint64_t inherited_requests;
-    struct log_index ended;        /* The last entry that a source has sent, or 0. */
-    struct key_place delete_at;    /* Where the deletion of adopted keys continues. */
+    struct log_index ended;    /* The last entry that a source has sent, or 0. */
+    struct log_index unsealed; /* The last entry in which this leader removed a seal. */
+    /* Where the deletion of adopted keys continues, and the term and the round for which
+     * that place is valid. */
+    struct key_place delete_at;
+    struct term delete_term;
+    uint64_t delete_round;
+    struct buf hidden_prefix; /* The prefix of the keys that view.has_left() reports. */
     struct reshard_source *source; /* The leader's streams (reshard/source.h), or NULL. */
 };
 

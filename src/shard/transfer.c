@@ -18,6 +18,7 @@
 #include "base/rtt.h"
 #include "shard/catch_up/snapshot.h"
 #include "shard/corruption.h"
+#include "shard/reshard/hooks.h"
 #include "shard/rtt.h"
 #include "shard/shard_internal.h"
 
@@ -547,6 +548,7 @@ void transfer_install_done(struct shard *s, int error)
     raft_step(s->raft, &ev);
     s->applied = in->base.index;
     s->applied_term = in->base.term;
+    reshard_rebuild(s);
     /* A WAL_BASE record will say that the log now begins at the snapshot. Decide now
      * whether that record discards all earlier entries (`log_base_clears`). By the time
      * that the record is written, entries after the snapshot may have arrived. */

@@ -19,6 +19,7 @@ core_sources += files(
     'disk/export_dump.c',
     'disk/fill.c',
     'disk/install.c',
+    'disk/item_reader.c',
     'disk/kv_memory.c',
     'disk/record.c',
     'disk/scrub_step.c',

@@ -186,17 +186,20 @@ void eval_persist(const struct command_call *call)
 /* ---- RENAME and COPY ---- */
 
 /* Copies the collection in args[1] to `key`, or renames it if `clear_source` is set. A
- * rename is normally logged as a single effect. A copy, and a rename in MODE multi, write
- * the elements one by one. Returns false after replying with an error. */
+ * rename is normally logged as a single effect. A copy writes the elements one by one, and
+ * so does a rename in MODE multi or between keys that a resharding will separate. Returns
+ * false after replying with an error. */
 static bool put_elements_under(const struct command_call *call, struct bytes key,
                                const struct item *item, bool clear_source)
 {
     const struct view *view = call->view;
     const int64_t deadline_ms = item->deadline_ms;
     const enum item_type type = item->type;
+    const bool separates = view->will_separate != NULL &&
+                           view->will_separate(view->ctx, call->args[1], key);
     struct item old;
 
-    if (clear_source && !call->many_write) {
+    if (clear_source && !call->many_write && !separates) {
         if (eval_key_find(call, key, &old)) eval_key_clear(call, key, old.type);
         view->emit(
             view->ctx,

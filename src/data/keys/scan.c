@@ -4,7 +4,7 @@
  *
  * These commands skip expired keys and leave them for background expiry. Deleting them
  * here would turn every scan into a log write. They also skip the keys that the client's
- * user may not access. */
+ * user may not access, and the old copies of keys that another keyspace has adopted. */
 #include "base/check.h"
 #include "base/text.h"
 #include "data/caller.h"
@@ -59,6 +59,9 @@ static bool lives(const struct command_call *call, const struct item *item)
 
 static bool is_permitted(const struct command_call *call, struct bytes key)
 {
+    const struct view *view = call->view;
+
+    if (UNLIKELY(view->has_left != NULL) && view->has_left(view->ctx, key)) return false;
     return caller_may_see(call->caller, key, EXPOSES_NAME);
 }
 

@@ -34,7 +34,7 @@ void shard_set_evict_share(struct shard *s, uint64_t bytes)
 
 uint64_t shard_data_limit(const struct shard *s)
 {
-    if (s->limit.mirror) return 0;
+    if (s->limit.mirror || s->reshard.importing) return 0;
     if (s->limit.maxmemory_bytes > 0) return s->limit.maxmemory_bytes;
     return s->limit.policy != EVICT_NONE ? s->limit.share_bytes : 0;
 }

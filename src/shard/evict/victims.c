@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "shard/evict/history.h"
+#include "shard/reshard/hooks.h"
 #include "shard/shard_internal.h"
 #include "store/data_size.h"
 #include "store/sample.h"
@@ -77,7 +78,7 @@ static bool take(struct shard *s, struct bytes key, uint64_t least, struct victi
     if (uses_history(s) && history_coldness(s->history, history_hash(key)) < least)
         return false;
     if (is_locked(s, key) || close_refuses_key(s, key, true)) return false;
-    if (!store_find(s->store, key, &item)) return false;
+    if (reshard_is_frozen(s, key) || !store_find(s->store, key, &item)) return false;
     if (needs_ttl(s) && item.deadline_ms == 0) return false;
     if (!uses_history(s) && rank_of_item(s, &item) < least) return false;
     *out = (struct victim){key, item.type, data_size_of_key(key.len, item.value.len)};

@@ -123,12 +123,12 @@ uint64_t shard_remembered(const struct shard *s)
     const uint64_t buckets = s->acceptor == NULL ? 0 : s->acceptor->n_records;
 
     return store_count_system(s->store) - buckets - shard_locks(s) - s->locks.has_last -
-           (s->eviction != NULL);
+           (s->eviction != NULL) - s->reshard.n_streams;
 }
 
 bool dedup_has_space(const struct shard *s)
 {
-    return shard_remembered(s) < s->config.dedup_max;
+    return shard_remembered(s) < s->config.dedup_max + s->reshard.inherited_requests;
 }
 
 void dedup_record(struct shard *s, const struct shard_request *q, uint8_t resp,
@@ -192,11 +192,15 @@ void dedup_sweep(struct shard *s)
     struct item item;
 
     if (s->ages.old.v == 0 || shard_remembered(s) == 0) return;
-    if (s->dedup_at.v == 0) s->dedup_at = system_kind_place(kind_of(s));
+    if (s->dedup_at.v == 0) {
+        s->dedup_at = system_kind_place(kind_of(s));
+        s->reshard.sweeps_inherited = s->reshard.ended.v <= s->ages.old.v;
+    }
     while (steps-- > 0 && forgotten < SWEEP_ENTRY_MAX) {
         if (!store_walk(s->store, s->dedup_at, skip, &place, &key, &item) ||
             place.v >= end) {
             s->dedup_at.v = 0;
+            if (s->reshard.sweeps_inherited) s->reshard.inherited_requests = 0;
             return;
         }
         if (place.v != s->dedup_at.v) skip = 0;

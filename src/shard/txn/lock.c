@@ -30,6 +30,7 @@
 #include "data/caller.h"
 #include "meta/meta.h"
 #include "shard/shard_internal.h"
+#include "shard/txn/lock_move.h"
 
 enum {
     LOCK_FORMAT = 1,
@@ -358,7 +359,8 @@ void lock_on_iteration(struct shard *s)
 
 struct instant lock_wake(struct shard *s)
 {
-    if (!s->ready || s->site != NULL) return (struct instant){0};
+    /* A destination of a resharding starts the leases when it begins to serve. */
+    if (!s->ready || s->site != NULL || s->reshard.importing) return (struct instant){0};
     if (s->locks.term.v != s->lead_term.v) take_over(s);
 
     const struct heap_node *node = heap_min(&s->locks.ends);
@@ -615,10 +617,7 @@ static enum error_code release(struct shard *s, const struct command_call *call)
 
     if (o != ERROR_NONE && o != ERROR_FENCED) return o;
     reply_int(call->reply, o == ERROR_NONE);
-    if (o == ERROR_FENCED) return ERROR_NONE;
-    clear(s, name);
-    lease_free(s, lease_find(s, name));
-    shard_note_freed(s, name_hash(name));
+    if (o == ERROR_NONE) lock_drop(s, name);
     return ERROR_NONE;
 }
 
@@ -648,6 +647,39 @@ enum error_code lock_fences(struct shard *s, const struct shard_request *q)
         if (o != ERROR_NONE) return o;
     }
     return ERROR_NONE;
+}
+
+/* ---- resharding ---- */
+
+uint64_t lock_last_token(struct shard *s)
+{
+    struct lock last;
+
+    return find(s, SYSTEM_TOKEN, BYTES_OF(""), &last) ? last.token : 0;
+}
+
+bool lock_must_wait(struct shard *s)
+{
+    return is_early(s);
+}
+
+/* The item's epoch says whether the next token needs the wait, so an item that is not safe
+ * gets an epoch that no leader has. */
+void lock_inherit_token(struct shard *s, uint64_t token, bool is_safe)
+{
+    struct lock last = {.ttl_ms = term_epoch(s->lead_term)};
+    const bool found = find(s, SYSTEM_TOKEN, BYTES_OF(""), &last);
+
+    if (token > last.token) last.token = token;
+    if (!is_safe) last.ttl_ms = UINT32_MAX;
+    put(s, SYSTEM_TOKEN, BYTES_OF(""), &last, !found);
+}
+
+void lock_drop(struct shard *s, struct bytes name)
+{
+    clear(s, name);
+    lease_free(s, lease_find(s, name));
+    shard_note_freed(s, name_hash(name));
 }
 
 /* ---- LOCK INFO, LOCK LIST ---- */

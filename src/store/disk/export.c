@@ -34,6 +34,11 @@ struct store_export {
      * that tree open. */
     bool chunks;
 
+    /* The arguments of store_export_omit(), and the number of keys omitted so far. */
+    bool (*prefix_of)(struct bytes key, struct bytes *prefix);
+    struct buf omitted_prefix;
+    uint64_t omitted;
+
     struct cells *cells; /* The CRDT decoder in MODE multi, else NULL. */
     /* MODE multi: the concurrent values of the key being exported, latest last. Unused if
      * the key's record holds a single plain value. */
@@ -57,6 +62,7 @@ void store_export_close(struct store_export *x)
     if (x->dumps || x->chunks) dump_out_close(&x->dump);
     mem_free(x->mem, x->values, x->values_cap * sizeof *x->values);
     buf_free(&x->sum);
+    buf_free(&x->omitted_prefix);
     if (x->cells != NULL) cells_free(x->cells);
     x->kv.ops->reader_close(x->kv.engine, x->reader);
     root_free(&x->root, x->mem);
@@ -84,6 +90,7 @@ struct store_export *store_export_open(struct mem *mem, struct kv kv,
     x->reader = reader;
     x->group = group;
     x->sum = buf_new(mem);
+    x->omitted_prefix = buf_new(mem);
     const bool has_root = root_decode(value, mem, &x->root);
     x->from = (struct checkpoint_reader){
         .ops = kv.ops, .reader = reader, .gen = x->root.gen};
@@ -105,7 +112,40 @@ uint64_t store_export_keys(const struct store_export *x)
     return x->root.keys;
 }
 
+bool store_export_find_system(struct store_export *x, struct bytes key,
+                              struct bytes *value)
+{
+    uint8_t suffix[SUFFIX_MAX];
+    struct ekey at;
+    struct record r;
+
+    ekey_data(&at, x->root.gen, system_place_of(key).v, suffix_of(key, suffix));
+    if (!x->kv.ops->get(x->reader, ekey_bytes(&at), value)) return false;
+    if (!record_decode(*value, &r)) {
+        x->from.corrupt = at;
+        return false;
+    }
+    *value = r.value;
+    return true;
+}
+
+void store_export_omit(struct store_export *x,
+                       bool (*prefix_of)(struct bytes key, struct bytes *prefix),
+                       struct bytes prefix)
+{
+    x->prefix_of = prefix_of;
+    buf_put(&x->omitted_prefix, prefix.at, prefix.len);
+}
+
 /* ---- the stream ---- */
+
+static bool is_omitted(const struct store_export *x, struct bytes key)
+{
+    struct bytes prefix;
+
+    return x->prefix_of != NULL && x->prefix_of(key, &prefix) &&
+           bytes_equal(prefix, buf_bytes(&x->omitted_prefix));
+}
 
 static bool next_key(struct store_export *x, struct bytes *key, struct bytes *value)
 {
@@ -193,6 +233,10 @@ static bool find_next(struct store_export *x, struct record *r)
         ekey_set(&x->key, key);
         x->n_values = x->next = 0;
         if (r->type == ITEM_MARK) continue;
+        if (is_omitted(x, (r->flags & RECORD_LONG_KEY) != 0 ? r->key : at.suffix)) {
+            x->omitted++;
+            continue;
+        }
         if (x->cells == NULL || item_has_fields(r->type)) return true;
         if (r->meta.len > 0 && !meta_is_crdt_collection(r->meta)) return true;
         unpack(x);
@@ -304,7 +348,7 @@ static void put_next(struct store_export *x, struct buf *out)
         put_key(x, out, &r);
     } else if (!find_next(x, &r)) {
         /* Damage to the engine's own structure can hide records that are intact. */
-        if (x->cells == NULL && x->writer.keys < x->root.keys) {
+        if (x->cells == NULL && x->writer.keys + x->omitted < x->root.keys) {
             ekey_kind(&x->from.corrupt, 'D', x->root.gen);
             unwind_now(&x->from.unwind);
         }

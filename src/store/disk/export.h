@@ -24,11 +24,19 @@ struct store_export *store_export_open(struct mem *mem, struct kv kv,
  * and sets *cells to NULL. The export then contains the values that clients would read,
  * including concurrent values (siblings). */
 void store_export_take_cells(struct store_export *x, struct cells **cells);
+/* Looks up a system item in the exported checkpoint. The value is valid until the next call
+ * on the export. */
+bool store_export_find_system(struct store_export *x, struct bytes key,
+                              struct bytes *value);
+/* Makes the export omit every key for which `prefix_of` finds `prefix`. */
+void store_export_omit(struct store_export *x,
+                       bool (*prefix_of)(struct bytes key, struct bytes *prefix),
+                       struct bytes prefix);
 /* Closes the export and ends its read transaction on the storage engine. */
 void store_export_close(struct store_export *x);
 /* Returns the log position of the exported checkpoint. */
 struct store_base store_export_base(const struct store_export *x);
-/* Returns the number of keys in the exported checkpoint. */
+/* Returns the number of keys in the exported checkpoint, including omitted keys. */
 uint64_t store_export_keys(const struct store_export *x);
 /* Appends the next complete records of the backup stream to `out`, at most `bytes_max`
  * bytes. `bytes_max` must be at least BACKUP_RECORD_MAX. Returns false if nothing was

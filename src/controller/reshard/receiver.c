@@ -1,0 +1,127 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Passes the batches of a resharding to the destinations that this server leads, and replies
+ * when they are committed. See sender.h. */
+#include "controller/controller.h"
+#include "controller/reshard/sender.h"
+#include "meta/reshard.h"
+#include "shard/reshard/destination.h"
+
+/* A reply that waits for a commit. There is at most one for each logged batch, so Raft's
+ * limit on uncommitted entries also limits the number of these. */
+struct confirmation {
+    struct server_id to;
+    struct group_id destination;
+    struct batch_reply reply;
+    struct shard_import import;
+};
+
+static struct confirmation *confirmations(const struct server *s, size_t *n)
+{
+    const struct buf *all = &s->controller->reshard_senders->confirmations;
+
+    *n = all->len / sizeof(struct confirmation);
+    return (struct confirmation *)(void *)all->at;
+}
+
+static void send_reply(struct server *s, const struct confirmation *c)
+{
+    size_t start;
+
+    if (c->to.v == s->identity.server.v) {
+        reshard_senders_on_reply(s, c->destination, &c->reply);
+        return;
+    }
+    struct buf *body = peer_say(s, c->to, c->destination, MESSAGE_RESHARD, &start);
+    if (body == NULL) return;
+    reshard_message_put_reply(body, &c->reply);
+    peer_said_urgent(s, c->to, start);
+}
+
+static void send_not_leader(struct server *s, struct confirmation *c,
+                            const struct shard *replica)
+{
+    c->reply.status = BATCH_NOT_LEADER;
+    c->reply.sequence = 0;
+    if (replica != NULL) c->reply.leader = shard_leader(replica);
+    send_reply(s, c);
+}
+
+static void await_commit(struct server *s, const struct confirmation *c, bool is_repeated)
+{
+    size_t n;
+    struct confirmation *all = confirmations(s, &n);
+
+    for (size_t i = 0; is_repeated && i < n; i++) {
+        if (all[i].destination.v != c->destination.v || all[i].reply.id != c->reply.id ||
+            all[i].reply.sequence != c->reply.sequence)
+            continue;
+        all[i] = *c;
+        return;
+    }
+    buf_put(&s->controller->reshard_senders->confirmations, c, sizeof *c);
+}
+
+/* A batch waits for memory and for the disk like a client's write. END does not wait for
+ * memory, because requests are waiting for END. */
+static bool has_space(const struct server *s, const struct group_state *gs,
+                      const struct reshard_batch *batch)
+{
+    const uint8_t holds = PRESSURE_FULL | PRESSURE_HOLDS_GROWTH;
+
+    return wal_room(s->wal) && ((batch->record.flags & STREAM_IS_END) != 0 ||
+                                (request_pressure(s, gs) & holds) == 0);
+}
+
+void reshard_receive_batch(struct server *s, struct server_id from,
+                           struct group_id destination,
+                           const struct reshard_message *message, struct block *block)
+{
+    const struct reshard_batch *batch = &message->batch;
+    struct group_state *gs = server_group_state_find(s, destination);
+    struct shard *replica = group_state_replica(gs);
+    struct confirmation c = {
+        from, destination,
+        .reply = {message->reply.pass, batch->record.source, batch->record.id}};
+
+    if (!group_state_leads(gs) ||
+        meta_reshard_role(&s->meta, destination) != RESHARD_ROLE_DESTINATION) {
+        send_not_leader(s, &c, replica);
+        return;
+    }
+    const struct log_index last = raft_last(shard_raft(replica));
+    c.import = shard_import(replica, batch, block, has_space(s, gs, batch));
+    c.reply.status = c.import.status;
+    c.reply.sequence = c.import.sequence;
+    if (c.reply.status == BATCH_REFUSED && s->wal_full != 0)
+        c.reply.status = BATCH_NO_SPACE;
+    if (c.reply.status != BATCH_COMMITTED) {
+        send_reply(s, &c);
+        return;
+    }
+    await_commit(s, &c, c.import.index.v <= last.v);
+    group_state_touch(s, gs);
+}
+
+void reshard_confirm_batches(struct server *s)
+{
+    struct buf *list = &s->controller->reshard_senders->confirmations;
+    size_t n, kept = 0;
+    struct confirmation *all = confirmations(s, &n);
+
+    for (size_t i = 0; i < n; i++) {
+        struct confirmation *c = &all[i];
+        if (meta_reshard_role(&s->meta, c->destination) != RESHARD_ROLE_DESTINATION)
+            continue;
+        const struct shard *replica = group_state_replica(
+            server_group_state_find(s, c->destination));
+        switch (replica != NULL ? shard_import_state(replica, &c->import)
+                                : CONDITION_LOST) {
+        case CONDITION_MET: send_reply(s, c); break;
+        case CONDITION_PENDING: all[kept++] = *c; break;
+        case CONDITION_LOST:
+        case CONDITION_DISCARDED: send_not_leader(s, c, replica); break;
+        }
+    }
+    list->len = kept * sizeof *all;
+    if (kept == 0) buf_free(list);
+}

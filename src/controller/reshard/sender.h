@@ -1,0 +1,44 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Carries the batches of a resharding (shard/reshard/batch.h) between the leaders of the
+ * sources and the leaders of the destinations. sender.c runs the sources that this server
+ * leads, and receiver.c replies for the destinations. If one server leads both shards, a
+ * batch is passed on directly. */
+#pragma once
+
+#include "peer/peer.h"
+#include "shard/reshard/batch.h"
+
+/* Marks the tag of a wal_read() as belonging to a source. The low bits are its group id. */
+#define RESHARD_READ_TAG (UINT64_C(1) << 32)
+
+struct reshard_senders {
+    uint32_t first; /* The index of the source that works first in the next iteration. */
+    uint32_t
+        n_led; /* The number of sources that this server led in the last iteration. */
+    struct instant wake;
+    struct buf confirmations; /* The replies that wait for a commit (receiver.c). */
+};
+
+/* ---- sender.c ---- */
+/* Allocates s->controller->reshard_senders, and listens for MESSAGE_RESHARD. */
+void reshard_senders_begin(struct server *s);
+/* Frees that state. */
+void reshard_senders_free(struct server *s);
+/* Sends the due replies, batches and reports. Call this after the groups were stepped. */
+void reshard_senders_on_iteration(struct server *s);
+/* Returns when reshard_senders_on_iteration() must run again, or 0. */
+struct instant reshard_senders_wake(const struct server *s);
+/* Handles the result of a wal_read() whose tag has RESHARD_READ_TAG. */
+void reshard_senders_on_load(struct server *s, const struct wal_read_done *done);
+/* Passes a reply of the shard `destination` to the source, if this server leads that. */
+void reshard_senders_on_reply(struct server *s, struct group_id destination,
+                              const struct batch_reply *reply);
+
+/* ---- receiver.c ---- */
+/* Handles a batch for the shard `destination` from the server `from`, which may be this
+ * server. `block` is the buffer that contains the batch, or NULL. */
+void reshard_receive_batch(struct server *s, struct server_id from,
+                           struct group_id destination,
+                           const struct reshard_message *message, struct block *block);
+/* Replies for the batches that have been committed or lost since the last call. */
+void reshard_confirm_batches(struct server *s);

@@ -1,0 +1,119 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Deletes a source's copies of the keys and locks that an ADOPT has moved away.
+ *
+ * No request can create such a key or lock after the cutover, so one pass over the store
+ * finds them all. A new leader starts the pass again. The deletions are logged without
+ * keyspace events, because the keys still exist in their new shards. */
+#include "meta/reshard.h"
+#include "shard/reshard/hooks.h"
+#include "shard/shard_internal.h"
+#include "shard/txn/lock_move.h"
+#include "store/scan.h"
+
+enum {
+    SCAN_STEPS = 1024, /* The keys that one call visits. */
+    /* The deletion waits while this many bytes of the log are uncommitted. */
+    UNCOMMITTED_BYTES_MAX = 256 << 10,
+};
+#define PASS_DONE UINT64_MAX
+
+struct pass {
+    struct bytes prefix;
+    struct buf deletions; /* Encoded effects. */
+};
+
+static bool has_prefix(struct bytes name, struct bytes prefix)
+{
+    struct bytes own;
+
+    return meta_key_prefix(name, &own) && bytes_equal(own, prefix);
+}
+
+static bool visit_key(void *ctx, struct key_place place, struct bytes key,
+                      const struct item *item)
+{
+    struct pass *p = ctx;
+    const struct effect e = {.kind = EFFECT_CLEAR,
+                             .flags = item_has_fields(item->type) ? EFFECT_ELEMENTS : 0,
+                             .key = key};
+
+    (void)place;
+    if (has_prefix(key, p->prefix)) effect_encode(&p->deletions, &e);
+    return true;
+}
+
+/* Adds the deletion of some keys to the current entry. Returns where to continue. */
+static struct key_place delete_keys(struct shard *s, struct key_place from,
+                                    struct bytes prefix)
+{
+    struct pass p = {prefix, buf_new(s->config.mem)};
+    struct store_scan scan = {
+        .from = from, .steps = SCAN_STEPS, .visit = visit_key, .ctx = &p};
+    struct effect e;
+
+    if (s->config.work != NULL && s->config.work->apply_max < SCAN_STEPS)
+        scan.steps = 1 + (int64_t)s->config.work->apply_max;
+    const bool has_more = store_scan(s->store, &scan);
+    for (struct cursor in = cursor_of(buf_bytes(&p.deletions));
+         effect_decode(&in, &e) == EFFECT_OK;)
+        shard_emit(s, &e);
+    buf_free(&p.deletions);
+    return has_more ? scan.from : system_kind_place(SYSTEM_LOCK);
+}
+
+/* Adds the deletion of some locks to the current entry. Returns where to continue. */
+static struct key_place delete_locks(struct shard *s, struct key_place from,
+                                     struct bytes prefix)
+{
+    uint8_t copy[SYSTEM_KEY_MAX];
+    struct key_place at;
+    struct bytes key;
+    struct item item;
+
+    for (uint32_t steps = 0, skip = 0;
+         store_walk(s->store, from, skip, &at, &key, &item) && key.at[0] == SYSTEM_LOCK;
+         steps++) {
+        if (at.v != from.v && steps >= SCAN_STEPS) return at;
+        if (at.v != from.v) skip = 0;
+        from = at;
+        const struct bytes name = {memcpy(copy, key.at + 1, key.len - 1), key.len - 1};
+        if (has_prefix(name, prefix))
+            lock_drop(s, name);
+        else
+            skip++;
+    }
+    return (struct key_place){PASS_DONE};
+}
+
+bool shard_reshard_delete_adopted(struct shard *s)
+{
+    static const struct shard_request none = {.n_commands = 0};
+    const struct meta *m = s->config.meta;
+    /* A forced failover can lose the seal, or bring back the seal of an earlier ADOPT. */
+    struct shard_seal seal = {.round = m->reshard.round,
+                              .prefix = meta_reshard_prefix(m)};
+    uint8_t name[META_NAME_MAX];
+    struct shard_reshard *r = &s->reshard;
+    struct shard_reply_condition condition;
+
+    (void)shard_reshard_seal(s, &seal);
+    if (!s->ready || seal.prefix.len == 0) return false;
+    check(seal.prefix.len <= sizeof name);
+    const struct bytes prefix = {memcpy(name, seal.prefix.at, seal.prefix.len),
+                                 seal.prefix.len};
+    if (r->delete_term.v != s->lead_term.v || r->delete_round != seal.round) {
+        r->delete_term = s->lead_term;
+        r->delete_round = seal.round;
+        r->delete_at.v = 0;
+    }
+    if (r->delete_at.v == PASS_DONE) return true;
+    if (shard_may_write(s, &none) != SHARD_TAKEN ||
+        raft_uncommitted_bytes(s->raft) > UNCOMMITTED_BYTES_MAX)
+        return false;
+    evaluation_begin(s, s->wall);
+    r->delete_at = key_place_is_system(r->delete_at)
+                       ? delete_locks(s, r->delete_at, prefix)
+                       : delete_keys(s, r->delete_at, prefix);
+    evaluation_end(s, READ_ANY, &condition);
+    return r->delete_at.v == PASS_DONE;
+}

@@ -1,0 +1,169 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Encodes, decodes and validates the batches of a resharding. See batch.h. */
+#include "shard/reshard/batch.h"
+
+#include "base/check.h"
+#include "data/collection/hash_order.h"
+#include "shard/reshard/reshard.h"
+
+enum { STREAM_FORMAT = 1 };
+enum { KIND_BATCH = 1, KIND_REPLY };
+
+/* ---- the stream record ---- */
+
+struct bytes stream_record_key(uint8_t out[STREAM_KEY_BYTES], struct group_id source)
+{
+    out[0] = SYSTEM_RESHARD;
+    store_u32le(out + 1, source.v);
+    return (struct bytes){out, STREAM_KEY_BYTES};
+}
+
+bool stream_record_decode(struct bytes key, struct bytes value, struct stream_record *out)
+{
+    struct cursor in = cursor_of(value);
+    uint8_t format;
+
+    if (key.len != STREAM_KEY_BYTES || key.at[0] != SYSTEM_RESHARD) return false;
+    out->source.v = load_u32le(key.at + 1);
+    return value.len == STREAM_VALUE_BYTES && get_u8(&in, &format) &&
+           format == STREAM_FORMAT && get_u64(&in, &out->id) &&
+           get_u64(&in, &out->sequence) && get_u64(&in, &out->round) &&
+           get_u64(&in, &out->index.v) && get_u64(&in, &out->term.v) &&
+           get_u64(&in, &out->requests) && get_u64(&in, &out->token) &&
+           get_u8(&in, &out->flags) && out->sequence > 0 &&
+           (out->flags & ~STREAM_FLAGS_ALL) == 0;
+}
+
+static uint8_t head_flags(const struct stream_record *record)
+{
+    return EFFECT_SYSTEM | (record->sequence == 1 ? EFFECT_CREATED : 0);
+}
+
+void batch_set_head(struct buf *batch, const struct stream_record *r)
+{
+    const uint64_t numbers[] = {r->id,     r->sequence, r->round, r->index.v,
+                                r->term.v, r->requests, r->token};
+    uint8_t key[STREAM_KEY_BYTES], value[STREAM_VALUE_BYTES] = {STREAM_FORMAT};
+    struct buf head = buf_new(batch->mem);
+
+    for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++)
+        store_u64le(value + 1 + i * sizeof *numbers, numbers[i]);
+    value[STREAM_VALUE_BYTES - 1] = r->flags;
+    effect_encode(&head, &(struct effect){.kind = EFFECT_PUT,
+                                          .flags = head_flags(r),
+                                          .type = ITEM_STRING,
+                                          .key = stream_record_key(key, r->source),
+                                          .value = {value, sizeof value}});
+    check(head.len == BATCH_HEAD_BYTES && batch->len >= head.len);
+    memcpy(batch->at, head.at, head.len);
+    buf_free(&head);
+}
+
+static bool get_head(struct cursor *in, struct stream_record *out)
+{
+    struct effect e;
+
+    return effect_decode(in, &e) == EFFECT_OK && e.kind == EFFECT_PUT &&
+           e.type == ITEM_STRING && stream_record_decode(e.key, e.value, out) &&
+           e.flags == head_flags(out);
+}
+
+bool reshard_entry_is_batch(struct bytes payload)
+{
+    struct cursor in = cursor_of(payload);
+    struct stream_record record;
+
+    return get_head(&in, &record);
+}
+
+/* ---- batches ---- */
+
+static bool is_valid_import(const struct effect *e)
+{
+    if (e->type == ITEM_APART) return true;
+    if (e->type == ITEM_PAGE) return page_is_sound(e->value);
+    return collection_is_sound(e->value) &&
+           (e->type != ITEM_HASH || hash_order_is_sound(e->value));
+}
+
+static bool takes_key_effect(const struct effect *e)
+{
+    if (e->meta.len > 0 || e->type == ITEM_MARK || e->kind == EFFECT_WIPE) return false;
+    return e->kind != EFFECT_IMPORT || is_valid_import(e);
+}
+
+bool batch_takes_system_effect(const struct effect *e)
+{
+    const uint8_t kind = e->key.at[0];
+
+    if (e->key.len < 2) return false;
+    if (e->kind == EFFECT_CLEAR) return kind == SYSTEM_LOCK && e->flags == EFFECT_SYSTEM;
+    return e->kind == EFFECT_PUT && e->type == ITEM_STRING &&
+           (kind == SYSTEM_REQUEST || kind == SYSTEM_LOCK || kind == SYSTEM_MIRROR);
+}
+
+bool reshard_batch_decode(struct bytes whole, struct reshard_batch *out)
+{
+    struct cursor in = cursor_of(whole);
+    struct effect e;
+    enum effect_result got;
+    bool in_section_3 = false;
+
+    if (!get_head(&in, &out->record)) return false;
+    const uint8_t *logged_end = in.at;
+    while ((got = effect_decode(&in, &e)) == EFFECT_OK) {
+        const bool is_system = (e.flags & EFFECT_SYSTEM) != 0;
+        if (is_system ? !batch_takes_system_effect(&e)
+                      : in_section_3 || !takes_key_effect(&e))
+            return false;
+        in_section_3 = is_system;
+        if (!is_system) logged_end = in.at;
+    }
+    out->logged = (struct bytes){whole.at, (size_t)(logged_end - whole.at)};
+    out->merged = (struct bytes){logged_end, whole.len - out->logged.len};
+    return got == EFFECT_END;
+}
+
+/* ---- messages ---- */
+
+void reshard_message_begin_batch(struct buf *out, uint32_t pass)
+{
+    buf_put_u8(out, KIND_BATCH);
+    buf_put_u32(out, pass);
+}
+
+void reshard_message_put_reply(struct buf *out, const struct batch_reply *reply)
+{
+    buf_put_u8(out, KIND_REPLY);
+    buf_put_u32(out, reply->pass);
+    buf_put_u32(out, reply->source.v);
+    buf_put_u64(out, reply->id);
+    buf_put_u8(out, (uint8_t)reply->status);
+    buf_put_u64(out, reply->sequence);
+    buf_put_u32(out, reply->leader.v);
+}
+
+static bool get_reply(struct cursor *in, struct batch_reply *out)
+{
+    uint8_t status;
+
+    if (!get_u32(in, &out->source.v) || !get_u64(in, &out->id) || !get_u8(in, &status))
+        return false;
+    if (status < BATCH_COMMITTED || status >= BATCH_STATUS_END) return false;
+    out->status = (enum batch_status)status;
+    return get_u64(in, &out->sequence) && get_u32(in, &out->leader.v) &&
+           cursor_left(in) == 0;
+}
+
+bool reshard_message_decode(struct bytes body, struct reshard_message *out)
+{
+    struct cursor in = cursor_of(body);
+    uint8_t kind;
+
+    *out = (struct reshard_message){0};
+    if (!get_u8(&in, &kind) || !get_u32(&in, &out->reply.pass)) return false;
+    out->is_reply = kind == KIND_REPLY;
+    if (out->is_reply) return get_reply(&in, &out->reply);
+    return kind == KIND_BATCH &&
+           reshard_batch_decode((struct bytes){in.at, cursor_left(&in)}, &out->batch);
+}

@@ -1,0 +1,106 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The batches that a source sends to a destination, and the destination's replies.
+ *
+ * A batch is a sequence of effects (data/effect.h) in three sections:
+ *
+ *  1. A PUT of the "stream record", the system item in which the destination stores what
+ *     it has received from this source.
+ *  2. Effects on user keys and pages. The destination logs sections 1 and 2 unchanged.
+ *  3. Effects on request ids, locks and import positions. Several sources may send the
+ *     same system item, so the destination merges these effects with its own state.
+ *
+ *    stream record  key    u8 SYSTEM_RESHARD, u32 source
+ *                   value  u8 format 1, then the fields of struct stream_record from `id`
+ *                          on: seven u64 and u8 flags
+ *
+ * The body of a MESSAGE_RESHARD, whose group is the destination, is one of:
+ *
+ *    u8 1, u32 pass, a batch
+ *    u8 2, u32 pass, u32 source, u64 stream id, u8 status, u64 sequence, u32 leader
+ *
+ * A "pass" counts how often the sender has gone back to resend batches. A reply repeats the
+ * pass, so that the sender reacts only once to the refusals of one pass. */
+#pragma once
+
+#include "base/ids.h"
+#include "data/effect.h"
+
+enum stream_flag {
+    STREAM_IS_END = 1, /* This batch is the END of `round`. */
+    /* The destination may issue a fencing token without first waiting out the difference
+     * between clocks (txn/lock.c). */
+    STREAM_TOKENS_SAFE = 2,
+    STREAM_HAS_WRITE_RECORD = 4, /* The source has a write record (shard/mirror.h). */
+    STREAM_CLIENT_WROTE = 8,     /* MIRROR WRITTEN would return 1 in the source. */
+    STREAM_FLAGS_ALL = 15,
+};
+
+struct stream_record {
+    struct group_id source;
+    uint64_t id;       /* A random number that identifies the stream. */
+    uint64_t sequence; /* The number of the batch, from 1. */
+    /* The other fields describe the last END, and are 0 before the first. */
+    uint64_t round;
+    struct log_index index; /* The stream includes the source's log up to this entry. */
+    struct term term;       /* The term of the source's leader. */
+    uint64_t requests;      /* An upper limit for the source's number of request ids. */
+    uint64_t token;         /* The source's last fencing token, or 0. */
+    uint8_t flags;
+};
+
+enum {
+    STREAM_KEY_BYTES = 1 + 4,
+    STREAM_VALUE_BYTES = 1 + 7 * 8 + 1,
+    /* The size of section 1, which has 14 bytes besides the key and the value. */
+    BATCH_HEAD_BYTES = 14 + STREAM_KEY_BYTES + STREAM_VALUE_BYTES,
+};
+
+/* Writes the key of the stream record for `source` to `out`, and returns that key. */
+struct bytes stream_record_key(uint8_t out[STREAM_KEY_BYTES], struct group_id source);
+/* Decodes a stream record. Returns false if the key or the value is malformed. */
+MUST_USE bool stream_record_decode(struct bytes key, struct bytes value,
+                                   struct stream_record *out);
+/* Overwrites the first BATCH_HEAD_BYTES of `batch` with section 1. */
+void batch_set_head(struct buf *batch, const struct stream_record *record);
+
+struct reshard_batch {
+    struct stream_record record;
+    struct bytes logged; /* Sections 1 and 2. */
+    struct bytes merged; /* Section 3. */
+};
+/* Decodes and validates a whole batch. Returns false if the batch is malformed. */
+MUST_USE bool reshard_batch_decode(struct bytes in, struct reshard_batch *out);
+/* Returns whether section 3 may contain the effect `e`, which has EFFECT_SYSTEM. */
+bool batch_takes_system_effect(const struct effect *e);
+
+enum batch_status {
+    BATCH_COMMITTED = 1, /* The batches up to `sequence` are committed and synced. */
+    /* The leader has logged the batches up to `sequence`, and has refused a later one
+     * because of a gap or a lack of resources. */
+    BATCH_REFUSED,
+    BATCH_NOT_LEADER, /* `leader` is the destination's leader, or 0 if unknown. */
+    BATCH_CONFLICT,   /* The destination has another stream of the same source. */
+    BATCH_NO_SPACE,   /* The disk is full. */
+    BATCH_STATUS_END,
+};
+
+struct batch_reply {
+    uint32_t pass;
+    struct group_id source;
+    uint64_t id; /* stream_record.id */
+    enum batch_status status;
+    uint64_t sequence;
+    struct server_id leader;
+};
+
+struct reshard_message {
+    bool is_reply;
+    struct batch_reply reply; /* For a batch, only `pass` is set. */
+    struct reshard_batch batch;
+};
+/* Appends the part of a message that precedes a batch. */
+void reshard_message_begin_batch(struct buf *out, uint32_t pass);
+/* Appends a message with a reply. */
+void reshard_message_put_reply(struct buf *out, const struct batch_reply *reply);
+/* Decodes the body of a MESSAGE_RESHARD. Returns false if the body is malformed. */
+MUST_USE bool reshard_message_decode(struct bytes in, struct reshard_message *out);

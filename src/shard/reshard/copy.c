@@ -1,0 +1,172 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Turns the items of a source's checkpoint into effects for the destinations.
+ *
+ * A collection is copied page by page, so the destination gets an identical tree, and the
+ * tailed effects apply unchanged. The record follows the pages, so the destination never has
+ * a key with missing pages. Pages of deleted collections have no record and are not copied.
+ *
+ * A tree id is unique only within its shard, so each collection gets a new id. Its `nth` is
+ * 2^31 plus the source's group id, which no log entry reaches, and its `entry` counts the
+ * collections of the source. */
+#include "data/collection/collection.h"
+#include "shard/reshard/source_state.h"
+#include "shard/shard_internal.h"
+
+#define IMPORTED_NTH (UINT32_C(1) << 31)
+enum {
+    ITEM_WORK_BYTES = 16, /* The work for each item, besides its key and its value. */
+    PAYMENT_BYTES = 4096, /* The amount that is taken from the rate limit at a time. */
+};
+
+void source_copy_end(struct source_copy *copy)
+{
+    item_reader_close(copy->reader);
+    copy->reader = NULL;
+    buf_free(&copy->large_key);
+    buf_free(&copy->record);
+}
+
+/* Adds an effect to the stream of the current key, or saves an effect with a large value
+ * for copy_large(). */
+static void put(struct source_copy *copy, const struct effect *e)
+{
+    if (e->value.len <= STORE_PIECE_BYTES) {
+        reshard_stream_put(copy->to, e);
+        return;
+    }
+    copy->large = *e;
+    copy->large_key.len = 0;
+    buf_put(&copy->large_key, e->key.at, e->key.len);
+    copy->large.key = buf_bytes(&copy->large_key);
+}
+
+static void copy_collection(struct shard *s, const struct stored_item *item)
+{
+    struct source_copy *copy = &s->reshard.source->copy;
+    struct cursor rest = cursor_of(item->value);
+    uint64_t entry, nth;
+    bool has_pages;
+
+    check(collection_id(item->value, &copy->old_id, &has_pages));
+    check(get_varint(&rest, &entry) && get_varint(&rest, &nth));
+    copy->new_id = (struct tree_id){++copy->trees, IMPORTED_NTH | s->config.group.v};
+    if (s->config.reshard_bugs.keeps_tree_ids) copy->new_id = copy->old_id;
+
+    struct buf *value = &s->scratch;
+    value->len = 0;
+    buf_put_varint(value, copy->new_id.entry);
+    buf_put_varint(value, copy->new_id.nth);
+    buf_put(value, rest.at, cursor_left(&rest));
+    const struct effect e = {.kind = EFFECT_IMPORT,
+                             .flags = EFFECT_CREATED,
+                             .type = item->type,
+                             .key = item->key,
+                             .deadline_ms = item->deadline_ms,
+                             .value = buf_bytes(value)};
+    if (has_pages)
+        effect_encode(&copy->record, &e);
+    else
+        reshard_stream_put(copy->to, &e);
+}
+
+static enum item_read copy_item(struct shard *s)
+{
+    struct source_copy *copy = &s->reshard.source->copy;
+    struct stored_item item;
+    const enum item_read result = item_reader_next(copy->reader, &item);
+
+    if (result != ITEM_READ_OK) return result;
+    struct effect e = {.kind = EFFECT_PUT,
+                       .flags = EFFECT_CREATED,
+                       .type = item.type,
+                       .key = item.key,
+                       .deadline_ms = item.deadline_ms,
+                       .value = item.value};
+    if (key_place_is_system(item.place)) {
+        e.flags |= EFFECT_SYSTEM;
+        (void)source_put_system(s, &e);
+        return ITEM_READ_OK;
+    }
+    copy->keys_read++;
+    struct reshard_stream *to = source_stream_of(s, item.key);
+    if (to == NULL) return ITEM_READ_OK;
+    copy->to = to;
+    if (item_has_fields(item.type))
+        copy_collection(s, &item);
+    else
+        put(copy, &e);
+    return ITEM_READ_OK;
+}
+
+/* Copies the next page of the current collection, or its record after the last page. */
+static enum item_read copy_page(struct source_copy *copy)
+{
+    uint8_t key[PAGE_KEY_BYTES];
+    struct stored_item page;
+    const enum item_read result = item_reader_next_page(copy->reader, copy->old_id,
+                                                        &page);
+
+    if (result == ITEM_READ_OK) {
+        page_key(key, copy->new_id,
+                 load_u64be(page.key.at + PAGE_KEY_BYTES - sizeof(uint64_t)));
+        put(copy, &(struct effect){.kind = EFFECT_IMPORT,
+                                   .type = page.type,
+                                   .key = {key, sizeof key},
+                                   .value = page.value});
+    } else if (result == ITEM_READ_END) {
+        struct cursor in = cursor_of(buf_bytes(&copy->record));
+        struct effect record;
+        check(effect_decode(&in, &record) == EFFECT_OK);
+        reshard_stream_put(copy->to, &record);
+        copy->record.len = 0;
+    }
+    return result == ITEM_READ_CORRUPT ? result : ITEM_READ_OK;
+}
+
+static enum item_read copy_piece(struct source_copy *copy)
+{
+    struct bytes piece;
+
+    if (item_reader_piece(copy->reader, &piece) != ITEM_READ_OK) return ITEM_READ_CORRUPT;
+    reshard_stream_fill(copy->to, piece);
+    if (copy->to->missing_bytes == 0) copy->large.kind = 0;
+    return ITEM_READ_OK;
+}
+
+/* Returns whether the rate limit covers the bytes that were copied so far. */
+static bool pay(struct shard *s, struct source_copy *copy)
+{
+    while (copy->unpaid_bytes >= PAYMENT_BYTES) {
+        if (!transfer_rate_take(s, PAYMENT_BYTES)) return false;
+        copy->unpaid_bytes -= PAYMENT_BYTES;
+    }
+    return true;
+}
+
+enum source_pause source_copy(struct shard *s, int64_t *budget_bytes)
+{
+    struct reshard_source *src = s->reshard.source;
+    struct source_copy *copy = &src->copy;
+
+    while (*budget_bytes > 0) {
+        const bool is_large = copy->large.kind != 0;
+        if (!pay(s, copy)) return PAUSE_TIMER;
+        if (!is_large || copy->to->missing_bytes == 0) {
+            if (source_is_full(src)) return PAUSE_EVENT;
+            if (is_large && !source_begin_large(s, copy->to, &copy->large))
+                return PAUSE_TIMER;
+        }
+        const uint64_t before = src->totals.queued_bytes;
+        const enum item_read result = is_large               ? copy_piece(copy)
+                                      : copy->record.len > 0 ? copy_page(copy)
+                                                             : copy_item(s);
+        if (result == ITEM_READ_END) return PAUSE_DONE;
+        if (result == ITEM_READ_CORRUPT) {
+            src->failure = RESHARD_FAILURE_CORRUPT;
+            return PAUSE_EVENT;
+        }
+        copy->unpaid_bytes += src->totals.queued_bytes - before;
+        *budget_bytes -= (int64_t)(ITEM_WORK_BYTES + src->totals.queued_bytes - before);
+    }
+    return PAUSE_BUDGET;
+}

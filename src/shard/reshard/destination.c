@@ -1,0 +1,256 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Logs the batches in a destination, and decides when the destination may serve. */
+#include "shard/reshard/destination.h"
+
+#include "meta/reshard.h"
+#include "shard/evict/access.h"
+#include "shard/mirror.h"
+#include "shard/reshard/hooks.h"
+#include "shard/txn/lock_move.h"
+
+/* ---- stream records ---- */
+
+/* Gets the stream record of `source` and the index of the entry that wrote the record. */
+static bool find_stream(struct shard *s, struct group_id source,
+                        struct stream_record *out, struct log_index *change)
+{
+    uint8_t buffer[STREAM_KEY_BYTES];
+    const struct bytes key = stream_record_key(buffer, source);
+    struct item item;
+
+    if (!store_find_system(s->store, key, &item)) return false;
+    check(stream_record_decode(key, item.value, out));
+    *change = item.change;
+    return true;
+}
+
+/* The sums over a destination's stream records. */
+struct summary {
+    uint32_t n_streams;
+    uint64_t requests;
+    struct log_index last_change;
+    uint8_t flags; /* The flags that any record has. */
+};
+
+static struct summary summarize(struct shard *s)
+{
+    struct key_place from = system_kind_place(SYSTEM_RESHARD), at;
+    struct summary sum = {0};
+    struct stream_record record;
+    struct bytes key;
+    struct item item;
+
+    for (uint32_t skip = 0; store_walk(s->store, from, skip, &at, &key, &item) &&
+                            key.at[0] == SYSTEM_RESHARD;
+         from = at) {
+        skip = at.v == from.v ? skip + 1 : 1;
+        if (!stream_record_decode(key, item.value, &record)) continue; /* The seal. */
+        sum.n_streams++;
+        sum.requests += record.requests;
+        sum.flags |= record.flags;
+        if (item.change.v > sum.last_change.v) sum.last_change = item.change;
+    }
+    return sum;
+}
+
+uint64_t shard_reshard_ended(struct shard *s, struct group_id source)
+{
+    struct stream_record record;
+    struct log_index change;
+
+    return find_stream(s, source, &record, &change) ? record.round : 0;
+}
+
+/* ---- when the destination serves ---- */
+
+static bool has_every_end(struct shard *s, const struct reshard_origin *origin)
+{
+    const struct reshard_bugs *bugs = &s->config.reshard_bugs;
+    struct stream_record record;
+    struct log_index change;
+
+    if (origin->round == 0) return false;
+    /* A forced failover or a recovery after the cutover has lost what it has lost. */
+    if (term_epoch(s->applied_term) > 0 || bugs->serves_early) return true;
+    for (uint32_t i = 0; i < origin->sources.n; i++) {
+        if (!find_stream(s, origin->sources.at[i], &record, &change)) return false;
+        if (change.v > s->applied.v || record.round == 0) return false;
+        if (record.round != origin->round && !bugs->counts_old_end) return false;
+    }
+    return true;
+}
+
+void destination_update(struct shard *s)
+{
+    const struct meta *m = s->config.meta;
+    struct shard_reshard *r = &s->reshard;
+    struct reshard_origin origin;
+
+    if (m == NULL || s->config.group.v == META_GROUP) {
+        r->is_complete = true;
+        return;
+    }
+    const bool has_origin = meta_reshard_origin(m, s->config.group, &origin);
+    r->importing = has_origin && !has_every_end(s, &origin);
+    if (r->importing) {
+        if (s->locks.term.v != 0) lock_end(s);
+        return;
+    }
+
+    /* The metadata has no origin for the destination of a cancelled attempt. After a
+     * restart, the metadata may also be older than the shard. */
+    const struct meta_shard *record = meta_shard(m, s->config.group);
+    const struct summary sum = summarize(s);
+    r->is_complete = has_origin || (record != NULL && !meta_reshard_is_staged(m, record));
+    r->importing = !r->is_complete && sum.n_streams > 0;
+    r->n_streams = sum.n_streams;
+    r->inherited_requests = sum.requests;
+    r->ended = sum.last_change;
+}
+
+bool shard_reshard_is_importing(const struct shard *s)
+{
+    return s->reshard.importing;
+}
+
+static bool is_source_of(const struct shard *s, struct group_id source)
+{
+    struct reshard_origin origin;
+
+    if (s->config.meta == NULL ||
+        !meta_reshard_origin(s->config.meta, s->config.group, &origin))
+        return false;
+    for (uint32_t i = 0; i < origin.sources.n; i++)
+        if (origin.sources.at[i].v == source.v) return true;
+    return false;
+}
+
+/* The source's leader had every entry of its own term, and every committed entry of its
+ * epoch. A later leader's log contains the seal, and thus all entries that END includes. */
+enum shard_position_state shard_reshard_position(struct shard *s, struct group_id source,
+                                                 const struct shard_position *p)
+{
+    struct stream_record end;
+    struct log_index change;
+
+    if (p->index.v == 0) return POSITION_HERE;
+    if (s->reshard.importing) return POSITION_AHEAD;
+    if (!is_source_of(s, source)) return POSITION_HERE;
+    if (!find_stream(s, source, &end, &change) || (end.flags & STREAM_IS_END) == 0)
+        return POSITION_LOST;
+    if (p->term.v >= end.term.v) return POSITION_HERE;
+    return p->settled && term_epoch(p->term) == term_epoch(end.term) &&
+                   p->index.v <= end.index.v
+               ? POSITION_HERE
+               : POSITION_LOST;
+}
+
+/* ---- logging a batch ---- */
+
+/* Makes `effects` the beginning of the current entry, and stages them. A large batch stays
+ * in its block. */
+static void stage_unchanged(struct shard *s, struct bytes effects, struct block *block)
+{
+    struct effect e;
+
+    if (block != NULL && effects.len >= BLOCK_BYTES_MIN) {
+        s->entry_block = block_ref(block);
+        s->entry_lent = effects;
+    } else {
+        buf_put(&s->entry, effects.at, effects.len);
+    }
+    for (struct cursor in = cursor_of(effects); effect_decode(&in, &e) == EFFECT_OK;) {
+        e.block = s->entry_block;
+        store_stage(s->store, s->next_index, &e);
+        if (s->history != NULL) access_record_effect(s, &e);
+        if (s->config.work != NULL) s->config.work->emitted++;
+    }
+    s->cleared = s->next_index;
+}
+
+static void merge_system_items(struct shard *s, struct bytes effects)
+{
+    struct effect e;
+    struct item old;
+
+    for (struct cursor in = cursor_of(effects); effect_decode(&in, &e) == EFFECT_OK;) {
+        const bool exists = store_find_system(s->store, e.key, &old);
+        if (e.kind == EFFECT_PUT) e.flags = EFFECT_SYSTEM | (exists ? 0 : EFFECT_CREATED);
+        if (e.kind == EFFECT_PUT || exists) shard_emit(s, &e);
+    }
+}
+
+static void merge_end(struct shard *s, const struct stream_record *end)
+{
+    if (s->config.meta->planned.policy.mode == MODE_RAFT)
+        lock_inherit_token(s, end->token, (end->flags & STREAM_TOKENS_SAFE) != 0);
+    if ((end->flags & STREAM_HAS_WRITE_RECORD) == 0 && !mirror_has_write_record(s))
+        return;
+    mirror_set_write_record(s, (summarize(s).flags & STREAM_CLIENT_WROTE) != 0);
+}
+
+static void log_batch(struct shard *s, const struct reshard_batch *batch,
+                      struct block *block)
+{
+    struct shard_reply_condition condition;
+
+    evaluation_begin(s, s->wall);
+    stage_unchanged(s, batch->logged, block);
+    merge_system_items(s, batch->merged);
+    if ((batch->record.flags & STREAM_IS_END) != 0) merge_end(s, &batch->record);
+    evaluation_end(s, READ_ANY, &condition);
+}
+
+struct shard_import shard_import(struct shard *s, const struct reshard_batch *batch,
+                                 struct block *block, bool has_space)
+{
+    static const struct shard_request none = {.n_commands = 0};
+    const struct stream_record *next = &batch->record;
+    struct stream_record last = {.id = next->id};
+    struct log_index change = {0};
+
+    if (!s->ready) return (struct shard_import){.status = BATCH_NOT_LEADER};
+    if (!s->reshard.importing) destination_update(s);
+    (void)find_stream(s, next->source, &last, &change);
+    if (last.id != next->id) return (struct shard_import){.status = BATCH_CONFLICT};
+    const bool bug_repeats = s->config.reshard_bugs.batch_twice && next->sequence > 1 &&
+                             next->sequence <= last.sequence;
+    if (next->sequence > last.sequence || bug_repeats) {
+        if (s->disk_full) return (struct shard_import){.status = BATCH_NO_SPACE};
+        if (next->sequence > last.sequence + 1 || !has_space ||
+            shard_may_write(s, &none) != SHARD_TAKEN)
+            return (struct shard_import){.status = BATCH_REFUSED,
+                                         .sequence = last.sequence};
+        log_batch(s, batch, block);
+        last = *next;
+        change = s->next_index;
+    }
+    return (struct shard_import){BATCH_COMMITTED, last.sequence, s->lead_term, change,
+                                 (last.flags & STREAM_IS_END) != 0};
+}
+
+/* Returns whether as many followers have the entry as the keyspace's ACK option requires
+ * after the cutover. That can be more than a majority of the voters. */
+static bool has_enough_copies(const struct shard *s, struct log_index index)
+{
+    const uint16_t n_voters = shard_status(s).config.n_voters;
+    const struct raft_rules rules = meta_rules(&s->config.meta->planned.policy, n_voters);
+    uint32_t followers = 0, copies = 0;
+    struct raft_peer peer;
+
+    for (uint32_t i = 0; rules.early && raft_peer(s->raft, i, &peer); i++) {
+        if (!peer.voter && n_voters > 1) continue;
+        followers++;
+        copies += peer.match.v >= index.v;
+    }
+    return copies >= followers || copies >= rules.ack;
+}
+
+enum shard_condition_state shard_import_state(const struct shard *s,
+                                              const struct shard_import *import)
+{
+    if (s->lead_term.v != import->term.v) return CONDITION_LOST;
+    if (s->applied.v < import->index.v) return CONDITION_PENDING;
+    return !import->is_end || has_enough_copies(s, import->index) ? CONDITION_MET
+                                                                  : CONDITION_PENDING;
+}

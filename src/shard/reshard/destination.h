@@ -1,0 +1,28 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The leader of a destination logs the batches that its sources send (R6 in reshard.h). */
+#pragma once
+
+#include "shard/reshard/batch.h"
+#include "shard/shard.h"
+
+/* The result of shard_import(). */
+struct shard_import {
+    /* With BATCH_COMMITTED, the reply may be sent only once shard_import_state() returns
+     * CONDITION_MET. */
+    enum batch_status status;
+    uint64_t sequence; /* The last batch of the stream that the leader has logged. */
+    /* The leader's term, and an entry at or after the one with that batch. */
+    struct term term;
+    struct log_index index;
+    bool is_end; /* That batch is an END. */
+};
+
+/* Logs the batch as one entry if the batch is the next one of its stream and `has_space` is
+ * true. A repeated batch is only confirmed again. `block` is the buffer that contains the
+ * batch, or NULL. The caller must then call shard_end_iteration(). */
+struct shard_import shard_import(struct shard *s, const struct reshard_batch *batch,
+                                 struct block *block, bool has_space);
+/* Returns whether the logged batch is safe from a failover, may become safe, or may have
+ * been lost. */
+enum shard_condition_state shard_import_state(const struct shard *s,
+                                              const struct shard_import *import);

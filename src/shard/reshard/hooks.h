@@ -1,0 +1,63 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The functions through which the rest of src/shard follows the rules in reshard.h. */
+#pragma once
+
+#include "shard/reshard/reshard.h"
+#include "shard/shard_state.h"
+
+/* ---- replica.c ---- */
+/* Derives s->reshard from the store, after the store's contents were replaced. */
+void reshard_rebuild(struct shard *s);
+/* Frees the contents of s->reshard. */
+void reshard_free(struct shard *s);
+/* Updates s->reshard from the store and the cluster metadata. Sets out->progressed if
+ * waiting requests should be retried. */
+void reshard_after_apply(struct shard *s, struct shard_out *out);
+/* Logs the end of a seal whose round was abandoned, and ends a source whose attempt is
+ * over. Call this before raft_end_iteration(). */
+void reshard_before_output(struct shard *s, struct shard_out *out);
+/* Returns the reason why the request must wait for a resharding, or SHARD_TAKEN. */
+enum shard_refusal reshard_check_request(struct shard *s, const struct shard_request *q);
+/* Calls reshard_check_request() unless the shard has no part in a resharding. */
+static inline enum shard_refusal reshard_refusal(struct shard *s,
+                                                 const struct shard_request *q)
+{
+    return UNLIKELY(s->reshard.importing || s->reshard.may_be_sealed)
+               ? reshard_check_request(s, q)
+               : SHARD_TAKEN;
+}
+/* Returns whether one of the log entries `from` to `upto` must be synced even under
+ * DURABILITY memory (R4). `from` is 0 if there are no entries. */
+bool reshard_needs_sync(const struct shard *s, struct log_index from,
+                        struct log_index upto);
+
+/* ---- seal.c ---- */
+/* Records that the effect `e` on a system item may create a seal. */
+void seal_note(struct shard *s, const struct effect *e);
+/* Logs the seal for the metadata's current round. Returns the entry's index, or 0 if the
+ * leader cannot log now. */
+struct log_index seal_log(struct shard *s);
+/* Returns whether the seal blocks the request (R1). */
+bool seal_blocks_request(struct shard *s, const struct shard_request *q);
+/* Returns whether the key must not expire or be evicted, because the replica is importing
+ * or the seal covers the key. For the empty key, the result applies to all keys. */
+bool reshard_is_frozen(struct shard *s, struct bytes key);
+/* Sets view.has_left if the shard has old copies of keys that an ADOPT has moved away. */
+void seal_refresh_view(struct shard *s);
+/* Makes a backup omit the keys that an ADOPT has moved away. */
+void seal_filter_export(struct shard *s, struct store_export *x);
+
+/* ---- source.c ---- */
+/* Ends the leader's streams, if there are any. */
+void source_end(struct shard *s);
+/* Ends the leader's streams if the metadata no longer shows their attempt. */
+void source_end_if_over(struct shard *s);
+/* Returns the index up to which the log may be truncated, given that the last checkpoint
+ * is at `base`. */
+struct log_index source_log_floor(const struct shard *s, struct log_index base);
+/* Implements view.will_separate. `ctx` is the shard. */
+bool source_will_separate(void *ctx, struct bytes a, struct bytes b);
+
+/* ---- destination.c ---- */
+/* Decides whether the replica is still importing (R5). */
+void destination_update(struct shard *s);

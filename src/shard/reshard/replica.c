@@ -1,0 +1,84 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Connects the life cycle of a replica with its part in a resharding. See hooks.h. */
+#include "meta/reshard.h"
+#include "shard/corruption.h"
+#include "shard/reshard/hooks.h"
+
+enum { UNSEAL_RETRY_MS = 10 };
+
+void reshard_rebuild(struct shard *s)
+{
+    struct shard_seal seal;
+
+    reshard_free(s);
+    s->reshard = (struct shard_reshard){.may_be_sealed = true,
+                                        .hidden_prefix = buf_new(s->config.mem)};
+    s->reshard.may_be_sealed = shard_reshard_seal(s, &seal);
+    destination_update(s);
+}
+
+void reshard_free(struct shard *s)
+{
+    source_end(s);
+    if (s->reshard.hidden_prefix.cap > 0) buf_free(&s->reshard.hidden_prefix);
+}
+
+void reshard_after_apply(struct shard *s, struct shard_out *out)
+{
+    struct shard_reshard *r = &s->reshard;
+    struct shard_seal seal;
+
+    if (!r->is_complete) {
+        const bool was_importing = r->importing;
+        destination_update(s);
+        out->progressed |= r->importing != was_importing;
+    }
+    /* An uncommitted removal of the seal may still be undone. */
+    if (r->may_be_sealed && r->unsealed.v <= s->applied.v && !shard_is_applying(s))
+        r->may_be_sealed = shard_reshard_seal(s, &seal);
+}
+
+void reshard_before_output(struct shard *s, struct shard_out *out)
+{
+    struct shard_seal seal;
+
+    if (s->reshard.source != NULL) source_end_if_over(s);
+    if (!s->ready || s->config.meta == NULL || !shard_reshard_seal(s, &seal)) return;
+    if (meta_reshard_round_state(s->config.meta, s->config.group, seal.round) !=
+        RESHARD_ROUND_ABANDONED)
+        return;
+    (void)shard_reshard_unseal(s);
+    if (shard_reshard_seal(s, &seal))
+        out->wake.ns = s->now.ns + UNSEAL_RETRY_MS * MS_NS;
+    else
+        out->progressed = true;
+}
+
+enum shard_refusal reshard_check_request(struct shard *s, const struct shard_request *q)
+{
+    if (seal_blocks_request(s, q)) return SHARD_SEALED;
+    return s->reshard.importing ? SHARD_BEHIND : SHARD_TAKEN;
+}
+
+/* A seal, its removal and a stream record are each the first effect of their entry. The
+ * encoding of such an effect begins with its kind, its flags and the length of its key. */
+static bool needs_sync(const struct raft_entry *entry)
+{
+    const uint8_t *at = entry->payload.at;
+
+    return entry->kind == RAFT_COMMAND && entry->payload.len > 3 && at[0] != 0 &&
+           (at[1] & EFFECT_SYSTEM) != 0 && at[2] < 0x80 && at[3] == SYSTEM_RESHARD;
+}
+
+bool reshard_needs_sync(const struct shard *s, struct log_index from,
+                        struct log_index upto)
+{
+    struct raft_entry entry;
+
+    if (from.v == 0 || s->site != NULL || s->acceptor != NULL ||
+        s->config.reshard_bugs.seal_unsynced)
+        return false;
+    for (; from.v <= upto.v; from.v++)
+        if (raft_entry_at(s->raft, from, &entry) && needs_sync(&entry)) return true;
+    return false;
+}

@@ -1,0 +1,57 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Decides which of a source's streams receive a key or a system item. */
+#include "meta/reshard.h"
+#include "shard/reshard/hooks.h"
+#include "shard/reshard/source_state.h"
+
+struct reshard_stream *source_stream_of(const struct shard *s, struct bytes name)
+{
+    const struct reshard_source *src = s->reshard.source;
+    const struct meta_shard *to = meta_reshard_destination(s->config.meta, name);
+
+    if (to == NULL || src->n_streams == 0) return NULL;
+    /* A name outside this source's hash slots is not visible to clients here. */
+    const uint32_t i = to->group.v - src->streams[0].destination.v;
+    return i < src->n_streams ? &src->streams[i] : NULL;
+}
+
+bool source_will_separate(void *ctx, struct bytes a, struct bytes b)
+{
+    const struct shard *s = ctx;
+
+    return s->reshard.source != NULL && !s->config.reshard_bugs.plain_rename &&
+           source_stream_of(s, a) != source_stream_of(s, b);
+}
+
+/* A request id names no key, so every destination receives it. Destinations remove old ids
+ * by themselves. */
+size_t source_put_system(struct shard *s, const struct effect *e)
+{
+    const struct reshard_source *src = s->reshard.source;
+
+    if (!batch_takes_system_effect(e)) return 0;
+    if (e->key.at[0] == SYSTEM_REQUEST) {
+        if (s->config.reshard_bugs.omits_requests) return 0;
+        for (uint32_t i = 0; i < src->n_streams; i++)
+            reshard_stream_put(&src->streams[i], e);
+        return src->n_streams * (e->key.len + e->value.len);
+    }
+    if (e->key.at[0] == SYSTEM_LOCK && s->config.meta->planned.policy.mode != MODE_RAFT)
+        return 0;
+    struct reshard_stream *to = source_stream_of(
+        s, (struct bytes){e->key.at + 1, e->key.len - 1});
+    if (to != NULL) reshard_stream_put(to, e);
+    return e->key.len + e->value.len;
+}
+
+/* The read cache shrinks as other memory is used, so it counts as free. */
+bool source_begin_large(struct shard *s, struct reshard_stream *to,
+                        const struct effect *e)
+{
+    const uint64_t cached = s->config.kept != NULL ? s->config.kept->bytes : 0;
+
+    if (!mem_room(s->config.mem, e->value.len > cached ? e->value.len - cached : 0))
+        return false;
+    reshard_stream_put_head(to, e);
+    return true;
+}

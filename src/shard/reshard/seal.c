@@ -1,0 +1,181 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The seal of a source, and the requests and keys that the seal covers (R1 in reshard.h).
+ * The seal is a system item, so it is replicated and survives a leader change:
+ *
+ *    key    u8 SYSTEM_RESHARD
+ *    value  u8 format 1, u64 round, the prefix of an ADOPT (empty for all keys) */
+#include "meta/reshard.h"
+#include "shard/reshard/hooks.h"
+#include "shard/shard_internal.h"
+#include "store/disk/export.h"
+
+enum { SEAL_FORMAT = 1 };
+
+static const uint8_t seal_key_bytes[] = {SYSTEM_RESHARD};
+
+static struct bytes seal_key(void)
+{
+    return (struct bytes){seal_key_bytes, sizeof seal_key_bytes};
+}
+
+/* The WAL and the storage engine have checksums, so a malformed value is a bug and
+ * aborts. */
+static void decode(struct bytes value, struct shard_seal *out)
+{
+    struct cursor in = cursor_of(value);
+    uint8_t format = 0;
+
+    check(get_u8(&in, &format) && format == SEAL_FORMAT && get_u64(&in, &out->round));
+    out->prefix = (struct bytes){in.at, cursor_left(&in)};
+}
+
+bool shard_reshard_seal(struct shard *s, struct shard_seal *out)
+{
+    struct item item;
+
+    if (!s->reshard.may_be_sealed || !store_find_system(s->store, seal_key(), &item))
+        return false;
+    decode(item.value, out);
+    out->index = item.change;
+    return true;
+}
+
+void seal_note(struct shard *s, const struct effect *e)
+{
+    if (bytes_equal(e->key, seal_key())) s->reshard.may_be_sealed = true;
+}
+
+/* ---- logging ---- */
+
+static struct log_index log_effect(struct shard *s, const struct effect *e)
+{
+    struct buf effects = buf_new(s->config.mem);
+    struct shard_reply_condition condition;
+
+    effect_encode(&effects, e);
+    const enum shard_refusal refusal = shard_propose_effects(s, buf_bytes(&effects),
+                                                             &condition);
+    buf_free(&effects);
+    return refusal == SHARD_TAKEN ? condition.index : (struct log_index){0};
+}
+
+struct log_index seal_log(struct shard *s)
+{
+    const struct bytes prefix = meta_reshard_prefix(s->config.meta);
+    struct buf value = buf_new(s->config.mem);
+    struct shard_seal old;
+
+    buf_put_u8(&value, SEAL_FORMAT);
+    buf_put_u64(&value, s->config.meta->reshard.round);
+    buf_put(&value, prefix.at, prefix.len);
+    const struct effect e = {
+        .kind = EFFECT_PUT,
+        .flags = EFFECT_SYSTEM | (shard_reshard_seal(s, &old) ? 0 : EFFECT_CREATED),
+        .type = ITEM_STRING,
+        .key = seal_key(),
+        .value = buf_bytes(&value),
+    };
+    const struct log_index index = log_effect(s, &e);
+    buf_free(&value);
+    return index;
+}
+
+bool shard_reshard_unseal(struct shard *s)
+{
+    const struct effect e = {
+        .kind = EFFECT_CLEAR, .flags = EFFECT_SYSTEM, .key = seal_key()};
+    struct shard_seal seal;
+
+    if (!shard_reshard_seal(s, &seal)) return s->reshard.unsealed.v <= s->applied.v;
+    const struct log_index index = log_effect(s, &e);
+    if (index.v != 0) s->reshard.unsealed = index;
+    return false;
+}
+
+/* ---- what the seal covers ---- */
+
+static bool covers(const struct shard_seal *seal, struct bytes key)
+{
+    struct bytes prefix;
+
+    return seal->prefix.len == 0 ||
+           (meta_key_prefix(key, &prefix) && bytes_equal(prefix, seal->prefix));
+}
+
+/* Returns whether the seal belongs to an ADOPT whose cutover this server knows of. */
+static bool is_adopted(const struct shard *s, const struct shard_seal *seal)
+{
+    return seal->prefix.len > 0 && s->config.meta != NULL &&
+           meta_reshard_round_state(s->config.meta, s->config.group, seal->round) ==
+               RESHARD_ROUND_CUT_OVER;
+}
+
+/* After the cutover of an ADOPT, scans skip the adopted keys, and scripts find that those
+ * keys belong to other shards. */
+static bool blocks_command(const struct shard *s, const struct shard_seal *seal,
+                           const struct shard_request *q, uint32_t i)
+{
+    const struct command *c = q->commands[i];
+    uint32_t at = 0;
+
+    if (s->config.reshard_bugs.flush_after_end && (c->flags & CF_FANOUT) != 0 &&
+        (c->flags & CF_WRITE) != 0)
+        return false;
+    if (seal->prefix.len == 0) return true;
+    if (((c->flags & CF_FANOUT) != 0 || command_reaches_keys(c) ||
+         c->id == COMMAND_LOCK_LIST) &&
+        !is_adopted(s, seal))
+        return true;
+    while ((at = command_next_key(c, at, q->args[i], q->n_args[i])) != 0)
+        if (covers(seal, q->args[i][at])) return true;
+    return false;
+}
+
+bool seal_blocks_request(struct shard *s, const struct shard_request *q)
+{
+    struct shard_seal seal;
+
+    if (!shard_reshard_seal(s, &seal)) return false;
+    for (uint32_t i = 0; i < q->n_watches; i++)
+        if (covers(&seal, q->watches[i].key)) return true;
+    for (uint32_t i = 0; i < q->n_commands; i++)
+        if (blocks_command(s, &seal, q, i)) return true;
+    return q->n_commands == 0 && seal.prefix.len == 0;
+}
+
+bool reshard_is_frozen(struct shard *s, struct bytes key)
+{
+    struct shard_seal seal;
+
+    return s->reshard.importing || (shard_reshard_seal(s, &seal) && covers(&seal, key));
+}
+
+/* This function must not use the store, because `key` may point into the store. */
+static bool has_left(void *ctx, struct bytes key)
+{
+    const struct shard *s = ctx;
+
+    return covers(&(struct shard_seal){.prefix = buf_bytes(&s->reshard.hidden_prefix)},
+                  key);
+}
+
+void seal_refresh_view(struct shard *s)
+{
+    struct shard_seal seal;
+
+    if (!shard_reshard_seal(s, &seal) || !is_adopted(s, &seal)) return;
+    s->reshard.hidden_prefix.len = 0;
+    buf_put(&s->reshard.hidden_prefix, seal.prefix.at, seal.prefix.len);
+    s->view.has_left = has_left;
+}
+
+/* The checkpoint may be older than the replica's state, so its own seal decides. */
+void seal_filter_export(struct shard *s, struct store_export *x)
+{
+    struct shard_seal seal;
+    struct bytes value;
+
+    if (!store_export_find_system(x, seal_key(), &value)) return;
+    decode(value, &seal);
+    if (is_adopted(s, &seal)) store_export_omit(x, meta_key_prefix, seal.prefix);
+}

@@ -1,0 +1,314 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Takes the leader of a source through the steps that source.h lists. */
+#include "meta/reshard.h"
+#include "shard/corruption.h"
+#include "shard/mirror.h"
+#include "shard/reshard/hooks.h"
+#include "shard/reshard/source_state.h"
+#include "shard/txn/lock_move.h"
+
+enum {
+    POLL_MS = 5, /* The interval for checking the rate limit, memory and readers. */
+    /* A source that has routed its whole log counts as caught up while at most this many
+     * bytes are uncommitted, and stays so until the lag is twice as large. */
+    CAUGHT_UP_BYTES = 1 << 20,
+    BUG_REOPEN_MS = 10,
+};
+
+/* ---- starting and ending ---- */
+
+static struct log_index last_index(struct shard *s)
+{
+    evaluation_close(s);
+    return raft_last(s->raft);
+}
+
+static void begin(struct shard *s)
+{
+    const struct meta *m = s->config.meta;
+    const struct group_range to = meta_reshard_destinations(m, s->config.group);
+    const struct stream_record record = {.source = s->config.group,
+                                         .id = prng_next(&s->prng) ^ s->lead_term.v};
+    struct mem *mem = s->config.mem;
+    struct reshard_source *src = mem_zero(mem, sizeof *src);
+
+    s->reshard.source = src;
+    src->staging = m->reshard.staging;
+    src->awaited = last_index(s);
+    src->copy.large_key = buf_new(mem);
+    src->copy.record = buf_new(mem);
+    src->log = log_reader_new(mem, (struct log_index){0});
+    /* A round begins only after an earlier leader has sent its data. */
+    if (m->reshard.phase == RESHARD_SEALING) {
+        src->failure = RESHARD_FAILURE_LEADER_CHANGE;
+        return;
+    }
+    src->n_streams = to.n;
+    src->streams = mem_alloc(mem, to.n * sizeof *src->streams);
+    for (uint32_t i = 0; i < to.n; i++)
+        reshard_stream_begin(&src->streams[i], mem, (struct group_id){to.first.v + i},
+                             &record, &src->totals);
+}
+
+/* Frees everything but the status. */
+static void release(struct shard *s, struct reshard_source *src)
+{
+    for (uint32_t i = 0; i < src->n_streams; i++)
+        reshard_stream_free(&src->streams[i]);
+    mem_free(s->config.mem, src->streams, src->n_streams * sizeof *src->streams);
+    src->streams = NULL;
+    src->n_streams = 0;
+    source_copy_end(&src->copy);
+    log_reader_free(&src->log);
+    src->log = log_reader_new(s->config.mem, (struct log_index){0});
+}
+
+void source_end(struct shard *s)
+{
+    struct reshard_source *src = s->reshard.source;
+
+    if (src == NULL) return;
+    release(s, src);
+    mem_free(s->config.mem, src, sizeof *src);
+    s->reshard.source = NULL;
+}
+
+void source_end_if_over(struct shard *s)
+{
+    const struct meta *m = s->config.meta;
+
+    if (!meta_reshard_is_copying(m) || m->reshard.staging != s->reshard.source->staging)
+        source_end(s);
+}
+
+struct log_index source_log_floor(const struct shard *s, struct log_index base)
+{
+    const struct log_index next = s->reshard.source->log.next;
+
+    return next.v != 0 && next.v <= base.v ? (struct log_index){next.v - 1} : base;
+}
+
+/* ---- the checkpoint ---- */
+
+static enum source_pause open_checkpoint(struct shard *s, struct source_status *status)
+{
+    struct reshard_source *src = s->reshard.source;
+
+    if (src->step == STEP_AWAITS_TRANSACTIONS) {
+        if (!shard_settled(s, src->awaited)) return PAUSE_EVENT;
+        src->awaited = last_index(s);
+        src->step = STEP_AWAITS_CHECKPOINT;
+        raft_hurry(s->raft);
+        status->must_step = true;
+    }
+    if (store_base(s->store).index.v < src->awaited.v) {
+        if (s->applied.v < src->awaited.v || store_is_frozen(s->store) ||
+            s->want_checkpoint)
+            return PAUSE_EVENT;
+        shard_want_checkpoint(s);
+        status->must_step = true;
+        return PAUSE_EVENT;
+    }
+    src->copy.reader = item_reader_open(s->store);
+    if (src->copy.reader == NULL) return PAUSE_TIMER;
+    src->copy.keys_total = item_reader_keys(src->copy.reader);
+    src->log.next.v = item_reader_index(src->copy.reader).v + 1;
+    src->step = STEP_COPIES;
+    return PAUSE_DONE;
+}
+
+static enum source_pause copy_checkpoint(struct shard *s, int64_t *budget_bytes)
+{
+    struct reshard_source *src = s->reshard.source;
+    const enum source_pause pause = source_copy(s, budget_bytes);
+
+    if (pause != PAUSE_DONE) return pause;
+    source_copy_end(&src->copy);
+    src->step = STEP_TAILS;
+    return PAUSE_DONE;
+}
+
+/* ---- sealing rounds ---- */
+
+static bool is_in_round(const struct shard *s)
+{
+    const struct meta_reshard *r = &s->config.meta->reshard;
+
+    return r->phase == RESHARD_SEALING && r->round == s->reshard.source->round;
+}
+
+/* Logs the seal for a new round, and finds the entry after which END may follow. Returns
+ * false if the seal cannot be logged now. */
+static bool follow_round(struct shard *s, struct source_status *status)
+{
+    const struct meta_reshard *r = &s->config.meta->reshard;
+    const struct reshard_bugs *bugs = &s->config.reshard_bugs;
+    struct reshard_source *src = s->reshard.source;
+
+    if (r->phase != RESHARD_SEALING) return true;
+    if (r->round > src->round) {
+        src->sealed = seal_log(s);
+        if (src->sealed.v == 0) return false;
+        src->round = r->round;
+        src->sealed_at = s->now;
+        src->end_after.v = 0;
+        src->has_sent_end = false;
+        status->must_step = true;
+    }
+    if (src->end_after.v == 0 && (shard_settled(s, src->sealed) || bugs->ends_prepared))
+        src->end_after.v = last_index(s).v - bugs->seal_unsynced;
+    if (bugs->reopens_on_timer && src->has_sent_end &&
+        s->now.ns > src->sealed_at.ns + BUG_REOPEN_MS * MS_NS && !shard_reshard_unseal(s))
+        status->must_step = true;
+    return true;
+}
+
+static void send_end(struct shard *s)
+{
+    struct reshard_source *src = s->reshard.source;
+    struct stream_record end = {
+        .round = src->round,
+        .index = {src->log.next.v - 1},
+        .term = s->lead_term,
+        .requests = shard_remembered(s),
+        .token = s->config.reshard_bugs.omits_token ? 0 : lock_last_token(s),
+    };
+
+    if (!lock_must_wait(s)) end.flags |= STREAM_TOKENS_SAFE;
+    if (mirror_has_write_record(s)) end.flags |= STREAM_HAS_WRITE_RECORD;
+    if (mirror_was_written(s)) end.flags |= STREAM_CLIENT_WROTE;
+    for (uint32_t i = 0; i < src->n_streams; i++)
+        reshard_stream_end(&src->streams[i], &end);
+    src->has_sent_end = true;
+}
+
+/* Nothing follows END while its round lasts. The budget grows by twice the size of the new
+ * entries, so the tail keeps up with any rate of writes. */
+static enum source_pause tail_log(struct shard *s, int64_t *budget_bytes)
+{
+    struct reshard_source *src = s->reshard.source;
+    const bool ends = is_in_round(s) && src->end_after.v != 0;
+    struct log_index upto = s->config.reshard_bugs.tails_uncommitted ? raft_last(s->raft)
+                                                                     : s->applied;
+
+    if (is_in_round(s) && src->has_sent_end) return PAUSE_DONE;
+    if (ends && upto.v > src->end_after.v) upto = src->end_after;
+    int64_t own_bytes = (*budget_bytes > 0 ? *budget_bytes : 0) +
+                        (int64_t)(2 * (s->applied.v - src->applied_before.v) *
+                                  s->entry_bytes_mean);
+    const enum source_pause pause = source_tail(s, upto, &own_bytes);
+    if (own_bytes < *budget_bytes) *budget_bytes = own_bytes;
+    if (pause == PAUSE_DONE && ends && src->log.next.v > src->end_after.v) send_end(s);
+    return pause;
+}
+
+/* ---- one step ---- */
+
+static enum source_pause work(struct shard *s, struct source_turn *turn,
+                              struct source_status *status)
+{
+    const struct reshard_source *src = s->reshard.source;
+    enum source_pause pause = PAUSE_DONE;
+
+    if (src->step < STEP_COPIES) pause = open_checkpoint(s, status);
+    if (src->step == STEP_COPIES) pause = copy_checkpoint(s, &turn->budget_bytes);
+    if (src->step != STEP_TAILS) return pause;
+    const bool could_seal = follow_round(s, status);
+    pause = tail_log(s, &turn->budget_bytes);
+    return could_seal || pause == PAUSE_BUDGET ? pause : PAUSE_TIMER;
+}
+
+static uint64_t lag_bytes(const struct shard *s)
+{
+    const struct reshard_source *src = s->reshard.source;
+    const uint64_t next = src->log.next.v;
+    const uint64_t entries = next != 0 && next <= s->applied.v ? s->applied.v + 1 - next
+                                                               : 0;
+
+    return src->totals.queued_bytes + entries * s->entry_bytes_mean;
+}
+
+static enum source_progress progress_of(struct shard *s, enum source_pause pause)
+{
+    struct reshard_source *src = s->reshard.source;
+    const uint64_t lag = lag_bytes(s);
+    bool is_stalled = false;
+
+    if (src->failure != RESHARD_FAILURE_NONE) return SOURCE_FAILED;
+    if (src->step != STEP_TAILS) return SOURCE_COPYING;
+    if (is_in_round(s))
+        return src->has_sent_end && src->totals.queued_bytes == 0 ? SOURCE_ENDED
+                                                                  : SOURCE_CAUGHT_UP;
+    for (uint32_t i = 0; i < src->n_streams; i++)
+        is_stalled |= src->streams[i].is_stalled;
+    src->is_caught_up = !is_stalled && (src->is_caught_up ? lag <= 2 * CAUGHT_UP_BYTES
+                                                          : pause == PAUSE_DONE &&
+                                                                lag <= CAUGHT_UP_BYTES);
+    return src->is_caught_up ? SOURCE_CAUGHT_UP : SOURCE_TAILING;
+}
+
+void shard_source_step(struct shard *s, struct source_turn *turn,
+                       struct source_status *status)
+{
+    enum source_pause pause = PAUSE_DONE;
+
+    *status = (struct source_status){0};
+    if (turn->now.ns > s->now.ns) s->now = turn->now;
+    if (s->reshard.source != NULL) source_end_if_over(s);
+    if (s->reshard.source == NULL) begin(s);
+
+    struct reshard_source *src = s->reshard.source;
+    src->window_bytes = turn->window_bytes;
+    if (shard_is_corrupt(s)) src->failure = RESHARD_FAILURE_CORRUPT;
+    if (src->failure == RESHARD_FAILURE_NONE) pause = work(s, turn, status);
+    if (src->failure != RESHARD_FAILURE_NONE) release(s, src);
+    src->applied_before = s->applied;
+    /* While the next iteration will add more, the open batches keep growing. */
+    for (uint32_t i = 0; i < src->n_streams; i++)
+        if (pause != PAUSE_BUDGET || &src->streams[i] != src->copy.to ||
+            src->step == STEP_TAILS)
+            reshard_stream_flush(&src->streams[i]);
+
+    if (log_reader_wants_load(&src->log)) status->load_from = src->log.next;
+    if (pause == PAUSE_BUDGET) status->wake = s->now;
+    if (pause == PAUSE_TIMER) status->wake.ns = s->now.ns + POLL_MS * MS_NS;
+    status->progress = progress_of(s, pause);
+    status->failure = src->failure;
+    status->round = src->round;
+    status->keys_sent = src->copy.keys_read;
+    status->keys_total = src->step < STEP_COPIES ? store_count(s->store)
+                                                 : src->copy.keys_total;
+    status->bytes_sent = src->totals.committed_bytes;
+    status->lag_bytes = lag_bytes(s);
+}
+
+/* ---- events ---- */
+
+struct reshard_stream *shard_source_streams(struct shard *s, uint32_t *n)
+{
+    const struct reshard_source *src = s->reshard.source;
+
+    *n = src != NULL ? src->n_streams : 0;
+    return src != NULL ? src->streams : NULL;
+}
+
+void shard_source_on_reply(struct shard *s, struct group_id destination,
+                           const struct batch_reply *reply, struct instant now)
+{
+    struct reshard_source *src = s->reshard.source;
+
+    if (src == NULL || src->n_streams == 0) return;
+    const uint32_t i = destination.v - src->streams[0].destination.v;
+    if (i >= src->n_streams || reply->id != src->streams[i].record.id) return;
+    if (reply->status == BATCH_CONFLICT)
+        src->failure = RESHARD_FAILURE_LEADER_CHANGE;
+    else if (reply->status == BATCH_NO_SPACE)
+        src->failure = RESHARD_FAILURE_NO_SPACE;
+    else
+        reshard_stream_on_reply(&src->streams[i], reply, now);
+}
+
+void shard_source_on_load(struct shard *s, const struct wal_read_done *done)
+{
+    if (s->reshard.source != NULL) log_reader_loaded(&s->reshard.source->log, done);
+}

@@ -1,0 +1,89 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The state of a source's leader, which source.c, copy.c and tail.c share. */
+#pragma once
+
+#include "shard/reshard/source.h"
+#include "store/disk/item_reader.h"
+
+/* The progress of copying the checkpoint. */
+struct source_copy {
+    struct item_reader *reader; /* NULL before and after the copy. */
+    uint64_t keys_read, keys_total;
+    uint64_t trees; /* The number of collections that have received a new tree id. */
+    /* An item or page that was read, and whose value is too large to be added at once. The
+     * kind is 0 if there is none. */
+    struct effect large;
+    struct buf large_key;
+    /* The collection whose pages are being copied: its ids in the source and in the
+     * destination, and the encoded effect that creates its record after the last page. */
+    struct tree_id old_id, new_id;
+    struct buf record;
+    struct reshard_stream *to; /* The stream of the last user key that moves. */
+    uint64_t unpaid_bytes;     /* Bytes that the rate limit has not covered yet. */
+};
+
+struct reshard_source {
+    uint32_t staging; /* Identifies the attempt. */
+    enum {
+        STEP_AWAITS_TRANSACTIONS = 0,
+        STEP_AWAITS_CHECKPOINT,
+        STEP_COPIES,
+        STEP_TAILS,
+    } step;
+    struct log_index awaited; /* The index that the first two steps wait for. */
+    enum reshard_failure failure;
+    bool is_caught_up;
+
+    struct reshard_stream *streams; /* One for each destination, in the order of ids. */
+    uint32_t n_streams;
+    struct stream_totals totals;
+    uint64_t window_bytes; /* See struct source_turn. */
+    struct source_copy copy;
+
+    struct log_reader log;
+    size_t offset; /* The offset of the next effect in the entry log.next. */
+    struct log_index applied_before; /* The applied index at the previous step. */
+
+    /* The last round for which this leader has logged a seal, and that seal's entry. */
+    uint64_t round;
+    struct log_index sealed;
+    struct instant sealed_at;
+    /* The entry after which the round's END follows, or 0 while a transaction from before
+     * the seal is prepared. */
+    struct log_index end_after;
+    bool has_sent_end;
+};
+
+/* Why source_copy() or source_tail() has returned. */
+enum source_pause {
+    PAUSE_DONE = 1, /* Nothing is left to do. */
+    PAUSE_BUDGET,   /* The work continues in the next event loop iteration. */
+    PAUSE_EVENT,    /* The work waits for a reply or for the WAL, or has failed. */
+    PAUSE_TIMER,    /* The work waits for the rate limit or for memory. */
+};
+
+/* ---- route.c ---- */
+/* Returns the stream for a key or lock name, or NULL if the name stays in the source. */
+struct reshard_stream *source_stream_of(const struct shard *s, struct bytes name);
+/* Adds an effect on a system item to the streams that need it. Returns the bytes added. */
+size_t source_put_system(struct shard *s, const struct effect *e);
+/* Starts a batch for an effect with a value above STORE_PIECE_BYTES, unless the server
+ * lacks the memory for that batch. Returns whether the batch was started. */
+bool source_begin_large(struct shard *s, struct reshard_stream *to,
+                        const struct effect *e);
+/* Returns whether the streams hold as many bytes as the window allows. */
+static inline bool source_is_full(const struct reshard_source *src)
+{
+    return src->totals.queued_bytes >= src->window_bytes;
+}
+
+/* ---- copy.c ---- */
+/* Adds the next items of the checkpoint to the streams. */
+enum source_pause source_copy(struct shard *s, int64_t *budget_bytes);
+/* Closes the checkpoint and frees the buffers of the copy. */
+void source_copy_end(struct source_copy *copy);
+
+/* ---- tail.c ---- */
+/* Adds the next effects of the entries up to `upto` to the streams. */
+enum source_pause source_tail(struct shard *s, struct log_index upto,
+                              int64_t *budget_bytes);

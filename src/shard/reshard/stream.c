@@ -1,0 +1,231 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Builds, keeps and resends the batches for one destination. See stream.h. */
+#include "shard/reshard/stream.h"
+
+#include "base/check.h"
+
+enum {
+    RETRY_MS = 5, /* The pause after a refusal. */
+    /* The pause and the timeout grow with the size of the batch, by these amounts. */
+    RETRY_NS_PER_BYTE = 8,
+    TIMEOUT_NS_PER_BYTE = 64,
+    TIMEOUTS_MAX = 3, /* After this many timeouts, the stream tries another server. */
+};
+
+/* ---- filling ---- */
+
+static size_t open_bytes(const struct reshard_stream *x)
+{
+    return x->open.len + x->open_system.len;
+}
+
+/* Opens a batch unless one is open. */
+static void open_batch(struct reshard_stream *x)
+{
+    if (x->open.len > 0) return;
+    memset(buf_extend(&x->open, BATCH_HEAD_BYTES), 0, BATCH_HEAD_BYTES);
+    x->totals->queued_bytes += BATCH_HEAD_BYTES;
+}
+
+static void close_batch(struct reshard_stream *x)
+{
+    struct closed_batch *batch = mem_zero(x->open.mem, sizeof *batch);
+
+    open_batch(x);
+    x->record.sequence++;
+    batch_set_head(&x->open, &x->record);
+    buf_put(&x->open, x->open_system.at, x->open_system.len);
+    buf_free(&x->open_system);
+    batch->block = block_take(&x->open);
+    *(x->first == NULL ? &x->first : &x->last->next) = batch;
+    x->last = batch;
+}
+
+static void free_first(struct reshard_stream *x)
+{
+    struct closed_batch *batch = x->first;
+
+    x->first = batch->next;
+    block_unref(batch->block);
+    mem_free(x->open.mem, batch, sizeof *batch);
+}
+
+void reshard_stream_begin(struct reshard_stream *x, struct mem *mem,
+                          struct group_id destination, const struct stream_record *record,
+                          struct stream_totals *totals)
+{
+    *x = (struct reshard_stream){.destination = destination,
+                                 .totals = totals,
+                                 .record = *record,
+                                 .open = buf_new(mem),
+                                 .open_system = buf_new(mem),
+                                 .is_stalled = true};
+    close_batch(x);
+}
+
+void reshard_stream_free(struct reshard_stream *x)
+{
+    while (x->first != NULL)
+        free_first(x);
+    buf_free(&x->open);
+    buf_free(&x->open_system);
+}
+
+void reshard_stream_put(struct reshard_stream *x, const struct effect *e)
+{
+    check(x->missing_bytes == 0);
+    open_batch(x);
+
+    const size_t before = open_bytes(x);
+    effect_encode((e->flags & EFFECT_SYSTEM) != 0 ? &x->open_system : &x->open, e);
+    x->totals->queued_bytes += open_bytes(x) - before;
+    if (open_bytes(x) >= BATCH_BYTES) close_batch(x);
+}
+
+/* The batch has no section 3, so the destination can log the batch without copying it. */
+void reshard_stream_put_head(struct reshard_stream *x, const struct effect *e)
+{
+    if (x->open.len > 0) close_batch(x);
+    open_batch(x);
+    buf_reserve(&x->open, effect_size_max(e));
+    effect_encode_head(&x->open, e);
+    x->totals->queued_bytes += x->open.len - BATCH_HEAD_BYTES;
+    x->missing_bytes = e->value.len;
+}
+
+void reshard_stream_fill(struct reshard_stream *x, struct bytes part)
+{
+    check(part.len <= x->missing_bytes);
+    buf_put(&x->open, part.at, part.len);
+    x->totals->queued_bytes += part.len;
+    x->missing_bytes -= part.len;
+    if (x->missing_bytes == 0) close_batch(x);
+}
+
+void reshard_stream_flush(struct reshard_stream *x)
+{
+    if (x->open.len > 0 && x->first == NULL && x->missing_bytes == 0) close_batch(x);
+}
+
+void reshard_stream_end(struct reshard_stream *x, const struct stream_record *end)
+{
+    const struct stream_record before = x->record;
+
+    x->record = *end;
+    x->record.source = before.source;
+    x->record.id = before.id;
+    x->record.sequence = before.sequence;
+    x->record.flags |= STREAM_IS_END;
+    close_batch(x);
+    x->record.flags &= (uint8_t)~STREAM_IS_END;
+}
+
+/* ---- sending ---- */
+
+static bool is_large(const struct closed_batch *batch)
+{
+    return batch->block->bytes.len >= BATCH_LARGE_BYTES;
+}
+
+struct block *reshard_stream_next_batch(struct reshard_stream *x, struct instant now)
+{
+    const struct closed_batch *batch = x->first;
+    bool follows_large = false;
+
+    if (x->sent == x->record.sequence || x->to.v == 0 || now.ns < x->send_at.ns)
+        return NULL;
+    for (uint64_t i = x->committed; i < x->sent; i++, batch = batch->next)
+        follows_large |= is_large(batch);
+    if (follows_large && !is_large(batch)) return NULL;
+    if (x->sent == x->committed) x->waits_since = now;
+    x->sent++;
+    return batch->block;
+}
+
+/* Makes the stream resend the batches after `sequence`, beginning `delay_ns` from now. */
+static void go_back(struct reshard_stream *x, uint64_t sequence, struct instant now,
+                    uint64_t delay_ns)
+{
+    x->sent = sequence;
+    x->pass++;
+    x->send_at.ns = now.ns + delay_ns;
+    x->waits_since = x->send_at;
+    x->timeouts = 0;
+}
+
+void reshard_stream_redirect(struct reshard_stream *x, struct server_id to,
+                             struct instant now)
+{
+    go_back(x, x->committed, now, to.v == 0 || to.v == x->to.v ? RETRY_MS * MS_NS : 0);
+    x->is_stalled |= x->first != NULL;
+    x->to = to;
+}
+
+static void on_committed(struct reshard_stream *x, uint64_t sequence, struct instant now)
+{
+    for (; x->committed < sequence; x->committed++) {
+        x->totals->queued_bytes -= x->first->block->bytes.len;
+        x->totals->committed_bytes += x->first->block->bytes.len;
+        free_first(x);
+        x->waits_since = now;
+        x->timeouts = 0;
+        x->is_stalled = false;
+    }
+    if (x->sent < x->committed) x->sent = x->committed;
+}
+
+/* Returns the size of the closed batches up to `sequence`. */
+static uint64_t bytes_upto(const struct reshard_stream *x, uint64_t sequence)
+{
+    const struct closed_batch *batch = x->first;
+    uint64_t bytes = 0;
+
+    for (uint64_t i = x->committed; i < sequence && batch != NULL; i++) {
+        bytes += batch->block->bytes.len;
+        batch = batch->next;
+    }
+    return bytes;
+}
+
+void reshard_stream_on_reply(struct reshard_stream *x, const struct batch_reply *reply,
+                             struct instant now)
+{
+    if (reply->sequence > x->record.sequence) return;
+    if (reply->status == BATCH_COMMITTED) {
+        on_committed(x, reply->sequence, now);
+    } else if (reply->pass != x->pass) {
+        return;
+    } else if (reply->status == BATCH_NOT_LEADER) {
+        reshard_stream_redirect(x, reply->leader, now);
+        x->send_at.ns = now.ns + RETRY_MS * MS_NS;
+    } else if (reply->sequence < x->committed) {
+        /* A leader that lacks committed batches has been deposed. */
+        reshard_stream_redirect(x, (struct server_id){0}, now);
+    } else {
+        const uint64_t bytes = bytes_upto(x, reply->sequence + 1) -
+                               bytes_upto(x, reply->sequence);
+        /* If the stream has no later batch, the last one is resent to get a reply. */
+        const bool has_all = reply->sequence == x->record.sequence && x->first != NULL;
+        go_back(x, reply->sequence - has_all, now,
+                RETRY_MS * MS_NS + bytes * RETRY_NS_PER_BYTE);
+    }
+}
+
+struct instant reshard_stream_check_timeout(struct reshard_stream *x, struct instant now,
+                                            uint64_t base_ns)
+{
+    if (x->first == NULL) return (struct instant){0};
+    if (now.ns < x->send_at.ns) return x->send_at;
+    if (x->sent == x->committed) return now;
+
+    const uint64_t timeout_ns = base_ns + bytes_upto(x, x->sent) * TIMEOUT_NS_PER_BYTE;
+    const struct instant due = {x->waits_since.ns + (timeout_ns << x->timeouts)};
+    if (now.ns < due.ns) return due;
+    x->is_stalled = true;
+    x->waits_since = now;
+    if (++x->timeouts == TIMEOUTS_MAX)
+        reshard_stream_redirect(x, (struct server_id){0}, now);
+    else
+        x->sent--;
+    return now;
+}

@@ -1,0 +1,83 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The sending end of the stream from one source to one destination.
+ *
+ * Effects are added to the "open" batch. Closing that batch gives it the next sequence
+ * number. A closed batch is kept until the destination has committed it. If a batch is
+ * refused or the destination's leader changes, the stream goes back and resends. If no reply
+ * arrives in time, the stream resends only its last batch, and the reply to that batch shows
+ * what is missing. */
+#pragma once
+
+#include "shard/reshard/batch.h"
+
+enum {
+    BATCH_BYTES = 60 << 10, /* The open batch is closed when it reaches this size. */
+    /* A batch of this size is sent by reference. A smaller message can overtake it. */
+    BATCH_LARGE_BYTES = 128 << 10,
+};
+
+struct closed_batch {
+    struct block *block;
+    struct closed_batch *next;
+};
+
+/* The sums over all streams of a source. */
+struct stream_totals {
+    uint64_t queued_bytes; /* The open batches, and the batches that are not committed. */
+    uint64_t committed_bytes;
+};
+
+struct reshard_stream {
+    struct group_id destination;
+    struct stream_totals *totals;
+    struct stream_record record; /* The head of the last closed batch. */
+    struct buf open;             /* Sections 1 and 2 of the open batch, or empty. */
+    struct buf open_system;      /* Section 3 of the open batch. */
+    size_t missing_bytes; /* The open batch lacks this many bytes of a large value. */
+    struct closed_batch *first, *last; /* The batches after `committed`. */
+    uint64_t committed, sent;          /* Sequence numbers. */
+    uint32_t pass;
+
+    struct server_id to; /* The presumed leader of the destination, or 0. */
+    /* For the caller's choice of `to`: the leader that the local replica of the destination
+     * last knew, and the number of replicas that were tried. */
+    struct server_id local_leader;
+    uint32_t tries;
+    struct instant send_at;     /* Nothing is sent before this time. */
+    struct instant waits_since; /* When the stream last made progress or began to wait. */
+    uint32_t timeouts;          /* The number of timeouts since the last reply. */
+    bool is_stalled; /* No batch was committed yet, or none since the last setback. */
+};
+
+/* Starts a stream with an empty first batch, which finds the destination's leader. */
+void reshard_stream_begin(struct reshard_stream *x, struct mem *mem,
+                          struct group_id destination, const struct stream_record *record,
+                          struct stream_totals *totals);
+/* Frees the stream's batches. */
+void reshard_stream_free(struct reshard_stream *x);
+
+/* ---- filling ---- */
+/* Adds an effect to the open batch. */
+void reshard_stream_put(struct reshard_stream *x, const struct effect *e);
+/* Starts a batch with the effect `e`, whose value is passed to reshard_stream_fill() later. */
+void reshard_stream_put_head(struct reshard_stream *x, const struct effect *e);
+/* Adds the next bytes of that value, and closes the batch after the last byte. */
+void reshard_stream_fill(struct reshard_stream *x, struct bytes part);
+/* Closes the open batch if it has effects and no earlier batch awaits its commit. */
+void reshard_stream_flush(struct reshard_stream *x);
+/* Closes the open batch as the END that the fields of `end` from `round` on describe. */
+void reshard_stream_end(struct reshard_stream *x, const struct stream_record *end);
+
+/* ---- sending ---- */
+/* Returns the next batch to send to x->to, or NULL. The stream counts the batch as sent. */
+struct block *reshard_stream_next_batch(struct reshard_stream *x, struct instant now);
+/* Makes the stream resend all uncommitted batches to `to`, which may be 0. */
+void reshard_stream_redirect(struct reshard_stream *x, struct server_id to,
+                             struct instant now);
+/* Handles a reply with the status BATCH_COMMITTED, BATCH_REFUSED or BATCH_NOT_LEADER. */
+void reshard_stream_on_reply(struct reshard_stream *x, const struct batch_reply *reply,
+                             struct instant now);
+/* Prepares a resend if a reply is overdue. `base_ns` is the timeout for a small batch.
+ * Returns when to call this function again, or 0. */
+struct instant reshard_stream_check_timeout(struct reshard_stream *x, struct instant now,
+                                            uint64_t base_ns);

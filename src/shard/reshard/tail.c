@@ -1,0 +1,102 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Routes the effects in a source's log to the destinations of their keys. The effects of
+ * one entry may end up in several batches, which is harmless because no client sees a
+ * destination before END. */
+#include "shard/reshard/source_state.h"
+#include "shard/shard_state.h"
+
+enum {
+    EFFECT_WORK_BYTES = 16, /* The work for each entry and effect, besides its bytes. */
+    BUG_SKIPS_EVERY = 16,
+};
+
+/* Returns the reason why the effect on a user key makes the attempt restart. */
+static enum reshard_failure failure_of(struct shard *s, const struct effect *e)
+{
+    if (e->kind == EFFECT_WIPE) return RESHARD_FAILURE_FLUSH;
+    /* Only an earlier leader can have logged such a RENAME. */
+    if (e->kind == EFFECT_RENAME && s->view.will_separate(s, e->key, e->value))
+        return RESHARD_FAILURE_LEADER_CHANGE;
+    return RESHARD_FAILURE_NONE;
+}
+
+/* Adds the next piece of the effect's large value to the stream. Returns PAUSE_DONE after
+ * the last piece. */
+static enum source_pause put_large(struct shard *s, struct reshard_stream *to,
+                                   const struct effect *e, int64_t *budget_bytes)
+{
+    if (to->missing_bytes == 0) {
+        if (source_is_full(s->reshard.source)) return PAUSE_EVENT;
+        if (!source_begin_large(s, to, e)) return PAUSE_TIMER;
+    }
+    while (*budget_bytes > 0) {
+        const size_t left = to->missing_bytes;
+        const size_t len = left < STORE_PIECE_BYTES ? left : STORE_PIECE_BYTES;
+        reshard_stream_fill(to, (struct bytes){e->value.at + e->value.len - left, len});
+        *budget_bytes -= (int64_t)len;
+        if (len == left) return PAUSE_DONE;
+    }
+    return PAUSE_BUDGET;
+}
+
+/* Returns PAUSE_DONE if the effect needs no more work. */
+static enum source_pause put_effect(struct shard *s, const struct effect *e,
+                                    int64_t *budget_bytes)
+{
+    struct reshard_source *src = s->reshard.source;
+    const bool is_system = (e->flags & EFFECT_SYSTEM) != 0;
+
+    src->failure = failure_of(s, e);
+    if (src->failure != RESHARD_FAILURE_NONE) return PAUSE_EVENT;
+    struct reshard_stream *to = is_system ? NULL : source_stream_of(s, e->key);
+    if (to != NULL && e->kind == EFFECT_PUT && e->value.len > STORE_PIECE_BYTES)
+        return put_large(s, to, e, budget_bytes);
+    if (source_is_full(src)) return PAUSE_EVENT;
+
+    const uint64_t before = src->totals.queued_bytes;
+    if (is_system) source_put_system(s, e);
+    if (to != NULL) reshard_stream_put(to, e);
+    *budget_bytes -= (int64_t)(EFFECT_WORK_BYTES + src->totals.queued_bytes - before);
+    return PAUSE_DONE;
+}
+
+/* Continues with the entry whose effects are `payload`. Returns PAUSE_DONE at its end. */
+static enum source_pause put_entry(struct shard *s, struct bytes payload,
+                                   int64_t *budget_bytes)
+{
+    struct reshard_source *src = s->reshard.source;
+    struct cursor in = entry_effects(payload, NULL);
+    const uint8_t *begin = in.at;
+    struct effect e;
+
+    if (s->config.reshard_bugs.skips_entry && src->log.next.v % BUG_SKIPS_EVERY == 0)
+        return PAUSE_DONE;
+    if (src->offset > 0) in.at += src->offset;
+    while (cursor_left(&in) > 0) {
+        if (*budget_bytes <= 0) return PAUSE_BUDGET;
+        check(effect_decode(&in, &e) == EFFECT_OK);
+        const enum source_pause pause = put_effect(s, &e, budget_bytes);
+        if (pause != PAUSE_DONE) return pause;
+        src->offset = (size_t)(in.at - begin);
+    }
+    return PAUSE_DONE;
+}
+
+enum source_pause source_tail(struct shard *s, struct log_index upto,
+                              int64_t *budget_bytes)
+{
+    struct reshard_source *src = s->reshard.source;
+    struct bytes payload;
+
+    if (src->log.load == LOAD_FAILED) src->failure = RESHARD_FAILURE_LOG_GONE;
+    while (src->log.next.v <= upto.v) {
+        if (*budget_bytes <= 0) return PAUSE_BUDGET;
+        if (!log_reader_peek(&src->log, s->raft, &payload)) return PAUSE_EVENT;
+        const enum source_pause pause = put_entry(s, payload, budget_bytes);
+        if (pause != PAUSE_DONE) return pause;
+        log_reader_advance(&src->log);
+        src->offset = 0;
+        *budget_bytes -= EFFECT_WORK_BYTES;
+    }
+    return PAUSE_DONE;
+}

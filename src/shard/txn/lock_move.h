@@ -1,0 +1,17 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The functions of lock.c with which a resharding moves fencing tokens and locks. Call them
+ * only on a ready leader. */
+#pragma once
+
+#include "shard/shard.h"
+
+/* Returns the last fencing token that the shard has issued, or 0. */
+uint64_t lock_last_token(struct shard *s);
+/* Returns whether the leader must still wait out the difference between clocks before it
+ * may issue a token. */
+bool lock_must_wait(struct shard *s);
+/* Adds an effect to the current entry that raises the last token to at least `token`.
+ * Unless `is_safe` was true in every call, the next token needs that wait. */
+void lock_inherit_token(struct shard *s, uint64_t token, bool is_safe);
+/* Adds the removal of the lock `name`, which must exist, to the current entry. */
+void lock_drop(struct shard *s, struct bytes name);

@@ -1,0 +1,51 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Reads the items of a store's last checkpoint in their stored form, with verified
+ * checksums. The reader has its own read transaction, so later checkpoints do not affect it.
+ *
+ *      while (item_reader_next(r, &item) == ITEM_READ_OK)
+ *          if (the item is a collection with pages)
+ *              while (item_reader_next_page(r, id, &page) == ITEM_READ_OK) ...
+ *
+ * An open reader keeps the storage engine from reusing pages. The reader must be closed
+ * before its store is freed. */
+#pragma once
+
+#include "store/store.h"
+
+struct item_reader;
+
+enum item_read {
+    ITEM_READ_OK = 1,
+    ITEM_READ_END,
+    ITEM_READ_CORRUPT, /* The store has been notified. The reader must be closed. */
+};
+
+/* The bytes are valid until the next call on the reader. */
+struct stored_item {
+    struct key_place place;
+    struct bytes key;
+    enum item_type type;
+    int64_t deadline_ms;
+    /* For a value above STORE_PIECE_BYTES, `at` is NULL. See item_reader_piece(). */
+    struct bytes value;
+};
+
+/* Opens the last checkpoint. Returns NULL if there is none, if it is partly written or has
+ * data in quarantine, or if the storage engine has too many open read transactions. */
+struct item_reader *item_reader_open(struct store *s);
+/* Closes the reader. Accepts NULL. */
+void item_reader_close(struct item_reader *r);
+/* Returns the index of the last log entry that the checkpoint includes. */
+struct log_index item_reader_index(const struct item_reader *r);
+/* Returns the number of user keys in the checkpoint. */
+uint64_t item_reader_keys(const struct item_reader *r);
+
+/* Reads the next user key. The system items follow the last user key. */
+enum item_read item_reader_next(struct item_reader *r, struct stored_item *out);
+/* Reads the next page of the collection `id`. The first call after item_reader_next()
+ * reads the first page. */
+enum item_read item_reader_next_page(struct item_reader *r, struct tree_id id,
+                                     struct stored_item *out);
+/* Reads the next piece of the large value that the last item or page has. Returns
+ * ITEM_READ_END after the last piece. */
+enum item_read item_reader_piece(struct item_reader *r, struct bytes *out);

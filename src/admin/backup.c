@@ -21,6 +21,7 @@
 #include "admin/backup.h"
 #include "admin/scrub.h"
 #include "base/text.h"
+#include "meta/reshard.h"
 
 enum {
     BACKUPS_MAX = 8,
@@ -102,25 +103,24 @@ struct backup *backup_new(struct server *s, struct client_ctx *c)
 
 /* Writes the reply to BACKUP BEGIN, which identifies the shard and the log position of
  * the backup. */
-static void reply_head(const struct server *s, const struct backup *b, struct reply *r)
+static void reply_head(const struct server *s, const struct backup_part *p,
+                       struct reply *r)
 {
-    const struct meta_shard *shard = meta_shard(&s->meta, b->group);
-    const struct meta_keyspace *k = meta_keyspace(&s->meta, shard->keyspace);
-    const struct store_base base = store_export_base(b->source);
+    const struct store_base base = store_export_base(p->copy);
     char cluster[20], slots[24];
 
     snprintf(cluster, sizeof cluster, "%016llx",
              (unsigned long long)s->identity.cluster.v);
-    snprintf(slots, sizeof slots, "%u-%u", shard->slot_first, shard->slot_last);
+    snprintf(slots, sizeof slots, "%u-%u", p->slot_first, p->slot_last);
     reply_map(r, 9);
     reply_pair_str(r, "cluster", cluster);
     reply_pair_str(r, "version", s->config.version);
-    reply_pair_uint(r, "shard", b->group.v);
-    reply_pair_str(r, "keyspace", k->name.at);
+    reply_pair_uint(r, "shard", p->group.v);
+    reply_pair_str(r, "keyspace", p->keyspace.at);
     reply_pair_str(r, "slots", slots);
     reply_pair_uint(r, "term", base.term.v);
     reply_pair_uint(r, "index", base.index.v);
-    reply_pair_uint(r, "keys", store_export_keys(b->source));
+    reply_pair_uint(r, "keys", store_export_keys(p->copy));
     reply_pair_uint(r, "time", s->wall.ms > 0 ? (uint64_t)s->wall.ms : 0);
 }
 
@@ -128,39 +128,52 @@ static bool is_known(const struct server *s, struct group_id group)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, group);
 
-    return shard != NULL && meta_keyspace(&s->meta, shard->keyspace) != NULL;
+    return shard != NULL && meta_keyspace(&s->meta, shard->keyspace) != NULL &&
+           !meta_reshard_is_staged(&s->meta, shard);
 }
 
-static void give(struct server *s, struct backup *b, struct group_id group,
-                 struct store_export *source, struct reply *r)
+bool backup_part_of(const struct server *s, struct group_id group,
+                    struct backup_part *out)
+{
+    const struct meta_shard *shard = meta_shard(&s->meta, group);
+
+    if (!is_known(s, group)) return false;
+    *out = (struct backup_part){
+        .group = group,
+        .keyspace = meta_keyspace(&s->meta, shard->keyspace)->name,
+        .slot_first = shard->slot_first,
+        .slot_last = shard->slot_last};
+    return true;
+}
+
+static void give(struct server *s, struct backup *b, const struct backup_part *p,
+                 struct reply *r)
 {
     const struct client_ctx *c = b->client_ctx;
 
     source_close(b);
-    b->group = group;
-    b->source = source;
+    b->source = p->copy;
     b->opened = b->used = s->now;
     b->given = 0;
     notice_event(s, NOTICE_BACKUP, c->number, LOG_INFO,
                  "backup started by client %llu at %s: shard %u at log index %llu",
-                 (unsigned long long)c->number, c->address, group.v,
-                 (unsigned long long)store_export_base(source).index.v);
-    reply_head(s, b, r);
+                 (unsigned long long)c->number, c->address, p->group.v,
+                 (unsigned long long)store_export_base(p->copy).index.v);
+    reply_head(s, p, r);
 }
 
-static void open(struct server *s, struct begin *w)
+static void open(struct server *s, struct begin *w, struct backup_part *p)
 {
     struct reply r = {&w->task.answer->bytes, w->task.resp};
-    struct store_export *source = shard_export(
-        server_group_state_find(s, w->group)->shard);
 
-    if (source == NULL) {
+    p->copy = shard_export(server_group_state_find(s, w->group)->shard);
+    if (p->copy == NULL) {
         reply_error(&r, "ERR cannot start the backup: too many storage engine readers "
                         "are open; try again later");
         return;
     }
-    check(store_export_base(source).index.v >= w->wanted.v);
-    give(s, w->task.answer->client_ctx->backup, w->group, source, &r);
+    check(store_export_base(p->copy).index.v >= w->wanted.v);
+    give(s, w->task.answer->client_ctx->backup, p, &r);
 }
 
 /* Requests a checkpoint that includes the log up to w->wanted, and opens a reader
@@ -169,13 +182,14 @@ static void open(struct server *s, struct begin *w)
 static bool is_written(struct server *s, struct begin *w)
 {
     struct group_state *gs = server_group_state_find(s, w->group);
+    struct backup_part part;
     struct term term;
 
-    if (group_state_replica(gs) == NULL || !is_known(s, w->group))
+    if (group_state_replica(gs) == NULL || !backup_part_of(s, w->group, &part))
         return task_fail(&w->task, ERROR_NOLEADER);
     struct store *store = shard_store(gs->shard);
     if (store_base(store).index.v >= w->wanted.v && store_mixed(store, &term).v == 0) {
-        open(s, w);
+        open(s, w, &part);
         return true;
     }
     if (shard_applied(gs->shard).v < w->wanted.v || s->now.ns < w->ask_at.ns)
@@ -296,17 +310,18 @@ static void reply_timed_out(struct server *s, struct client_ctx *c)
 static void begin(struct server *s, struct client_ctx *c, struct bytes number)
 {
     const struct group_id group = backup_shard(number);
-    struct store_export *fixed = backup_fixed(c->backup, group);
+    struct backup_part fixed = backup_fixed(c->backup, group);
 
     /* BACKUP FIX opened a reader for this shard, but the shard's keyspace has been
-     * dropped since. */
-    if (fixed != NULL && !is_known(s, group)) {
-        store_export_close(fixed);
-        fixed = NULL;
+     * dropped since. The reader of a shard that a resharding has replaced stays valid. */
+    if (fixed.copy != NULL && !is_known(s, group) &&
+        meta_reshard_successor(&s->meta, group) == 0) {
+        store_export_close(fixed.copy);
+        fixed.copy = NULL;
     }
-    if (fixed != NULL) {
+    if (fixed.copy != NULL) {
         struct reply r = pending_reply_now(c);
-        give(s, c->backup, group, fixed, &r);
+        give(s, c->backup, &fixed, &r);
         pending_reply_now_done(s, c);
         return;
     }

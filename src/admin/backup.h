@@ -21,6 +21,9 @@
 
 struct backup_part {
     struct group_id group;
+    /* A resharding may replace the shard before BACKUP BEGIN, so these are copies. */
+    struct meta_text keyspace;
+    uint32_t slot_first, slot_last;
     /* The reader of the shard's checkpoint (export) that BACKUP FIX opened. NULL before
      * FIX, and after BACKUP BEGIN has taken over the reader. */
     struct store_export *copy;
@@ -34,7 +37,6 @@ struct backup {
     /* Time at which the pause of cross-shard transactions (BACKUP HOLD) times out. 0 if
      * nothing is paused, or if BACKUP FIX has frozen the state of all the shards. */
     struct instant held_until;
-    struct group_id group; /* The shard that is being streamed. */
     /* The checkpoint reader (export) that BACKUP NEXT reads from, or NULL. */
     struct store_export *source;
     /* True if the backup was aborted because the client was too slow. BACKUP NEXT then
@@ -56,6 +58,9 @@ struct backup *backup_new(struct server *s, struct client_ctx *c);
 /* Parses a shard number. Returns META_GROUP if the text is not a valid number for a data
  * shard. */
 struct group_id backup_shard(struct bytes number);
+/* Fills `out` and returns true if the shard exists and serves clients. */
+bool backup_part_of(const struct server *s, struct group_id group,
+                    struct backup_part *out);
 /* Returns whether the shard exists and this server leads it. If not, also replies to the
  * client with an error or a redirect. */
 bool backup_is_here(struct server *s, struct client_ctx *c, struct group_id group);
@@ -73,10 +78,10 @@ void backup_fix(struct server *s, struct client_ctx *c);
 /* Resumes the cross-shard transactions that the backup has paused, and closes the
  * checkpoint readers (exports) that BACKUP BEGIN has not taken over. */
 void backup_let_go(struct server *s, struct backup *b);
-/* Returns the checkpoint reader (export) that BACKUP FIX opened for a shard. The caller
- * must close the reader. Returns NULL if there is no such reader or it was already
- * returned. `b` may be NULL. */
-struct store_export *backup_fixed(struct backup *b, struct group_id group);
+/* Returns the part that BACKUP FIX opened for a shard. The caller must close the part's
+ * reader. That reader is NULL if there is no such part or it was already returned. `b` may
+ * be NULL. */
+struct backup_part backup_fixed(struct backup *b, struct group_id group);
 /* Checks the pause of cross-shard transactions that BACKUP HOLD started. Cancels its
  * timeout once BACKUP FIX has frozen the state of all the shards, or ends the pause if
  * the timeout has passed. */

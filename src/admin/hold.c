@@ -94,9 +94,11 @@ static void hold_all(struct server *s, struct backup *b, const struct bytes *arg
     for (uint32_t i = 0; i < n_args; i++) {
         struct group_state *gs = server_group_state_find(s, backup_shard(args[i]));
         if (!group_state_leads(gs) || gs->group.v == META_GROUP ||
-            shard_is_site(gs->shard) || !shard_hold(gs->shard, b->client_ctx->number))
+            shard_is_site(gs->shard) ||
+            !backup_part_of(s, gs->group, &b->parts[b->n_parts]) ||
+            !shard_hold(gs->shard, b->client_ctx->number))
             continue;
-        b->parts[b->n_parts++].group = gs->group;
+        b->n_parts++;
         group_state_touch(s, gs);
     }
 }
@@ -209,13 +211,13 @@ void backup_fix(struct server *s, struct client_ctx *c)
     task_start(s, &f->task);
 }
 
-struct store_export *backup_fixed(struct backup *b, struct group_id group)
+struct backup_part backup_fixed(struct backup *b, struct group_id group)
 {
     for (uint32_t i = 0; b != NULL && i < b->n_parts; i++) {
-        struct store_export *copy = b->parts[i].copy;
-        if (b->parts[i].group.v != group.v || copy == NULL) continue;
+        const struct backup_part part = b->parts[i];
+        if (part.group.v != group.v || part.copy == NULL) continue;
         b->parts[i].copy = NULL;
-        return copy;
+        return part;
     }
-    return NULL;
+    return (struct backup_part){0};
 }

@@ -18,6 +18,7 @@
 #include "peer/links.h"
 #include "peer/secrets.h"
 #include "pubsub/pubsub.h"
+#include "route/stats/cross_slot.h"
 #include "route/stats/report.h"
 #include "shard/evict/access.h"
 #include "shard/evict/history.h"

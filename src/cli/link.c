@@ -339,6 +339,8 @@ static bool row_read(struct link *l, const struct value *row, struct manifest *m
     struct manifest_shard *s = m->n_shards == 0 ? NULL : &m->shards[m->n_shards - 1];
 
     if (bytes_equal(keyspace, BYTES_OF("(meta)"))) return true;
+    /* Only the staging keyspace of a resharding has a '~' in its name. */
+    if (keyspace.len > 0 && memchr(keyspace.at, '~', keyspace.len) != NULL) return true;
     if (shard < 0 || shard > UINT32_MAX || at == m->n_keyspaces)
         return odd_reply(l, "SHARD LIST");
     if (s == NULL || s->shard != (uint32_t)shard) {

@@ -27,6 +27,7 @@
 #include "peer/clocks.h"
 #include "route/pipeline_window.h"
 #include "route/publish.h"
+#include "route/reroute.h"
 #include "route/stats/report.h"
 #include "script/cache.h"
 #include "wire/tls_hello.h"
@@ -570,6 +571,7 @@ static inline bool must_wait(struct server *s, struct client *c,
 {
     if ((UNLIKELY(c->client_ctx.deferred.len > 0) &&
          publish_blocks(s, &c->client_ctx, command)) ||
+        reroute_blocks_parsing(s, &c->client_ctx) ||
         (c->client_ctx.n_open > 0 && session_waits_for_all(c, command)))
         c->client_ctx.draining = true;
     else if (UNLIKELY(s->keys_at.ns != 0) && session_wants_keys(command))

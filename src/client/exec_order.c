@@ -8,6 +8,7 @@
 #include "admin/slot_map.h"
 #include "base/hash.h"
 #include "meta/pattern.h"
+#include "meta/reshard.h"
 
 /* Maximum number of commands such as KEYS or SCAN that run inside a transaction's atomic
  * batches. Each may examine thousands of keys within one event loop iteration. Further
@@ -76,6 +77,7 @@ static struct bytes glob_of(enum command_id id, const struct bytes *args, uint32
 static bool visits(const struct meta *m, uint8_t database, enum command_id id,
                    const struct key_pattern *pattern, const struct meta_shard *shard)
 {
+    if (meta_reshard_is_staged(m, shard)) return false;
     if (id == COMMAND_FLUSHALL) return true;
     if (id != COMMAND_FLUSHDB) return key_pattern_may_match(pattern, m, database, shard);
     return m->databases[database] != NULL &&

@@ -13,6 +13,7 @@
 #include "client/exec_order.h"
 #include "client/multi.h"
 #include "route/authorize.h"
+#include "route/cutover.h"
 #include "script/cache.h"
 
 enum {
@@ -33,6 +34,8 @@ struct exec_steps {
     struct buf args;
     struct buf replies;
     struct exec_order order;
+    /* meta.version and cutover_adoption_round() at the time when `order` was made. */
+    uint64_t ordered, adoption_round;
     /* EXEC runs the queued commands in steps. The current step has the commands from
      * position `first` up to, but not including, `end` in the order of execution. */
     uint32_t first, end;
@@ -116,7 +119,10 @@ static void batch_start(struct server *s, struct client *c)
     if (o == ERROR_NONE && inlines) {
         if (!c->queue_keys && c->client_ctx.n_watches == 0)
             c->client_ctx.queue_group = x->order.home;
-        if (multi_sole_group(c).v != x->order.home.v) o = ERROR_CLOSED;
+        if (multi_sole_group(c).v != x->order.home.v ||
+            x->adoption_round != cutover_adoption_round(&s->meta))
+            o = ERROR_CLOSED;
+        if (x->ordered < c->queue_routed) c->queue_routed = x->ordered;
     }
     if (o == ERROR_NONE) {
         multi_submit(s, c);
@@ -274,6 +280,8 @@ static void order_make(struct server *s, struct client *c)
     struct exec_steps *x = c->steps;
 
     x->first = x->end = 0;
+    x->ordered = s->meta.version;
+    x->adoption_round = cutover_adoption_round(&s->meta);
     if (exec_order_make(s, &c->client_ctx, &x->order)) return;
     x->stopped = true;
     reply_error(&(struct reply){&x->failure, 2}, error_row(ERROR_EXEC_SPLIT)->text);
@@ -290,6 +298,11 @@ static void batch_collect(struct server *s, struct client *c, struct bytes repli
          * shard has rolled that batch back. Plan the steps again, with KEYS as a separate
          * step. */
         x->order.keys_too_many = true;
+        order_make(s, c);
+        return;
+    }
+    if (error_is_reply(ERROR_CLOSED, replies) && x->ordered < s->meta.version_keyspaces) {
+        /* A command such as DBSIZE may now have to visit other shards too. */
         order_make(s, c);
         return;
     }

@@ -6,6 +6,8 @@
 
 #include "data/keys/database.h"
 #include "route/authorize.h"
+#include "route/cutover.h"
+#include "route/stats/cross_slot.h"
 
 enum { QUEUE_KEPT_BYTES = 16 * 1024 };
 
@@ -26,12 +28,6 @@ void multi_reset(struct client *c)
     c->queue.len = 0;
     if (c->queue.cap > QUEUE_KEPT_BYTES) buf_free(&c->queue);
     multi_unwatch(c);
-}
-
-bool multi_may_span_shards(const struct server *s)
-{
-    return s->meta.cluster.feature >= META_FEATURE_TXN &&
-           s->config.limits.cross_shard != 0;
 }
 
 bool multi_joins_group(const struct client *c, struct group_id group)
@@ -93,8 +89,13 @@ static enum error_code queue_route(struct server *s, struct client *c,
         *group = gs->group;
         return ERROR_NONE;
     }
+    /* The earlier keys may have moved to this shard since. EXEC routes all keys again. */
+    if (together && c->queue_routed < s->meta.version_keyspaces) {
+        *group = c->client_ctx.queue_group;
+        return ERROR_NONE;
+    }
     if (together) o = ERROR_CROSSSLOT;
-    if (o != ERROR_CROSSSLOT || !multi_may_span_shards(s) ||
+    if (o != ERROR_CROSSSLOT || !transact_is_allowed(s) ||
         (!together && !plan_splits(command)))
         return o == ERROR_NONE ? ERROR_SYNTAX : o;
     /* The transaction now spans several shards. EXEC will divide its commands among
@@ -167,6 +168,8 @@ void multi_queue(struct server *s, struct client *c, const struct command *comma
         client_ctx_error(s, &c->client_ctx, why);
         return;
     }
+    if (command_is_script(command))
+        cross_slot_count(s, c->queue_database, command, args, n_args);
     const enum error_code o = multi_append(s, c, command, args, n_args);
     if (o == ERROR_NONE)
         client_ctx_simple(s, &c->client_ctx, "QUEUED");
@@ -208,6 +211,7 @@ static void exec_submit(struct server *s, struct client *c)
                                        : (struct bytes){NULL, 0},
         .imports = c->client_ctx.imports,
         .no_touch = client_ctx_no_touch(&c->client_ctx),
+        .adoption_round = c->queue_has_steps ? cutover_adoption_round(&s->meta) : 0,
         .n_watches = c->client_ctx.n_watches,
         .n_commands = c->n_queued,
     };
@@ -227,10 +231,9 @@ static void exec_submit(struct server *s, struct client *c)
         r->position = client_ctx_must_see(&c->client_ctx, r->group);
     r->answer = pending_reply_open(&c->client_ctx);
     r->answer->pending = r;
-    if (r->routed < s->meta.version_keyspaces) c->client_ctx.none_older = r->routed;
+    if (r->routed < c->client_ctx.routed) c->client_ctx.routed = r->routed;
     multi_reset(c);
     request_submit(s, r);
-    c->client_ctx.routed = s->meta.version;
 }
 
 static void exec_apart(struct server *s, struct client *c)
@@ -245,8 +248,8 @@ static void exec_apart(struct server *s, struct client *c)
     p->routed = c->queue_routed;
     c->watches = buf_new(s->mem);
     c->queue = buf_new(s->mem);
-    const enum error_code o = multi_may_span_shards(s) ? plan_make(p, &c->client_ctx)
-                                                       : ERROR_CROSSSLOT;
+    const enum error_code o = transact_is_allowed(s) ? plan_make(p, &c->client_ctx)
+                                                     : ERROR_CROSSSLOT;
     multi_reset(c);
     if (o == ERROR_NONE) {
         transact(s, &c->client_ctx, p);
@@ -260,7 +263,7 @@ static void exec_apart(struct server *s, struct client *c)
 void multi_across_shards(struct server *s, struct client *c, const struct bytes *args,
                          uint32_t n_args)
 {
-    if (!multi_may_span_shards(s)) {
+    if (!transact_is_allowed(s)) {
         client_ctx_error_code(s, &c->client_ctx, ERROR_CROSSSLOT);
         return;
     }

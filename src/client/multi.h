@@ -34,8 +34,6 @@ void multi_across_shards(struct server *s, struct client *c, const struct bytes 
 void multi_unwatch(struct client *c);
 /* Leaves MULTI and drops the queue, the watched keys and the id of CLIENT REQUEST. */
 void multi_reset(struct client *c);
-/* Returns whether the settings and all servers allow transactions over several shards. */
-bool multi_may_span_shards(const struct server *s);
 /* Returns whether all keys that are queued or watched so far are in `group`. */
 bool multi_joins_group(const struct client *c, struct group_id group);
 /* Returns an error text if adding `args` to the MULTI queue or the watched keys would

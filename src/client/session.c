@@ -16,6 +16,7 @@
 #include "client/permission.h"
 #include "controller/reshard/control.h"
 #include "route/publish.h"
+#include "route/source_positions.h"
 
 static void wrong_arity(struct server *s, struct client *c, const struct command *command)
 {
@@ -38,6 +39,7 @@ void session_reset(struct server *s, struct client *c)
     c->client_ctx.imports = false;
     c->client_ctx.shown = SHOWN_NOTHING;
     c->client_ctx.session = false;
+    source_positions_cancel(&c->client_ctx);
     c->client_ctx.n_positions = 0;
     c->client_ctx.uncertain_at = 0;
     c->client_ctx.name[0] = 0;

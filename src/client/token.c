@@ -18,10 +18,12 @@
  * record of the connection's own writes stays, because WAIT needs it.
  *
  * The replica that evaluates a later command checks its state against the connection's
- * position with shard_position(). The position of the reply then replaces the old one. */
+ * position with shard_position(). The position of the reply then replaces the old one.
+ * route/source_positions.h handles positions from before or after a resharding. */
 #include "base/hash.h"
 #include "base/hex.h"
 #include "client/client.h"
+#include "route/source_positions.h"
 
 enum {
     TOKEN_FORMAT = 1,
@@ -56,12 +58,17 @@ static void settle(struct server *s, struct client_ctx_seen *p)
         p->seen.settled = here.settled;
 }
 
+static bool is_in_token(const struct client *c, const struct client_ctx_seen *p)
+{
+    return p->seen.index.v != 0 && !source_position_is_covered(&c->client_ctx, p->group);
+}
+
 static uint32_t count_seen(const struct client *c)
 {
     uint32_t n = 0;
 
     for (uint32_t i = 0; i < c->client_ctx.n_positions; i++)
-        n += c->client_ctx.positions[i].seen.index.v != 0;
+        n += is_in_token(c, &c->client_ctx.positions[i]);
     return n;
 }
 
@@ -82,7 +89,7 @@ void token_give(struct server *s, struct client *c)
     buf_put_varint(&token, n_seen);
     for (uint32_t i = 0; i < c->client_ctx.n_positions; i++) {
         struct client_ctx_seen *p = &c->client_ctx.positions[i];
-        if (p->seen.index.v == 0) continue;
+        if (!is_in_token(c, p)) continue;
         settle(s, p);
         buf_put_varint(&token, p->group.v);
         buf_put_varint(&token, p->seen.index.v);
@@ -164,6 +171,7 @@ void token_resume(struct server *s, struct client *c, struct bytes text)
         client_ctx_forget_seen(&c->client_ctx);
         result = token_read(buf_bytes(&token), s->identity.cluster, c);
         check(result == TOKEN_GOOD);
+        c->client_ctx.has_unknown_shards = true;
         c->client_ctx.session = true;
         client_ctx_simple(s, &c->client_ctx, "OK");
         break;

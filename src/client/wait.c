@@ -5,10 +5,15 @@
  * The task handles one shard after another, and replies with the lowest count. WAIT asks
  * the shard's leader with a series of short timeouts, so that the leader does not wait
  * long for a client that has disconnected. WAITAOF, and WAIT in MODE paxos, poll the
- * replicas instead (route/replica_count.h). */
+ * replicas instead (route/replica_count.h).
+ *
+ * If a resharding has replaced the shard of a write, the command instead waits for a
+ * position at or after END in each shard that may now have the write. */
 #include "base/text.h"
 #include "client/client.h"
+#include "meta/reshard.h"
 #include "route/replica_count.h"
+#include "route/source_positions.h"
 
 enum {
     PIECE_MS = 2000,
@@ -31,6 +36,10 @@ struct wait {
     /* A request was sent to the shard's leader, and its result has not been processed
      * yet. */
     bool called;
+    /* The shard being checked was replaced, and the new shard for this hash slot is asked
+     * next for its position. */
+    uint32_t slot;
+    bool asks_position; /* The request in flight is for such a position. */
     struct copies_poll *poll;
     /* Time at which WAIT or WAITAOF stops waiting for replicas that have not replied
      * whether they have the write. */
@@ -93,6 +102,41 @@ static void count(struct server *s, struct wait *w, const struct client_ctx_seen
     task_call(s, &w->task, r);
 }
 
+/* Asks the next shard that replaces `source` for its position. Returns false if all have
+ * been asked. */
+static bool ask_position(struct server *s, struct wait *w, struct group_id source)
+{
+    const struct meta *m = &s->meta;
+    const struct group_range heirs = meta_reshard_heirs(m, source);
+    const uint32_t keyspace = meta_reshard_successor(m, source);
+    /* After a further resharding, any shard of the keyspace may have the write. */
+    const bool asks_all = meta_reshard_successor(m, heirs.first) != 0;
+    const struct meta_shard *shard;
+
+    for (uint32_t i = 0; (shard = meta_shard_of(m, keyspace, i)) != NULL; i++) {
+        if (shard->slot_last < w->slot) continue;
+        if (!asks_all && !group_range_has(heirs, shard->group)) continue;
+        struct request *r = source_positions_request(s, w->task.answer->client_ctx,
+                                                     shard->group, true);
+        const uint64_t end_ns = w->until.ns + server_timeout_ns(s, GRACE_MS, 2);
+        if (w->until.ns != 0 && end_ns < r->deadline.ns) r->deadline.ns = end_ns;
+        r->patient = w->called = w->asks_position = true;
+        task_call(s, &w->task, r);
+        return true;
+    }
+    return false;
+}
+
+/* Records the position that a new shard has returned as the client's last write there. */
+static void take_position(struct server *s, struct wait *w)
+{
+    const struct task_result *last = &w->task.last;
+    const struct meta_shard *shard = meta_shard(&s->meta, last->group);
+
+    client_ctx_note(w->task.answer->client_ctx, last->group, last->seen, true);
+    if (shard != NULL) w->slot = shard->slot_last + 1u;
+}
+
 /* Processes the leader's reply to WAIT, which is the number of replicas that have the
  * client's write. Returns true if the command has ended with an error. */
 static bool counted(struct server *s, struct wait *w)
@@ -102,14 +146,22 @@ static bool counted(struct server *s, struct wait *w)
     const bool is_deposed = last->outcome == ERROR_UNCERTAIN ||
                             error_is_reply(ERROR_UNCERTAIN, last->bytes);
     int64_t copies;
+    const bool asked_position = w->asks_position;
 
-    w->called = false;
+    w->called = w->asks_position = false;
+    if (last->outcome == ERROR_CLOSED &&
+        meta_reshard_successor(&s->meta, last->group) != 0)
+        return false;
     if (is_late(s, w) && (is_deposed || last->outcome == ERROR_NOLEADER ||
                           last->outcome == ERROR_NOQUORUM)) {
         none(w);
         return false;
     }
     if (is_deposed) return false; /* Ask the new leader. */
+    if (asked_position && last->outcome == ERROR_NONE && last->bytes.len == 0) {
+        take_position(s, w);
+        return false;
+    }
     if (last->outcome != ERROR_NONE || !reply_read_int(last->bytes, &copies))
         return task_pass(&w->task);
     if (copies >= w->wanted || is_late(s, w)) {
@@ -159,14 +211,32 @@ static bool poll_step(struct server *s, struct wait *w, const struct client_ctx_
 
 /* ---- the task ---- */
 
+/* Replaces the client's writes in the sources of a resharding with positions in the new
+ * shards. Returns false while a request is in flight. */
+static bool follow_reshardings(struct server *s, struct wait *w, struct client_ctx *c)
+{
+    for (uint32_t i = 0; w->at < c->n_positions && i < c->n_positions; i++) {
+        const struct client_ctx_seen at = c->positions[i];
+        if (at.wrote.index.v == 0 || meta_reshard_successor(&s->meta, at.group) == 0)
+            continue;
+        copies_end(s, w->poll);
+        w->poll = NULL;
+        if (ask_position(s, w, at.group)) return false;
+        c->positions[i].wrote = (struct shard_position){0};
+        w->slot = w->at = 0;
+    }
+    return true;
+}
+
 static bool wait_step(struct server *s, struct task *t)
 {
     struct wait *w = wait_of(t);
-    const struct client_ctx *c = t->answer->client_ctx;
+    struct client_ctx *c = t->answer->client_ctx;
     struct reply reply = {&t->answer->bytes, t->resp};
 
     if (w->called && counted(s, w)) return true;
     if (c->uncertain_at != 0) none(w);
+    if (s->meta.n_cutovers > 0 && !follow_reshardings(s, w, c)) return false;
     for (; w->at < c->n_positions; w->at++) {
         const struct client_ctx_seen at = c->positions[w->at];
         if (at.wrote.index.v == 0) continue;
@@ -192,14 +262,20 @@ static void wait_end(struct server *s, struct task *t)
 
 /* ---- the commands ---- */
 
-/* Returns the number of reachable followers of the default keyspace. This is the result
- * of WAIT for a connection that has written nothing. */
+/* Returns the lowest number of reachable followers among the shards of the default
+ * keyspace. This is the result of WAIT for a connection that has written nothing. */
 static int64_t copies_there_are(const struct server *s)
 {
     const struct meta_keyspace *k = meta_keyspace_named(&s->meta, BYTES_OF("default"));
-    const struct meta_shard *shard = k == NULL ? NULL : meta_shard_of(&s->meta, k->id, 0);
+    const struct meta_shard *shard;
     struct server_id up[2 * META_REPLICAS_MAX];
-    const uint32_t n = shard == NULL ? 0 : admin_members_up(s, shard, up);
+    uint32_t n = 0;
+
+    for (uint32_t i = 0; k != NULL && (shard = meta_shard_of(&s->meta, k->id, i)) != NULL;
+         i++) {
+        const uint32_t members = admin_members_up(s, shard, up);
+        if (i == 0 || members < n) n = members;
+    }
     return n == 0 ? 0 : n - 1; /* Do not count the leader. */
 }
 

@@ -15,6 +15,7 @@ struct watch {
     struct task task;
     /* The watched keys by shard. The task sends one request to each shard. */
     struct plan *plan;
+    uint32_t n_asked; /* The number of the plan's shards that have been asked. */
 };
 
 /* Stores one shard's reply to WATCH, which has the log index of each key's last change.
@@ -55,7 +56,44 @@ static void watch_call(struct server *s, struct watch *w, const struct plan_part
     r->reads_only = true;
     r->read = READ_LINEARIZABLE;
     r->position = part->position;
+    r->routed = w->plan->made;
     task_call(s, &w->task, r);
+}
+
+/* Sets the log position that each shard of the plan must have reached. Returns an error if
+ * the client may not watch keys in these shards. */
+static enum error_code plan_complete(const struct server *s, const struct client *c,
+                                     struct plan *p)
+{
+    const bool together = p->n_parts == 1 && multi_joins_group(c, p->parts[0].group);
+
+    if (!together && !transact_is_allowed(s)) return ERROR_CROSSSLOT;
+    for (uint32_t i = 0; i < p->n_parts; i++)
+        p->parts[i].position = client_ctx_must_see(&c->client_ctx, p->parts[i].group);
+    p->made = s->meta.version;
+    return ERROR_NONE;
+}
+
+/* Assigns the keys that are not watched yet to their new shards. */
+static enum error_code plan_again(struct server *s, const struct client *c,
+                                  struct watch *w)
+{
+    struct plan *old = w->plan;
+    enum error_code o = ERROR_NONE;
+
+    w->plan = plan_new(s, &c->client_ctx, false);
+    for (uint32_t i = w->n_asked - 1; i < old->n_parts; i++) {
+        struct forward f = {.n_watches = old->parts[i].n_watches,
+                            .watches = cursor_of(buf_bytes(&old->parts[i].watches))};
+        for (uint32_t k = 0; o == ERROR_NONE && k < f.n_watches; k++) {
+            struct forward_watch key;
+            forward_next_watch(&f, &key);
+            o = plan_watch(w->plan, &key);
+        }
+    }
+    plan_free(old);
+    w->n_asked = 0;
+    return o != ERROR_NONE ? o : plan_complete(s, c, w->plan);
 }
 
 static bool watch_step(struct server *s, struct task *t)
@@ -64,16 +102,20 @@ static bool watch_step(struct server *s, struct task *t)
     struct client *c = client_of(t->answer->client_ctx);
     struct reply reply = {&t->answer->bytes, t->resp};
 
-    if (t->n_calls > 0) {
-        const struct plan_part *part = &w->plan->parts[t->n_calls - 1];
+    if (t->last.outcome == ERROR_CLOSED && w->plan->made < s->meta.version_keyspaces) {
+        const enum error_code o = plan_again(s, c, w);
+        if (o != ERROR_NONE) return task_fail(t, o);
+    }
+    if (w->n_asked > 0) {
+        const struct plan_part *part = &w->plan->parts[w->n_asked - 1];
         if (t->last.outcome != ERROR_NONE || is_error(t->last.bytes)) return task_pass(t);
         if (t->last.bytes.len != part->n_watches * sizeof(uint64_t))
             return task_fail(t, ERROR_NOLEADER);
         client_ctx_note(&c->client_ctx, t->last.group, t->last.seen, false);
         watches_keep(c, &t->last, part);
     }
-    if (t->n_calls < w->plan->n_parts) {
-        watch_call(s, w, &w->plan->parts[t->n_calls]);
+    if (w->n_asked < w->plan->n_parts) {
+        watch_call(s, w, &w->plan->parts[w->n_asked++]);
         return false;
     }
     reply_ok(&reply);
@@ -98,11 +140,7 @@ static enum error_code watch_plan(const struct server *s, const struct client *c
         const enum error_code o = plan_watch(p, &w);
         if (o != ERROR_NONE) return o;
     }
-    const bool together = p->n_parts == 1 && multi_joins_group(c, p->parts[0].group);
-    if (!together && !multi_may_span_shards(s)) return ERROR_CROSSSLOT;
-    for (uint32_t i = 0; i < p->n_parts; i++)
-        p->parts[i].position = client_ctx_must_see(&c->client_ctx, p->parts[i].group);
-    return ERROR_NONE;
+    return plan_complete(s, c, p);
 }
 
 void watch_command(struct server *s, struct client *c, const struct command *command,

@@ -13,6 +13,7 @@
 #include "meta/functions.h"
 #include "meta/users.h"
 #include "peer/clocks.h"
+#include "route/reroute.h"
 #include "shard/corruption.h"
 #include "shard/evict/limit.h"
 
@@ -334,6 +335,7 @@ static void follow_changes(struct server *s)
     }
     /* The metadata change may have moved keys between shards, so route the waiting
      * requests again. */
+    reroute_follow_metadata(s);
     for (uint32_t i = 0; i < s->n_slots; i++)
         if (s->all_groups[i]->route->request_queues != NULL)
             requests_group_on_iteration(s, s->all_groups[i]);

@@ -25,6 +25,9 @@
  *
  * MIRROR WRITTEN and MIRROR RESET work like a DBSIZE of one keyspace.
  *
+ * If a shard has been replaced since the command chose its shards, a flush continues with
+ * the shards that it has not emptied yet. The other commands start again.
+ *
  * A flush continues if its client disconnects. The other commands stop. */
 #include <stdio.h>
 
@@ -32,7 +35,7 @@
 #include "base/text.h"
 #include "meta/pattern.h"
 #include "route/authorize.h"
-#include "route/route.h"
+#include "route/cutover.h"
 #include "route/slot_set.h"
 #include "shard/keyspace_error.h"
 
@@ -59,6 +62,7 @@ enum fanout_kind {
 
 struct fanout_shard {
     struct group_id group;
+    uint32_t keyspace;
     /* Number of the shard's keyspace, as stored in the upper bits of a SCAN cursor. */
     uint32_t ordinal;
     enum policy_read read;
@@ -79,6 +83,8 @@ struct fanout {
     struct bytes *args;
     uint32_t n_args;
     struct fanout_shard *shards;
+    /* meta.version and cutover_adoption_round() at the time when `shards` was filled. */
+    uint64_t listed, adoption_round;
     /* `at` is the index in `shards` of the shard being visited. `first` is the index of
      * the shard at which RANDOMKEY starts to look for a key. */
     uint32_t n_shards, at, first;
@@ -151,6 +157,7 @@ static void shard_add(const struct fanout *f, const struct meta_shard *shard,
     while ((run = slot_set_first_run(&f->slots, rest)).first < rest.end) {
         const struct fanout_shard visit = {
             .group = shard->group,
+            .keyspace = shard->keyspace,
             .ordinal = ordinal,
             .read = policy->read,
             .maxlag_ms = policy->maxlag_ms,
@@ -175,6 +182,8 @@ static void shards_list(struct server *s, struct fanout *f, uint32_t from,
     struct buf list = buf_new(s->mem);
     const struct meta_shard *shard;
 
+    f->listed = m->version;
+    f->adoption_round = cutover_adoption_round(m);
     for (uint32_t k = 0; k < m->n_keyspaces; k++) {
         const struct meta_keyspace *keyspace = m->keyspaces[k];
         if (keyspace->state != KEYSPACE_ACTIVE || ordinal_of(m, k) < from) continue;
@@ -226,8 +235,11 @@ static void part_submit(struct server *s, struct fanout *f, const struct bytes *
      * version. Other replies are parsed here as RESP2. */
     const uint8_t resp = f->kind == FAN_LOCKS ? f->task.resp : 2;
     struct request *r = request_new(s, FORWARD_COMMANDS, shard->group, resp);
-    struct forward head = {
-        .kind = FORWARD_COMMANDS, .resp = resp, .imports = f->imports, .n_commands = 1};
+    struct forward head = {.kind = FORWARD_COMMANDS,
+                           .resp = resp,
+                           .imports = f->imports,
+                           .adoption_round = f->adoption_round,
+                           .n_commands = 1};
 
     if (f->kind != FAN_FLUSH && f->kind != FAN_DBSIZE)
         head.caller = caller_encode(s, f->task.answer->client_ctx);
@@ -236,6 +248,9 @@ static void part_submit(struct server *s, struct fanout *f, const struct bytes *
     r->writes = (command_row(f->command)->flags & CF_WRITE) != 0;
     r->reads_only = !r->writes;
     r->at_leader = f->kind == FAN_LOCKS || f->kind == FAN_MIRROR || f->imports;
+    r->routed = f->listed;
+    if (f->kind != FAN_FLUSH && f->kind != FAN_LOCKS && f->kind != FAN_MIRROR)
+        r->database = f->database;
     r->read = shard->read;
     r->maxlag_ms = shard->maxlag_ms;
     task_call(s, &f->task, r);
@@ -792,10 +807,61 @@ static bool flush_step(struct server *s, struct fanout *f)
     return f->at + 1 < f->n_shards ? shard_next(s, f) : task_pass(&f->task);
 }
 
+/* Discards the list of shards and the results, so that the command starts again. */
+static void restart(struct server *s, struct fanout *f)
+{
+    mem_free(s->mem, f->shards, f->n_shards * sizeof *f->shards);
+    f->shards = NULL;
+    f->n_shards = f->at = f->task.n_calls = 0;
+    f->keys.len = f->n_keys = f->place = f->count = 0;
+    f->walks = false;
+}
+
+static bool has_group(const struct fanout_shard *shards, uint32_t n,
+                      struct group_id group)
+{
+    for (uint32_t i = 0; i < n; i++)
+        if (shards[i].group.v == group.v) return true;
+    return false;
+}
+
+/* Continues a flush with the new shards, and skips those that it has emptied. A second flush
+ * of such a shard would delete keys that were written in between. */
+static bool flush_resume(struct server *s, struct fanout *f)
+{
+    struct fanout_shard *old = f->shards;
+    const uint32_t n_old = f->n_shards, n_done = f->at, keyspace = old[n_done].keyspace;
+    uint32_t n = 0;
+
+    f->shards = NULL;
+    f->n_shards = f->at = 0;
+    f->place = 0;
+    /* A SWAPDB may have given the database of a FLUSHDB another keyspace. */
+    const bool failed = flush_begin(s, f) ||
+                        (f->command != COMMAND_FLUSHALL && f->n_shards > 0 &&
+                         f->shards[0].keyspace != keyspace);
+    for (uint32_t i = 0; i < f->n_shards; i++)
+        if (f->shards[i].keyspace >= keyspace &&
+            !has_group(old, n_done, f->shards[i].group))
+            f->shards[n++] = f->shards[i];
+    f->shards = mem_resize(s->mem, f->shards, f->n_shards * sizeof *f->shards,
+                           n * sizeof *f->shards);
+    f->n_shards = n;
+    mem_free(s->mem, old, n_old * sizeof *old);
+    if (failed) return task_fail(&f->task, ERROR_UNCERTAIN);
+    if (n == 0) reply_ok(&(struct reply){&f->task.answer->bytes, f->task.resp});
+    if (n > 0) part_begin(s, f);
+    return n == 0;
+}
+
 static bool fanout_step(struct server *s, struct task *t)
 {
     struct fanout *f = fanout_of(t);
 
+    if (t->last.outcome == ERROR_CLOSED && f->listed < s->meta.version_keyspaces) {
+        if (f->kind == FAN_FLUSH && t->n_calls > 1) return flush_resume(s, f);
+        restart(s, f);
+    }
     if (f->task.n_calls == 0) {
         if (fanout_prepare(s, f)) return true;
         const uint64_t first = place_of_slot(f->shards[f->at].slots.first);

@@ -124,6 +124,9 @@ enum { CLIENT_NAME_MAX = 64, CLIENTS_EXTRA_MAX = 16 };
 /* The log positions that a client has observed in one group. */
 struct client_ctx_seen {
     struct group_id group;
+    /* The shard is a destination, and has reported that data which the client saw in a
+     * source was lost (source_positions.h). */
+    bool lost_in_source;
     /* Newest log position that the client has written or read. The index is 0 if there is
      * none. */
     struct shard_position seen;
@@ -200,12 +203,14 @@ struct client_ctx {
 
     /* The next fields track the client's unfinished requests, and the log positions that
      * the client has observed. */
-    /* Version of the cluster metadata with which the last command was routed. */
+    /* The client's unfinished commands were routed with at least this version of the
+     * cluster metadata (reroute.h). */
     uint64_t routed;
-    /* A cached lower limit: each unfinished request of the client chose its shard using
-     * at least this version of the keyspace configuration (meta.version_keyspaces).
-     * request_is_too_soon() uses the value to avoid scanning those requests. */
-    uint64_t none_older;
+    /* A rerouted request is running as a cross-shard transaction (M3 in reroute.h). */
+    bool has_rerouted_transaction;
+    /* SESSION RESUME may have named shards that this server does not know yet. */
+    bool has_unknown_shards;
+    struct request *confirmation; /* The request of source_positions.h, or NULL. */
     /* One request queue for each group with unfinished requests. */
     struct request_queue *request_queues;
     struct client_ctx_seen *positions;
@@ -362,6 +367,8 @@ void client_ctx_resume(struct server *s, struct client_ctx *c);
  * whether the command may have written. */
 void client_ctx_note(struct client_ctx *c, struct group_id group,
                      struct shard_position seen, bool wrote);
+/* Sets client_ctx_seen.lost_in_source for `group`. */
+void client_ctx_note_lost_in_source(struct client_ctx *c, struct group_id group);
 /* Records that a write ended UNCERTAIN. WAIT replies 0 until a later write is
  * acknowledged. */
 void client_ctx_note_uncertain(struct client_ctx *c);

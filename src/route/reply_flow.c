@@ -48,13 +48,13 @@ static void await_space(struct server *s, struct request *r)
     struct client_ctx *c = request_client_ctx(r);
 
     c->awaits_space = c->choked = true;
-    if (r->queue != NULL) r->queue->awaited_space_at = s->now;
+    if (r->queue != NULL) r->queue->paused_at = s->now;
 }
 
 bool reply_flow_extend_deadline(const struct server *s, struct request *r)
 {
-    if (r->queue == NULL || r->queue->awaited_space_at.ns == 0) return false;
-    const uint64_t ns = r->queue->awaited_space_at.ns + server_request_timeout_ns(s);
+    if (r->queue == NULL || r->queue->paused_at.ns == 0) return false;
+    const uint64_t ns = r->queue->paused_at.ns + server_request_timeout_ns(s);
     if (ns <= r->deadline.ns) return false;
     r->deadline.ns = ns;
     return true;
@@ -259,7 +259,8 @@ void reply_flow_reserve(struct server *s, struct request *r)
 
     if (c == NULL) return;
     if (r->state == REQUEST_ROUND) r->reserved_bytes = r->reply_bytes;
-    if (r->state == REQUEST_SENT && r->queue != NULL) r->queue->deferred = false;
+    /* No request follows one that the shard has refused before and may refuse again. */
+    if (r->state == REQUEST_SENT && r->queue != NULL) r->queue->deferred = r->closed;
     r->has_reserved = true;
     c->reserved_bytes += r->reserved_bytes;
     s->route->memory.reserved += r->reserved_bytes;

@@ -8,12 +8,14 @@
 #include "context/tombstone.h"
 #include "peer/clocks.h"
 #include "route/blocking/waiters.h"
+#include "route/cutover.h"
 #include "route/leader_transfer.h"
 #include "route/nearby.h"
 #include "route/outage.h"
 #include "route/request_internal.h"
 #include "route/request_txn.h"
-#include "route/route.h"
+#include "route/reroute.h"
+#include "route/source_positions.h"
 #include "shard/evict/admit.h"
 #include "shard/position.h"
 
@@ -211,7 +213,7 @@ static void park(struct server *s, const struct group_state *gs, struct request 
 
     r->parked = parking.what;
     r->flow.follows = false; /* The request keeps its place even if its run ends. */
-    r->deadline = parking.until;
+    r->deadline = r->parked_until = parking.until;
     heap_set(&s->route->timers, &r->timer, r->deadline.ns);
 }
 
@@ -222,12 +224,28 @@ void request_keep_body(struct request *r, const struct forward *f)
     forward_put_rest(&r->body, f);
 }
 
+/* Handles a request whose keys the shard does not serve now (cutover.h). Returns true if
+ * the request was finished or returned to its sender, and false if it waits. */
+static bool on_closed(struct server *s, struct group_state *gs, struct request *r,
+                      struct forward f, enum shard_refusal *refusal)
+{
+    *refusal = cutover_refusal(s, r, f);
+    r->closed = true;
+    if (*refusal == SHARD_CLOSED && r->origin == FROM_PEER)
+        cutover_return(s, gs, r);
+    else if (cutover_is_overdue(s, r))
+        request_finish(s, r, NULL, ERROR_CLOSED);
+    else
+        return false;
+    return true;
+}
+
 bool request_evaluate(struct server *s, struct group_state *gs, struct request *r,
                       struct forward f, enum shard_refusal *refusal)
 {
-    *refusal = SHARD_CLOSED;
+    r->closed = false;
     if (reply_flow_defer_ended_run(s, r)) return true;
-    if (request_is_swapped(s, r)) return false;
+    if (request_is_swapped(s, r)) return on_closed(s, gs, r, f, refusal);
     if (r->kind == FORWARD_WAIT || r->kind == FORWARD_LEAD) {
         *refusal = r->kind == FORWARD_WAIT ? run_wait(s, gs, r, f)
                                            : run_transfer(s, gs, r, f);
@@ -255,7 +273,7 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
         break;
     case FORWARD_SETTLE: *refusal = run_settle(gs, f, a, &condition); break;
     case FORWARD_TELL: *refusal = run_tell(s, gs, f, a, &condition); break;
-    case FORWARD_POSITIONS: *refusal = SHARD_NOT_LEADER; break;
+    case FORWARD_POSITIONS: *refusal = run_positions(s, gs, r, f, &condition); break;
     case FORWARD_WAIT:
     case FORWARD_LEAD:
     case FORWARD_KIND_END: check(false);
@@ -265,6 +283,8 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
             a->request = NULL;
             pending_reply_free(s, a);
         }
+        if (*refusal == SHARD_CLOSED || *refusal == SHARD_SEALED)
+            return on_closed(s, gs, r, f, refusal);
         if (*refusal == SHARD_PARKED) park(s, gs, r);
         if (r->logged && r->reads_only &&
             (*refusal == SHARD_THROTTLED ||
@@ -329,6 +349,12 @@ static struct server_id next_replica_to_ask(const struct server *s,
     return (struct server_id){0};
 }
 
+/* Ensures that the waiting requests are retried no later than `at`. */
+static void retry_at(struct server *s, struct instant at)
+{
+    if (s->route->ask_at.ns == 0 || at.ns < s->route->ask_at.ns) s->route->ask_at = at;
+}
+
 /* Returns the presumed leader and sets `term`. There are two sources: the local replica,
  * and the leader that other servers' replies last named (route_group.hint). The local
  * replica is preferred unless its term is older, which happens if the replica is new or
@@ -350,8 +376,7 @@ static struct server_id leader_of(struct server *s, struct group_state *gs,
 
     *term = (struct term){0};
     if (s->now.ns >= gs->route->ask_at.ns) return next_replica_to_ask(s, gs);
-    if (s->route->ask_at.ns == 0 || gs->route->ask_at.ns < s->route->ask_at.ns)
-        s->route->ask_at = gs->route->ask_at;
+    retry_at(s, gs->route->ask_at);
     return (struct server_id){0};
 }
 
@@ -459,6 +484,10 @@ static bool forward(struct server *s, struct group_state *gs, struct request *r)
 {
     const struct request_queue *queue = request_queue_of_request(r);
     struct way way;
+    if (UNLIKELY(r->closed) && s->now.ns < r->resend_at.ns) {
+        retry_at(s, r->resend_at);
+        return false;
+    }
     way.target = target_of(s, gs, r, &way.term);
     way.conn = peer_way(s, way.target);
     if (!nearby_redirect(s, gs, r, queue, &way)) return false;
@@ -682,86 +711,6 @@ static bool seems_alone(const struct server *s)
     return peers_known(s) == 0 && s->now.ns > s->started.ns + ALONE_AFTER_MS * MS_NS;
 }
 
-static void null_reply(struct server *s, struct request *r)
-{
-    struct buf bytes = buf_new(s->mem);
-    struct reply reply = {&bytes, r->resp};
-    reply_null_array(&reply);
-    const struct forward_reply done = {.status = FORWARD_DONE,
-                                       .bytes = buf_bytes(&bytes)};
-    request_finish(s, r, &done, ERROR_NONE);
-    buf_free(&bytes);
-}
-
-static bool is_routed_by_keys(const struct request *r)
-{
-    if (r->origin == FROM_CLIENT)
-        return r->kind == FORWARD_COMMANDS || r->kind == FORWARD_EXEC;
-    return r->origin == FROM_TASK && r->kind == FORWARD_WATCH;
-}
-
-bool request_reroute(struct server *s, struct request *r)
-{
-    struct forward f;
-    struct decoded d;
-    struct group_id group = r->group;
-    if (r->routed == s->meta.version || !is_routed_by_keys(r)) return false;
-    const struct client_ctx *c = request_client_ctx(r);
-    const bool overtaken = c != NULL && c->routed > r->routed;
-    r->routed = s->meta.version;
-    const bool ok = forward_decode(buf_bytes(&r->body), &f);
-    check(ok);
-    const bool together = !decode(s, f, &d) || keys_group(s, r->database, &d, &group);
-    /* An EXEC that contains FLUSHDB must not be rerouted to another shard, or the FLUSHDB
-     * would empty another keyspace. */
-    bool is_pinned = false;
-    for (uint32_t i = 0; i < d.n && d.commands[i] != NULL; i++)
-        is_pinned |= (d.commands[i]->flags & CF_FANOUT) != 0;
-    decoded_free(s, &d);
-    const bool stays = together && group.v == r->group.v;
-    if (stays && !request_is_swapped(s, r)) return false;
-    if (r->kind == FORWARD_EXEC && f.n_watches > 0) {
-        /* Abort the EXEC. Its keys have moved to another shard, so the log indexes that
-         * WATCH recorded in the old shard cannot show whether the keys have changed. */
-        null_reply(s, r);
-        return true;
-    }
-    if (!together) {
-        request_finish(s, r, NULL, ERROR_CROSSSLOT);
-        return true;
-    }
-    /* Fail the request if it cannot be resubmitted: a later request of the client may
-     * have overtaken it, it contains a command such as FLUSHDB, or (`stays`) a SWAPDB has
-     * left the database without a keyspace. */
-    if (overtaken || is_pinned || stays) {
-        request_finish(s, r, NULL, ERROR_CLOSED);
-        return true;
-    }
-    request_queue_leave(s, r);
-    r->group = group;
-    /* Drop the log position that the replica must have reached, because that position
-     * belongs to the log of the request's old shard. */
-    r->position = (struct shard_position){0};
-    r->read = policy_of_group(s, group)->read;
-    r->maxlag_ms = policy_of_group(s, group)->maxlag_ms;
-    r->closed = r->at_leader = r->stale = false;
-    request_submit(s, r);
-    return true;
-}
-
-/* Returns whether the request must wait because the cluster metadata has changed while
- * earlier requests of the same client are unfinished. Those requests may be rerouted too,
- * and must stay ahead. */
-static bool must_delay_reroute(struct server *s, const struct request *r)
-{
-    struct client_ctx *c = request_client_ctx(r);
-    if (c == NULL || !is_routed_by_keys(r)) return false;
-    if (r->routed != s->meta.version &&
-        request_queue_has_earlier(request_queue_of_request(r), r))
-        return true;
-    return request_is_too_soon(s, c, r->group, r->answer);
-}
-
 bool request_term(struct server *s, struct group_id group, struct term *term)
 {
     struct group_state *gs = server_group_state(s, group);
@@ -828,33 +777,27 @@ static bool evaluate_body(struct server *s, struct group_state *gs, struct reque
     return ended;
 }
 
-bool request_go(struct server *s, struct group_state *gs, struct request *r)
+/* Returns whether the session for which `r` reads or writes may use the request's shard
+ * (source_positions.h). */
+static enum shard_position_state check_session(struct server *s, const struct request *r)
 {
-    if (fail_if_term_ended(s, gs, r, SHARD_TAKEN)) return true;
-    if (reply_flow_is_unwanted(r)) {
-        request_finish(s, r, &(struct forward_reply){.status = FORWARD_DONE}, ERROR_NONE);
-        return true;
-    }
-    if (reply_flow_must_wait(s, r)) return false;
-    if (must_delay_reroute(s, r)) return false;
-    if (request_reroute(s, r)) return true;
-    if (r->routed != s->meta.version && r->origin != FROM_PEER &&
-        request_is_swapped(s, r)) {
-        /* SWAPDB has moved the request's shard to another database. The request fails,
-         * because it has no keys from which to find its new shard. */
-        request_finish(s, r, NULL, ERROR_CLOSED);
-        return true;
-    }
+    struct client_ctx *c = request_reader(r);
+
+    if (r->origin == FROM_TASK && r->kind == FORWARD_WATCH && r->group.v != META_GROUP)
+        c = r->task->answer->client_ctx;
+    if (r->origin == FROM_SERVER && r->kind == FORWARD_BLOCK) c = blocked_client(r);
+    if (c == NULL || !source_positions_matter(s, c)) return POSITION_HERE;
+    return source_positions_check(s, c, r->group);
+}
+
+/* Evaluates or forwards a request that is routed correctly. Returns as request_go(). */
+static bool dispatch(struct server *s, struct group_state *gs, struct request *r)
+{
     if (group_state_leads(gs)) {
         const struct way way = request_way_here(s, gs, r->reads_only && !r->logged);
         if (!request_queue_may_go(request_queue_of_request(r), r, way)) return false;
         enum shard_refusal refusal;
-        if (evaluate_body(s, gs, r, &refusal) || fail_if_term_ended(s, gs, r, refusal))
-            return true;
-        r->closed = refusal == SHARD_CLOSED;
-        if (!r->closed || r->origin != FROM_PEER) return false;
-        request_refuse(s, gs, r, FORWARD_CLOSED);
-        return true;
+        return evaluate_body(s, gs, r, &refusal) || fail_if_term_ended(s, gs, r, refusal);
     }
     if (r->origin == FROM_PEER) {
         if (request_leader_term_here(gs).v != 0) return false;
@@ -888,6 +831,29 @@ bool request_go(struct server *s, struct group_state *gs, struct request *r)
         }
     }
     return read_at_replica(s, gs, r) || forward(s, gs, r);
+}
+
+bool request_go(struct server *s, struct group_state *gs, struct request *r)
+{
+    if (fail_if_term_ended(s, gs, r, SHARD_TAKEN)) return true;
+    if (reply_flow_is_unwanted(r)) {
+        request_finish(s, r, &(struct forward_reply){.status = FORWARD_DONE}, ERROR_NONE);
+        return true;
+    }
+    if (UNLIKELY(request_is_outdated(s, r))) {
+        /* request_queues_try() reroutes all requests of a client together. */
+        if (r->origin == FROM_CLIENT && r->queue == NULL) group_state_retry(s, gs);
+        if (r->origin == FROM_CLIENT) return false;
+        if (reroute_internal(s, r)) return true;
+    }
+    if (reply_flow_must_wait(s, r)) return false;
+    switch (check_session(s, r)) {
+    case POSITION_HERE: return dispatch(s, gs, r);
+    case POSITION_AHEAD: r->stale = true; return false;
+    case POSITION_LOST: break;
+    }
+    request_finish(s, r, NULL, ERROR_LOST);
+    return true;
 }
 
 void request_submit(struct server *s, struct request *r)

@@ -97,11 +97,14 @@ struct request {
     bool logged;
     /* This read must go to the leader, not to the local follower replica. */
     bool at_leader;
+    bool needs_leader; /* The command itself requires `at_leader`, in any shard. */
     /* Whether the request was sent to a nearby replica (nearby.h), and the result. */
     enum { NEARBY_UNUSED = 0, NEARBY_SENT, NEARBY_REFUSED } nearby;
     /* In state REQUEST_WAITING: the shard currently refuses one of the request's keys,
-     * because a keyspace change may be moving the key to another shard. */
+     * because the key may be moving to another shard (cutover.h). */
     bool closed;
+    /* With `closed`: the request is not forwarded to the same shard before this time. */
+    struct instant resend_at;
     /* REQUEST_WAITING: a cross-shard transaction has or had locked one of the keys. */
     bool claimed;
     /* For the PREPARE of a two-phase commit: the only Raft term in which the request may
@@ -112,6 +115,7 @@ struct request {
      * 0. Equal to `serial` if the request waits for keys that a transaction has
      * locked. */
     uint64_t parked;
+    struct instant parked_until; /* The end of the request's wait for a lock, or 0. */
     /* The command has its own timeout (LOCK ACQUIRE with WAIT), and the leader may keep
      * the request waiting that long. */
     bool waits;

@@ -7,6 +7,8 @@
 #include "route/blocking/waiters.h"
 #include "route/request_internal.h"
 #include "route/request_run.h"
+#include "route/source_positions.h"
+#include "route/stats/cross_slot.h"
 
 bool request_route(struct server *s, uint8_t database, const struct command *command,
                    const struct bytes *args, uint32_t n_args, struct group_state **gs,
@@ -72,6 +74,7 @@ static struct request *request_of_command(struct server *s, struct client_ctx *c
     if (command->id == COMMAND_FCALL_RO)
         r->at_leader = !script_cache_has_function(s, args[1]) ||
                        !request_has_local_replica(s, server_group_state(s, group));
+    r->needs_leader = r->at_leader || command->id == COMMAND_FCALL_RO;
     return r;
 }
 
@@ -103,7 +106,8 @@ struct call_here {
 static bool may_run_here(struct server *s, struct client_ctx *c,
                          const struct group_state *gs)
 {
-    return group_state_leads(gs) && !request_is_too_soon(s, c, gs->group, NULL) &&
+    return group_state_leads(gs) &&
+           (!source_positions_matter(s, c) || source_positions_allow(s, c, gs->group)) &&
            request_queue_may_go(request_queue_find(c, gs->group), NULL,
                                 request_way_here(s, gs, false));
 }
@@ -166,7 +170,6 @@ bool request_pop(struct server *s, struct pending_reply *a, struct group_state *
 
     if (!may_run_here(s, a->client_ctx, gs) || !waiters_may_pass(s, gs, pop))
         return false;
-    a->client_ctx->routed = s->meta.version;
     a->popped = (struct popped){pop->pops ? pop->type : ITEM_NONE, pop->low};
     if (run_here(s, &call, a) == SHARD_TAKEN) return true;
     a->popped.type = ITEM_NONE;
@@ -189,7 +192,8 @@ bool request_command(struct server *s, struct client_ctx *c,
     calls_target(&s->route->calls, keyspace->id, (command->flags & CF_WRITE) != 0,
                  UNLIKELY(command->flags & CF_LOCK) &&
                      shard_patience(command, args, n_args) > 0);
-    c->routed = s->meta.version;
+    if (UNLIKELY(command_is_script(command)))
+        cross_slot_count(s, c->database, command, args, n_args);
     struct pending_reply *a = NULL;
     uint64_t withheld_bytes = 0;
     const bool asks = keyspace->policy.mode == MODE_PAXOS && !(command->flags & CF_WRITE);

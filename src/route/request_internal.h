@@ -35,11 +35,6 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
 /* Copies a peer's request into r->body, unless that was done before. The first attempt
  * reads the request from the receive buffer, so only a retry needs the copy. */
 void request_keep_body(struct request *r, const struct forward *f);
-/* Routes an unexecuted request again if the cluster metadata has changed, because the
- * keys may now belong to another shard. Returns true if the request was resubmitted or
- * finished. The request fails if a later request of the same client was routed with newer
- * metadata, because the later request may already have executed in the new shard. */
-bool request_reroute(struct server *s, struct request *r);
 /* Moves on to the next replica after `asked` refused a request without naming a reachable
  * leader. Once all replicas have refused, backs off exponentially, because the shard may
  * have no reachable leader for a long time. */

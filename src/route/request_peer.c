@@ -5,6 +5,7 @@
 #include "route/outage.h"
 #include "route/reply_flow.h"
 #include "route/request_internal.h"
+#include "route/reroute.h"
 
 /* Stores the body of a forwarded request that must wait. A large body stays in the
  * receive buffer. */
@@ -58,9 +59,8 @@ static void take_forwarded(struct server *s, const struct heard *heard, struct f
                            request_evaluate(s, gs, r, *f, &refusal);
         s->route->lent = NULL;
         if (taken) return;
-        if (refusal == SHARD_NOT_LEADER || refusal == SHARD_CLOSED) {
-            request_refuse(s, gs, r,
-                           refusal == SHARD_CLOSED ? FORWARD_CLOSED : FORWARD_REFUSED);
+        if (refusal == SHARD_NOT_LEADER) {
+            request_refuse(s, gs, r, FORWARD_REFUSED);
             return;
         }
     }
@@ -76,24 +76,6 @@ bool request_forwarded(struct server *s, const struct heard *heard)
     if (!forward_decode(heard->body, &f)) return false;
     take_forwarded(s, heard, &f);
     return true;
-}
-
-/* Handles a leader's refusal to serve one of the request's keys while keyspaces are
- * changing. The request waits until the cluster metadata shows which shard has the key.
- * If the client has sent later commands, those may already have taken effect, so the
- * request fails with TRYAGAIN instead of executing out of order. */
-static void on_closed(struct server *s, struct group_state *gs, struct request *r)
-{
-    const struct client_ctx *c = request_client_ctx(r);
-    request_leave(s, r);
-    if (c != NULL && c->last_answer != r->answer) {
-        request_finish(s, r, NULL, ERROR_CLOSED);
-        return;
-    }
-    if (request_reroute(s, r)) return;
-    r->closed = true;
-    request_enter(s, r, REQUEST_WAITING);
-    group_state_touch(s, gs);
 }
 
 /* Finishes a request with a peer's reply. A large reply for a client is not copied: it is
@@ -132,7 +114,7 @@ static void take_reply(struct server *s, struct server_id from,
         return;
     }
     if (reply->status == FORWARD_CLOSED) {
-        on_closed(s, gs, r);
+        reroute_returned(s, r);
         return;
     }
     const bool hints = reply->leader.v != 0 && reply->term.v >= gs->route->hint_term.v;
@@ -146,7 +128,6 @@ static void take_reply(struct server *s, struct server_id from,
             return;
         }
         request_leave(s, r);
-        if (request_reroute(s, r)) return;
         if (r->nearby == NEARBY_SENT) {
             nearby_refused(s, gs, r);
             return;
@@ -155,7 +136,8 @@ static void take_reply(struct server *s, struct server_id from,
         if (!hints || !peer_reachable(s, reply->leader))
             request_try_next_replica(s, gs, from);
         request_enter(s, r, REQUEST_WAITING);
-        if (!request_target_still_leads(s, gs, r)) group_state_retry(s, gs);
+        if (request_is_outdated(s, r) || !request_target_still_leads(s, gs, r))
+            group_state_retry(s, gs);
         return;
     }
     /* A follower's reply does not show that the group has a leader. */

@@ -6,7 +6,8 @@
 #include "base/hash.h"
 #include "route/prefetch.h"
 #include "route/request_wait.h"
-#include "route/route.h"
+#include "route/reroute.h"
+#include "route/source_positions.h"
 
 /* ---- finding a queue ---- */
 
@@ -80,13 +81,18 @@ static bool waits_for_keys(const struct request_queue *queue)
 
 void request_queues_client_gone(struct client_ctx *c)
 {
+    source_positions_cancel(c);
     while (c->request_queues != NULL) {
         struct request_queue *queue = c->request_queues;
         c->request_queues = queue->sibling;
         queue->sibling = NULL;
         queue->client_ctx = NULL;
+        queue->tried = true;
         if (queue->line != NULL && !waits_for_keys(queue))
             request_finish(c->server, queue->next, NULL, ERROR_NOLEADER);
+        if (c->has_rerouted_transaction) reroute_abandon(c->server, queue);
+        queue->tried = false;
+        if (queue->first == NULL) request_queue_free(c->server, queue);
     }
 }
 
@@ -164,22 +170,26 @@ static void pass_next(struct server *s, struct request_queue *queue)
     set_next(s, queue, r);
 }
 
-/* Inserts `r` into its client's request queue, which is sorted by order of creation
- * (serial number). A request therefore nearly always goes at the end. Returns the
- * queue. */
-static struct request_queue *join(struct server *s, struct request *r)
+/* A queue is sorted by order of creation (serial number), so a request nearly always goes
+ * at the end. */
+void request_queue_insert(struct request_queue *queue, struct request *r)
 {
-    if (r->queue != NULL) return r->queue;
-
-    struct request_queue *queue = r->queue = request_queue_of(s, r);
     struct request *before = queue->last;
+
     while (before != NULL && before->serial > r->serial)
         before = before->before;
+    r->queue = queue;
     r->before = before;
     r->after = before != NULL ? before->after : queue->first;
     *(before != NULL ? &before->after : &queue->first) = r;
     *(r->after != NULL ? &r->after->before : &queue->last) = r;
-    return queue;
+}
+
+/* Inserts `r` into its client's request queue unless it is there, and returns the queue. */
+static struct request_queue *join(struct server *s, struct request *r)
+{
+    if (r->queue == NULL) request_queue_insert(request_queue_of(s, r), r);
+    return r->queue;
 }
 
 void request_queue_put_waiting(struct server *s, struct request *r)
@@ -209,10 +219,13 @@ void request_queue_comes_back(struct server *s, struct request *r, bool bulky)
 
     queue->n_out--;
     queue->n_bulky -= bulky;
+    if (queue->n_out > 0) return;
     /* No request of this queue is in flight any more, so the first waiting request may be
-     * able to go now. */
-    if (queue->n_out == 0 && queue->next != NULL)
-        group_state_retry(s, server_group_state(s, queue->group));
+     * able to go now. Outdated requests in the client's other queues wait for that too. */
+    if (queue->next != NULL) group_state_retry(s, server_group_state(s, queue->group));
+    if (queue->client_ctx != NULL &&
+        UNLIKELY(queue->client_ctx->routed < s->meta.version_keyspaces))
+        reroute_retry_client(s, queue->client_ctx);
 }
 
 void request_queue_leave(struct server *s, struct request *r)
@@ -331,6 +344,9 @@ void request_queues_try(struct server *s, struct group_state *gs)
         queue->tried = true;
         while (queue->next != NULL && try_next(s, gs, queue))
             ;
+        if (queue->next != NULL && queue->next->origin == FROM_CLIENT &&
+            request_is_outdated(s, queue->next))
+            reroute_queue(s, queue);
         if (queue->next != NULL && group_state_leads(gs) && shard_is_acceptor(gs->shard))
             prefetch_again(s, gs, queue);
         queue->tried = false;

@@ -76,10 +76,10 @@ struct request_queue {
      * been executed. Earlier requests must not be retried, because they could see the
      * effects of that request (rule L3 at the top of this file). */
     uint64_t answered;
-    /* Flow control (reply_flow.h): when a request of the queue last awaited space, and
-     * whether the leader has deferred a request of the current run. */
-    struct instant awaited_space_at;
-    bool deferred;
+    /* When the queue last waited for something that does not count toward the timeouts:
+     * space for a reply (reply_flow.h), or a rerouted transaction (reroute.h). */
+    struct instant paused_at;
+    bool deferred; /* The leader has returned a request of the current run. */
     /* Since when the requests could have gone to a closer replica (N3 in nearby.h). */
     struct instant usual_since;
     /* MODE paxos: when a request of the queue last succeeded or was executed
@@ -119,6 +119,8 @@ bool request_queue_is_first(const struct request *r);
  * client are waiting here or may be evaluated again. */
 bool request_queue_waits(const struct server *s, const struct request *r);
 
+/* Inserts `r`, which is in no queue, into `queue`. The caller must then set its state. */
+void request_queue_insert(struct request_queue *queue, struct request *r);
 /* Marks `r` as waiting, and enqueues `r` if necessary. A request stays in its queue until
  * request_queue_leave(). */
 void request_queue_put_waiting(struct server *s, struct request *r);

@@ -2,7 +2,10 @@
 /* Decodes requests and evaluates them at the local leader. See request_run.h. */
 #include "route/request_run.h"
 
+#include "meta/record.h"
+#include "meta/reshard.h"
 #include "route/authorize.h"
+#include "route/cutover.h"
 #include "route/request_wait.h"
 #include "route/route.h"
 #include "shard/absent_keys.h"
@@ -29,7 +32,8 @@ bool decode(struct server *s, struct forward f, struct decoded *d)
                           .n_watches = f.n_watches,
                           .caller = f.caller,
                           .imports = f.imports,
-                          .no_touch = f.no_touch};
+                          .no_touch = f.no_touch,
+                          .adoption_round = f.adoption_round};
     struct forward count = f;
     struct forward_watch w;
     for (uint32_t i = 0; i < f.n_watches; i++)
@@ -73,6 +77,16 @@ static uint32_t decoded_next_key(const struct decoded *d, uint32_t i, uint32_t a
     return command_next_key(d->commands[i], after, d->args[i], d->n_args[i]);
 }
 
+/* Returns whether `group` has given keys to a keyspace that the sender does not know. */
+static bool misses_adoption(const struct meta *m, struct group_id group,
+                            const struct decoded *d)
+{
+    const struct meta_shard *shard = meta_shard(m, group);
+
+    return shard != NULL && shard->keyspace == KEYSPACE_DEFAULT &&
+           d->adoption_round < cutover_adoption_round(m);
+}
+
 /* The sender may not know yet that a keyspace was created or dropped. So the receiver
  * checks each key against its own cluster metadata. */
 bool request_belongs_here(struct server *s, struct group_id group,
@@ -82,6 +96,9 @@ bool request_belongs_here(struct server *s, struct group_id group,
         if (!meta_group_has(&s->meta, group, d->watches[i].key)) return false;
     for (uint32_t i = 0; i < d->n; i++) {
         uint32_t at = 0;
+        if (UNLIKELY(d->commands[i]->flags & CF_FANOUT) &&
+            misses_adoption(&s->meta, group, d))
+            return false;
         while ((at = decoded_next_key(d, i, at)) != 0)
             if (!meta_group_has(&s->meta, group, d->args[i][at])) return false;
     }
@@ -112,7 +129,8 @@ bool keys_group(const struct server *s, uint8_t database, const struct decoded *
         while (together && (at = decoded_next_key(d, i, at)) != 0)
             together = key_joins(s, database, d->args[i][at], &any, group);
     }
-    if (!any && meta_group_database(&s->meta, *group) != database)
+    if (!any && (meta_group_database(&s->meta, *group) != database ||
+                 meta_reshard_successor(&s->meta, *group) != 0))
         return key_joins(s, database, BYTES_OF(""), &any, group);
     return together;
 }
@@ -123,6 +141,7 @@ bool request_is_swapped(const struct server *s, const struct request *r)
      * affect them. */
     switch ((int)r->kind) {
     case FORWARD_WAIT:
+    case FORWARD_POSITIONS:
     case FORWARD_LEAD:
     case FORWARD_SETTLE:
     case FORWARD_TELL: return false;

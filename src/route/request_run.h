@@ -17,6 +17,7 @@ struct decoded {
     struct shard_watch *watches;
     uint32_t n_flat, n, n_watches;
     bool imports, no_touch;
+    uint64_t adoption_round;
     struct bytes caller; /* See forward.caller. */
 };
 
@@ -32,8 +33,9 @@ void decoded_free(struct server *s, struct decoded *d);
 bool request_belongs_here(struct server *s, struct group_id group,
                           const struct decoded *d);
 /* Sets `group` to the group that serves all keys in `d`, according to the current cluster
- * metadata. Leaves `group` unchanged if the metadata has no shard for the keys. Returns
- * false if the keys are in different shards. */
+ * metadata. Leaves `group` unchanged if the metadata has no shard for the keys, or if there
+ * are no keys and the group still serves. Returns false if the keys are in different
+ * shards. */
 bool keys_group(const struct server *s, uint8_t database, const struct decoded *d,
                 struct group_id *group);
 /* Returns whether the request's group now belongs to another database. Then either the

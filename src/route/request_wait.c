@@ -25,26 +25,6 @@ struct client_ctx *request_reader(const struct request *r)
     return request_client_ctx(r);
 }
 
-bool request_is_too_soon(struct server *s, struct client_ctx *c, struct group_id group,
-                         const struct pending_reply *answer)
-{
-    const uint64_t since = s->meta.version_keyspaces;
-    bool has_older = false;
-
-    if (c->none_older == since || c->request_queues == NULL) return false;
-    if (c->request_queues->sibling == NULL && c->request_queues->group.v == group.v)
-        return false;
-    for (const struct pending_reply *a = c->answers; a != NULL && a != answer;
-         a = a->next) {
-        const struct request *r = a->pending;
-        if (r == NULL || r->state == REQUEST_AWAITING || r->routed >= since) continue;
-        if (r->group.v != group.v) return true;
-        has_older = true;
-    }
-    if (!has_older && answer == NULL) c->none_older = since;
-    return false;
-}
-
 bool request_is_stale_at_site(const struct server *s, const struct request *r)
 {
     if (!r->stale || r->origin != FROM_PEER || r->kind == FORWARD_WAIT) return false;

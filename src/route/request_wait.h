@@ -27,15 +27,6 @@ struct client_ctx *request_client_ctx(const struct request *r);
 /* Returns the client that will see the request's result. Unlike request_client_ctx(),
  * this includes the client of a task that sends data commands. */
 struct client_ctx *request_reader(const struct request *r);
-/* Returns whether a request of client `c` for `group` must wait because a keyspace was
- * created, changed or dropped. That is so if an earlier, unfinished request of `c` was
- * routed to another shard with the old cluster metadata. The new metadata may move the
- * earlier request to `group`. Both requests may then access the same key, and the earlier
- * one must execute first.
- *
- * `answer` is the pending reply of the request to check, or NULL for a new request. */
-bool request_is_too_soon(struct server *s, struct client_ctx *c, struct group_id group,
-                         const struct pending_reply *answer);
 
 /* Puts the request into `state`, sets the timer, and adds the request to the lists for
  * that state. */

@@ -7,11 +7,13 @@
 #include "route/replica_count.h"
 #include "route/stats/report.h"
 
-void route_begin(struct server *s, evaluate_meta_command_fn *evaluate_meta_command)
+void route_begin(struct server *s, evaluate_meta_command_fn *evaluate_meta_command,
+                 transact_fn *transact)
 {
     struct route *r = s->route = mem_zero(s->mem, sizeof *r);
 
     r->evaluate_meta_command = evaluate_meta_command;
+    r->transact = transact;
     /* Start request ids at a random value, so that a late reply to a request from before
      * a restart cannot match a new request. */
     r->next_request = prng_next(&s->prng);

@@ -8,6 +8,7 @@
  *    task.h              commands that need several requests
  *    blocking/blocked.h  blocking commands such as BLPOP
  *    fanout.c            commands that visit every shard: SCAN, KEYS, DBSIZE, FLUSHALL
+ *    reroute.h           requests whose keys have moved to another shard
  *    outage.h            shards without a leader
  *    throttle.h          writes that wait for memory
  *    stats/report.h      each server's report on its own replicas
@@ -85,9 +86,15 @@ typedef void evaluate_meta_command_fn(struct server *s, struct server_id from,
                                       const struct bytes *args, uint32_t n_args,
                                       struct meta_change *change, struct reply *reply);
 
+/* Starts a cross-shard transaction for the commands `f` of the client's request `r`. The
+ * transaction takes over r->answer, and keeps no reference to `r` or `f`. */
+typedef void transact_fn(struct server *s, const struct request *r, struct forward f);
+
 /* Routing state of the server. */
 struct route {
     evaluate_meta_command_fn *evaluate_meta_command;
+    transact_fn *transact;
+    uint64_t keyspaces_seen; /* meta.version_keyspaces at reroute_follow_metadata(). */
     /* Clients whose output is flushed at the end of this event loop iteration. */
     struct client_ctx *dirty, **dirty_end;
     /* Clients that have more input to parse. */
@@ -174,7 +181,8 @@ static inline bool throttle_is_backed_up(const struct server *s, uint32_t halves
 }
 
 /* Allocates s->route and registers the module's handlers for peer messages. */
-void route_begin(struct server *s, evaluate_meta_command_fn *evaluate_meta_command);
+void route_begin(struct server *s, evaluate_meta_command_fn *evaluate_meta_command,
+                 transact_fn *transact);
 /* Returns the emptied outbox for the pub/sub messages of one request. After evaluation,
  * either route_publish() sends them immediately, or pending_reply_hold() sends them once
  * the reply condition is met. */

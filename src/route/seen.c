@@ -3,6 +3,7 @@
  * Sessions, follower reads and WAIT use these positions. A site is one server's replica
  * of a MODE multi shard. */
 #include "route/route.h"
+#include "route/source_positions.h"
 #include "shard/position.h"
 
 static struct client_ctx_seen *position_get(struct client_ctx *c, struct group_id group)
@@ -88,6 +89,11 @@ void client_ctx_note(struct client_ctx *c, struct group_id group,
     if (wrote) note_write_acknowledged(c);
 }
 
+void client_ctx_note_lost_in_source(struct client_ctx *c, struct group_id group)
+{
+    position_get(c, group)->lost_in_source = true;
+}
+
 void client_ctx_note_uncertain(struct client_ctx *c)
 {
     if (c->server->config.mutant != MUTANT_doubt_forgotten)
@@ -98,6 +104,7 @@ void client_ctx_forget_seen(struct client_ctx *c)
 {
     uint32_t kept = 0;
 
+    source_positions_cancel(c);
     for (uint32_t i = 0; i < c->n_positions; i++) {
         const struct client_ctx_seen p = c->positions[i];
         if (p.wrote.index.v == 0) continue;

@@ -2,7 +2,7 @@
 /* Runs tasks, which are commands that need several requests or must wait. See task.h. */
 #include "route/task.h"
 
-#include "route/route.h"
+#include "route/reroute.h"
 
 enum { WALKS_PER_ITERATION = 16 };
 
@@ -44,15 +44,30 @@ static void move(struct server *s, struct task *t, enum task_state state)
 
 /* ---- creation and completion ---- */
 
-void *task_new(struct server *s, struct client_ctx *c, const struct task_kind *kind)
+static struct task *task_of(struct server *s, const struct task_kind *kind,
+                            struct pending_reply *answer, uint8_t resp)
 {
     struct task *t = mem_zero(s->mem, kind->size);
 
     t->kind = kind;
-    t->answer = pending_reply_open(c);
-    t->resp = c->resp;
+    t->answer = answer;
+    t->resp = resp;
     t->reply = buf_new(s->mem);
+    return t;
+}
+
+void *task_new(struct server *s, struct client_ctx *c, const struct task_kind *kind)
+{
     c->held = true;
+    return task_of(s, kind, pending_reply_open(c), c->resp);
+}
+
+void *task_for_request(struct server *s, const struct request *r,
+                       const struct task_kind *kind)
+{
+    struct task *t = task_of(s, kind, r->answer, r->resp);
+
+    t->is_rerouted = true;
     return t;
 }
 
@@ -65,9 +80,12 @@ static void task_free(struct server *s, struct task *t)
 }
 
 /* Returns whether the task is a write that ended UNCERTAIN. A task pauses its client, so
- * the client's last command is the task's command. */
-static bool is_uncertain_write(const struct pending_reply *a, enum error_code failure)
+ * the client's last command is the task's command. A rerouted task is a transaction, which
+ * ends UNCERTAIN only if it writes. */
+static bool is_uncertain_write(const struct task *t)
 {
+    const struct pending_reply *a = t->answer;
+    const enum error_code failure = t->failure;
     const struct command *command = a->client_ctx->last_command;
     const struct bytes reply = buf_bytes(&a->bytes);
     const bool uncertain = failure == ERROR_UNCERTAIN ||
@@ -75,7 +93,8 @@ static bool is_uncertain_write(const struct pending_reply *a, enum error_code fa
                            error_is_reply(ERROR_UNCERTAIN, reply) ||
                            error_is_reply(ERROR_UNCERTAIN_LATE, reply);
 
-    return uncertain && command != NULL &&
+    if (!uncertain || t->is_rerouted) return uncertain;
+    return command != NULL &&
            ((command->flags & CF_WRITE) != 0 || command->id == COMMAND_EXEC);
 }
 
@@ -83,10 +102,14 @@ static void task_end(struct server *s, struct task *t)
 {
     struct pending_reply *a = t->answer;
     const enum error_code failure = t->failure;
+    const bool is_rerouted = t->is_rerouted;
 
+    if (a->client_ctx != NULL && is_uncertain_write(t))
+        client_ctx_note_uncertain(a->client_ctx);
     task_free(s, t);
-    if (a->client_ctx != NULL) {
-        if (is_uncertain_write(a, failure)) client_ctx_note_uncertain(a->client_ctx);
+    if (a->client_ctx != NULL && is_rerouted) {
+        reroute_transaction_ended(s, a->client_ctx);
+    } else if (a->client_ctx != NULL) {
         a->client_ctx->held = false;
         a->client_ctx->task_reply_bytes = answer_len(a);
         client_ctx_resume(s, a->client_ctx);

@@ -82,6 +82,8 @@ struct task {
      * disconnected. */
     struct pending_reply *answer;
     uint8_t resp;
+    /* The task replaces a rerouted request, and so has not paused its client. */
+    bool is_rerouted;
     /* Time at which a task that waits without a request in flight gives up
      * (task_kind.too_late), or 0 for no limit. */
     struct instant deadline;
@@ -112,6 +114,10 @@ struct tasks {
 /* Returns a new zeroed task of `kind`. Reserves the place of the reply and pauses the
  * client until the task ends. */
 void *task_new(struct server *s, struct client_ctx *c, const struct task_kind *kind);
+/* Returns a new zeroed task of `kind` that supplies the reply of the client's request `r`
+ * (M3 in reroute.h). */
+void *task_for_request(struct server *s, const struct request *r,
+                       const struct task_kind *kind);
 /* Runs the task's first steps now. The caller may already have submitted the task's first
  * request with task_call(). */
 void task_start(struct server *s, struct task *t);

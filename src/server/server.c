@@ -122,7 +122,7 @@ struct server *server_new(const struct server_config *config, struct instant now
     peers_begin(s, &peers_events);
     peers_listen(s, MESSAGE_CAUSAL, on_multi_message);
     peers_listen(s, MESSAGE_ACCESSES, access_reports_receive);
-    route_begin(s, meta_leader_evaluate);
+    route_begin(s, meta_leader_evaluate, transact_request);
     pubsub_begin(s);
     controller_begin(s);
     admin_begin(s, clients_add_up);

@@ -70,7 +70,7 @@ struct plan *plan_new(struct server *s, const struct client_ctx *c, bool exec)
     p->exec = exec;
     p->imports = c->imports;
     p->no_touch = client_ctx_no_touch(c);
-    p->database = c->database;
+    p->database = p->first_database = c->database;
     p->watches = buf_new(s->mem);
     p->watched_in = buf_new(s->mem);
     p->commands = buf_new(s->mem);
@@ -510,7 +510,7 @@ enum error_code plan_make(struct plan *p, const struct client_ctx *c)
         p->database = p->watched_in.at[i];
         p->failure = plan_watch(p, &w);
     }
-    p->database = c->database;
+    p->database = p->first_database;
     for (p->call = 0; p->failure == ERROR_NONE && p->call < p->n_commands; p->call++) {
         const struct plan_call call = next_call(&f, &room);
         plan_command(p, &call);

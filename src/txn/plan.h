@@ -73,6 +73,7 @@ struct plan {
     bool level_4;
     const struct plan_limits *limits;
     uint8_t resp;
+    uint8_t first_database; /* The client's database before the first command. */
     bool exec;     /* The plan is for an EXEC, so the client gets an array of replies. */
     bool no_touch; /* The value of forward.no_touch in each request. */
     bool imports;  /* The client has sent CLIENT IMPORT ON. */

@@ -207,6 +207,7 @@ static void ask(struct reserver *r, struct target *t, uint64_t wait_ms, int64_t 
                                         });
     buf_put(&request->body, commands.at, commands.len);
     request->origin = FROM_SERVER;
+    request->routed = p->made;
     request->done = on_reply;
     request->ctx = t;
     request->writes = request->by_sha = true;

@@ -8,7 +8,7 @@
 #include "base/hash.h"
 #include "route/outage.h"
 #include "route/request_wait.h"
-#include "route/route.h"
+#include "route/source_positions.h"
 #include "shard/keyspace_error.h"
 #include "txn/move.h"
 #include "txn/reserve.h"
@@ -318,6 +318,7 @@ static void ask(struct server *s, struct transaction *x, uint32_t i)
     c->of[i].reply.len = 0;
     r->origin = FROM_SERVER;
     r->database = part->database;
+    r->routed = x->plan->made;
     r->done = call_done;
     r->ctx = &c->of[i];
     if (!late || !request_term(s, part->group, &r->only)) r->only = c->of[i].term;
@@ -632,7 +633,7 @@ static bool answer(struct server *s, struct transaction *x)
     }
     join_replies(s, x);
     note_positions(x);
-    if (x->task.answer->client_ctx != NULL)
+    if (x->task.answer->client_ctx != NULL && !x->task.is_rerouted)
         x->task.answer->client_ctx->database = x->plan->database;
     publish(s, x);
     s->stats.transactions += c->kind == FORWARD_PREPARE;
@@ -836,6 +837,21 @@ static bool reserve(struct server *s, struct transaction *x)
     }
 }
 
+/* Returns whether the client's session may use all shards of the plan
+ * (route/source_positions.h). */
+static enum shard_position_state check_session(struct server *s, struct transaction *x)
+{
+    struct client_ctx *c = x->task.answer->client_ctx;
+
+    for (uint32_t i = 0; source_positions_matter(s, c) && i < x->plan->n_parts; i++) {
+        const enum shard_position_state state = source_positions_check(
+            s, c, x->plan->parts[i].group);
+        if (state == POSITION_AHEAD) x->last = ERROR_STALE;
+        if (state != POSITION_HERE) return state;
+    }
+    return POSITION_HERE;
+}
+
 /* Starts the next attempt if it is due. Returns true if the transaction has ended. */
 static bool start_attempt(struct server *s, struct transaction *x)
 {
@@ -849,11 +865,15 @@ static bool start_attempt(struct server *s, struct transaction *x)
     /* If the client has disconnected, do not start another attempt. */
     if (t->answer->client_ctx == NULL) return task_fail(t, x->last);
     if (x->reserver != NULL) return reserve(s, x);
+    /* The time for the client's earlier transactions does not count. */
+    x->renews |= t->answer->client_ctx->has_rerouted_transaction && !t->is_rerouted;
     if (x->renews) x->ends.ns = s->now.ns + server_request_timeout_ns(s) / 2;
     x->renews = false;
     /* An outage sets `ends` to 0. Otherwise a busy server extends the time limit. */
     if (x->ends.ns == 0 || server_is_overdue(s, x->ends, s->patient_until))
         return task_fail(t, x->last);
+    /* The shards that refused the last attempt may have been replaced, so do not wait. */
+    if (p->made < s->meta.version_keyspaces) x->begins.ns = x->doubled = 0;
     if (p->stale || p->made < s->meta.version_keyspaces ||
         (x->reserves && !p->lists_claims)) {
         p->lists_claims |= x->reserves;
@@ -862,6 +882,9 @@ static bool start_attempt(struct server *s, struct transaction *x)
     }
     if (s->now.ns < x->begins.ns) task_pause(s, x->begins);
     if (s->now.ns < x->begins.ns || has_earlier(t->answer)) return false;
+    const enum shard_position_state session = check_session(s, x);
+    if (session != POSITION_HERE)
+        return session == POSITION_LOST && task_fail(t, ERROR_LOST);
     if (!x->reserves || reads_without_locks(x)) {
         begin(s, x);
         return false;
@@ -919,9 +942,8 @@ static const struct task_kind transaction_kind = {
     .end = transaction_end,
 };
 
-void transact(struct server *s, struct client_ctx *c, struct plan *plan)
+static void transaction_init(struct server *s, struct transaction *x, struct plan *plan)
 {
-    struct transaction *x = task_new(s, c, &transaction_kind);
     const bool follows = plan->unknown ? plan->level_4 : plan->writes;
 
     x->plan = plan;
@@ -931,7 +953,42 @@ void transact(struct server *s, struct client_ctx *c, struct plan *plan)
     x->last = ERROR_NOLEADER;
     x->wall = s->wall;
     x->ends.ns = s->now.ns + server_request_timeout_ns(s) / 2;
+}
+
+void transact(struct server *s, struct client_ctx *c, struct plan *plan)
+{
+    struct transaction *x = task_new(s, c, &transaction_kind);
+
+    transaction_init(s, x, plan);
     task_start(s, &x->task);
+}
+
+void transact_request(struct server *s, const struct request *r, struct forward f)
+{
+    struct transaction *x = task_for_request(s, r, &transaction_kind);
+    struct plan *p = plan_new(s, r->answer->client_ctx, r->kind == FORWARD_EXEC);
+
+    /* The client may have changed its settings since it sent the request. */
+    p->resp = r->resp;
+    p->first_database = r->database;
+    p->imports = f.imports;
+    p->no_touch = f.no_touch;
+    p->dedup.len = 0;
+    buf_put(&p->dedup, f.dedup.at, f.dedup.len);
+    p->n_commands = f.n_commands;
+    buf_put(&p->commands, f.commands.at, cursor_left(&f.commands));
+    /* The first step makes the plan, and reports a failure. */
+    p->stale = true;
+    if (!transact_is_allowed(s)) p->failure = ERROR_CROSSSLOT;
+    transaction_init(s, x, p);
+    task_start_late(s, &x->task);
+    task_pause(s, s->now);
+}
+
+bool transact_is_allowed(const struct server *s)
+{
+    return s->meta.cluster.feature >= META_FEATURE_TXN &&
+           s->config.limits.cross_shard != 0;
 }
 
 /* ---- sending the decision ---- */

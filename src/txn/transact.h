@@ -26,9 +26,13 @@
 
 #include "txn/plan.h"
 
+/* Returns whether the settings and all servers allow transactions over several shards. */
+bool transact_is_allowed(const struct server *s);
 /* Runs the plan and replies to the client once the outcome is known. Takes ownership of
  * `plan`. */
 void transact(struct server *s, struct client_ctx *c, struct plan *plan);
+/* Runs a rerouted request whose keys are now in several shards (route/reroute.h). */
+transact_fn transact_request;
 /* Writes the text of the error `o` from plan_make() to `out`, and returns `out`. */
 const char *txn_error_text(const struct plan *p, enum error_code o,
                            char out[ERROR_FORMAT_MAX]);

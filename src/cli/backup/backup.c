@@ -5,7 +5,11 @@
  * Shards that can share a transaction are backed up as one set. Their snapshots are all
  * taken before the first is read (see holds.h), so losing any of their leaders restarts
  * the whole set. MODE multi and MODE paxos shards are backed up one at a time, and a
- * failure restarts only that shard. */
+ * failure restarts only that shard.
+ *
+ * The whole backup starts again if a keyspace is created or dropped, because keys may then
+ * be in a shard that the backup does not know. A resharding restarts the backup only if it
+ * replaces a shard whose snapshot has not been taken yet. */
 #include "cli/backup/backup.h"
 
 #include <stdio.h>
@@ -24,7 +28,8 @@ enum {
     /* The backup stops retrying and fails after this long without receiving any data. */
     TRY_FOR_MS = 20000,
     PAUSE_MS = 300,
-    AHEAD = 2, /* Number of BACKUP NEXT requests in flight. */
+    ATTEMPTS_MAX = 5, /* The limit for starting again with other shards. */
+    AHEAD = 2,        /* Number of BACKUP NEXT requests in flight. */
 };
 
 static const char help[] =
@@ -65,6 +70,7 @@ struct run {
     struct manifest now; /* The cluster's keyspaces and shards when the backup started. */
     struct manifest manifest; /* The manifest of this backup. */
     struct progress progress;
+    bool is_outdated; /* The attempt has failed because `now` has changed. */
 };
 
 /* ---- printing the result ---- */
@@ -167,6 +173,40 @@ static int verify(struct run *r)
                    r->opts->dir);
 }
 
+/* ---- changes of the layout ---- */
+
+/* Sets r->is_outdated if the server on `l` lists other keyspaces than those with which the
+ * backup started. Returns false if the server has not replied. */
+static bool check_keyspaces(struct run *r, struct link *l)
+{
+    const struct value *names = link_ask(l, 2, (const char *const[]){"KEYSPACE", "LIST"});
+
+    if (names == NULL) return false;
+    r->is_outdated = names->n != r->now.n_keyspaces;
+    for (uint32_t i = 0; i < names->n; i++)
+        r->is_outdated |= manifest_keyspace(&r->now, value_text(value_at(names, i))) ==
+                          r->now.n_keyspaces;
+    return true;
+}
+
+/* Sets r->is_outdated if the cluster has other shards than when the backup started. Leaves
+ * r->link.error unchanged. */
+static void check_shards(struct run *r)
+{
+    char error[sizeof r->link.error];
+    struct manifest after;
+
+    memcpy(error, r->link.error, sizeof error);
+    if ((r->link.open || link_reconnect(&r->link)) &&
+        link_layout(&r->link, &r->mem, &after)) {
+        r->is_outdated = after.n_shards != r->now.n_shards;
+        for (uint32_t i = 0; !r->is_outdated && i < after.n_shards; i++)
+            r->is_outdated = after.shards[i].shard != r->now.shards[i].shard;
+        manifest_free(&after);
+    }
+    memcpy(r->link.error, error, sizeof error);
+}
+
 /* ---- downloading one shard ---- */
 
 enum step {
@@ -254,7 +294,9 @@ static enum step begin(struct run *r, struct manifest_shard *s)
         const struct value *reply = link_call(r->from, 3, args);
         if (reply == NULL) return STEP_AGAIN;
         if (reply->kind != VALUE_ERROR) return head_read(r, reply, s);
-        if (is_transient_error(reply) || is_code(reply, "FULL")) return again(r, reply);
+        if (is_transient_error(reply) || is_code(reply, "FULL") ||
+            is_code(reply, "ERR no such shard;"))
+            return again(r, reply);
         if (is_code(reply, "NOAUTH"))
             return failed(r, "a shard's leader requires a password (NOAUTH); pass the "
                              "password with --password-file FILE");
@@ -359,6 +401,11 @@ static enum step take_once(struct run *r, struct manifest_shard *shard)
         return STEP_AGAIN;
     enum step step = begin(r, shard);
     if (step != STEP_DONE) return step;
+    /* The snapshot lacks the keys that another keyspace has adopted. The shard's leader may
+     * know that keyspace before the server that has listed the shards. */
+    if (strcmp(r->manifest.keyspaces[shard->keyspace].name, "default") == 0 &&
+        (!check_keyspaces(r, r->from) || r->is_outdated))
+        return STEP_AGAIN;
     t.fd = shard_file_create(&r->dir, shard->shard);
     if (t.fd < 0) return failed(r, r->dir.error);
     step = take_pieces(r, &t);
@@ -418,7 +465,7 @@ static enum step take_set(struct run *r, const struct set *set)
 }
 
 /* Backs up a set of shards, retrying after temporary failures. Returns false after a
- * permanent failure, or after TRY_FOR_MS without any data. */
+ * permanent failure, after TRY_FOR_MS without any data, or with r->is_outdated. */
 static bool take_with_retries(struct run *r, const struct set *set)
 {
     const struct progress before = r->progress;
@@ -429,6 +476,8 @@ static bool take_with_retries(struct run *r, const struct set *set)
         const enum step step = take_set(r, set);
         if (step != STEP_AGAIN) return step == STEP_DONE;
         if (strstr(r->link.error, "CORRUPT ") != NULL) break;
+        if (!r->is_outdated) check_shards(r);
+        if (r->is_outdated) return false;
         if (r->progress.bytes > before.bytes) {
             progress_hide(&r->progress);
             if (set->n == 1)
@@ -493,36 +542,6 @@ static bool choose(struct run *r)
     return true;
 }
 
-static bool same_layout(const struct manifest *a, const struct manifest *b)
-{
-    if (a->n_keyspaces != b->n_keyspaces || a->n_shards != b->n_shards) return false;
-    for (uint32_t i = 0; i < a->n_keyspaces; i++)
-        if (strcmp(a->keyspaces[i].name, b->keyspaces[i].name) != 0) return false;
-    for (uint32_t i = 0; i < a->n_shards; i++)
-        if (a->shards[i].shard != b->shards[i].shard) return false;
-    return true;
-}
-
-/* Returns whether the keyspaces and shards are unchanged since the backup started.
- * Creating or dropping a keyspace changes which shard a key belongs to, so the backup
- * could have missed keys. */
-static bool still_the_same(struct run *r)
-{
-    struct manifest after;
-
-    if ((!r->link.open && !link_reconnect(&r->link)) ||
-        !link_layout(&r->link, &r->mem, &after)) {
-        problem("%s", r->link.error);
-        return false;
-    }
-    const bool same = same_layout(&r->now, &after);
-    manifest_free(&after);
-    if (!same)
-        problem("a keyspace was created or dropped during the backup, so keys may be "
-                "missing; run the backup again");
-    return same;
-}
-
 /* Returns whether shard `s` is backed up on its own, without a snapshot that is
  * consistent with other shards. That is enough for MODE multi and MODE paxos, which have
  * no cross-shard transactions. */
@@ -575,7 +594,11 @@ static bool take_all(struct run *r)
 {
     if (!choose(r) || !take_shards(r)) return false;
     progress_hide(&r->progress);
-    if (!still_the_same(r)) return false;
+    if ((!r->link.open && !link_reconnect(&r->link)) || !check_keyspaces(r, &r->link)) {
+        problem("%s", r->link.error);
+        return false;
+    }
+    if (r->is_outdated) return false;
     if (r->opts->keyspaces.n == 0 && !libraries_dump(&r->link, &r->manifest.functions)) {
         problem("cannot back up the function libraries: %s", r->link.error);
         return false;
@@ -584,6 +607,41 @@ static bool take_all(struct run *r)
     if (backup_dir_finish(&r->dir, &r->manifest)) return true;
     problem("%s", r->dir.error);
     return false;
+}
+
+/* Discards an outdated attempt, and reads the cluster's layout again. */
+static bool start_again(struct run *r)
+{
+    progress_hide(&r->progress);
+    fputs("sennit: restarting the backup: the keyspaces or their shards have changed\n",
+          stderr);
+    shard_files_remove(&r->dir, &r->manifest);
+    manifest_free(&r->manifest);
+    manifest_free(&r->now);
+    r->now = r->manifest = manifest_new(&r->mem);
+    r->progress = progress_begin("backed up", 0, 0);
+    r->is_outdated = false;
+    link_close(&r->link);
+    sleep_ms(PAUSE_MS);
+    if (link_reconnect(&r->link) && link_layout(&r->link, &r->mem, &r->now)) return true;
+    problem("%s", r->link.error);
+    return false;
+}
+
+static bool take_until_unchanged(struct run *r)
+{
+    for (int attempt = 1; !take_all(r); attempt++) {
+        if (!r->is_outdated) return false;
+        if (attempt == ATTEMPTS_MAX) {
+            progress_hide(&r->progress);
+            problem("a keyspace was created, dropped or resharded during each of %d "
+                    "attempts; run the backup again",
+                    ATTEMPTS_MAX);
+            return false;
+        }
+        if (!start_again(r)) return false;
+    }
+    return true;
 }
 
 static int take(struct run *r)
@@ -596,7 +654,7 @@ static int take(struct run *r)
     r->manifest = manifest_new(&r->mem);
     r->from = &r->link;
     r->progress = progress_begin("backed up", 0, 0);
-    if (take_all(r)) {
+    if (take_until_unchanged(r)) {
         if (r->opts->is_temporary) return 0;
         /* The backup is complete even if this fails. Older servers lack the command. */
         (void)link_call(&r->link, 2, (const char *const[]){"BACKUP", "DONE"});

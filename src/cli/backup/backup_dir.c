@@ -205,17 +205,22 @@ bool backup_dir_finish(struct backup_dir *d, const struct manifest *m)
     return sync_parent(d);
 }
 
-void backup_dir_discard(struct backup_dir *d, const struct manifest *m)
+void shard_files_remove(struct backup_dir *d, const struct manifest *m)
 {
     char name[NAME_MAX_BYTES];
 
-    if (d->fd < 0) return;
-    unlinkat(d->fd, "manifest", 0);
-    unlinkat(d->fd, "manifest.partial", 0);
     for (uint32_t i = 0; i < m->n_shards; i++) {
         name_of(m->shards[i].shard, name);
         unlinkat(d->fd, name, 0);
     }
+}
+
+void backup_dir_discard(struct backup_dir *d, const struct manifest *m)
+{
+    if (d->fd < 0) return;
+    unlinkat(d->fd, "manifest", 0);
+    unlinkat(d->fd, "manifest.partial", 0);
+    shard_files_remove(d, m);
     if (d->made) rmdir(d->path);
 }
 

@@ -41,6 +41,8 @@ MUST_USE int shard_file_create(struct backup_dir *d, uint32_t shard);
 MUST_USE bool shard_file_write(struct backup_dir *d, int fd, struct bytes bytes);
 /* Syncs and closes the file. Returns false on failure, but always closes the file. */
 MUST_USE bool shard_file_finish(struct backup_dir *d, int fd);
+/* Deletes the files of the manifest's shards. */
+void shard_files_remove(struct backup_dir *d, const struct manifest *m);
 /* Writes the manifest durably. The backup is complete once this returns true. */
 MUST_USE bool backup_dir_finish(struct backup_dir *d, const struct manifest *m);
 /* Deletes the files of a failed backup, and also the directory if this process created

@@ -169,9 +169,10 @@ static bool check_all(struct run *r, struct import_result *out)
 static bool load_keys(struct run *r)
 {
     for (int pass = 0; pass < PASSES_MAX; pass++) {
-        const uint64_t terms = import_target_primary_terms(r->target);
+        const uint32_t newest = import_target_newest_shard(r->target);
+        const uint64_t terms = import_target_primary_terms(r->target, newest);
         if (!run_pass(r, false) || !import_target_refresh(r->target)) return false;
-        if (import_target_primary_terms(r->target) == terms) return true;
+        if (import_target_primary_terms(r->target, newest) == terms) return true;
     }
     problem("the leader of a MODE primary keyspace changed during each of %d attempts, "
             "which may have lost keys; see `sennit status`",

@@ -208,14 +208,24 @@ bool import_target_place(const struct import_target *t, uint64_t source, struct 
     return true;
 }
 
-uint64_t import_target_primary_terms(const struct import_target *t)
+uint32_t import_target_newest_shard(const struct import_target *t)
+{
+    uint32_t newest = 0;
+
+    for (uint32_t i = 0; i < t->layout.n_shards; i++)
+        if (t->layout.shards[i].shard > newest) newest = t->layout.shards[i].shard;
+    return newest;
+}
+
+uint64_t import_target_primary_terms(const struct import_target *t, uint32_t newest)
 {
     uint64_t sum = 0;
 
     for (uint32_t i = 0; i < t->layout.n_shards; i++) {
         const struct manifest_shard *shard = &t->layout.shards[i];
         const struct bytes term = {(const uint8_t *)&shard->term, sizeof shard->term};
-        if (t->keyspaces[shard->keyspace].mode == TARGET_PRIMARY && shard->term.v != 1)
+        if (t->keyspaces[shard->keyspace].mode == TARGET_PRIMARY &&
+            (shard->term.v != 1 || shard->shard <= newest))
             sum += hash64_seed(term, shard->shard);
     }
     return sum;

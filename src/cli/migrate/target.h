@@ -77,9 +77,12 @@ MUST_USE bool import_target_place(const struct import_target *t, uint64_t source
                                   struct bytes key, struct buf *scratch,
                                   struct placed_key *out);
 
+/* Returns the highest shard number in the layout. */
+uint32_t import_target_newest_shard(const struct import_target *t);
 /* Returns a number that differs between two refreshes if a MODE primary shard has had an
- * election, other than its first. */
-uint64_t import_target_primary_terms(const struct import_target *t);
+ * election, other than its first. The number also differs if a resharding has replaced such
+ * a shard whose number is at most `newest`, because its elections are then unknown. */
+uint64_t import_target_primary_terms(const struct import_target *t, uint32_t newest);
 /* Returns the prefix that --db has put before a key of the target, or an empty text. */
 const char *import_target_prefix(const struct import_target *t, unsigned database,
                                  struct bytes key);

@@ -7,6 +7,7 @@
 #include "route/outage.h"
 #include "route/request_run.h"
 #include "route/request_wait.h"
+#include "route/stats/cross_slot.h"
 
 enum {
     LEGS_MAX = 64,
@@ -142,15 +143,16 @@ static bool leg_follow(struct server *s, struct leg *leg)
     struct decoded d;
 
     if (leg->routed == s->meta.version) return true;
-    leg->routed = s->meta.version;
     const bool together = decode(s, f, &d) &&
                           keys_group(s, leg->of->database, &d, &group);
     decoded_free(s, &d);
-    if (together && group.v != leg->shard->gs->group.v) {
+    if (!together) return false;
+    leg->routed = s->meta.version;
+    if (group.v != leg->shard->gs->group.v) {
         leg_leave(s, leg);
         leg_join(s, leg, group);
     }
-    return together;
+    return true;
 }
 
 static void leg_wake(struct server *s, struct leg *leg, enum leg_next next)
@@ -267,6 +269,8 @@ static void on_tried(struct server *s, struct request *r,
         if (!leg->placed) b->failure = problem;
         leg->lease = 0;
         leg->shard->unsure = true;
+        if (problem == ERROR_CLOSED && leg->routed < s->meta.version_keyspaces)
+            leg_wake(s, leg, r->writes ? LEG_TAKES : LEG_LOOKS);
         return;
     }
     if (c != NULL && is_uncertain(problem)) client_ctx_note_uncertain(c);
@@ -280,6 +284,13 @@ static void on_tried(struct server *s, struct request *r,
     if (reply->bytes.len > 0 && reply->bytes.at[0] != '-') leg->leader.v = 0;
     buf_put(&b->answer->bytes, reply->bytes.at, reply->bytes.len);
     b->answered = true;
+}
+
+struct client_ctx *blocked_client(const struct request *r)
+{
+    const struct blocked *b = r->ctx;
+
+    return r->done == on_tried ? b->answer->client_ctx : NULL;
 }
 
 static struct request *request_of(struct server *s, const struct blocked_shard *shard,
@@ -412,13 +423,16 @@ static struct leg *next_leg(struct blocked *b)
     return NULL;
 }
 
+static bool split(struct server *s, struct blocked *b);
+
 /* Sends the blocking command's next request to a leader, or finishes the command. Returns
- * false if the command has ended and was freed. */
+ * false if `b` was freed. */
 static bool step(struct server *s, struct blocked *b)
 {
     struct leg *leg;
 
     if (b->out != NULL && is_over(b)) withdraw(s, b->out);
+    if (b->out == NULL && !b->answered && !is_over(b) && split(s, b)) return false;
     while (b->out == NULL && !b->answered && !is_over(b) && (leg = next_leg(b)) != NULL) {
         if (b->slept) calls_restart(s, b->answer);
         try_leg(s, b, leg);
@@ -481,6 +495,54 @@ static void leg_begin(struct server *s, struct blocked *b, uint32_t nth)
              meta_route(&s->meta, c->database, call->args[call->first + nth])->group);
 }
 
+/* Returns a command with `n_legs` parts that times out at `end_ns`. */
+static struct blocked *command_new(struct server *s, struct pending_reply *a,
+                                   const struct blocking *call, uint32_t n_legs,
+                                   uint64_t end_ns)
+{
+    const struct client_ctx *c = a->client_ctx;
+    struct blocked *b = mem_zero(s->mem, sizeof *b + n_legs * sizeof *b->legs);
+
+    b->answer = a;
+    b->denial = buf_new(s->mem);
+    b->call = *call;
+    b->resp = c->resp;
+    b->database = c->database;
+    b->dedup = c->dedup_len > 0;
+    b->n_legs = n_legs;
+    b->tried = b->legs;
+    for (uint32_t i = 0; i < n_legs; i++)
+        leg_begin(s, b, i);
+    b->call.args = NULL;
+    heap_set(&s->route->blocked.ends, &b->end, end_ns);
+    return b;
+}
+
+/* Replaces a pop whose keys are no longer in one shard with a command that has one part for
+ * each key. Returns true if `b` was replaced and freed. */
+static bool split(struct server *s, struct blocked *b)
+{
+    struct client_ctx *c = b->answer->client_ctx;
+    struct group_state *gs;
+    struct decoded d;
+
+    if (b->n_legs > 1 || !b->call.pops || leg_follow(s, b->legs)) return false;
+    const struct forward f = {.n_commands = 1,
+                              .commands = cursor_of(buf_bytes(&b->legs->command))};
+    const bool known = decode(s, f, &d);
+    struct blocking call = b->call;
+    call.args = d.flat;
+    const uint32_t n_legs = known ? count_legs(s, c, &call, &gs) : 0;
+    if (n_legs > 0) {
+        c->blocked = command_new(s, b->answer, &call, n_legs, b->end.key);
+        c->blocked->late = b->late;
+        make_due(s, c->blocked);
+    }
+    decoded_free(s, &d);
+    if (n_legs > 0) command_free(s, b);
+    return n_legs > 0;
+}
+
 bool blocked_command(struct server *s, struct client_ctx *c,
                      const struct command *command, const struct bytes *args,
                      uint32_t n_args)
@@ -492,6 +554,7 @@ bool blocked_command(struct server *s, struct client_ctx *c,
     const uint32_t n_legs = count_legs(s, c, &call, &gs);
     if (n_legs == 0) return false;
     calls_target_first_key(s, c, command, args, n_args);
+    if (!call.pops) cross_slot_count(s, c->database, command, args, n_args);
     if (s->meta.cluster.feature < META_FEATURE_TYPES) {
         /* The cluster's feature level (protocol version) does not allow the data types of
          * blocking commands yet. Refuse the command here instead of forwarding it: the
@@ -506,21 +569,9 @@ bool blocked_command(struct server *s, struct client_ctx *c,
         return true;
     }
 
-    struct blocked *b = mem_zero(s->mem, sizeof *b + n_legs * sizeof *b->legs);
     const bool ends = call.ms > 0 && call.ms < (NEVER - s->now.ns) / MS_NS;
-    b->answer = a;
-    b->denial = buf_new(s->mem);
-    b->call = call;
-    b->resp = c->resp;
-    b->database = c->database;
-    b->dedup = c->dedup_len > 0;
-    b->n_legs = n_legs;
-    b->tried = b->legs;
-    for (uint32_t i = 0; i < n_legs; i++)
-        leg_begin(s, b, i);
-    b->call.args = NULL;
-    heap_set(&s->route->blocked.ends, &b->end,
-             ends ? s->now.ns + call.ms * MS_NS : NEVER);
+    struct blocked *b = command_new(s, a, &call, n_legs,
+                                    ends ? s->now.ns + call.ms * MS_NS : NEVER);
     if (step(s, b) && !b->passed) {
         c->blocked = b;
         c->held = true;
@@ -639,15 +690,25 @@ static void release_all(struct server *s, const struct blocked_shard *shard)
     }
 }
 
+void blocked_follow_metadata(struct server *s)
+{
+    struct blocked_room *room = &s->route->blocked;
+
+    if (room->keyspaces == s->meta.version_others) return;
+    room->keyspaces = s->meta.version_others;
+    for (struct chain_link *at = room->shards.first; at != NULL; at = at->next)
+        route_anew(s, OWNER_OF(at, struct blocked_shard, link));
+}
+
 void blocked_sweep(struct server *s)
 {
     struct blocked_room *room = &s->route->blocked;
 
     waiters_sweep(s);
+    blocked_follow_metadata(s);
     for (struct chain_link *at = room->shards.first, *next; at != NULL; at = next) {
         struct blocked_shard *shard = OWNER_OF(at, struct blocked_shard, link);
         next = at->next;
-        if (room->keyspaces != s->meta.version_others) route_anew(s, shard);
         if (outage_is_cut_off(s, shard->gs->group)) release_all(s, shard);
         if (shard->renewal != NULL) continue;
         if (shard->n_legs == 0)
@@ -655,7 +716,6 @@ void blocked_sweep(struct server *s)
         else
             renew(s, shard);
     }
-    room->keyspaces = s->meta.version_others;
 }
 
 /* ---- event loop ---- */

@@ -86,6 +86,10 @@ void blocked_authorize(struct server *s, struct client_ctx *c);
  * `ticket` is the id under which the leader has queued the command. */
 void blocked_call(struct server *s, uint64_t ticket);
 
+/* Returns the client whose blocking command the FORWARD_BLOCK request `r` carries, or NULL
+ * if `r` only renews a lease. */
+struct client_ctx *blocked_client(const struct request *r);
+
 /* Initializes the state for blocking commands and registers the handler for
  * MESSAGE_WAITER. */
 void blocked_begin(struct server *s);
@@ -99,5 +103,7 @@ struct instant blocked_wake(const struct server *s);
  * queued at the leaders, reroutes commands whose keys have moved to another shard, and
  * fails commands if this server is partitioned from their shard. */
 void blocked_sweep(struct server *s);
+/* Makes the blocked commands contact their leaders again if the keyspaces have changed. */
+void blocked_follow_metadata(struct server *s);
 /* Frees all blocking commands and waiter queues at shutdown. */
 void blocked_free(struct server *s);

@@ -3,6 +3,7 @@
  * Elements that a blocking pop removed are pushed back. An acquired lock is released,
  * because no other client knows the fencing token. A lock with an OWNER is kept until the
  * TTL expires, because the client may reconnect and claim the lock. */
+#include "meta/reshard.h"
 #include "route/request_wait.h"
 
 /* Number of arguments in the longest form of the command: "LOCK ACQUIRE name ttl-ms OWNER
@@ -19,6 +20,11 @@ static struct request *write_of(struct server *s, struct group_id group,
     forward_put_command(&r->body, args, n_args);
     r->origin = FROM_SERVER;
     r->writes = true;
+    /* The key may have moved since the pop or the lock, so have the request routed again. */
+    r->routed = 0;
+    const struct meta_keyspace *successor = meta_keyspace(
+        &s->meta, meta_reshard_successor(&s->meta, group));
+    if (successor != NULL) r->database = meta_database_of(&s->meta, successor);
     return r;
 }
 

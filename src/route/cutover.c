@@ -1,0 +1,85 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Holds or returns the requests whose keys are changing shards. See cutover.h. */
+#include "route/cutover.h"
+
+#include "meta/reshard.h"
+#include "route/request_wait.h"
+
+uint64_t cutover_adoption_round(const struct meta *m)
+{
+    for (uint32_t i = m->n_cutovers; i > 0; i--)
+        if (m->cutovers[i - 1].kind == RESHARD_ADOPT) return m->cutovers[i - 1].round;
+    return 0;
+}
+
+static bool has_all_keys(struct server *s, const struct request *r, struct forward f)
+{
+    struct decoded d;
+    const bool known = decode(s, f, &d);
+    struct decoded keys = d;
+
+    /* The watched key of a blocking command only carries parameters (waiters.h). */
+    if (r->kind == FORWARD_BLOCK) keys.n_watches = 0;
+    const bool has_all = !known || request_belongs_here(s, r->group, &keys);
+    decoded_free(s, &d);
+    return has_all;
+}
+
+bool cutover_has_moved(struct server *s, const struct request *r, struct forward f)
+{
+    if (r->group.v == META_GROUP) return false;
+    const bool is_replaced = meta_reshard_successor(&s->meta, r->group) != 0;
+
+    switch (r->kind) {
+    case FORWARD_COMMANDS:
+    case FORWARD_EXEC:
+    case FORWARD_WATCH:
+    case FORWARD_LOOK:
+    case FORWARD_BLOCK:
+        return is_replaced || meta_shard(&s->meta, r->group) == NULL ||
+               request_is_swapped(s, r) || !has_all_keys(s, r, f);
+    case FORWARD_PREPARE:
+    case FORWARD_POSITIONS:
+    case FORWARD_WAIT: return is_replaced;
+    /* A former source still resolves its transactions, and needs a leader for that. */
+    case FORWARD_SETTLE:
+    case FORWARD_TELL:
+    case FORWARD_LEAD:
+    case FORWARD_META:
+    case FORWARD_KIND_END: break;
+    }
+    return false;
+}
+
+/* Returns the time from which the timeout of a held request counts. */
+static uint64_t held_since_ns(const struct request *r)
+{
+    return r->parked_until.ns > r->born.ns ? r->parked_until.ns : r->born.ns;
+}
+
+enum shard_refusal cutover_refusal(struct server *s, struct request *r, struct forward f)
+{
+    const uint64_t end_ns = held_since_ns(r) + server_request_timeout_ns(s);
+
+    /* The deadline of a request that has waited for a lock is the end of that wait. */
+    if (r->parked_until.ns != 0 && r->deadline.ns < end_ns) {
+        r->deadline.ns = end_ns;
+        heap_set(&s->route->timers, &r->timer, end_ns);
+    }
+    if (r->kind == FORWARD_PREPARE) return SHARD_CLOSED;
+    if (meta_reshard_role(&s->meta, r->group) == RESHARD_ROLE_DESTINATION)
+        return SHARD_SEALED;
+    return cutover_has_moved(s, r, f) ? SHARD_CLOSED : SHARD_SEALED;
+}
+
+bool cutover_is_overdue(const struct server *s, const struct request *r)
+{
+    return r->origin == FROM_PEER &&
+           s->now.ns > held_since_ns(r) + server_request_timeout_ns(s) / 2;
+}
+
+void cutover_return(struct server *s, struct group_state *gs, struct request *r)
+{
+    reply_flow_end_run(s, r);
+    request_refuse(s, gs, r, FORWARD_CLOSED);
+}

@@ -1,0 +1,55 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Moves waiting requests to their new shards after a resharding or another change of the
+ * keyspaces. cutover.h describes the leader's side.
+ *
+ * A request is "outdated" if it was routed before the last change of the keyspaces. An
+ * outdated request of a client is neither evaluated nor forwarded. The server waits until
+ * the client has no request in flight, and then routes all the client's waiting requests
+ * again, in the order of the commands.
+ *
+ *  M1  The server parses no command of a client that has outdated requests, so a new
+ *      request cannot overtake them (reroute_blocks_parsing()).
+ *  M2  A rerouted request keeps its serial number, so queues that merge stay in order.
+ *  M3  A request whose keys are now in several shards becomes a cross-shard transaction.
+ *      That transaction starts after the client's earlier commands have finished, and the
+ *      later requests stay outdated until the transaction has ended.
+ *
+ * The requests of tasks, transactions and blocking commands are not moved. They fail with
+ * ERROR_CLOSED, and their owners then choose the shards again. */
+#pragma once
+
+#include "route/route.h"
+
+/* Returns whether the keyspaces have changed since `r` was routed on this server. */
+static inline bool request_is_outdated(const struct server *s, const struct request *r)
+{
+    return r->routed < s->meta.version_keyspaces && r->origin != FROM_PEER;
+}
+
+/* Returns whether the client's next command must wait for the earlier replies (M1). */
+static inline bool reroute_blocks_parsing(const struct server *s, struct client_ctx *c)
+{
+    if (LIKELY(c->routed >= s->meta.version_keyspaces)) return false;
+    if (c->n_filling > 0) return true;
+    c->routed = s->meta.version;
+    return false;
+}
+
+/* Reroutes the outdated requests of the client that owns `queue`, if none is in flight.
+ * The caller must have set queue->tried. */
+void reroute_queue(struct server *s, struct request_queue *queue);
+/* Handles an outdated request that does not belong to a client. Returns true if the
+ * request was finished or submitted to another shard. */
+bool reroute_internal(struct server *s, struct request *r);
+/* Handles FORWARD_CLOSED, with which a leader has returned `r`. */
+void reroute_returned(struct server *s, struct request *r);
+/* Schedules another attempt for all waiting requests of a client. */
+void reroute_retry_client(struct server *s, const struct client_ctx *c);
+/* Continues with the client's outdated requests after a transaction of M3 has ended. */
+void reroute_transaction_ended(struct server *s, struct client_ctx *c);
+/* Ends the outdated requests in `queue`, because the client has disconnected during a
+ * transaction of M3. They could otherwise overtake that transaction. */
+void reroute_abandon(struct server *s, struct request_queue *queue);
+/* Wakes the lock waiters and blocked commands whose keys have moved. Call this after the
+ * cluster metadata has changed. */
+void reroute_follow_metadata(struct server *s);

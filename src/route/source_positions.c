@@ -1,0 +1,188 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Confirms a client's positions in the sources of a resharding. See source_positions.h. */
+#include "route/source_positions.h"
+
+#include "meta/reshard.h"
+#include "route/request_wait.h"
+#include "shard/reshard/reshard.h"
+
+/* The key of a watch in FORWARD_POSITIONS is u32 source, u64 term, u8 settled. */
+enum { KEY_BYTES = 4 + 8 + 1 };
+
+static bool is_source(const struct reshard_origin *origin, struct group_id group)
+{
+    for (uint32_t i = 0; i < origin->sources.n; i++)
+        if (origin->sources.at[i].v == group.v) return true;
+    return false;
+}
+
+/* ---- the request ---- */
+
+static uint32_t put_position(struct buf *out, struct group_id source,
+                             struct shard_position p)
+{
+    uint8_t key[KEY_BYTES];
+
+    if (p.index.v == 0) return 0;
+    store_u32le(key, source.v);
+    store_u64le(key + 4, p.term.v);
+    key[KEY_BYTES - 1] = p.settled;
+    forward_put_watch(out, &(struct forward_watch){{key, sizeof key}, p.index});
+    return 1;
+}
+
+struct request *source_positions_request(struct server *s, const struct client_ctx *c,
+                                         struct group_id destination, bool writes)
+{
+    struct request *r = request_new(s, FORWARD_POSITIONS, destination, 2);
+    struct forward f = {.kind = FORWARD_POSITIONS, .resp = 2};
+    struct buf watches = buf_new(s->mem);
+    struct reshard_origin origin;
+    const bool has_origin = meta_reshard_origin(&s->meta, destination, &origin);
+
+    for (uint32_t i = 0; has_origin && i < c->n_positions; i++) {
+        const struct client_ctx_seen *p = &c->positions[i];
+        if (!is_source(&origin, p->group)) continue;
+        if (c->session) f.n_watches += put_position(&watches, p->group, p->seen);
+        if (writes) f.n_watches += put_position(&watches, p->group, p->wrote);
+    }
+    forward_encode(&r->body, &f);
+    buf_put(&r->body, watches.at, watches.len);
+    buf_free(&watches);
+    r->reads_only = true;
+    r->read = READ_LINEARIZABLE;
+    return r;
+}
+
+enum shard_refusal run_positions(struct server *s, struct group_state *gs,
+                                 const struct request *r, struct forward f,
+                                 struct shard_reply_condition *condition)
+{
+    const struct shard_request q = {.now = s->wall, .ticket = r->serial};
+    const enum shard_refusal refusal = shard_may_run(gs->shard, &q);
+
+    if (refusal != SHARD_TAKEN) return refusal;
+    for (uint32_t i = 0; i < f.n_watches; i++) {
+        struct forward_watch w;
+        forward_next_watch(&f, &w);
+        if (w.key.len != KEY_BYTES) return SHARD_LOST;
+        const struct group_id source = {load_u32le(w.key.at)};
+        const struct shard_position p = {
+            w.change, {load_u64le(w.key.at + 4)}, w.key.at[KEY_BYTES - 1] != 0};
+        if (shard_reshard_position(gs->shard, source, &p) == POSITION_LOST)
+            return SHARD_LOST;
+    }
+    return shard_watch(gs->shard, &q, NULL, condition);
+}
+
+/* ---- the state of a session ---- */
+
+bool source_position_is_covered(const struct client_ctx *c, struct group_id group)
+{
+    const struct group_range heirs = meta_reshard_heirs(&c->server->meta, group);
+
+    for (uint32_t i = 0; i < heirs.n; i++)
+        if (client_ctx_position(c, (struct group_id){heirs.first.v + i}).index.v == 0)
+            return false;
+    return heirs.n > 0;
+}
+
+/* Returns whether the client still has a position in a shard that this server does not know
+ * to be serving (P2). */
+static bool awaits_metadata(const struct server *s, struct client_ctx *c)
+{
+    const struct meta *m = &s->meta;
+
+    if (!c->has_unknown_shards || s->config.mutant == MUTANT_reshard_ignores_position)
+        return false;
+    for (uint32_t i = 0; i < c->n_positions; i++) {
+        const struct group_id group = c->positions[i].group;
+        if (group.v >= m->cluster.next_group ||
+            meta_reshard_role(m, group) == RESHARD_ROLE_DESTINATION)
+            return true;
+    }
+    c->has_unknown_shards = false;
+    return false;
+}
+
+/* Returns whether `p` is an uncommitted position in a shard that was replaced by a source of
+ * `destination`, or by an even older shard. No END can confirm such a position. */
+static bool is_unconfirmable(const struct meta *m, const struct client_ctx *c,
+                             const struct client_ctx_seen *p, struct group_id destination)
+{
+    const struct meta_shard *shard = meta_shard(m, destination);
+
+    if (p->seen.settled || shard == NULL ||
+        meta_reshard_successor(m, p->group) != shard->keyspace)
+        return false;
+    return meta_reshard_successor(m, meta_reshard_heirs(m, p->group).first) != 0 &&
+           !source_position_is_covered(c, p->group);
+}
+
+/* Returns POSITION_AHEAD if `group` must confirm some of the client's positions (P1). */
+static enum shard_position_state state_of(const struct server *s,
+                                          const struct client_ctx *c,
+                                          struct group_id group)
+{
+    enum shard_position_state state = POSITION_HERE;
+    struct reshard_origin origin;
+
+    if (client_ctx_position(c, group).index.v != 0 ||
+        !meta_reshard_origin(&s->meta, group, &origin))
+        return POSITION_HERE;
+    for (uint32_t i = 0; i < c->n_positions; i++) {
+        const struct client_ctx_seen *p = &c->positions[i];
+        if (p->group.v == group.v && p->lost_in_source) return POSITION_LOST;
+        if (p->seen.index.v == 0) continue;
+        if (is_source(&origin, p->group))
+            state = POSITION_AHEAD;
+        else if (is_unconfirmable(&s->meta, c, p, group))
+            return POSITION_LOST;
+    }
+    return state;
+}
+
+static void on_confirmed(struct server *s, struct request *r,
+                         const struct forward_reply *reply, enum error_code o)
+{
+    struct client_ctx *c = r->ctx;
+
+    c->confirmation = NULL;
+    if (o == ERROR_LOST || (o == ERROR_NONE && error_is_reply(ERROR_LOST, reply->bytes)))
+        client_ctx_note_lost_in_source(c, r->group);
+    else if (o == ERROR_NONE && reply->bytes.len == 0 && reply->position.index.v != 0)
+        client_ctx_note(c, r->group, position_in(&reply->position), false);
+    else
+        return; /* The next periodic retry of the waiting request asks again. */
+    /* This retries the waiting requests of all groups, which includes those of tasks. */
+    s->route->ask_at = s->now;
+}
+
+bool source_positions_allow(const struct server *s, struct client_ctx *c,
+                            struct group_id group)
+{
+    return !awaits_metadata(s, c) && state_of(s, c, group) == POSITION_HERE;
+}
+
+enum shard_position_state source_positions_check(struct server *s, struct client_ctx *c,
+                                                 struct group_id group)
+{
+    if (awaits_metadata(s, c)) return POSITION_AHEAD;
+    const enum shard_position_state state = state_of(s, c, group);
+    if (state != POSITION_AHEAD || c->confirmation != NULL) return state;
+
+    struct request *r = c->confirmation = source_positions_request(s, c, group, false);
+    r->origin = FROM_SERVER;
+    r->done = on_confirmed;
+    r->ctx = c;
+    request_submit(s, r);
+    return state_of(s, c, group);
+}
+
+void source_positions_cancel(struct client_ctx *c)
+{
+    if (c->confirmation == NULL) return;
+    c->confirmation->done = NULL;
+    c->confirmation->ctx = NULL;
+    c->confirmation = NULL;
+}

@@ -1,0 +1,45 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Carries a client's log positions across a resharding, for sessions and WAIT.
+ *
+ * A position belongs to the log of one shard, so a destination cannot compare a position
+ * from a source with its own log. No replica of a destination serves before it has applied
+ * every END, so each has all data that the client saw in the sources. The exception is data
+ * that a failover of a source discarded before the cutover.
+ *
+ *  P1  Before a session first uses a destination, the destination's leader confirms the
+ *      session's positions in the sources (FORWARD_POSITIONS). The reply is a position in
+ *      the destination, or the error LOST.
+ *  P2  A session with a position in a shard that this server's metadata does not show as
+ *      serving waits for newer metadata. The session could otherwise read older data from a
+ *      lagging replica of a source. */
+#pragma once
+
+#include "route/route.h"
+
+/* Returns whether a session may need source_positions_check(). */
+static inline bool source_positions_matter(const struct server *s,
+                                           const struct client_ctx *c)
+{
+    return UNLIKELY(c->session) && (s->meta.n_cutovers > 0 || c->has_unknown_shards);
+}
+/* Returns whether the session may use the shard `group` (P1 and P2). With POSITION_AHEAD,
+ * a confirmation has been requested if one is needed, and the waiting requests are retried
+ * when its reply arrives. */
+enum shard_position_state source_positions_check(struct server *s, struct client_ctx *c,
+                                                 struct group_id group);
+/* Returns whether the session may use the shard now. Sends no request. */
+bool source_positions_allow(const struct server *s, struct client_ctx *c,
+                            struct group_id group);
+/* Cancels the client's confirmation, because its positions are replaced or freed. */
+void source_positions_cancel(struct client_ctx *c);
+/* Returns whether a position in `group` is implied by the client's positions in all shards
+ * that replaced the group. A session token needs no such position. */
+bool source_position_is_covered(const struct client_ctx *c, struct group_id group);
+/* Returns a request that confirms the client's positions in the sources of `destination`.
+ * With `writes`, the positions of the client's last writes are included. */
+struct request *source_positions_request(struct server *s, const struct client_ctx *c,
+                                         struct group_id destination, bool writes);
+/* Evaluates FORWARD_POSITIONS, like the other run_ functions (request_run.h). */
+enum shard_refusal run_positions(struct server *s, struct group_state *gs,
+                                 const struct request *r, struct forward f,
+                                 struct shard_reply_condition *condition);

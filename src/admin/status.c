@@ -4,6 +4,7 @@
 
 #include "admin/admin.h"
 #include "admin/status_state.h"
+#include "controller/reshard/space.h"
 
 enum {
     TICK_MS = 100,
@@ -120,6 +121,10 @@ static bool on_report(struct server *s, const struct heard *heard)
     if (r.kind == REPORT_EVENTS || r.kind == REPORT_ASK_HISTORY ||
         r.kind == REPORT_HISTORY) {
         event_exchange_message(s, heard->from, &r);
+        return true;
+    }
+    if (r.kind == REPORT_ASK_SPACE || r.kind == REPORT_SPACE) {
+        space_check_message(s, heard->from, &r);
         return true;
     }
     if (r.kind == REPORT_ASK_STATUS) status_figures_put(s, &figures);

@@ -119,6 +119,7 @@ struct controller {
     struct reshard_reporter *reshard_reporter;
     struct reshard_leader *reshard_leader;
     struct reshard_cleanup *reshard_cleanups;
+    struct space_check *space_checks;
     /* The cluster metadata version at the last check for shards that must close because a
      * keyspace is being created or dropped. */
     uint64_t closings_seen;

@@ -12,10 +12,11 @@
  * only for an instant, so the latest refusals are remembered in case the meta leader's
  * reply arrives later.
  *
- * A command that starts a resharding first waits for that resharding to end, so that the
- * client can start the next one. */
+ * A command that starts a resharding first checks the disk space (reshard/space.h). It
+ * replies when the resharding has ended, so that the client can start the next one. */
 #include "controller/controller.h"
 #include "controller/propagation.h"
+#include "controller/reshard/space.h"
 #include "meta/reshard.h"
 #include "meta/reshard_change.h"
 #include "meta/survival.h"
@@ -40,6 +41,8 @@ struct change {
     enum { CREATE = 1, ALTER, DROP, SWAP, CANCEL } kind;
     /* The id of the resharding that the command started, until it has ended. Else 0. */
     uint32_t resharding;
+    /* The check that precedes a resharding, until the command is sent. Else NULL. */
+    struct space_check *space;
     bool has_regions; /* The command has the REGIONS option. */
     /* Waits for the other servers to apply the completed change. */
     struct propagation propagation;
@@ -147,12 +150,27 @@ static bool has_resharding_failed(const struct server *s, const struct change *w
 
 /* ---- the task ---- */
 
+/* Sends the command to the meta leader once the disks are known to have enough space.
+ * Returns true if the command has been refused instead. */
+static bool check_space(struct server *s, struct change *w, struct reply *reply)
+{
+    const enum space_result result = space_check_step(s, w->space, reply);
+
+    if (result != SPACE_SUFFICIENT) return result == SPACE_LACKING;
+    struct request *r = space_check_request(s, w->space, w->task.resp);
+    space_check_free(s, w->space);
+    w->space = NULL;
+    task_call(s, &w->task, r);
+    return false;
+}
+
 static bool change_step(struct server *s, struct task *t)
 {
     struct change *w = (struct change *)(void *)t;
     struct reply reply = {&t->answer->bytes, 2};
     int64_t id;
 
+    if (w->space != NULL) return check_space(s, w, &reply);
     if (w->keyspace == 0) {
         if (!reply_read_int(t->last.bytes, &id) || id <= 0) return task_pass(t);
         w->keyspace = (uint32_t)id;
@@ -198,6 +216,7 @@ static void change_end(struct server *s, struct task *t)
 {
     struct change *w = (struct change *)(void *)t;
 
+    if (w->space != NULL) space_check_free(s, w->space);
     propagation_close(s, &w->propagation);
 }
 
@@ -230,6 +249,9 @@ void keyspace_change(struct server *s, struct client_ctx *c,
                                                        : ALTER;
     for (uint32_t i = 3; i < n_args; i += 2)
         w->has_regions |= bytes_equal_nocase(args[i], "regions");
-    task_call(s, &w->task, request_to_meta(s, c->resp, args, n_args));
+    if (command->id == COMMAND_KEYSPACE_CREATE || command->id == COMMAND_KEYSPACE_ALTER)
+        w->space = space_check_begin(s, args, n_args);
+    if (w->space == NULL)
+        task_call(s, &w->task, request_to_meta(s, c->resp, args, n_args));
     task_start(s, &w->task);
 }

@@ -23,6 +23,7 @@ core_sources += files(
     'reshard/receiver.c',
     'reshard/sender.c',
     'reshard/report.c',
+    'reshard/space.c',
     'retire.c',
     'rollback.c',
     'sites.c',

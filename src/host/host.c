@@ -151,6 +151,19 @@ static bool cpu_text(bool of_kernel, char *out, size_t out_bytes)
     return true;
 }
 
+/* Writes the size of the storage engine's pages that hold records, or of its other pages. */
+static bool store_text(const struct host *h, bool is_used, char *out, size_t out_bytes)
+{
+    const struct kv_lmdb_stats stats = kv_lmdb_stats(h->engine);
+    const uint64_t file_bytes = stats.used_bytes > stats.data_bytes ? stats.used_bytes
+                                                                    : stats.data_bytes;
+
+    snprintf(
+        out, out_bytes, "%llu",
+        (unsigned long long)(is_used ? stats.data_bytes : file_bytes - stats.data_bytes));
+    return true;
+}
+
 /* Writes the value of an INFO field about the process or the machine. Returns false if
  * the field is unknown or unavailable. */
 static bool process_text(const struct host *h, const char *name, char *out,
@@ -161,6 +174,9 @@ static bool process_text(const struct host *h, const char *name, char *out,
     if (strcmp(name, "total_system_memory") == 0) return memory_text(out, out_bytes);
     if (strcmp(name, "used_cpu_sys") == 0) return cpu_text(true, out, out_bytes);
     if (strcmp(name, "used_cpu_user") == 0) return cpu_text(false, out, out_bytes);
+    if (strcmp(name, "store_used_bytes") == 0) return store_text(h, true, out, out_bytes);
+    if (strcmp(name, "store_unused_bytes") == 0)
+        return store_text(h, false, out, out_bytes);
     if (strcmp(name, "rollback_files") != 0) return usage_text(name, out, out_bytes);
     snprintf(out, out_bytes, "%u", loop_rollback_files(h->loop));
     return true;

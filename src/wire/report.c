@@ -19,7 +19,8 @@ static bool has_rows(enum report_kind kind)
 
 static bool has_records(enum report_kind kind)
 {
-    return kind == REPORT_STATUS || kind == REPORT_EVENTS || kind == REPORT_HISTORY;
+    return kind == REPORT_STATUS || kind == REPORT_EVENTS || kind == REPORT_HISTORY ||
+           kind == REPORT_ASK_SPACE || kind == REPORT_SPACE;
 }
 
 static bool has_more(enum report_role role)

@@ -39,6 +39,7 @@
  *    STATUS          blob records, then the fields of REPLICAS
  *    EVENTS, HISTORY blob records
  *    ASK_HISTORY     no further fields
+ *    ASK_SPACE, SPACE  blob records
  *
  * Rows are in strictly ascending order of group. The requesting server picks the id at
  * random, and the reply echoes the id. The requester can thus recognize replies to
@@ -68,6 +69,9 @@ enum report_kind {
     REPORT_EVENTS,
     REPORT_ASK_HISTORY,
     REPORT_HISTORY,
+    /* controller/reshard/space.h explains the next two kinds. */
+    REPORT_ASK_SPACE,
+    REPORT_SPACE,
     REPORT_KIND_END,
 };
 
@@ -87,7 +91,7 @@ struct report {
     /* In a request (REPORT_ASK_*): the id of the keyspace whose replicas to report, or
      * REPORT_ALL. */
     uint32_t keyspace;
-    struct bytes records; /* In REPORT_STATUS, REPORT_EVENTS and REPORT_HISTORY. */
+    struct bytes records; /* Only in the kinds that have status records. */
     uint32_t n_rows;
     /* The encoded rows, one per replica of the reporting server; read with
      * report_next_row(). */

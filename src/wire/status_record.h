@@ -4,7 +4,7 @@
  *
  * A record is a u8 kind, the numbers of that kind as varints, and then its texts as
  * blobs. The structs below list the numbers and the texts in the order of the encoding.
- * Every number is below 2^63, except for an event's origin. Times are Unix milliseconds
+ * Every number is below 2^63, except for an event's origin and a count's place. Times are Unix milliseconds
  * below 2^50. Texts may contain any bytes, so the receiver must escape them. Decoded
  * texts point into the input. */
 #pragma once
@@ -25,6 +25,7 @@ enum status_record_kind {
     STATUS_RECORD_CONFLICT,
     STATUS_RECORD_PROFILE,
     STATUS_RECORD_EVENT,
+    STATUS_RECORD_SPACE,
     STATUS_RECORD_END,
 };
 
@@ -69,6 +70,17 @@ struct status_event {
     struct bytes server, keyspace, text;
 };
 
+/* A server's disk space, and a count of the data that a resharding would move. */
+struct status_space {
+    uint64_t is_known; /* 1 if the next two numbers are valid. */
+    uint64_t free_bytes, stored_bytes;
+    uint64_t group; /* The shard that is being counted, or 0 for no count. */
+    uint64_t moving_key_bytes, page_bytes;
+    uint64_t moving_elements, elements; /* In the collections that have pages. */
+    uint64_t place;      /* Where the count continues, or UINT64_MAX at its end. */
+    struct bytes prefix; /* The prefix of the moving keys, or empty if all keys move. */
+};
+
 struct status_record {
     enum status_record_kind kind;
     union {
@@ -78,6 +90,7 @@ struct status_record {
         struct status_conflict conflict;
         struct status_profile profile;
         struct status_event event;
+        struct status_space space;
     } as;
 };
 

@@ -68,7 +68,8 @@ void reshard_log_step(struct server *s, const struct meta_reshard *before)
 /* ---- KEYSPACE INFO ---- */
 
 /* Appends the fields about the resharding of the keyspace with this name, and returns their
- * number. The cause of a cancellation stays until the next resharding begins. */
+ * number. An ADOPT also shows in `default`. The cause of a cancellation stays until the
+ * next resharding begins. */
 static uint32_t put_fields(struct server *s, struct bytes name, struct reply *reply)
 {
     const struct meta_reshard *r = &s->meta.reshard;
@@ -76,8 +77,10 @@ static uint32_t put_fields(struct server *s, struct bytes name, struct reply *re
     const struct reshard_progress progress = reshard_progress(s);
 
     if (k == NULL) k = meta_keyspace_named(&s->meta, name);
-    if (k == NULL || k->id != r->keyspace || (r->phase == RESHARD_IDLE && !r->cancelled))
+    if (k == NULL || (k->id != r->keyspace && k->id != r->source) ||
+        (r->phase == RESHARD_IDLE && !r->cancelled))
         return 0;
+    reply_pair_str(reply, "reshard_keyspace", s->meta.planned.name.at);
     if (!r->cancelled) {
         reply_pair_str(reply, "reshard_phase", reshard_phase_name(r->phase));
         reply_pair_uint(reply, "reshard_shards", r->destinations.n);
@@ -86,7 +89,7 @@ static uint32_t put_fields(struct server *s, struct bytes name, struct reply *re
         reply_pair_uint(reply, "reshard_attempt", r->attempt);
     }
     reply_pair_str(reply, "reshard_last_failure", reshard_failure_text(r->failure));
-    return r->cancelled ? 1 : 6;
+    return r->cancelled ? 2 : 7;
 }
 
 void keyspace_info_reply(struct server *s, struct bytes name, uint32_t more_pairs,

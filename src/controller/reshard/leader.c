@@ -51,6 +51,7 @@ struct reshard_leader {
     uint64_t round;
     struct instant phase_at;
     uint32_t n_abandoned;
+    bool is_full; /* A server has reported a full disk. */
     /* When the copy last advanced or the lag last reached a new minimum. */
     struct instant advanced_at;
     uint64_t least_lag_bytes;
@@ -115,6 +116,7 @@ static void store_report(struct server *s, struct reshard_leader *l,
     const struct meta_shard *shard = meta_shard(&s->meta, report->group);
 
     if (shard == NULL || report->staging != l->staging) return;
+    l->is_full |= report->state == RESHARD_STATE_NO_SPACE;
     const uint32_t i = meta_reshard_index_of_slot(shard->slot_first, l->n_sources);
     struct source_state *source = &l->sources[i];
     if (source_at(&s->meta, i) != shard || report->term.v < source->report.term.v ||
@@ -166,12 +168,12 @@ static void sum_progress(const struct server *s, struct reshard_leader *l)
     l->progress = sum;
 }
 
-/* Returns a report in the given state, or NULL if there is none. */
-static const struct reshard_report *report_in(const struct reshard_leader *l,
-                                              enum reshard_state state)
+/* Returns a report that asks for a restart, or NULL if there is none. */
+static const struct reshard_report *restart_report(const struct reshard_leader *l)
 {
     for (uint32_t i = 0; i < l->n_sources; i++)
-        if (l->sources[i].report.state == state) return &l->sources[i].report;
+        if (l->sources[i].report.state == RESHARD_STATE_RESTART)
+            return &l->sources[i].report;
     return NULL;
 }
 
@@ -215,12 +217,12 @@ static bool step_failure(struct server *s, struct reshard_leader *l,
                          struct meta_change *change)
 {
     const struct meta_judge judge = reconcile_judge(s);
-    const struct reshard_report *restart = report_in(l, RESHARD_STATE_RESTART);
+    const struct reshard_report *restart = restart_report(l);
     const uint64_t pause_ns = (uint64_t)s->meta.reshard.attempt * RESTART_PAUSE_MS *
                               MS_NS;
 
     if (are_destinations_usable(s)) l->destinations_usable_at = s->now;
-    if (report_in(l, RESHARD_STATE_NO_SPACE) != NULL)
+    if (l->is_full)
         meta_reshard_cancel(&s->meta, RESHARD_FAILURE_NO_SPACE, change);
     else if (restart != NULL && l->phase == RESHARD_COPYING &&
              !has_passed(s, l->began_at, pause_ns))

@@ -3,6 +3,7 @@
  * RESHARD_REPORT command, and keeps the progress from the reply. A server that leads no
  * source sends the command without reports. docs/internals/wire-format.md has the bytes. */
 #include "controller/reshard/control.h"
+#include "meta/reshard.h"
 
 enum {
     REPEAT_MS = 200,
@@ -178,14 +179,34 @@ static bool still_leads(const struct server *s, const struct reshard_report *rep
     return group_state_leads(gs) && shard_term(gs->shard).v == report->term.v;
 }
 
+/* Returns a destination that this server cannot write for lack of disk space, or NULL. The
+ * sources do not notice a full disk of a follower. */
+static const struct meta_shard *full_destination(const struct server *s)
+{
+    const struct meta_shard *d;
+
+    if ((s->wal_full == 0 && s->store_lacks == 0) || !meta_reshard_is_copying(&s->meta))
+        return NULL;
+    for (uint32_t i = 0; (d = meta_shard_of(&s->meta, s->meta.staging.id, i)) != NULL;
+         i++)
+        if (meta_server_has(d, s->identity.server)) return d;
+    return NULL;
+}
+
 static void send_reports(struct server *s, struct reshard_reporter *reporter)
 {
+    const struct meta_shard *full = full_destination(s);
     struct buf encoded = buf_new(s->mem);
     uint64_t at = 0, group;
     void *report;
 
     while (hmap_next(&reporter->reports, &at, &group, &report))
         if (still_leads(s, report)) report_encode(&encoded, report);
+    if (full != NULL)
+        report_encode(&encoded,
+                      &(struct reshard_report){.group = full->group,
+                                               .staging = reporter->staging,
+                                               .state = RESHARD_STATE_NO_SPACE});
     struct request *r = request_meta_command(
         s, 2,
         &(struct meta_command){.kind = META_COMMAND_RESHARD_REPORT,

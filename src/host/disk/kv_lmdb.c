@@ -628,6 +628,9 @@ struct kv_lmdb_stats kv_lmdb_stats(struct kv_lmdb *l)
     return (struct kv_lmdb_stats){
         .map_bytes = info.me_mapsize,
         .used_bytes = ((uint64_t)info.me_last_pgno + 1) * stat.ms_psize,
+        .data_bytes = (stat.ms_branch_pages + stat.ms_leaf_pages +
+                       stat.ms_overflow_pages) *
+                      stat.ms_psize,
         .entries = stat.ms_entries,
         .readers_open = l->readers_open,
     };

@@ -61,6 +61,7 @@ struct kv_lmdb_stats {
     /* Size of LMDB's memory map, and the used size of data.mdb including its free
      * pages. */
     uint64_t map_bytes, used_bytes;
+    uint64_t data_bytes; /* The pages that hold records. */
     uint64_t entries;
     uint32_t readers_open;
 };

@@ -1,0 +1,396 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Checks the disk space for a resharding. See space.h. */
+#include "controller/reshard/space.h"
+
+#include "base/hash.h"
+#include "base/text.h"
+#include "controller/controller.h"
+#include "data/collection/collection.h"
+#include "meta/record.h"
+#include "route/stats/report.h"
+#include "store/data_size.h"
+#include "store/scan.h"
+#include "wire/status_record.h"
+
+enum {
+    REPLY_WAIT_MS = 1000,
+    COUNT_STEPS = 4096, /* The number of items that one request counts. */
+    /* A copy needs this percentage of its data size, because pages are not full and the
+     * write-ahead log has the newest part of the copy too. */
+    COPY_PERCENT = 125,
+};
+
+struct disk {
+    struct server_id server;
+    uint32_t slots; /* The hash slots of the destinations that the server would get. */
+    bool is_asked;  /* The server's reply is outstanding. */
+    bool is_known;
+    bool is_counted; /* The upper limit includes `stored_bytes`. */
+    uint64_t free_bytes, stored_bytes;
+};
+
+struct space_check {
+    uint64_t id;
+    struct buf text; /* The bytes of `args`. */
+    struct bytes *args;
+    uint32_t n_args;
+    uint32_t source; /* The keyspace whose keys would move. */
+    struct disk *disks;
+    uint32_t n_disks;
+    struct instant deadline; /* For the outstanding replies. */
+    uint32_t n_counted;      /* The number of sources whose count is complete. */
+    uint64_t counted_bytes;  /* The size of the moving keys in those sources. */
+    /* The count of the next source. The group is 0 until the counting begins. */
+    struct status_space count;
+    struct space_check *next;
+};
+
+/* ---- on each server: measuring ---- */
+
+static bool host_number(const struct server *s, const char *name, uint64_t *out)
+{
+    char text[32];
+    int64_t value;
+
+    if (s->config.config_get == NULL ||
+        !s->config.config_get(s->config.world, name, text, sizeof text) ||
+        !parse_i64(bytes_of_str(text), &value))
+        return false;
+    *out = (uint64_t)value;
+    return true;
+}
+
+static uint64_t paged_elements(const struct item *item)
+{
+    struct collection c;
+    struct tree_id id;
+    bool has_pages;
+
+    if (!item_has_fields(item->type) || item->value.at == NULL ||
+        !collection_id(item->value, &id, &has_pages) || !has_pages)
+        return 0;
+    collection_open(&c, item->value, NULL, NULL);
+    const uint64_t n = c.tree.count;
+    collection_close(&c);
+    return n;
+}
+
+static bool count_item(void *ctx, struct key_place place, struct bytes key,
+                       const struct item *item)
+{
+    struct status_space *count = ctx;
+    struct bytes prefix;
+
+    if (key_place_kind(place) == PLACE_PAGE) {
+        count->page_bytes += item->value.len;
+        return true;
+    }
+    const uint64_t elements = paged_elements(item);
+    count->elements += elements;
+    if (count->prefix.len == 0 ||
+        (meta_key_prefix(key, &prefix) && bytes_equal(prefix, count->prefix))) {
+        count->moving_key_bytes += data_size_of_key(key.len, item->value.len);
+        count->moving_elements += elements;
+    }
+    return true;
+}
+
+/* Continues a count, first through the keys and then through the pages. A server without
+ * the replica ends the count. */
+static void count_some(struct server *s, struct status_space *count)
+{
+    const uint64_t first_page = (uint64_t)PLACE_PAGE << KEY_PLACE_BITS;
+    struct shard *replica = group_state_replica(
+        server_group_state_find(s, (struct group_id){(uint32_t)count->group}));
+    struct store_scan scan = {.from = {count->place},
+                              .steps = COUNT_STEPS,
+                              .omits_staged = true,
+                              .visit = count_item,
+                              .ctx = count};
+    const enum place_kind kind = key_place_kind(scan.from);
+
+    if (replica == NULL || (kind != PLACE_KEY && kind != PLACE_PAGE))
+        count->place = DATA_SIZE_COMPLETE;
+    else if (store_scan(shard_store(replica), &scan))
+        count->place = scan.from.v;
+    else
+        count->place = kind == PLACE_KEY && count->moving_elements > 0
+                           ? first_page
+                           : DATA_SIZE_COMPLETE;
+}
+
+/* Turns a request into its reply. */
+static void measure(struct server *s, struct status_space *space)
+{
+    uint64_t unused_bytes = 0;
+
+    space->is_known = host_number(s, "disk_free_bytes", &space->free_bytes) &&
+                      host_number(s, "store_unused_bytes", &unused_bytes) &&
+                      host_number(s, "store_used_bytes", &space->stored_bytes);
+    /* The storage engine reuses the unused pages of its file. The newest data is not in
+     * that file yet. */
+    space->free_bytes += unused_bytes;
+    for (uint32_t i = 0; i < s->n_slots; i++)
+        if (s->all_groups[i]->shard != NULL)
+            space->stored_bytes += store_memtable_bytes(
+                shard_store(s->all_groups[i]->shard));
+    if (space->group != 0) count_some(s, space);
+}
+
+static bool send_space(struct server *s, struct server_id to, enum report_kind kind,
+                       uint64_t id, const struct status_space *space)
+{
+    struct buf record = buf_new(s->mem);
+
+    status_record_put(&record, &(struct status_record){.kind = STATUS_RECORD_SPACE,
+                                                       .as.space = *space});
+    const bool is_sent = report_send(
+        s, to, &(struct report){.kind = kind, .id = id, .records = buf_bytes(&record)},
+        NULL);
+    buf_free(&record);
+    return is_sent;
+}
+
+/* ---- on the client's server: asking ---- */
+
+static struct disk *disk_of(const struct space_check *c, struct server_id server)
+{
+    for (uint32_t i = 0; i < c->n_disks; i++)
+        if (c->disks[i].server.v == server.v) return &c->disks[i];
+    return NULL;
+}
+
+static void store_reply(struct space_check *c, struct disk *d, struct status_space space)
+{
+    if (d == NULL || !d->is_asked || space.group != c->count.group) return;
+    d->is_asked = false;
+    d->is_known = space.is_known != 0;
+    d->free_bytes = space.free_bytes;
+    d->stored_bytes = space.stored_bytes;
+    space.prefix = c->count.prefix;
+    c->count = space;
+}
+
+static void ask(struct server *s, struct space_check *c, struct disk *d)
+{
+    struct status_space space = c->count;
+
+    c->deadline.ns = s->now.ns + server_timeout_ns(s, REPLY_WAIT_MS, 4);
+    d->is_known = false;
+    if (d->server.v != s->identity.server.v) {
+        d->is_asked = reconcile_alive(s, d->server) &&
+                      send_space(s, d->server, REPORT_ASK_SPACE, c->id, &space);
+        return;
+    }
+    d->is_asked = true;
+    measure(s, &space);
+    store_reply(c, d, space);
+    task_pause(s, s->now);
+}
+
+void space_check_message(struct server *s, struct server_id from, const struct report *r)
+{
+    struct space_check *c = s->controller->space_checks;
+    struct cursor in = cursor_of(r->records);
+    struct status_record record;
+
+    if (!status_record_find(&in, STATUS_RECORD_SPACE, &record)) return;
+    if (r->kind == REPORT_ASK_SPACE) {
+        measure(s, &record.as.space);
+        (void)send_space(s, from, REPORT_SPACE, r->id, &record.as.space);
+        return;
+    }
+    while (c != NULL && c->id != r->id)
+        c = c->next;
+    if (c != NULL) store_reply(c, disk_of(c, from), record.as.space);
+}
+
+/* ---- beginning and ending ---- */
+
+static void add_destination(struct space_check *c, const struct meta_shard *shard)
+{
+    for (uint32_t i = 0; i < c->n_disks; i++)
+        if (meta_server_has(shard, c->disks[i].server))
+            c->disks[i].slots += shard->slot_last - shard->slot_first + 1u;
+}
+
+/* Evaluates the command without effect, and notes where the destinations would be. Returns
+ * false if the command would not start a resharding. */
+static bool plan(struct server *s, struct space_check *c)
+{
+    struct buf effects = buf_new(s->mem), reply = buf_new(s->mem);
+    struct meta_shard shard;
+    struct record_key key;
+    struct effect e;
+    bool reshards = false;
+
+    meta_command(&s->meta, NULL, c->args, c->n_args, &(struct meta_change){&effects},
+                 &(struct reply){&reply, 2});
+    struct cursor in = cursor_of(buf_bytes(&effects));
+    while (effect_decode(&in, &e) == EFFECT_OK && record_key_decode(e.key, &key)) {
+        reshards |= key.kind == RECORD_RESHARD;
+        if (reshards && key.kind == RECORD_SHARD && record_shard_decode(e.value, &shard))
+            add_destination(c, &shard);
+    }
+    buf_free(&effects);
+    buf_free(&reply);
+    return reshards;
+}
+
+static struct space_check *check_new(struct server *s, const struct bytes *args,
+                                     uint32_t n_args)
+{
+    struct space_check *c = mem_zero(s->mem, sizeof *c);
+
+    c->text = buf_new(s->mem);
+    c->n_args = n_args;
+    c->args = mem_alloc(s->mem, n_args * sizeof *c->args);
+    for (uint32_t i = 0; i < n_args; i++)
+        buf_put_blob(&c->text, args[i]);
+    struct cursor in = cursor_of(buf_bytes(&c->text));
+    for (uint32_t i = 0; i < n_args; i++)
+        check(get_blob(&in, &c->args[i]));
+    c->n_disks = s->meta.n_servers;
+    c->disks = mem_zero(s->mem, c->n_disks * sizeof *c->disks);
+    for (uint32_t i = 0; i < c->n_disks; i++)
+        c->disks[i].server = s->meta.servers[i]->id;
+    c->next = s->controller->space_checks;
+    s->controller->space_checks = c;
+    return c;
+}
+
+struct space_check *space_check_begin(struct server *s, const struct bytes *args,
+                                      uint32_t n_args)
+{
+    if (!s->meta.founded || s->meta.n_servers == 0) return NULL;
+
+    struct space_check *c = check_new(s, args, n_args);
+    if (!plan(s, c)) {
+        space_check_free(s, c);
+        return NULL;
+    }
+    const struct meta_keyspace *altered = meta_keyspace_named(&s->meta, args[2]);
+    c->source = altered != NULL ? altered->id : KEYSPACE_DEFAULT;
+    if (altered == NULL) c->count.prefix = c->args[2];
+    c->id = prng_next(&s->prng);
+    for (uint32_t i = 0; i < c->n_disks; i++)
+        ask(s, c, &c->disks[i]);
+    return c;
+}
+
+struct request *space_check_request(struct server *s, const struct space_check *c,
+                                    uint8_t resp)
+{
+    return request_to_meta(s, resp, c->args, c->n_args);
+}
+
+void space_check_free(struct server *s, struct space_check *c)
+{
+    struct space_check **at = &s->controller->space_checks;
+
+    while (*at != c)
+        at = &(*at)->next;
+    *at = c->next;
+    mem_free(s->mem, c->disks, c->n_disks * sizeof *c->disks);
+    mem_free(s->mem, c->args, c->n_args * sizeof *c->args);
+    buf_free(&c->text);
+    mem_free(s->mem, c, sizeof *c);
+}
+
+/* ---- deciding ---- */
+
+static uint64_t needed_bytes(const struct disk *d, uint64_t data_bytes)
+{
+    return (uint64_t)((double)data_bytes * d->slots / SLOTS * COPY_PERCENT / 100);
+}
+
+/* Returns a disk that lacks the space for its part of `data_bytes`, or NULL. */
+static const struct disk *lacking_disk(const struct space_check *c, uint64_t data_bytes)
+{
+    for (const struct disk *d = c->disks; d < c->disks + c->n_disks; d++)
+        if (d->is_known && d->free_bytes < needed_bytes(d, data_bytes)) return d;
+    return NULL;
+}
+
+/* Returns the disk of a voter of the shard that has replied, or NULL. */
+static struct disk *holder_of(const struct space_check *c, const struct meta_shard *shard)
+{
+    for (uint32_t i = 0; i < shard->n_voters; i++) {
+        struct disk *d = disk_of(c, shard->voters[i]);
+        if (d != NULL && d->is_known) return d;
+    }
+    return NULL;
+}
+
+/* Returns the size of all data on a set of servers that together hold every source. */
+static uint64_t upper_limit_bytes(const struct server *s, struct space_check *c)
+{
+    const struct meta_shard *shard;
+    uint64_t bytes = 0;
+
+    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, c->source, i)) != NULL; i++) {
+        struct disk *d = holder_of(c, shard);
+        if (d == NULL || d->is_counted) continue;
+        d->is_counted = true;
+        bytes += d->stored_bytes;
+    }
+    return bytes;
+}
+
+/* Returns the size of the moving keys in a complete count. A page does not name its key,
+ * so the pages are divided among the keys by their numbers of elements. */
+static uint64_t moving_bytes(const struct status_space *count)
+{
+    if (count->elements == 0) return count->moving_key_bytes;
+    return count->moving_key_bytes +
+           (uint64_t)((double)count->page_bytes * (double)count->moving_elements /
+                      (double)count->elements);
+}
+
+/* Requests the next step of the count. Returns false if all sources have been counted. A
+ * source without a reachable replica counts as empty. */
+static bool continue_count(struct server *s, struct space_check *c)
+{
+    const struct meta_shard *shard;
+
+    while ((shard = meta_shard_of(&s->meta, c->source, c->n_counted)) != NULL) {
+        struct disk *d = holder_of(c, shard);
+        if (c->count.group != shard->group.v)
+            c->count = (struct status_space){.group = shard->group.v,
+                                             .prefix = c->count.prefix};
+        if (d != NULL && c->count.place != DATA_SIZE_COMPLETE) {
+            ask(s, c, d);
+            return true;
+        }
+        c->counted_bytes += moving_bytes(&c->count);
+        c->n_counted++;
+    }
+    return false;
+}
+
+static unsigned long long megabytes(uint64_t bytes)
+{
+    return (bytes + 999999) / 1000000;
+}
+
+enum space_result space_check_step(struct server *s, struct space_check *c,
+                                   struct reply *reply)
+{
+    for (uint32_t i = 0; i < c->n_disks; i++) {
+        if (c->disks[i].is_asked && s->now.ns < c->deadline.ns) return SPACE_PENDING;
+        c->disks[i].is_asked = false;
+    }
+    if (c->count.group == 0 && lacking_disk(c, upper_limit_bytes(s, c)) == NULL)
+        return SPACE_SUFFICIENT;
+    if (continue_count(s, c)) return SPACE_PENDING;
+
+    const struct disk *d = lacking_disk(c, c->counted_bytes);
+    if (d == NULL) return SPACE_SUFFICIENT;
+    reply_errorf(reply,
+                 "FULL the resharding needs about %llu MB of disk space on server '%s', "
+                 "but only %llu MB are free; nothing was changed",
+                 megabytes(needed_bytes(d, c->counted_bytes)),
+                 meta_server_name(&s->meta, d->server),
+                 (unsigned long long)d->free_bytes / 1000000);
+    return SPACE_LACKING;
+}

@@ -169,6 +169,9 @@ run_model() {
     model=tests/model/txn
     expect "each rule of transactions and locks is needed" /usr/bin/python3 $model/cases.py
     expect "random transactions pass" /usr/bin/python3 $model/search.py "${model_search[@]}"
+    model=tests/model/reshard
+    expect "each rule of resharding is needed" /usr/bin/python3 $model/cases.py
+    expect "all short reshardings pass" /usr/bin/python3 $model/exhaustive.py
     model=tests/model/paxos
     expect "each rule of Paxos keyspaces is needed" /usr/bin/python3 $model/cases.py
     expect "random MODE paxos histories pass" /usr/bin/python3 $model/search.py "${model_search[@]}"
@@ -177,6 +180,7 @@ run_model() {
         /usr/bin/python3 tests/model/multi/exhaustive.py --length 4
     expect "the exhaustive search of transactions passes" \
         /usr/bin/python3 tests/model/txn/exhaustive.py --more 1
+    expect "all longer reshardings pass" /usr/bin/python3 tests/model/reshard/exhaustive.py --long
     expect "the exhaustive search of MODE paxos passes" /usr/bin/python3 $model/exhaustive.py
 }
 

@@ -253,11 +253,6 @@ def test_transactions_and_watches_meet_a_keyspace_that_comes(three):
         assert b("KEYSPACE", "DROP", "seen") == "OK"
 
 
-def test_adopt_is_refused_by_its_name(three):
-    reply = three[0].ask("KEYSPACE", "CREATE", "adopted", "MODE", "raft", "ADOPT")
-    assert reply.code == "BADPOLICY" and "ADOPT" in reply, reply
-
-
 # ---- what a keyspace asks for, and the rules in force ----
 
 def rules(cluster, at, name):

@@ -366,7 +366,7 @@ def test_a_keyspace_made_again_is_empty(at):
     (("CREATE", "x", "MODE", "raft", "SHARDS", "2", "SHARDS", "2"), "BADPOLICY"),
     (("CREATE", "default", "MODE", "raft"), "ERR"),
     (("DROP", "default"), "ERR"),
-    (("ALTER", "default", "SHARDS", "4"), "BADPOLICY"),
+    (("ALTER", "default", "SHARDS", "0"), "BADPOLICY"),
     (("ALTER", "default", "MODE", "multi"), "BADPOLICY"),
     (("ALTER", "nosuch", "READ", "any"), "NOKEYSPACE"),
     (("CREATE", "x"), "ERR"),
@@ -383,7 +383,7 @@ def test_a_keyspace_may_not_hide_keys(three):
         c("MSET", "{hidden:1}", "1", "hidden:2", "2")
         reply = c("KEYSPACE", "CREATE", "hidden", "MODE", "raft")
         assert reply == "KEYSEXIST 2 keys in keyspace 'default' have this name as their prefix; " \
-                        "delete or move them first"
+                        "add ADOPT to move them into the new keyspace, or delete them first"
         assert c("GET", "hidden:2") == b"2"
         c("DEL", "hidden:2", "{hidden:1}")
         assert c("KEYSPACE", "CREATE", "hidden", "MODE", "raft") == "OK"

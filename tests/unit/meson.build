@@ -167,6 +167,7 @@ unit_tests = [
     ['meta/policy', ['meta/policy_test.c']],
     ['meta/record', ['meta/record_test.c']],
     ['meta/regions', ['meta/meta_world.c', 'meta/regions_test.c']],
+    ['meta/reshard', ['meta/meta_world.c', 'meta/reshard_test.c']],
     ['meta/keyspace_state', ['meta/meta_world.c', 'meta/keyspace_state_test.c']],
     ['meta/sites', ['meta/meta_world.c', 'meta/sites_test.c']],
 ]

@@ -130,7 +130,7 @@ static void refusals_name_their_reason(void **state)
         {"KEYSPACE LIST x",
          "-ERR wrong number of arguments for 'keyspace|list' command\r\n"},
         {"KEYSPACE EAT x", "-ERR unknown subcommand 'EAT' of KEYSPACE; use CREATE, "
-                           "ALTER, DROP, LIST or INFO\r\n"},
+                           "ALTER, DROP, CANCEL, LIST or INFO\r\n"},
         {"KEYSPACE CREATE x MODE raft", "-ERR keyspace 'x' already exists\r\n"},
         {"KEYSPACE CREATE default MODE raft",
          "-ERR keyspace 'default' already exists\r\n"},
@@ -140,8 +140,6 @@ static void refusals_name_their_reason(void **state)
          "-BADPOLICY MODE is missing; add MODE raft, primary, multi or paxos\r\n"},
         {"KEYSPACE CREATE y MODE primary ACK 3",
          "-BADPOLICY ACK 3 needs REPLICAS 5, and REPLICAS is 3\r\n"},
-        {"KEYSPACE ALTER x SHARDS 2", "-BADPOLICY SHARDS is set by CREATE and can't be "
-                                      "altered\r\n"},
         {"KEYSPACE ALTER y REPLICAS 1",
          "-NOKEYSPACE there is no keyspace 'y'; see KEYSPACE LIST\r\n"},
         {"KEYSPACE DROP y",

@@ -285,8 +285,6 @@ static void refusals_say_what_to_do(void **state)
 
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++)
         assert_refused(&raft, true, cases[i].line, cases[i].why);
-    assert_refused(&raft, false, "SHARDS 1",
-                   "BADPOLICY SHARDS is set by CREATE and can't be altered");
     assert_refused(&raft, false, "",
                    "BADPOLICY KEYSPACE ALTER requires at least one option");
 }

@@ -1,0 +1,437 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the metadata of a resharding: its commands, steps, lookups and records. */
+#include "unit.h"
+
+#include <stdio.h>
+
+#include "meta_world.h"
+
+#include "base/hash.h"
+#include "meta/record.h"
+#include "meta/reshard.h"
+#include "meta/reshard_change.h"
+
+#define CHANGE(w) (&(struct meta_change){&(w)->effects})
+
+static void found(struct meta_world *w)
+{
+    meta_world_found(w, "");
+    meta_world_join(w, "");
+    meta_world_join(w, "");
+    meta_world_plan(w);
+}
+
+static void assert_accepted(struct meta_world *w, const char *line)
+{
+    const char *reply = meta_world_command(w, line);
+
+    if (reply[0] == '-') fail_msg("%s: %s", line, reply);
+}
+
+/* Checks that the reply contains `text`. The fixture checks that an error has no effects. */
+static void assert_refused(struct meta_world *w, const char *line, const char *text)
+{
+    const char *reply = meta_world_command(w, line);
+
+    if (reply[0] != '-' || strstr(reply, text) == NULL) fail_msg("%s: %s", line, reply);
+}
+
+static void step(struct meta_world *w,
+                 void (*change)(const struct meta *m, struct meta_change *out))
+{
+    change(&w->meta, CHANGE(w));
+    meta_world_commit(w);
+}
+
+static void restart(struct meta_world *w)
+{
+    meta_reshard_restart(&w->meta, NULL, RESHARD_FAILURE_FLUSH, CHANGE(w));
+    meta_world_commit(w);
+}
+
+static void cut_over(struct meta_world *w)
+{
+    meta_world_arrive(w);
+    step(w, meta_reshard_seal);
+    meta_reshard_cut_over(&w->meta, NULL, CHANGE(w));
+    meta_world_commit(w);
+}
+
+static void reshard(struct meta_world *w, const char *name, uint32_t shards)
+{
+    char line[64];
+
+    snprintf(line, sizeof line, "KEYSPACE ALTER %s SHARDS %u", name, shards);
+    assert_accepted(w, line);
+    cut_over(w);
+    step(w, meta_reshard_finish);
+}
+
+static const struct meta_shard *route(const struct meta_world *w, const char *key)
+{
+    return meta_route(&w->meta, 0, bytes_of_str(key));
+}
+
+static const struct meta_keyspace *named(const struct meta_world *w, const char *name)
+{
+    return meta_keyspace_named(&w->meta, bytes_of_str(name));
+}
+
+static bool list_has(struct group_list list, struct group_id group)
+{
+    for (uint32_t i = 0; i < list.n; i++)
+        if (list.at[i].v == group.v) return true;
+    return false;
+}
+
+/* ---- commands ---- */
+
+static void bad_commands_change_nothing(void **state)
+{
+    (void)state;
+    static const char *const cases[][2] = {
+        {"KEYSPACE ALTER default SHARDS 0", "BADPOLICY SHARDS"},
+        {"KEYSPACE ALTER default SHARDS 1025", "BADPOLICY SHARDS"},
+        {"KEYSPACE ALTER multi SHARDS 2", "requires MODE raft or primary"},
+        {"KEYSPACE ALTER paxos SHARDS 2", "requires MODE raft or primary"},
+        {"KEYSPACE CREATE a MODE multi ADOPT", "requires MODE raft or primary"},
+        {"KEYSPACE CREATE a MODE raft DATABASE 3 ADOPT", "can't be used with DATABASE"},
+        {"KEYSPACE CREATE a MODE raft ADOPT ADOPT", "BADPOLICY"},
+        {"KEYSPACE CREATE multi MODE raft ADOPT", "already exists"},
+        {"KEYSPACE ALTER default ADOPT", "BADPOLICY"},
+        {"KEYSPACE CANCEL default", "is not being resharded"},
+        {"KEYSPACE CANCEL a", "NOKEYSPACE"},
+    };
+    struct meta_world w;
+
+    found(&w);
+    assert_accepted(&w, "KEYSPACE CREATE multi MODE multi");
+    assert_accepted(&w, "KEYSPACE CREATE paxos MODE paxos");
+    for (size_t i = 0; i < sizeof cases / sizeof *cases; i++)
+        assert_refused(&w, cases[i][0], cases[i][1]);
+    assert_accepted(&w, "KEYSPACE ALTER default SHARDS 1");
+    meta_world_raise(&w, META_FEATURE_RESHARD - 1);
+    assert_refused(&w, "KEYSPACE ALTER default SHARDS 2", "until all servers run");
+    assert_refused(&w, "KEYSPACE CREATE a MODE raft ADOPT", "until all servers run");
+    assert_int_equal(w.meta.reshard.id, 0);
+    meta_world_free(&w);
+}
+
+static void old_and_new_shards_count_toward_the_limit(void **state)
+{
+    (void)state;
+    struct meta_world w;
+    char line[64];
+
+    meta_world_found(&w, "");
+    for (uint32_t i = 0; i < 15; i++) {
+        snprintf(line, sizeof line, "KEYSPACE CREATE k%u MODE raft SHARDS 1024", i);
+        assert_accepted(&w, line);
+    }
+    assert_refused(&w, "KEYSPACE ALTER k0 SHARDS 1023", "FULL");
+    assert_accepted(&w, "KEYSPACE ALTER k0 SHARDS 1022");
+    assert_refused(&w, "KEYSPACE CREATE more MODE raft", "FULL");
+    meta_world_free(&w);
+}
+
+static void only_other_keyspaces_can_change_meanwhile(void **state)
+{
+    (void)state;
+    struct meta_world w;
+
+    found(&w);
+    assert_accepted(&w, "KEYSPACE CREATE a MODE raft");
+    assert_accepted(&w, "KEYSPACE CREATE b MODE raft");
+    assert_accepted(&w, "KEYSPACE ALTER a SHARDS 2");
+    assert_refused(&w, "KEYSPACE ALTER a SHARDS 3", "TRYAGAIN");
+    assert_refused(&w, "KEYSPACE ALTER a READ any", "TRYAGAIN");
+    assert_refused(&w, "KEYSPACE DROP a", "TRYAGAIN");
+    assert_refused(&w, "KEYSPACE ALTER b SHARDS 2", "TRYAGAIN");
+    assert_refused(&w, "KEYSPACE CREATE c MODE raft ADOPT", "TRYAGAIN");
+    assert_refused(&w, "KEYSPACE CANCEL b", "is not being resharded");
+    assert_accepted(&w, "KEYSPACE ALTER b READ any");
+    assert_accepted(&w, "KEYSPACE DROP b");
+    assert_accepted(&w, "KEYSPACE CREATE c MODE raft");
+    cut_over(&w);
+    assert_refused(&w, "KEYSPACE CANCEL a", "can't be cancelled");
+    assert_refused(&w, "KEYSPACE ALTER a SHARDS 3", "TRYAGAIN");
+    meta_world_free(&w);
+}
+
+static void cancelling_leaves_the_sources_unchanged(void **state)
+{
+    (void)state;
+    struct meta_world w;
+
+    found(&w);
+    const struct meta_shard before = *route(&w, "a:1");
+    assert_accepted(&w, "KEYSPACE CREATE a MODE raft SHARDS 3 ADOPT");
+    step(&w, meta_reshard_seal);
+    assert_accepted(&w, "KEYSPACE CANCEL a");
+    assert_true(w.meta.reshard.cancelled);
+    assert_int_equal(w.meta.n_shards, 2);
+    assert_null(meta_keyspace(&w.meta, w.meta.reshard.keyspace));
+    assert_null(meta_keyspace(&w.meta, w.meta.reshard.staging));
+    assert_int_equal(route(&w, "a:1")->changed, before.changed);
+    assert_int_equal(meta_reshard_round_state(&w.meta, before.group, 1),
+                     RESHARD_ROUND_ABANDONED);
+    assert_accepted(&w, "KEYSPACE CREATE a MODE raft");
+    meta_world_free(&w);
+}
+
+/* ---- steps ---- */
+
+static void keys_and_options_switch_at_the_cutover(void **state)
+{
+    (void)state;
+    struct meta_world w;
+
+    found(&w);
+    assert_accepted(&w, "KEYSPACE CREATE a MODE primary SHARDS 2");
+    const struct group_id source = route(&w, "a:1")->group;
+    assert_accepted(&w, "KEYSPACE ALTER a SHARDS 5 READ any");
+    const struct group_id destination =
+        meta_reshard_destination(&w.meta, BYTES_OF("a:1"))->group;
+    assert_int_equal(route(&w, "a:1")->group.v, source.v);
+    assert_int_equal(named(&w, "a")->policy.shards, 2);
+    assert_int_equal(w.meta.staging.policy.mode, MODE_RAFT);
+    assert_null(named(&w, w.meta.staging.name.at));
+    assert_int_equal(meta_reshard_role(&w.meta, source), RESHARD_ROLE_SOURCE);
+    assert_int_equal(meta_reshard_role(&w.meta, destination), RESHARD_ROLE_DESTINATION);
+
+    cut_over(&w);
+    assert_int_equal(route(&w, "a:1")->group.v, destination.v);
+    assert_false(route(&w, "a:1")->settled); /* The rules of MODE primary return. */
+    assert_int_equal(named(&w, "a")->policy.shards, 5);
+    assert_int_equal(named(&w, "a")->policy.read, READ_ANY);
+    assert_true(meta_reshard_is_staged(&w.meta, meta_shard(&w.meta, source)));
+    assert_int_equal(w.meta.staging.policy.mode, MODE_PRIMARY);
+
+    step(&w, meta_reshard_finish);
+    assert_null(meta_shard(&w.meta, source));
+    assert_int_equal(w.meta.n_shards, 2 + 5);
+    assert_int_equal(meta_reshard_successor(&w.meta, source), named(&w, "a")->id);
+    meta_world_free(&w);
+}
+
+/* Compares the lookups, which use only positions in lists, with the shards' slots. */
+static void assert_overlaps_agree(const struct meta *m)
+{
+    const struct meta_shard *from, *to;
+    struct reshard_origin origin;
+
+    for (uint32_t j = 0; (to = meta_shard_of(m, m->staging.id, j)) != NULL; j++) {
+        assert_true(meta_reshard_origin(m, to->group, &origin));
+        for (uint32_t i = 0; (from = meta_shard_of(m, m->reshard.source, i)) != NULL;
+             i++) {
+            const bool overlap = from->slot_first <= to->slot_last &&
+                                 to->slot_first <= from->slot_last;
+            assert_int_equal(list_has(origin.sources, from->group), overlap);
+            assert_int_equal(
+                group_range_has(meta_reshard_destinations(m, from->group), to->group),
+                overlap);
+        }
+    }
+}
+
+static void sources_and_destinations_are_paired_by_their_slots(void **state)
+{
+    (void)state;
+    static const uint32_t counts[] = {8, 3, 7, 1024, 13, 100, 99, 1};
+    struct meta_world w;
+    char line[64];
+
+    meta_world_found(&w, "");
+    for (size_t i = 0; i < sizeof counts / sizeof *counts; i++) {
+        snprintf(line, sizeof line, "KEYSPACE ALTER default SHARDS %u", counts[i]);
+        assert_accepted(&w, line);
+        assert_overlaps_agree(&w.meta);
+        for (uint32_t k = 0; k < 2000; k++) {
+            snprintf(line, sizeof line, "key%u", k);
+            const struct meta_shard *to = meta_reshard_destination(&w.meta,
+                                                                   bytes_of_str(line));
+            assert_in_range(key_slot(bytes_of_str(line)), to->slot_first, to->slot_last);
+        }
+        cut_over(&w);
+        step(&w, meta_reshard_finish);
+    }
+    meta_world_free(&w);
+}
+
+static void only_an_abandoned_round_lets_a_source_reopen(void **state)
+{
+    (void)state;
+    const struct group_id source = {GROUP_DEFAULT};
+    struct meta_world w;
+
+    found(&w);
+    assert_accepted(&w, "KEYSPACE ALTER default SHARDS 2");
+    assert_int_equal(meta_reshard_round_state(&w.meta, source, 1), RESHARD_ROUND_OPEN);
+    step(&w, meta_reshard_seal);
+    assert_int_equal(meta_reshard_round_state(&w.meta, source, 1), RESHARD_ROUND_OPEN);
+    step(&w, meta_reshard_abandon);
+    assert_int_equal(meta_reshard_round_state(&w.meta, source, 1),
+                     RESHARD_ROUND_ABANDONED);
+    step(&w, meta_reshard_seal);
+    restart(&w);
+    assert_int_equal(meta_reshard_round_state(&w.meta, source, 2),
+                     RESHARD_ROUND_ABANDONED);
+    cut_over(&w);
+    assert_int_equal(meta_reshard_round_state(&w.meta, source, 3),
+                     RESHARD_ROUND_CUT_OVER);
+    step(&w, meta_reshard_finish);
+    reshard(&w, "default", 3);
+    assert_int_equal(meta_reshard_round_state(&w.meta, source, 3),
+                     RESHARD_ROUND_CUT_OVER);
+    meta_world_free(&w);
+}
+
+static void each_attempt_has_new_destinations_until_the_limit(void **state)
+{
+    (void)state;
+    struct meta_world w;
+
+    found(&w);
+    assert_accepted(&w, "KEYSPACE ALTER default SHARDS 2");
+    for (uint32_t attempt = 2; attempt <= RESHARD_ATTEMPTS_MAX; attempt++) {
+        const struct meta_reshard before = w.meta.reshard;
+        restart(&w);
+        assert_int_equal(w.meta.reshard.attempt, attempt);
+        assert_int_equal(w.meta.reshard.id, before.id);
+        assert_true(w.meta.reshard.staging > before.staging);
+        assert_null(meta_shard(&w.meta, before.destinations.first));
+        assert_int_equal(w.meta.n_shards, 4);
+    }
+    restart(&w);
+    assert_true(w.meta.reshard.cancelled);
+    assert_int_equal(w.meta.reshard.failure, RESHARD_FAILURE_FLUSH);
+    assert_int_equal(w.meta.n_shards, 2);
+    meta_world_free(&w);
+}
+
+static void an_adopted_prefix_stays_away_until_the_cleanup_ends(void **state)
+{
+    (void)state;
+    struct meta_world w;
+
+    found(&w);
+    assert_accepted(&w, "KEYSPACE CREATE a ADOPT MODE raft SHARDS 2");
+    assert_non_null(meta_reshard_destination(&w.meta, BYTES_OF("{a:1}")));
+    assert_null(meta_reshard_destination(&w.meta, BYTES_OF("ab:1")));
+    assert_int_equal(route(&w, "a:1")->group.v, GROUP_DEFAULT);
+    assert_refused(&w, "KEYSPACE CREATE a MODE raft", "TRYAGAIN");
+    assert_refused(&w, "KEYSPACE ALTER default READ any", "TRYAGAIN");
+    cut_over(&w);
+    assert_int_equal(route(&w, "a:1")->keyspace, named(&w, "a")->id);
+    assert_int_equal(route(&w, "b:1")->group.v, GROUP_DEFAULT);
+    assert_accepted(&w, "KEYSPACE DROP a");
+    assert_int_equal(named(&w, "a")->state, KEYSPACE_DROPPING);
+    step(&w, meta_reshard_finish);
+    assert_int_equal(meta_world_settle(&w), 1);
+    assert_int_equal(route(&w, "a:1")->group.v, GROUP_DEFAULT);
+    meta_world_free(&w);
+}
+
+static uint32_t next_epoch(void *ctx, const struct meta_shard *shard)
+{
+    (void)ctx;
+    return shard->epoch + 1;
+}
+
+static void recovery_cancels_and_ends_rounds_that_it_cannot_know(void **state)
+{
+    (void)state;
+    struct meta_world w;
+
+    found(&w);
+    assert_accepted(&w, "KEYSPACE ALTER default SHARDS 4");
+    step(&w, meta_reshard_seal);
+    meta_recover(&w.meta, (struct server_id){2}, (struct cluster_id){99}, next_epoch,
+                 NULL, CHANGE(&w));
+    meta_world_commit(&w);
+    assert_true(w.meta.reshard.cancelled);
+    assert_int_equal(w.meta.reshard.failure, RESHARD_FAILURE_RECOVER);
+    assert_int_equal(w.meta.n_shards, 2);
+    assert_int_equal(
+        meta_reshard_round_state(&w.meta, (struct group_id){GROUP_DEFAULT}, 2),
+        RESHARD_ROUND_ABANDONED);
+    meta_world_free(&w);
+}
+
+static void the_history_is_limited_but_keeps_the_origin_of_every_shard(void **state)
+{
+    (void)state;
+    struct reshard_origin origin;
+    struct meta_world w;
+
+    meta_world_found(&w, "");
+    assert_accepted(&w, "KEYSPACE CREATE a MODE raft");
+    reshard(&w, "a", 2);
+    for (uint32_t i = 0; i < 2 * RESHARD_HISTORY_MAX; i++)
+        reshard(&w, "default", 2 - i % 2);
+    assert_in_range(w.meta.n_cutovers, RESHARD_HISTORY_MAX, RESHARD_HISTORY_MAX + 3);
+    assert_true(meta_reshard_origin(&w.meta, route(&w, "a:1")->group, &origin));
+    assert_int_equal(origin.round, 1);
+    assert_int_equal(meta_reshard_successor(&w.meta, (struct group_id){GROUP_DEFAULT}),
+                     0);
+    meta_world_free(&w);
+}
+
+/* ---- records ---- */
+
+/* Applies each record of resharding in the log with every shorter length, and with each
+ * byte changed. A truncated record must be refused, and no record may crash or leak. */
+static void malformed_records_are_refused(void **state)
+{
+    (void)state;
+    struct meta_world w;
+    struct record_key key;
+    struct effect e;
+    struct meta m;
+    uint8_t changed[512];
+    uint32_t n = 0;
+
+    found(&w);
+    reshard(&w, "default", 3);
+    meta_init(&m, &w.mem, META_FEATURE);
+    struct cursor in = cursor_of(buf_bytes(&w.log));
+    while (effect_decode(&in, &e) == EFFECT_OK) {
+        const struct bytes value = e.value;
+        assert_true(record_key_decode(e.key, &key));
+        if (key.kind != RECORD_RESHARD && key.kind != RECORD_CUTOVER) continue;
+        assert_true(meta_apply(&m, &e));
+        assert_true(value.len <= sizeof changed);
+        for (size_t i = 0; i < value.len; i++) {
+            e.value = (struct bytes){value.at, i};
+            /* The record "r" may end after its version and its round. */
+            assert_int_equal(meta_apply(&m, &e), key.kind == RECORD_RESHARD && i == 9);
+            memcpy(changed, value.at, value.len);
+            changed[i] ^= 0x81;
+            e.value = (struct bytes){changed, value.len};
+            if (meta_apply(&m, &e)) assert_in_range(m.reshard.phase, 0, RESHARD_CLEANING);
+        }
+        n++;
+    }
+    assert_int_equal(n, 5);
+    meta_free(&m);
+    meta_world_free(&w);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(bad_commands_change_nothing),
+        cmocka_unit_test(old_and_new_shards_count_toward_the_limit),
+        cmocka_unit_test(only_other_keyspaces_can_change_meanwhile),
+        cmocka_unit_test(cancelling_leaves_the_sources_unchanged),
+        cmocka_unit_test(keys_and_options_switch_at_the_cutover),
+        cmocka_unit_test(sources_and_destinations_are_paired_by_their_slots),
+        cmocka_unit_test(only_an_abandoned_round_lets_a_source_reopen),
+        cmocka_unit_test(each_attempt_has_new_destinations_until_the_limit),
+        cmocka_unit_test(an_adopted_prefix_stays_away_until_the_cleanup_ends),
+        cmocka_unit_test(recovery_cancels_and_ends_rounds_that_it_cannot_know),
+        cmocka_unit_test(the_history_is_limited_but_keeps_the_origin_of_every_shard),
+        cmocka_unit_test(malformed_records_are_refused),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

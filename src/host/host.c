@@ -65,7 +65,8 @@ static int fail(const struct host *h, int code, const char *text)
  * lowers the number of clients instead. */
 static void raise_descriptors(struct host *h)
 {
-    const uint64_t needed = h->config->clients_max + FDS_RESERVED;
+    const uint64_t reserved = loop_fds_reserved(h->config);
+    const uint64_t needed = h->config->clients_max + reserved;
     const uint64_t wanted = needed + FDS_PEERS;
     struct rlimit limit;
 
@@ -76,8 +77,7 @@ static void raise_descriptors(struct host *h)
     if (setrlimit(RLIMIT_NOFILE, &limit) != 0) limit.rlim_cur = before;
     if (limit.rlim_cur >= needed) return;
 
-    const uint64_t room = limit.rlim_cur > FDS_RESERVED ? limit.rlim_cur - FDS_RESERVED
-                                                        : 0;
+    const uint64_t room = limit.rlim_cur > reserved ? limit.rlim_cur - reserved : 0;
     h->clients_max = room < CLIENTS_MIN ? CLIENTS_MIN : (uint32_t)room;
     log_linef(
         &h->log, LOG_WARNING,
@@ -205,6 +205,7 @@ static bool config_get(void *ctx, const char *name, char *out, size_t out_bytes)
     if (at == NULL)
         return reload_text(loop_reload(h->loop), name, out, out_bytes) ||
                (h->audit != NULL && audit_file_text(h->audit, name, out, out_bytes)) ||
+               loop_thread_text(h->loop, name, out, out_bytes) ||
                loop_tls_text(h->loop, name, out, out_bytes) ||
                tls_credentials_text(h->tls, name, out, out_bytes) ||
                process_text(h, name, out, out_bytes) ||

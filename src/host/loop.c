@@ -18,7 +18,6 @@
 #include "host/loop_state.h"
 #include "host/os/allocation.h"
 #include "host/os/clock.h"
-#include "host/os/memory.h"
 
 enum {
     SECOND_SIGNAL_MS = 2000,
@@ -33,6 +32,30 @@ enum {
 struct instant loop_now(const struct loop *loop)
 {
     return (struct instant){clock_monotonic_ns() - loop->start_ns};
+}
+
+uint32_t loop_fds_reserved(const struct config *config)
+{
+    return FDS_RESERVED + FDS_PER_IO_THREAD * ((uint32_t)config->io_threads - 1);
+}
+
+bool loop_thread_text(const struct loop *loop, const char *name, char *out,
+                      size_t out_bytes)
+{
+    static const char prefix[] = "io_thread_", cpu_prefix[] = "io_thread_cpu_";
+    const bool is_cpu = strncmp(name, cpu_prefix, strlen(cpu_prefix)) == 0;
+    struct io_thread_usage usage = {loop->net.n_clients, CLOCK_THREAD_CPUTIME_ID};
+    struct timespec cpu;
+
+    if (strncmp(name, prefix, strlen(prefix)) != 0) return false;
+    const size_t number = strtoul(name + strlen(is_cpu ? cpu_prefix : prefix), NULL, 10);
+    if (number > 0 && (loop->io == NULL || !io_proxy_usage(loop->io, number - 1, &usage)))
+        return false;
+    if (clock_gettime(usage.cpu_clock, &cpu) != 0) return false;
+    const int len =
+        is_cpu ? 0 : snprintf(out, out_bytes, "clients=%u,cpu_seconds=", usage.n_clients);
+    return snprintf(out + len, out_bytes - (size_t)len, "%lld.%06ld",
+                    (long long)cpu.tv_sec, cpu.tv_nsec / 1000) > 0;
 }
 
 /* ---- iterations ---- */
@@ -132,12 +155,6 @@ static void log_stall(struct loop *loop, uint64_t now_ns, bool flush)
               (unsigned long long)(stall.step_ns / MS_NS), others);
 }
 
-static void close_handle(uv_handle_t *handle, void *ctx)
-{
-    (void)ctx;
-    if (!uv_is_closing(handle)) uv_close(handle, NULL);
-}
-
 /* Starts the shutdown. Connections get a moment to write their last replies, and the loop
  * stops when the last connection has closed. */
 static void begin_exit(struct loop *loop, const struct server_action *a)
@@ -145,21 +162,22 @@ static void begin_exit(struct loop *loop, const struct server_action *a)
     uint64_t at = 0, id;
     void *value;
 
-    loop->exiting = true;
+    loop->exiting = loop->net.is_stopped = true;
     loop->exit_code = a->code;
     if (a->code != SERVER_AGAIN) notify_stopping(&loop->systemd);
     log_stall(loop, loop_now(loop).ns, true);
     if (a->text != NULL && a->text[0] != 0)
         log_line(loop->log, a->code == 0 ? LOG_INFO : LOG_ERROR, a->text);
-    /* Closing a connection removes it from loop->conns, which invalidates the scan
+    /* Closing a connection removes it from loop->net.conns, which invalidates the scan
      * position. So the scan restarts after each close. */
-    while (hmap_next(&loop->conns, &at, &id, &value)) {
+    while (hmap_next(&loop->net.conns, &at, &id, &value)) {
         struct host_conn *c = value;
         if (c->state != CONN_LINGERING) {
             conn_give_up(c);
             at = 0;
         }
     }
+    if (loop->io != NULL) io_proxy_close_all(loop->io);
     listeners_close(&loop->for_clients);
     listeners_close(&loop->for_peers);
     http_listener_close(loop);
@@ -167,7 +185,6 @@ static void begin_exit(struct loop *loop, const struct server_action *a)
     loop->soon = false;
     uv_timer_stop(&loop->wake);
     uv_timer_stop(&loop->rollback_again);
-    loop->ended = loop->conns.count == 0;
 }
 
 static void listen_for_clients(struct loop *loop, const char *waiting)
@@ -175,7 +192,7 @@ static void listen_for_clients(struct loop *loop, const char *waiting)
     char text[LOOP_ERROR_MAX];
 
     admin_socket_open(loop);
-    if (!listeners_open(&loop->for_clients, conn_on_client, text))
+    if (!listeners_open(&loop->for_clients, accept_client, text))
         begin_exit(loop, &(struct server_action){.code = 1, .text = text});
     else if (waiting != NULL)
         log_linef(loop->log, LOG_INFO, "listening on %s while %s", text, waiting);
@@ -232,21 +249,27 @@ uint32_t loop_rollback_files(const struct loop *loop)
 
 static void perform(struct loop *loop, const struct server_action *a)
 {
-    struct host_conn *c = hmap_find(&loop->conns, a->conn.v);
+    struct host_conn *c = hmap_find(&loop->net.conns, a->conn.v);
 
     switch (a->kind) {
-    /* conns_send() has already performed this iteration's sends. */
+    /* send_all() has already performed this iteration's sends. */
     case SERVER_SEND: break;
     case SERVER_CLOSE:
-        if (c != NULL) conn_give_up(c);
+        if (c != NULL)
+            conn_give_up(c);
+        else if (loop->io != NULL)
+            io_proxy_close(loop->io, a->conn);
         break;
     case SERVER_PAUSE:
-        if (c != NULL) conn_read(c, false);
-        break;
     case SERVER_RESUME:
-        if (c != NULL) conn_read(c, true);
+        if (c != NULL)
+            conn_read(c, a->kind == SERVER_RESUME);
+        else if (loop->io != NULL)
+            io_proxy_pause(loop->io, a->conn, a->kind == SERVER_PAUSE);
         break;
-    case SERVER_DIAL: dial_begin(conn_new(loop, a->conn, CONN_PEER), a->text); break;
+    case SERVER_DIAL:
+        dial_begin(conn_new(&loop->net, a->conn, CONN_PEER), a->text);
+        break;
     /* submit_wal_ops() has already submitted this iteration's WAL operations. */
     case SERVER_WAL: break;
     case SERVER_JOB: job_thread_push(loop->jobs, a->job); break;
@@ -261,6 +284,24 @@ static void perform(struct loop *loop, const struct server_action *a)
         if (c != NULL && c->state == CONN_OPEN) busy_thread_add(loop->busy, c, a->bytes);
         break;
     }
+}
+
+/* Performs all SERVER_SEND actions of an iteration. Each connection has at most one,
+ * because the core waits for server_sent() before the next send. */
+static void send_all(struct loop *loop, const struct server_actions *actions)
+{
+    for (uint32_t i = 0; i < actions->n; i++) {
+        const struct server_action *a = &actions->at[i];
+        if (a->kind != SERVER_SEND) continue;
+        struct host_conn *c = hmap_find(&loop->net.conns, a->conn.v);
+
+        if (c != NULL)
+            conn_send(c, a->bytes);
+        else if (loop->io == NULL || !io_proxy_send(loop->io, a->conn, a->bytes))
+            continue;
+        loop->more = loop->more || a->more;
+    }
+    net_flush(&loop->net);
 }
 
 static struct wal_thread *log_thread(struct loop *loop, const struct wal_op *op)
@@ -310,19 +351,19 @@ static void report_results(struct loop *loop)
     bool soon = loop->more;
 
     if (loop->writes) take_wal_done(loop, loop->wal);
-    for (size_t i = 0; i < loop->n_sent && !loop->exiting; i++) {
-        const struct sent *sent = &loop->sent[i];
-        struct host_conn *c = hmap_find(&loop->conns, sent->conn.v);
+    for (size_t i = 0; i < loop->net.n_sent && !loop->exiting; i++) {
+        const struct sent *sent = &loop->net.sent[i];
+        struct host_conn *c = hmap_find(&loop->net.conns, sent->conn.v);
         if (c == NULL || c->state != CONN_OPEN) continue;
         c->unsent.len = 0;
         trace_put(&loop->trace, "sent", sent->conn.v, sent->taken);
         soon = server_sent(loop->server, sent->conn, sent->taken) || soon;
     }
+    loop->net.n_sent = 0;
+    if (loop->io != NULL) soon = io_proxy_report_sent(loop->io) || soon;
     loop->more = false;
     if (soon) (void)loop_event(loop, "more", 0, 0);
-    for (size_t i = 0; i < loop->n_failed; i++)
-        conn_lost(loop->failed[i], uv_strerror(loop->failed[i]->error));
-    loop->n_sent = loop->n_failed = 0;
+    net_report_failures(&loop->net);
 }
 
 /* Reports the duration of this iteration to the core, and logs a slow iteration so that
@@ -357,11 +398,14 @@ static void end_iteration(struct loop *loop)
     submit_wal_ops(loop, &actions);
     stopwatch_step(&loop->watch, "sending", clock_coarse_ns());
     busy_thread_reclaim(loop->busy);
-    conns_send(loop, &actions);
+    send_all(loop, &actions);
     busy_thread_lend(loop->busy);
     stopwatch_step(&loop->watch, "actions", clock_coarse_ns());
     for (uint32_t i = 0; i < actions.n && !loop->exiting; i++)
         perform(loop, &actions.at[i]);
+    /* A worker must get a connection's last send and its close together, so that the worker
+     * copies the bytes that the socket does not accept. */
+    if (loop->io != NULL) io_proxy_publish(loop->io);
     if (loop->writes) {
         wal_thread_perform(loop->wal);
         stopwatch_step(&loop->watch, "writing the log", clock_coarse_ns());
@@ -457,8 +501,9 @@ static bool take_ready(struct loop *loop)
     uint32_t n_conns = 0;
 
     uv_update_time(&loop->uv);
-    const bool has_work = loop->soon || loop->tls.is_due;
-    const int n = epoll_wait(loop->ready_fd, ready, (int)loop->events_max,
+    const bool has_work = loop->soon || loop->net.tls.is_due ||
+                          (loop->io != NULL && !io_proxy_may_sleep(loop->io));
+    const int n = epoll_wait(loop->ready_fd, ready, (int)loop->net.events_max,
                              has_work ? 0 : uv_backend_timeout(&loop->uv));
     for (int i = 0; i < n; i++) {
         void *what = ready[i].data.ptr;
@@ -468,11 +513,12 @@ static bool take_ready(struct loop *loop)
             done = true;
         else if (what == &loop->fine_fd)
             fine = true;
-        else
+        else if (what != &loop->io_fd)
             conns[n_conns++] = what;
     }
-    if (n_conns > 0) loop->tls.had_input = true;
-    conns_receive(loop, conns, n_conns);
+    if (n_conns > 0) loop->net.tls.had_input = true;
+    net_receive(&loop->net, conns, n_conns);
+    if (loop->io != NULL) io_proxy_receive(loop->io);
     if (done) take_done(loop);
     if (fine) take_fine(loop);
     return uv;
@@ -496,7 +542,8 @@ static void one_round(struct loop *loop)
         /* The event loop has just written to the WAL itself. Replies may be waiting for
          * that write, so end another iteration now to send them. */
         end_iteration(loop);
-    if (loop->tls.is_due) tls_handshakes_run(loop);
+    if (loop->net.tls.is_due) tls_handshakes_run(&loop->net);
+    if (loop->io != NULL) io_proxy_publish(loop->io);
 }
 
 /* ---- setup and teardown ---- */
@@ -506,12 +553,11 @@ static void init_handles(struct loop *loop)
     uv_loop_t *uv = &loop->uv;
 
     check(uv_timer_init(uv, &loop->wake) == 0);
-    check(uv_timer_init(uv, &loop->sweep) == 0);
     check(uv_timer_init(uv, &loop->rollback_again) == 0);
     check(uv_signal_init(uv, &loop->terminate) == 0);
     check(uv_signal_init(uv, &loop->interrupt) == 0);
     check(uv_signal_init(uv, &loop->hangup) == 0);
-    loop->wake.data = loop->sweep.data = loop->rollback_again.data = loop;
+    loop->wake.data = loop->rollback_again.data = loop;
     loop->terminate.data = loop->interrupt.data = loop->hangup.data = loop;
 }
 
@@ -558,6 +604,50 @@ static int open_descriptors(struct loop *loop)
     return wait_for(loop, uv_backend_fd(&loop->uv), &loop->uv) ? 0 : errno;
 }
 
+/* Starts the threads of --io-threads. Returns false with errno set on failure. */
+static bool start_io_threads(struct loop *loop, const struct loop_config *config)
+{
+    /* The event is edge-triggered, which saves the system call that resets an eventfd. */
+    struct epoll_event want = {.events = EPOLLIN | EPOLLET, .data.ptr = &loop->io_fd};
+
+    if (config->settings->io_threads == 1) return true;
+    loop->io_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
+    if (loop->io_fd < 0 ||
+        epoll_ctl(loop->ready_fd, EPOLL_CTL_ADD, loop->io_fd, &want) != 0)
+        return false;
+    loop->io = io_proxy_new(loop, config->settings, config->tls, loop->io_fd,
+                            IO_MUTANT_NONE);
+    return loop->io != NULL && io_proxy_start(loop->io);
+}
+
+/* Starts all threads. On failure, returns false and writes an error message to `why`. */
+static bool start_threads(struct loop *loop, const struct loop_config *config,
+                          char why[LOOP_ERROR_MAX])
+{
+    loop->wal = wal_thread_start(config->wal_dir, false, notify, loop);
+    if (loop->wal != NULL)
+        loop->syncer = wal_thread_start(config->wal_dir, true, notify, loop);
+    if (loop->syncer != NULL)
+        loop->maker = wal_thread_start(config->wal_dir, true, notify, loop);
+    if (loop->maker != NULL) loop->jobs = job_thread_start(config->engine, notify, loop);
+    if (loop->jobs != NULL) loop->busy = busy_thread_start();
+    if (loop->busy == NULL) {
+        snprintf(why, LOOP_ERROR_MAX,
+                 "cannot start a thread: %s; raise the limit of processes (ulimit -u) or "
+                 "of the address space (ulimit -v)",
+                 strerror(errno));
+        return false;
+    }
+    loop->net.busy = loop->busy;
+    if (start_io_threads(loop, config)) return true;
+    snprintf(why, LOOP_ERROR_MAX,
+             "cannot start an I/O thread: %s; lower --io-threads, or raise the limit of "
+             "open files (ulimit -n), of processes (ulimit -u) or of the address space "
+             "(ulimit -v)",
+             strerror(errno));
+    return false;
+}
+
 /* Opens the peer port and the HTTP port. The client port is only bound, until the core
  * issues SERVER_READY. */
 static bool open_ports(struct loop *loop, const struct config *c,
@@ -565,7 +655,7 @@ static bool open_ports(struct loop *loop, const struct config *c,
 {
     return listeners_bind(&loop->for_clients, loop, &c->client, "--client", why) &&
            listeners_bind(&loop->for_peers, loop, &c->peer, "--peer", why) &&
-           listeners_open(&loop->for_peers, conn_on_peer, why) &&
+           listeners_open(&loop->for_peers, accept_peer, why) &&
            http_listener_open(loop, c, why);
 }
 
@@ -590,34 +680,29 @@ struct loop *loop_new(const struct loop_config *config, char why[LOOP_ERROR_MAX]
     loop->rollback_dir = config->rollback_dir;
     loop->rollback_files = rollback_count(config->rollback_dir);
     loop->start_ns = clock_monotonic_ns();
-    loop->mem = memory_new(0);
-    loop->conns = hmap_new(&loop->mem);
+    loop->fds_reserved = loop_fds_reserved(config->settings);
+    loop->io_fd = -1;
     loop->next_id = 1;
     loop->audit = config->audit;
     loop->reload = reload_new(config->settings, config->log, notify, loop);
     signal(SIGPIPE, SIG_IGN);
     init_handles(loop);
-    conns_open(loop);
-    tls_handshakes_init(loop, config);
-
-    if (!open_ports(loop, config->settings, why)) {
-        loop_free(loop);
-        return NULL;
-    }
-    loop->wal = wal_thread_start(config->wal_dir, false, notify, loop);
-    if (loop->wal != NULL)
-        loop->syncer = wal_thread_start(config->wal_dir, true, notify, loop);
-    if (loop->syncer != NULL)
-        loop->maker = wal_thread_start(config->wal_dir, true, notify, loop);
-    if (loop->maker != NULL) loop->jobs = job_thread_start(config->engine, notify, loop);
-    if (loop->jobs != NULL) loop->busy = busy_thread_start();
-    if (loop->busy != NULL) return loop;
-    snprintf(why, LOOP_ERROR_MAX,
-             "cannot start a thread: %s; raise the limit of processes (ulimit -u) or of "
-             "the address space (ulimit -v)",
-             strerror(errno));
+    net_init(&loop->net, &core_events, &loop->uv, loop->ready_fd);
+    tls_handshakes_init(&loop->net, config->settings, config->tls);
+    if (!socket_batch_uses_io_uring(loop->net.batch))
+        log_line(loop->log, LOG_INFO,
+                 "io_uring is not available: using one system call for each socket read "
+                 "and write");
+    if (open_ports(loop, config->settings, why) && start_threads(loop, config, why))
+        return loop;
     loop_free(loop);
     return NULL;
+}
+
+static bool has_sockets(const struct loop *loop)
+{
+    return loop->net.conns.count > 0 ||
+           (loop->io != NULL && io_proxy_sockets(loop->io) > 0);
 }
 
 int loop_run(struct loop *loop, struct server *server)
@@ -628,11 +713,10 @@ int loop_run(struct loop *loop, struct server *server)
     check(uv_signal_start(&loop->terminate, on_stop_signal, SIGTERM) == 0);
     check(uv_signal_start(&loop->interrupt, on_stop_signal, SIGINT) == 0);
     check(uv_signal_start(&loop->hangup, on_hangup, SIGHUP) == 0);
-    loop->events_max = SOCKET_BATCH_MAX;
     /* Run the first iteration without waiting for an event, to perform the actions that
      * server_new() queued. */
     loop->soon = true;
-    while (!loop->ended)
+    while (!loop->exiting || has_sockets(loop))
         one_round(loop);
     fatal_lend_trace(NULL);
     return loop->exit_code;
@@ -640,35 +724,22 @@ int loop_run(struct loop *loop, struct server *server)
 
 void loop_free(struct loop *loop)
 {
-    uint64_t at = 0, id;
-    void *value;
-
-    loop->exiting = true;
+    loop->exiting = loop->net.is_stopped = true;
+    if (loop->io != NULL) io_proxy_free(loop->io);
     if (loop->wal != NULL) wal_thread_stop(loop->wal);
     if (loop->syncer != NULL) wal_thread_stop(loop->syncer);
     if (loop->maker != NULL) wal_thread_stop(loop->maker);
     if (loop->jobs != NULL) job_thread_stop(loop->jobs);
     reload_free(loop->reload);
-    while (hmap_next(&loop->conns, &at, &id, &value)) {
-        conn_close(value);
-        at = 0;
-    }
+    net_close_all(&loop->net);
     if (loop->busy != NULL) busy_thread_stop(loop->busy);
     http_listener_close(loop);
-    uv_walk(&loop->uv, close_handle, NULL);
-    while (uv_run(&loop->uv, UV_RUN_DEFAULT) != 0)
-        /* Repeat until all handles are closed, because a pending uv_stop() can make
-         * uv_run() return early. */
-        continue;
-    check(uv_loop_close(&loop->uv) == 0);
+    net_free(&loop->net);
+    if (loop->io_fd >= 0) close(loop->io_fd);
     close(loop->fine_fd);
     close(loop->done_fd);
     close(loop->ready_fd);
-    conns_free(loop);
-    hmap_free(&loop->conns);
     for (struct kv_job *j; (j = rollback_take(&loop->rollback_late)) != NULL;)
         rollback_free(j);
-    free(loop->failed);
-    free(loop->sent);
     free(loop);
 }

@@ -2,6 +2,7 @@
 /* The event loop drives one server core with sockets, timers, signals and threads.
  *
  *      epoll ──► data from connections ──┐
+ *        ├─────► data from I/O threads ──┤
  *        ├─────► results from threads ───┼──► core ──► end of iteration ──► actions
  *        └─────► libuv: everything else ─┘
  *
@@ -18,7 +19,10 @@
  * copies at most SEND_COPY_MAX bytes of the rest, and the core keeps the remainder.
  *
  * The core sees only plain text. The loop runs TLS handshakes between iterations
- * (net/tls_handshakes.c), and encrypts and decrypts the data (net/tls_conn.c). */
+ * (net/tls_handshakes.c), and encrypts and decrypts the data (net/tls_conn.c).
+ *
+ * With --io-threads, other threads do this socket and TLS work for the connections of the
+ * client port (io/proxy.h). */
 #pragma once
 
 #include "host/config/config.h"
@@ -39,6 +43,7 @@ enum {
     FDS_ADMIN = 16,
     /* How many more of them may be used for clients in the TLS handshake. */
     FDS_HANDSHAKES = 32,
+    FDS_PER_IO_THREAD = 10, /* Reserved in addition to FDS_RESERVED. */
     SEND_COPY_MAX = 256 << 10,
     /* The same limit for a client. It is small because clients are many, and the core
      * cannot count or share the copies. With TLS, the limit is one record. */
@@ -65,6 +70,8 @@ struct loop_config {
 
 struct loop;
 
+/* Returns the number of descriptors that ordinary clients may not use. */
+uint32_t loop_fds_reserved(const struct config *config);
 /* Creates a loop, binds the ports and starts the threads. On failure, returns NULL and
  * writes an error message to `why`. */
 struct loop *loop_new(const struct loop_config *config, char why[LOOP_ERROR_MAX]);
@@ -81,6 +88,10 @@ struct reload *loop_reload(const struct loop *loop);
  * unknown, or if the server has no certificate. */
 bool loop_tls_text(const struct loop *loop, const char *name, char *out,
                    size_t out_bytes);
+/* Writes the value "io_thread_N", which is a line of INFO, or "io_thread_cpu_N", which is
+ * in seconds. Thread 0 is the event loop. Returns false if there is no such value. */
+bool loop_thread_text(const struct loop *loop, const char *name, char *out,
+                      size_t out_bytes);
 /* Returns the HTTP address for other machines: "host:port", "https://host:port" with TLS,
  * or "" without HTTP. */
 const char *loop_advertised_http(const struct loop *loop);

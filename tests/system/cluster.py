@@ -21,6 +21,8 @@ from wire import Conn, Error, table, text
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 SENNIT = os.path.abspath(os.environ.get("SENNIT", os.path.join(ROOT, "build", "sennit")))
+# All servers inherit this variable, so SENNIT_IO_THREADS=4 runs any test with four threads.
+IO_THREADS = int(os.environ.get("SENNIT_IO_THREADS", "1"))
 
 # Answers that say that nothing was applied and the same may be sent again.
 RETRYABLE = ("NOLEADER", "NOQUORUM", "STALE", "TXNABORT", "LOADING", "TRYAGAIN")

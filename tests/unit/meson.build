@@ -211,6 +211,10 @@ config_parser = ['config/config.c', 'config/config_hint.c', 'config/config_parse
 host_unit_tests = [
     ['cli/client', ['cli/client_test.c'],
         ['../cli/transport.c', '../cli/client.c', 'tls/certificate.c'] + config_parser, [libssl, libcrypto]],
+    ['host/io/proxy', ['host/io/proxy_test.c'],
+        ['io/proxy.c', 'io/queue.c', 'io/worker.c', 'net/busy_thread.c', 'net/conn.c', 'net/dial.c', 'net/socket_batch.c',
+         'net/tls_conn.c', 'net/tls_handshakes.c', 'net/uring_probe.c', 'os/memory.c', 'os/priority.c', 'tls/errors.c',
+         'tls/session.c'] + config_parser, [libssl, libcrypto, liburing, libuv, threads]],
     ['host/net/socket_batch', ['host/net/socket_batch_test.c'], ['net/socket_batch.c', 'net/uring_probe.c'], [liburing]],
     ['host/config/config', ['host/config/config_test.c'], config_parser, []],
     ['host/config/config_edit', ['host/config/config_edit_test.c'], config_parser + ['config/config_edit.c'], []],

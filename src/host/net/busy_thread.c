@@ -11,7 +11,7 @@
 #include <sys/socket.h>
 #include <time.h>
 
-#include "host/loop_state.h"
+#include "host/net/net.h"
 #include "host/os/allocation.h"
 
 enum { NOTICE_BYTES_MAX = 64 };

@@ -4,7 +4,7 @@
  * unreachable address does not use up the time for the others. */
 #include <string.h>
 
-#include "host/loop_state.h"
+#include "host/net/net.h"
 #include "host/os/allocation.h"
 
 void dial_end(struct host_conn *c)
@@ -107,8 +107,8 @@ void dial_begin(struct host_conn *c, const char *address)
         return;
     }
     snprintf(port, sizeof port, "%u", (unsigned)to.port);
-    const int error = uv_getaddrinfo(&c->loop->uv, &c->resolve, on_resolved, to.host,
-                                     port, &hints);
+    const int error = uv_getaddrinfo(c->net->uv, &c->resolve, on_resolved, to.host, port,
+                                     &hints);
     c->resolving = error == 0;
     if (error != 0) conn_fail_later(c, error);
 }

@@ -23,7 +23,7 @@ static void on_connection(uv_stream_t *listener, int status)
     struct loop *loop = listener->data;
     struct http_listener *h = &loop->http;
     /* Unfinished TLS handshakes have a limit of their own. */
-    const uint32_t n_open = loop->n_http - loop->tls.roles[TLS_ACCEPT_HTTP].n;
+    const uint32_t n_open = loop->net.n_http - loop->net.tls.roles[TLS_ACCEPT_HTTP].n;
 
     if (!uv_is_active((uv_handle_t *)&h->batch_timer))
         uv_timer_start(&h->batch_timer, on_batch_end, BATCH_MS, 0);

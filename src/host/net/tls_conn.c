@@ -2,7 +2,7 @@
 /* Decrypts and encrypts the data of open TLS connections. The functions are declared in
  * tls_state.h.
  *
- * Input. All complete records of a read are decrypted into the core's buffer at once. So
+ * Input. All complete records of a read are decrypted into the owner's buffer at once. So
  * no plain text waits in the host while reading is paused, and a socket that is not
  * readable has nothing to deliver.
  *
@@ -12,7 +12,7 @@
  * connections are sent as one batch. */
 #include <errno.h>
 
-#include "host/loop_state.h"
+#include "host/net/net.h"
 
 enum {
     /* A batch is sent at this size, so that its ciphertext is still in the CPU cache. */
@@ -20,30 +20,17 @@ enum {
     /* Maximum output of one connection in one event loop iteration. Without this limit, a
      * client that reads as fast as the server encrypts would hold the loop. */
     ITERATION_SEND_BYTES = 1 << 20,
-    USER_NAME_BYTES = 1024,
 };
 
-void tls_conn_opened(struct host_conn *c)
+struct bytes tls_conn_user(const struct host_conn *c, uint8_t buffer[TLS_USER_NAME_BYTES])
 {
-    const struct loop *loop = c->loop;
+    size_t len = 0;
 
-    if (c->kind == CONN_PEER) {
-        uint8_t binding[TLS_BINDING_BYTES];
-
-        check(tls_session_channel_binding(c->tls, binding));
-        server_peer_tls(loop->server, c->id, (struct bytes){binding, sizeof binding});
-    } else if (c->kind == CONN_CLIENT) {
-        uint8_t user[USER_NAME_BYTES];
-        size_t len = 0;
-
-        if (loop->tls.user_field == TLS_USER_CN)
-            len = tls_session_common_name(c->tls, user, sizeof user);
-        else if (loop->tls.user_field == TLS_USER_URI)
-            len = tls_session_uri(c->tls, user, sizeof user);
-        server_client_tls(loop->server, c->id, (struct bytes){user, len});
-    } else if (c->kind == CONN_HTTP && tls_session_lacks_certificate(c->tls)) {
-        server_http_lacks_certificate(loop->server, c->id);
-    }
+    if (c->net->tls.user_field == TLS_USER_CN)
+        len = tls_session_common_name(c->tls, buffer, TLS_USER_NAME_BYTES);
+    else if (c->net->tls.user_field == TLS_USER_URI)
+        len = tls_session_uri(c->tls, buffer, TLS_USER_NAME_BYTES);
+    return (struct bytes){buffer, len};
 }
 
 /* ---- input ---- */
@@ -52,9 +39,9 @@ void tls_conn_opened(struct host_conn *c)
  * close_notify, if the socket has space. */
 static void end_connection(struct host_conn *c, const char *why)
 {
-    struct tls_output *out = &c->loop->tls.out;
+    struct tls_output *out = &c->net->tls.out;
 
-    if (c->kind == CONN_PEER) busy_thread_remove(c->loop->busy, c);
+    if (c->kind == CONN_PEER) busy_thread_remove(c->net->busy, c);
     tls_session_close(c->tls, out);
     if (c->out == NULL && out->len > 0)
         (void)send(c->fd, out->at, out->len, MSG_DONTWAIT | MSG_NOSIGNAL);
@@ -64,7 +51,7 @@ static void end_connection(struct host_conn *c, const char *why)
 
 void tls_conn_end_of_input(struct host_conn *c)
 {
-    end_connection(c, "closed by the other side");
+    if (!c->net->events->input_ended(c)) end_connection(c, "closed by the other side");
 }
 
 bool tls_conn_receive(struct host_conn *c, struct bytes in)
@@ -74,15 +61,15 @@ bool tls_conn_receive(struct host_conn *c, struct bytes in)
     bool has_delivered = false;
 
     io.in = in;
-    io.out = &c->loop->tls.out;
+    io.out = &c->net->tls.out;
     do {
         size_t room, len;
-        uint8_t *at = conn_space(c, &room);
+        uint8_t *at = c->net->events->space(c, &room);
 
-        if (c->kind == CONN_PEER) busy_thread_lock(c->loop->busy);
+        if (c->kind == CONN_PEER) busy_thread_lock(c->net->busy);
         result = tls_session_read(c->tls, &io, at, room, &len);
-        if (c->kind == CONN_PEER) busy_thread_unlock(c->loop->busy);
-        if (len > 0 && !conn_report_data(c, len)) {
+        if (c->kind == CONN_PEER) busy_thread_unlock(c->net->busy);
+        if (len > 0 && !c->net->events->data(c, len)) {
             io.out->len = 0;
             return false;
         }
@@ -90,7 +77,7 @@ bool tls_conn_receive(struct host_conn *c, struct bytes in)
     } while (result == TLS_OK);
 
     if (result == TLS_FAILED) {
-        tls_report_failure(c, &io.error);
+        c->net->events->tls_failed(c, &io.error);
         end_connection(c, io.error.text);
     } else if (result == TLS_CLOSED &&
                (!has_delivered || shutdown(c->fd, SHUT_RD) != 0)) {
@@ -129,9 +116,9 @@ static void keep_rest(struct host_conn *c, const struct socket_batch_part *part)
 }
 
 /* Sends the chunks after the first, for as long as the socket accepts them. */
-static void send_further_chunks(struct loop *loop, struct tls_send *send)
+static void send_further_chunks(struct net *net, struct tls_send *send)
 {
-    struct tls_output *out = &loop->tls.out;
+    struct tls_output *out = &net->tls.out;
     struct host_conn *c = send->conn;
 
     while (send->taken < send->plain.len && c->out == NULL && !c->failed) {
@@ -139,15 +126,15 @@ static void send_further_chunks(struct loop *loop, struct tls_send *send)
         struct socket_batch_part part = {.fd = c->fd, .at = out->at, .len = out->len};
         /* At the limit, act as if the socket were full. libuv then writes the chunk, and
          * the core continues in a later iteration. */
-        if (send->taken < ITERATION_SEND_BYTES) socket_batch_send(loop->batch, &part, 1);
+        if (send->taken < ITERATION_SEND_BYTES) socket_batch_send(net->batch, &part, 1);
         keep_rest(c, &part);
         out->len = 0;
     }
 }
 
-void tls_conns_flush(struct loop *loop)
+void tls_conns_flush(struct net *net)
 {
-    struct loop_tls *t = &loop->tls;
+    struct net_tls *t = &net->tls;
     struct socket_batch_part parts[SOCKET_BATCH_MAX];
 
     if (t->n_sends == 0) return;
@@ -157,13 +144,13 @@ void tls_conns_flush(struct loop *loop)
                                               .at = t->out.at + start,
                                               .len = t->sends[i].out_end - start};
     }
-    socket_batch_send(loop->batch, parts, t->n_sends);
+    socket_batch_send(net->batch, parts, t->n_sends);
     for (uint32_t i = 0; i < t->n_sends; i++)
         keep_rest(t->sends[i].conn, &parts[i]);
     t->out.len = 0;
     for (uint32_t i = 0; i < t->n_sends; i++) {
         struct tls_send *send = &t->sends[i];
-        send_further_chunks(loop, send);
+        send_further_chunks(net, send);
         conn_note_sent(send->conn, send->plain, send->taken);
     }
     t->n_sends = 0;
@@ -171,20 +158,20 @@ void tls_conns_flush(struct loop *loop)
 
 void tls_conn_send(struct host_conn *c, struct bytes plain)
 {
-    struct loop_tls *t = &c->loop->tls;
+    struct net_tls *t = &c->net->tls;
     struct tls_send *send = &t->sends[t->n_sends++];
 
     *send = (struct tls_send){.conn = c, .plain = plain};
     encrypt_chunk(send, &t->out);
     if (t->n_sends == SOCKET_BATCH_MAX || t->out.len >= BATCH_BYTES)
-        tls_conns_flush(c->loop);
+        tls_conns_flush(c->net);
 }
 
 struct tls_output tls_conn_last_output(struct host_conn *c, struct bytes plain)
 {
     struct tls_output out = {0};
 
-    if (c->kind == CONN_PEER) busy_thread_remove(c->loop->busy, c);
+    if (c->kind == CONN_PEER) busy_thread_remove(c->net->busy, c);
     if (tls_session_write(c->tls, plain, &out)) tls_session_close(c->tls, &out);
     return out;
 }

@@ -20,12 +20,14 @@
  * one ends or has stalled for STALLED_MS.
  *
  * Number. At the limit, a new connection replaces the oldest unfinished one. Refusing the
- * new connection would let idle connections lock everybody out. */
+ * new connection would let idle connections lock everybody out.
+ *
+ * Each I/O thread does all of this for its own clients, with a share of the limits. */
 #include <errno.h>
 #include <poll.h>
 #include <stdlib.h>
 
-#include "host/loop_state.h"
+#include "host/net/net.h"
 #include "host/os/allocation.h"
 #include "host/os/clock.h"
 #include "wire/frame.h"
@@ -44,6 +46,7 @@ enum {
      * handshake for every MEMORY_PER_STARTED_BYTES of --memory. */
     STARTED_MIN = 128,
     STARTED_MAX = 1024,
+    STARTED_PER_THREAD_MIN = 8,
     MEMORY_PER_STARTED_BYTES = 2 << 20,
     /* A handshake that needs more steps loses its priority over new handshakes. */
     PRIORITY_STEPS_MAX = 8,
@@ -63,12 +66,12 @@ struct handshake {
 
 static struct handshakes *group_of(const struct handshake *h)
 {
-    return &h->conn->loop->tls.roles[h->role];
+    return &h->conn->net->tls.roles[h->role];
 }
 
 static enum tls_mode mode_of(const struct host_conn *c)
 {
-    return c->kind == CONN_PEER ? c->loop->tls.peers : c->loop->tls.clients;
+    return c->kind == CONN_PEER ? c->net->tls.peers : c->net->tls.clients;
 }
 
 /* ---- changes of phase ---- */
@@ -87,7 +90,7 @@ static void enqueue(struct handshake *h)
                    ? &group_of(h)->urgent
                    : &group_of(h)->ordinary;
     chain_add(h->queue, &h->in_queue);
-    h->conn->loop->tls.is_due = true;
+    h->conn->net->tls.is_due = true;
 }
 
 /* Returns the handshake that gets CPU time next, or NULL. */
@@ -107,7 +110,7 @@ static void leave_started(struct handshake *h)
     h->started_ns = 0;
     chain_remove(&group->started, &h->in_started);
     group->n_started--;
-    if (first_queued(group) != NULL) h->conn->loop->tls.is_due = true;
+    if (first_queued(group) != NULL) h->conn->net->tls.is_due = true;
 }
 
 static void drop_session(struct host_conn *c)
@@ -163,7 +166,7 @@ static void give_up(struct handshake *h, enum tls_cause cause, const char *text)
     struct tls_error error;
 
     tls_error_set(&error, cause, text);
-    if (h->phase != REFUSED) tls_report_failure(h->conn, &error);
+    if (h->phase != REFUSED) h->conn->net->events->tls_failed(h->conn, &error);
     conn_lost(h->conn, text);
 }
 
@@ -198,7 +201,7 @@ static void refuse(struct handshake *h, const struct tls_error *error,
 {
     struct host_conn *c = h->conn;
 
-    tls_report_failure(c, error);
+    c->net->events->tls_failed(c, error);
     if (!transmit(c, reason) || h->role == TLS_DIAL_PEER) {
         conn_lost(c, error->text);
         return;
@@ -235,7 +238,7 @@ static void put_requirement(enum tls_role role, struct buf *out)
 
 static void refuse_plain_text(struct handshake *h)
 {
-    struct buf reason = buf_new(&h->conn->loop->mem);
+    struct buf reason = buf_new(&h->conn->net->mem);
     struct tls_error error;
 
     tls_error_set(&error, TLS_CAUSE_PLAIN_TEXT,
@@ -263,7 +266,7 @@ static enum first_byte peek(const struct host_conn *c)
 static void admit_plain_text(struct host_conn *c)
 {
     tls_handshake_end(c);
-    conn_admit(c);
+    c->net->events->ready(c);
 }
 
 /* Acts on the first byte of a SILENT connection. Returns false if there is none yet. */
@@ -309,7 +312,7 @@ static void on_readable(uv_stream_t *stream, ssize_t status, const uv_buf_t *buf
     } else if (h->phase == WAITING) {
         enqueue(h);
     } else {
-        const ssize_t done = recv(c->fd, c->loop->tls.in, TLS_RECORD_BYTES, MSG_DONTWAIT);
+        const ssize_t done = recv(c->fd, c->net->tls.in, TLS_RECORD_BYTES, MSG_DONTWAIT);
         if (done == 0 || (done < 0 && errno != EAGAIN)) conn_close(c);
     }
 }
@@ -334,7 +337,7 @@ void tls_handshake_timeout(struct host_conn *c)
 static bool start(struct handshake *h)
 {
     struct host_conn *c = h->conn;
-    SSL_CTX *context = tls_credentials_context(c->loop->tls.credentials, h->role);
+    SSL_CTX *context = tls_credentials_context(c->net->tls.credentials, h->role);
     struct pollfd socket = {.fd = c->fd, .events = POLLRDHUP};
     struct endpoint to;
 
@@ -398,16 +401,15 @@ static void complete(struct handshake *h, struct bytes rest)
                 "the other side uses TLSv1.2 without the extended master secret");
         return;
     }
-    c->loop->tls.n_completed++;
     tls_handshake_end(c);
-    conn_admit(c);
+    c->net->events->ready(c);
     if (c->state == CONN_OPEN && rest.len > 0) (void)tls_conn_receive(c, rest);
 }
 
 static void step(struct handshake *h)
 {
     struct host_conn *c = h->conn;
-    struct loop_tls *t = &c->loop->tls;
+    struct net_tls *t = &c->net->tls;
 
     if (c->tls == NULL && !start(h)) return;
     const ssize_t done = recv(c->fd, t->in, TLS_RECORD_BYTES, MSG_DONTWAIT);
@@ -439,31 +441,31 @@ static void step(struct handshake *h)
 
 static void on_due(uv_timer_t *timer)
 {
-    struct loop *loop = timer->data;
+    struct net *net = timer->data;
 
-    loop->tls.is_due = true;
+    net->tls.is_due = true;
 }
 
 /* Sets the timer, unless it is already set to an earlier time. */
-static void run_after(struct loop *loop, uint64_t ns)
+static void run_after(struct net *net, uint64_t ns)
 {
-    uv_timer_t *timer = &loop->tls.due_timer;
+    uv_timer_t *timer = &net->tls.due_timer;
     const uint64_t ms = (ns + MS_NS - 1) / MS_NS;
 
-    uv_update_time(&loop->uv);
+    uv_update_time(net->uv);
     if (!uv_is_active((uv_handle_t *)timer) || uv_timer_get_due_in(timer) > ms)
         uv_timer_start(timer, on_due, ms, 0);
 }
 
 /* Performs one step of the role's next handshake. Returns false if none can run now. */
-static bool step_next(struct loop *loop, enum tls_role role)
+static bool step_next(struct net *net, enum tls_role role)
 {
-    struct handshakes *group = &loop->tls.roles[role];
+    struct handshakes *group = &net->tls.roles[role];
     struct handshake *next = first_queued(group);
 
     if (next == NULL) return false;
     if (role != TLS_ACCEPT_CLIENT || next->started_ns != 0 ||
-        group->n_started < loop->tls.clients_started_max) {
+        group->n_started < net->tls.clients_started_max) {
         step(next);
         return true;
     }
@@ -471,31 +473,31 @@ static bool step_next(struct loop *loop, enum tls_role role)
                                         in_started);
     const uint64_t age_ns = clock_monotonic_ns() - oldest->started_ns;
     if (age_ns < STALLED_MS * MS_NS) {
-        run_after(loop, STALLED_MS * MS_NS - age_ns);
+        run_after(net, STALLED_MS * MS_NS - age_ns);
         return false;
     }
     give_up_overloaded(oldest);
     return true;
 }
 
-void tls_handshakes_run(struct loop *loop)
+void tls_handshakes_run(struct net *net)
 {
     static const enum tls_role order[TLS_ROLES] = {TLS_DIAL_PEER, TLS_ACCEPT_PEER,
                                                    TLS_ACCEPT_HTTP, TLS_ACCEPT_CLIENT};
-    struct loop_tls *t = &loop->tls;
+    struct net_tls *t = &net->tls;
     const uint64_t start_ns = clock_monotonic_ns();
     uint64_t now_ns = start_ns;
     bool has_more = true;
 
     if (t->had_input && now_ns < t->pause_until_ns) {
         t->is_due = false;
-        run_after(loop, t->pause_until_ns - now_ns);
+        run_after(net, t->pause_until_ns - now_ns);
         return;
     }
     while (has_more && now_ns - start_ns < SLICE_MS * MS_NS) {
         has_more = false;
         for (size_t i = 0; i < TLS_ROLES; i++)
-            if (step_next(loop, order[i]) && first_queued(&t->roles[order[i]]) != NULL)
+            if (step_next(net, order[i]) && first_queued(&t->roles[order[i]]) != NULL)
                 has_more = true;
         now_ns = clock_monotonic_ns();
     }
@@ -506,9 +508,9 @@ void tls_handshakes_run(struct loop *loop)
 
 /* ---- new connections ---- */
 
-static bool is_full(struct loop *loop, enum tls_role role)
+static bool is_full(struct net *net, enum tls_role role)
 {
-    const uint32_t n = loop->tls.roles[role].n;
+    const uint32_t n = net->tls.roles[role].n;
 
     switch (role) {
     case TLS_ACCEPT_PEER: return n >= PEER_HANDSHAKES_MAX;
@@ -516,22 +518,21 @@ static bool is_full(struct loop *loop, enum tls_role role)
     case TLS_DIAL_PEER: return false;
     case TLS_ACCEPT_CLIENT: break;
     }
-    return n >= CLIENT_HANDSHAKES_MAX ||
-           (n >= FDS_HANDSHAKES &&
-            loop->n_clients > conn_clients_most(loop) + FDS_OPERATORS + FDS_HANDSHAKES);
+    return n >= net->tls.client_handshakes_max ||
+           (n >= FDS_HANDSHAKES && net->events->lacks_descriptors != NULL &&
+            net->events->lacks_descriptors(net));
 }
 
-static void make_space(struct loop *loop, enum tls_role role)
+void tls_handshakes_end_oldest(struct net *net, enum tls_role role)
 {
-    while (is_full(loop, role)) {
-        struct handshake *oldest = OWNER_OF(loop->tls.roles[role].all.first,
-                                            struct handshake, in_all);
+    struct chain_link *first = net->tls.roles[role].all.first;
 
-        if (may_be_idle_plain_text(oldest))
-            admit_plain_text(oldest->conn);
-        else
-            give_up_overloaded(oldest);
-    }
+    if (first == NULL) return;
+    struct handshake *oldest = OWNER_OF(first, struct handshake, in_all);
+    if (may_be_idle_plain_text(oldest))
+        admit_plain_text(oldest->conn);
+    else
+        give_up_overloaded(oldest);
 }
 
 static enum tls_role role_of(const struct host_conn *c)
@@ -549,7 +550,8 @@ bool tls_handshake_begin(struct host_conn *c)
     exit_unless_allocated(h);
     h->conn = c;
     h->role = role_of(c);
-    make_space(c->loop, h->role);
+    while (is_full(c->net, h->role))
+        tls_handshakes_end_oldest(c->net, h->role);
     chain_add(&group_of(h)->all, &h->in_all);
     group_of(h)->n++;
     c->handshake = h;
@@ -570,17 +572,23 @@ static uint32_t clients_started_max(uint64_t memory_bytes)
     return n < STARTED_MIN ? STARTED_MIN : (uint32_t)n;
 }
 
-void tls_handshakes_init(struct loop *loop, const struct loop_config *config)
+void tls_handshakes_init(struct net *net, const struct config *config,
+                         struct tls_credentials *credentials)
 {
-    struct loop_tls *t = &loop->tls;
+    const uint32_t n_shares = config->io_threads > 1 ? (uint32_t)config->io_threads - 1
+                                                     : 1;
+    struct net_tls *t = &net->tls;
 
-    t->credentials = config->tls;
-    t->clients = config->settings->tls_clients;
-    t->peers = config->settings->tls_peers;
-    t->user_field = config->settings->tls_user;
-    t->clients_started_max = clients_started_max(config->settings->memory_bytes);
-    check(uv_timer_init(&loop->uv, &t->due_timer) == 0);
-    t->due_timer.data = loop;
+    t->credentials = credentials;
+    t->clients = config->tls_clients;
+    t->peers = config->tls_peers;
+    t->user_field = config->tls_user;
+    t->clients_started_max = clients_started_max(config->memory_bytes) / n_shares;
+    if (t->clients_started_max < STARTED_PER_THREAD_MIN)
+        t->clients_started_max = STARTED_PER_THREAD_MIN;
+    t->client_handshakes_max = CLIENT_HANDSHAKES_MAX / n_shares;
+    check(uv_timer_init(net->uv, &t->due_timer) == 0);
+    t->due_timer.data = net;
     if (t->clients == TLS_OFF && t->peers == TLS_OFF) return;
     check(t->credentials != NULL);
     t->in = malloc(TLS_RECEIVE_BYTES);

@@ -1,60 +1,64 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Counts and logs TLS events, and supplies the counters to INFO and the metrics. The
- * functions are declared in tls_state.h and host/loop.h. */
+ * functions are declared in tls_state.h, host/loop_state.h and host/loop.h. */
 #include <stdio.h>
 
 #include "context/log_repeats.h"
 #include "host/loop_state.h"
 
 /* The port of an incoming connection is random, but that of a dialed one names a peer. */
-static uint64_t subject_of(const struct host_conn *c, const char *text)
+static uint64_t subject_of(enum conn_kind kind, bool is_dialed, const char *address,
+                           const char *text)
 {
-    const uint64_t subject = notice_of(c->address, text) + c->kind;
+    const uint64_t subject = notice_of(address, text) + kind;
 
-    return conn_is_dialed(c) ? subject + notice_of("", c->address) : subject;
+    return is_dialed ? subject + notice_of("", address) : subject;
 }
 
-void tls_report_failure(struct host_conn *c, const struct tls_error *error)
+void tls_report_failure(struct loop *loop, struct conn_id id, enum conn_kind kind,
+                        const char *address, const struct tls_error *error)
 {
-    struct loop *loop = c->loop;
-    const bool is_peer = c->kind == CONN_PEER;
-    const char *kind = c->kind == CONN_HTTP ? "HTTP" : "client";
+    const bool is_peer = kind == CONN_PEER, is_dialed = id.v % 2 == 0;
+    const char *name = kind == CONN_HTTP ? "HTTP" : "client";
 
     loop->tls.n_failed[error->cause]++;
-    if (!loop_event(loop, "tls failed", c->id.v, error->cause)) return;
+    if (!loop_event(loop, "tls failed", id.v, error->cause)) return;
     notice_event(loop->server, is_peer ? NOTICE_REFUSED : NOTICE_CLIENT,
-                 subject_of(c, error->text), LOG_WARNING,
-                 "TLS failed on the %s connection %s %s: %s", is_peer ? "peer" : kind,
-                 conn_is_dialed(c) ? "to" : "from", c->address, error->text);
+                 subject_of(kind, is_dialed, address, error->text), LOG_WARNING,
+                 "TLS failed on the %s connection %s %s: %s", is_peer ? "peer" : name,
+                 is_dialed ? "to" : "from", address, error->text);
 }
 
 void tls_report_fallback(struct host_conn *c)
 {
-    if (!loop_event(c->loop, "tls fallback", c->id.v, 0)) return;
-    notice_event(c->loop->server, NOTICE_REFUSED, subject_of(c, "fallback"), LOG_INFO,
+    struct loop *loop = OWNER_OF(c->net, struct loop, net);
+
+    if (!loop_event(loop, "tls fallback", c->id.v, 0)) return;
+    notice_event(loop->server, NOTICE_REFUSED,
+                 subject_of(c->kind, true, c->address, "fallback"), LOG_INFO,
                  "connecting to %s in plain text: that server does not use TLS, and "
                  "tls-peers is allow",
                  c->address);
 }
 
-void tls_report_open(struct host_conn *c, bool is_open)
+void tls_report_open(struct loop *loop, enum conn_kind kind, bool uses_tls, bool is_open)
 {
-    struct loop_tls *t = &c->loop->tls;
-    uint32_t *n = &t->n_open[c->kind == CONN_PEER][c->tls != NULL];
+    struct tls_counts *t = &loop->tls;
+    uint32_t *n = &t->n_open[kind == CONN_PEER][uses_tls];
 
-    if (c->kind == CONN_ADMIN) return;
+    if (kind == CONN_ADMIN) return;
     *n = is_open ? *n + 1 : *n - 1;
-    t->n_plain_text += is_open && c->tls == NULL;
+    t->n_plain_text += is_open && !uses_tls;
 }
 
 bool loop_tls_text(const struct loop *loop, const char *name, char *out, size_t out_bytes)
 {
-    const struct loop_tls *t = &loop->tls;
-    uint64_t n_unfinished = 0;
+    const struct tls_counts *t = &loop->tls;
+    uint64_t n_unfinished = loop->io != NULL ? io_proxy_handshakes(loop->io) : 0;
 
-    if (t->credentials == NULL) return false;
+    if (loop->net.tls.credentials == NULL) return false;
     for (size_t i = 0; i < TLS_ROLES; i++)
-        n_unfinished += t->roles[i].n;
+        n_unfinished += loop->net.tls.roles[i].n;
     const struct {
         const char *name;
         uint64_t value;

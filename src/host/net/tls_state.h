@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The event loop's private state for TLS, and the functions of net/tls_*.c. The state of
- * a single connection is its session (host/tls/session.h). */
+/* The state that a net (net.h) keeps for TLS, and the functions of net/tls_*.c. The state
+ * of a single connection is its session (host/tls/session.h). */
 #pragma once
 
 #include <uv.h>
@@ -12,9 +12,11 @@
 #include "host/tls/session.h"
 
 struct host_conn;
+struct net;
 
 enum {
     TLS_RECEIVE_BYTES = 256 << 10,
+    TLS_USER_NAME_BYTES = 1024,
 };
 
 /* The unfinished handshakes of one role. */
@@ -34,7 +36,7 @@ struct tls_send {
     size_t out_end; /* The offset in `out` at which the ciphertext ends. */
 };
 
-struct loop_tls {
+struct net_tls {
     struct tls_credentials *credentials; /* NULL if both modes are TLS_OFF. */
     enum tls_mode clients, peers;
     enum tls_user_field user_field;
@@ -46,26 +48,27 @@ struct loop_tls {
     uint32_t n_sends;
 
     struct handshakes roles[TLS_ROLES];
-    uint32_t clients_started_max;
-    bool is_due; /* The loop must call tls_handshakes_run() without sleeping first. */
+    uint32_t client_handshakes_max, clients_started_max;
+    bool is_due; /* The owner must call tls_handshakes_run() without sleeping first. */
     uv_timer_t due_timer;
     /* Until this time, handshakes run only if no open connection has had input. */
     uint64_t pause_until_ns;
     bool had_input;
-
-    uint64_t n_completed, n_failed[TLS_CAUSES], n_plain_text;
-    uint32_t n_open[2][2]; /* The indexes are: is a peer, uses TLS. */
 };
 
 /* ---- net/tls_handshakes.c ---- */
-/* Initializes loop->tls. */
-void tls_handshakes_init(struct loop *loop, const struct loop_config *config);
+/* Initializes net->tls. The limits on the handshakes of clients are divided among the I/O
+ * threads. */
+void tls_handshakes_init(struct net *net, const struct config *config,
+                         struct tls_credentials *credentials);
 /* Takes over a new TCP connection, and opens it once its handshake is complete or it
  * turns out to be permitted plain text. Returns false if TLS is off for the
  * connection. */
 MUST_USE bool tls_handshake_begin(struct host_conn *c);
 /* Continues the queued handshakes for one time slice. */
-void tls_handshakes_run(struct loop *loop);
+void tls_handshakes_run(struct net *net);
+/* Ends the oldest unfinished handshake of a role, if there is one. */
+void tls_handshakes_end_oldest(struct net *net, enum tls_role role);
 /* Reports that the handshake's remaining output has been written. */
 void tls_handshake_written(struct host_conn *c);
 /* Handles the timeout of a connection in the state CONN_HANDSHAKE. */
@@ -74,25 +77,22 @@ void tls_handshake_timeout(struct host_conn *c);
 void tls_handshake_end(struct host_conn *c);
 
 /* ---- net/tls_conn.c ---- */
-/* Reports to the core that a connection that was just opened uses TLS. */
-void tls_conn_opened(struct host_conn *c);
-/* Decrypts all of `in`, and passes the plain text to the core. Returns false if the
+/* Returns the user that a client's certificate names, in `buffer`. May be empty. */
+struct bytes tls_conn_user(const struct host_conn *c,
+                           uint8_t buffer[TLS_USER_NAME_BYTES]);
+/* Decrypts all of `in`, and passes the plain text to the owner. Returns false if the
  * input has ended or the server has exited. */
 bool tls_conn_receive(struct host_conn *c, struct bytes in);
-/* Closes a connection whose other side has finished sending. */
+/* Handles the end of the input of a connection. */
 void tls_conn_end_of_input(struct host_conn *c);
-/* Adds a SERVER_SEND to the current batch. tls_conns_flush() must follow. */
+/* Adds a send to the current batch. tls_conns_flush() must follow. */
 void tls_conn_send(struct host_conn *c, struct bytes plain);
 /* Sends the current batch. */
-void tls_conns_flush(struct loop *loop);
+void tls_conns_flush(struct net *net);
 /* Returns the ciphertext that ends a connection: `plain`, then close_notify. The caller
  * must free the result. */
 struct tls_output tls_conn_last_output(struct host_conn *c, struct bytes plain);
 
 /* ---- net/tls_report.c ---- */
-/* Counts a failure, and logs it at a limited rate. */
-void tls_report_failure(struct host_conn *c, const struct tls_error *error);
 /* Logs, at a limited rate, that an outgoing connection falls back to plain text. */
 void tls_report_fallback(struct host_conn *c);
-/* Counts a connection that has opened or, without `is_open`, has closed again. */
-void tls_report_open(struct host_conn *c, bool is_open);

@@ -117,6 +117,7 @@ static bool install(void *ctx, void *loaded)
     if (changed) {
         *r->credentials = *l->credentials;
         *l->credentials = old;
+        if (r->loop->io != NULL) io_proxy_set_credentials(r->loop->io, r->credentials);
         log_certificate(r);
     }
     log_warnings(r, &l->problems);

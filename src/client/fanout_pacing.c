@@ -8,6 +8,8 @@ enum {
     SEND_BYTES = 8 << 10,
     /* A socket accepts at most about this much at once. */
     SOCKET_BYTES = 4 << 20,
+    /* Publishers stay paused while more output than this awaits the host. */
+    AWAITING_MAX_BYTES = BUDGET_BYTES / 8,
     /* Publishers continue after this time even if the subscribers still have output,
      * because messages from other servers may never let the output end. */
     PAUSE_MAX_MS = 5000,
@@ -47,6 +49,27 @@ void pacing_sent(struct server *s, size_t bytes, bool more)
     s->client->pacing.has_more |= more;
 }
 
+void pacing_await_host(struct server *s, struct client *c)
+{
+    const uint64_t bytes = client_unsent_bytes(&c->client_ctx);
+
+    s->client->pacing.awaiting_bytes += bytes - c->pacing.awaiting_bytes;
+    c->pacing.awaiting_bytes = bytes;
+}
+
+void pacing_host_reported(struct server *s, struct client *c)
+{
+    struct pacing *all = &s->client->pacing;
+
+    all->awaiting_bytes -= c->pacing.awaiting_bytes;
+    c->pacing.awaiting_bytes = 0;
+    /* Touching a publisher causes another iteration, which may resume the publishers. */
+    if (all->publishers.first != NULL)
+        client_ctx_touch(
+            s,
+            &OWNER_OF(all->publishers.first, struct client, pacing.paused)->client_ctx);
+}
+
 void pacing_begin_sends(struct server *s)
 {
     struct pacing *all = &s->client->pacing;
@@ -68,9 +91,10 @@ bool pacing_end_sends(struct server *s)
     const bool is_sending = all->subscribers.first != NULL;
 
     if (all->publishers.first == NULL) return is_sending;
-    if ((is_sending || all->has_more) &&
-        s->now.ns < all->paused_at.ns + PAUSE_MAX_MS * MS_NS)
-        return true;
+    if (s->now.ns < all->paused_at.ns + PAUSE_MAX_MS * MS_NS) {
+        if (is_sending || all->has_more) return true;
+        if (all->awaiting_bytes > AWAITING_MAX_BYTES) return false;
+    }
     while (all->publishers.first != NULL) {
         struct client *c = OWNER_OF(all->publishers.first, struct client, pacing.paused);
         chain_remove(&all->publishers, &c->pacing.paused);
@@ -84,4 +108,5 @@ void pacing_leave(struct server *s, struct client *c)
 {
     chain_remove(&s->client->pacing.subscribers, &c->pacing.queued);
     chain_remove(&s->client->pacing.publishers, &c->pacing.paused);
+    if (c->pacing.awaiting_bytes > 0) pacing_host_reported(s, c);
 }

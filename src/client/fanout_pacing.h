@@ -6,7 +6,10 @@
  * queue. The server could then accept messages faster than it sends them, and would
  * disconnect subscribers that do read. So a client that has published a budget's worth of
  * deliveries is paused until the server has sent all that the subscribers accept. A
- * subscriber that does not read delays no publisher. */
+ * subscriber that does not read delays no publisher.
+ *
+ * With I/O threads, the host may report the result of a send several iterations later.
+ * Until then the subscriber's output is *awaiting* the host, and delays publishers too. */
 #pragma once
 
 #include "base/chain.h"
@@ -21,6 +24,7 @@ struct client_pacing {
     struct chain_link paused; /* Link in pacing.publishers. */
     /* The size of the push messages that the client has caused since its last pause. */
     uint64_t pushed_bytes;
+    uint64_t awaiting_bytes; /* The subscriber's part of pacing.awaiting_bytes. */
 };
 
 /* The state of the server. */
@@ -29,6 +33,7 @@ struct pacing {
     struct chain publishers;  /* The paused publishers. */
     struct instant paused_at; /* When the first of these publishers was paused. */
     uint64_t spent_bytes;     /* The part of this iteration's budget that is used. */
+    uint64_t awaiting_bytes;  /* The output of all subscribers that awaits the host. */
     bool has_more; /* A send of this iteration leaves a subscriber with more output. */
 };
 
@@ -41,6 +46,10 @@ bool pacing_pauses(const struct client *c);
 bool pacing_may_send(struct server *s, struct client *c);
 /* Charges a send of `bytes` to the budget. `more` says whether more output is ready. */
 void pacing_sent(struct server *s, size_t bytes, bool more);
+/* Records that all output of a subscriber awaits the result of a send. */
+void pacing_await_host(struct server *s, struct client *c);
+/* Records that the host has reported the result of the client's send. */
+void pacing_host_reported(struct server *s, struct client *c);
 /* Renews the budget and sends to queued subscribers. Called before the other sends. */
 void pacing_begin_sends(struct server *s);
 /* Resumes the publishers if the delivery is complete. Called after all sends of an

@@ -82,7 +82,10 @@ static struct bytes answer_run(const struct pending_reply *a)
 
 void client_flush(struct server *s, struct client *c)
 {
-    if (c->send_busy) return;
+    if (c->send_busy) {
+        if (UNLIKELY(c->pacing.awaiting_bytes > 0)) pacing_await_host(s, c);
+        return;
+    }
     while (is_ready(c->client_ctx.answers) &&
            c->client_ctx.answers->sent == answer_len(c->client_ctx.answers))
         /* Drop replies that have no bytes to send, such as those that CLIENT REPLY
@@ -108,7 +111,10 @@ void client_flush(struct server *s, struct client *c)
     send->conn = c->client_ctx.conn;
     send->bytes = run;
     send->more = a->given < answer_len(a) || is_ready(a->next);
-    if (UNLIKELY(is_paced)) pacing_sent(s, run.len, send->more);
+    if (UNLIKELY(is_paced)) {
+        pacing_sent(s, run.len, send->more);
+        pacing_await_host(s, c);
+    }
     /* Only a client's oldest reply is ever being sent (invariant C3 in client.h). */
     a->in_flight = true;
     c->send_busy = true;
@@ -120,6 +126,7 @@ static void sent(struct server *s, struct client *c, size_t taken)
 
     check(a != NULL && a->in_flight);
     check(taken <= a->given - a->sent);
+    if (UNLIKELY(c->pacing.awaiting_bytes > 0)) pacing_host_reported(s, c);
     a->sent += taken;
     c->active = s->now;
     /* The socket accepted only part of the bytes. The rest is sent when the socket is

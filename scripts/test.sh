@@ -5,12 +5,14 @@
 # is "N passed, N failed" for all phases together.
 #
 #   --long   Takes hours: 10,000 simulator seeds, 600 s for each fuzz target, exhaustive searches in
-#            the models, clang-tidy's path analysis, and the system tests that are marked long.
+#            the models, clang-tidy's path analysis, the system tests that are marked long, and the
+#            phases io-threads and io-tsan. Those two run the system tests with four I/O threads,
+#            without and with the thread sanitizer.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 
 every_phase=(deps release clang tsan format rules unit sanitized fuzz threads simulator model
-    system tidy)
+    system tidy io-threads io-tsan)
 
 usage() {
     echo "usage: $0 [--long] [PHASE...]; the phases: ${every_phase[*]}" >&2
@@ -311,7 +313,7 @@ run_fuzzers() {
 load_under_tsan() {
     local port=$((12000 + RANDOM % 9000)) dir=$work/threads up i status
     export TSAN_OPTIONS=halt_on_error=1:second_deadlock_stack=1
-    build-tsan/sennit up --nodes 3 --dir "$dir" --port "$port" --http off &
+    SENNIT_IO_THREADS=4 build-tsan/sennit up --nodes 3 --dir "$dir" --port "$port" --http off &
     up=$!
     for ((i = 0; i < 300; i++)); do
         redis-cli -p $((port + 2)) SET ready yes 2>/dev/null | grep -qx OK && break
@@ -339,6 +341,21 @@ run_threads() {
         return
     fi
     expect "no data race in three servers under load" load_under_tsan
+    system_suites=(tests/system/test_io_threads.py)
+    run_pytest_under_tsan
+}
+
+# Reports go to files, because a test may not notice that a server has stopped.
+run_pytest_under_tsan() {
+    mkdir -p "$work/races"
+    SENNIT=$PWD/build-tsan/sennit \
+        TSAN_OPTIONS=halt_on_error=1:second_deadlock_stack=1:log_path=$work/races/report \
+        run_pytest "$@"
+    expect "the thread sanitizer has reported nothing" has_no_races
+}
+
+has_no_races() {
+    ! grep -rh -A 60 -m 1 ThreadSanitizer "$work/races"
 }
 
 run_system() {
@@ -350,7 +367,14 @@ run_system() {
     for suite in system apps browser; do
         expect "npm ci in tests/$suite" install_node_packages $suite
     done
-    system_tests -n 6 --dist loadfile # The tests mostly wait.
+    system_suites=(tests/{system,apps,browser,packaging})
+    run_pytest -n 6 --dist loadfile # The tests mostly wait.
+}
+
+# run_pytest OPTION... runs the tests in `system_suites`, and counts the results.
+run_pytest() {
+    rm -rf "$work/pytest"
+    system_tests "$@"
     local status=$? last good bad again
     last=$(grep -E '(passed|failed|error)s?.* in [0-9.]+s' "$log" | tail -n 1)
     good=$(number "$last" passed)
@@ -375,7 +399,7 @@ run_system() {
 
 system_tests() {
     timeout -s INT -k 60 "$system_seconds" /usr/bin/python3 -m pytest -q \
-        tests/{system,apps,browser,packaging} \
+        "${system_suites[@]}" \
         -o cache_dir="$work/pytest" --tb=short --durations=10 "$@" >"$log" 2>&1
 }
 
@@ -437,6 +461,18 @@ run_phase() {
     system)
         phase "system tests"
         run_system
+        ;;
+    io-threads)
+        phase "system tests with four I/O threads"
+        system_suites=(tests/system)
+        SENNIT_IO_THREADS=4 run_pytest -n 6 --dist loadfile
+        ;;
+    io-tsan)
+        # The sanitizer makes the server too slow for the large data of the long tests.
+        phase "system tests with four I/O threads and the thread sanitizer"
+        system_suites=(tests/system)
+        system_seconds=14400 SENNIT_LONG=0 SENNIT_IO_THREADS=4 \
+            run_pytest_under_tsan -n 2 --dist loadfile
         ;;
     esac
 }

@@ -2,6 +2,7 @@
 """Servers as processes: start them, join them, hurt them, and always end them."""
 import base64
 import collections
+import functools
 import http.client
 import os
 import random
@@ -23,6 +24,7 @@ ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__)
 SENNIT = os.path.abspath(os.environ.get("SENNIT", os.path.join(ROOT, "build", "sennit")))
 # All servers inherit this variable, so SENNIT_IO_THREADS=4 runs any test with four threads.
 IO_THREADS = int(os.environ.get("SENNIT_IO_THREADS", "1"))
+IO_THREAD_FILES = 10 * (IO_THREADS - 1)  # The descriptors that a server reserves for its threads.
 
 # Answers that say that nothing was applied and the same may be sent again.
 RETRYABLE = ("NOLEADER", "NOQUORUM", "STALE", "TXNABORT", "LOADING", "TRYAGAIN")
@@ -78,6 +80,12 @@ def run(*args, timeout=30, **kwargs):
     """The binary with these arguments, to its end."""
     return subprocess.run([SENNIT, *map(str, args)], capture_output=True, text=True,
                           timeout=timeout, check=False, **kwargs)
+
+
+@functools.cache
+def uses_thread_sanitizer():
+    with open(SENNIT, "rb") as f:
+        return b"__tsan_init" in f.read()
 
 
 def copy_data(source, target):
@@ -242,6 +250,8 @@ class Server:
 
     def rss_bytes(self):
         """Of its own: pages of the store that it has mapped are the kernel's to take back."""
+        if uses_thread_sanitizer():  # The sanitizer's own memory would exceed every limit.
+            return 0
         with open(f"/proc/{self.pid}/status", encoding="ascii") as f:
             return next(int(line.split()[1]) for line in f if line.startswith("RssAnon:")) << 10
 

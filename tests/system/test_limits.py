@@ -9,7 +9,7 @@ from collections import deque
 
 import pytest
 
-from cluster import IO_THREADS, SENNIT, run, wait_until
+from cluster import IO_THREAD_FILES, SENNIT, run, wait_until
 from load import fill
 from wire import Conn, Error, encode
 
@@ -312,7 +312,7 @@ def limited(tmp_path, files):
 
 
 def test_an_operator_gets_in_when_descriptors_are_few(make_cluster, tmp_path):
-    s = make_cluster(1, binary=limited(tmp_path, 552 + 10 * (IO_THREADS - 1)))[0]
+    s = make_cluster(1, binary=limited(tmp_path, 552 + IO_THREAD_FILES))[0]
     assert "at most 40 clients instead of 10000" in s.log_text()
     conns = [s.conn() for _ in range(150)]
     wait_until(lambda: s.info()["maxclients"] == "40", 5, "the crowd is sent away")

@@ -9,7 +9,7 @@ import time
 import pytest
 import redis
 
-from cluster import SENNIT, free_port, run, wait_until
+from cluster import IO_THREAD_FILES, SENNIT, free_port, run, wait_until
 
 
 def refuses(code, words, *args):
@@ -248,7 +248,7 @@ def test_few_file_descriptors_make_fewer_clients_and_are_told(tmp_path):
     log = tmp_path / "log"
     with open(log, "wb") as out:
         process = subprocess.Popen(
-            ["bash", "-c", 'ulimit -n 800; exec "$@"', "-", SENNIT, "server",
+            ["bash", "-c", f'ulimit -n {800 + IO_THREAD_FILES}; exec "$@"', "-", SENNIT, "server",
              *map(str, places(tmp_path))], stderr=out)
     try:
         deadline = time.monotonic() + 10

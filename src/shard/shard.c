@@ -435,7 +435,7 @@ static void follow_role(struct shard *s)
         store_drop_staged(s->store);
         if (notifications_is_tracked(s)) s->config.notifications->all_changed = true;
         hold_end(s);
-        source_end(s);
+        reshard_term_ends(s);
         lock_end(s);
         evict_end(s);
         absent_keys_forget(s);

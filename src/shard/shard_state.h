@@ -180,15 +180,15 @@ struct shard_limit {
 struct shard_reshard {
     bool may_be_sealed; /* If false, the newest state has no seal. */
     bool importing;     /* See R5 in reshard/reshard.h. */
-    /* The replica has stopped importing, and only new contents of the store can change
-     * that. Also true for a shard that never was a destination. */
+    /* The replica is not importing, and the fields that summarize its stream records are
+     * up to date. */
     bool is_complete;
     /* The current scan for old request ids removes all ids that sources have sent. */
     bool sweeps_inherited;
-    uint32_t n_streams; /* The number of the destination's stream records. */
+    uint32_t n_streams; /* The number of stream records. */
     /* An upper limit for the number of request ids that sources have sent. */
     uint64_t inherited_requests;
-    struct log_index ended;    /* The last entry that a source has sent, or 0. */
+    struct log_index ended;    /* The last entry with a stream record, or 0. */
     struct log_index unsealed; /* The last entry in which this leader removed a seal. */
     /* Where the deletion of adopted keys continues, and the term and the round for which
      * that place is valid. */

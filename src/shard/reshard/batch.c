@@ -39,21 +39,27 @@ static uint8_t head_flags(const struct stream_record *record)
     return EFFECT_SYSTEM | (record->sequence == 1 ? EFFECT_CREATED : 0);
 }
 
-void batch_set_head(struct buf *batch, const struct stream_record *r)
+void stream_record_put(struct buf *out, const struct stream_record *r)
 {
     const uint64_t numbers[] = {r->id,     r->sequence, r->round, r->index.v,
                                 r->term.v, r->requests, r->token};
     uint8_t key[STREAM_KEY_BYTES], value[STREAM_VALUE_BYTES] = {STREAM_FORMAT};
-    struct buf head = buf_new(batch->mem);
 
     for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++)
         store_u64le(value + 1 + i * sizeof *numbers, numbers[i]);
     value[STREAM_VALUE_BYTES - 1] = r->flags;
-    effect_encode(&head, &(struct effect){.kind = EFFECT_PUT,
-                                          .flags = head_flags(r),
-                                          .type = ITEM_STRING,
-                                          .key = stream_record_key(key, r->source),
-                                          .value = {value, sizeof value}});
+    effect_encode(out, &(struct effect){.kind = EFFECT_PUT,
+                                        .flags = head_flags(r),
+                                        .type = ITEM_STRING,
+                                        .key = stream_record_key(key, r->source),
+                                        .value = {value, sizeof value}});
+}
+
+void batch_set_head(struct buf *batch, const struct stream_record *record)
+{
+    struct buf head = buf_new(batch->mem);
+
+    stream_record_put(&head, record);
     check(head.len == BATCH_HEAD_BYTES && batch->len >= head.len);
     memcpy(batch->at, head.at, head.len);
     buf_free(&head);

@@ -60,6 +60,8 @@ struct bytes stream_record_key(uint8_t out[STREAM_KEY_BYTES], struct group_id so
 /* Decodes a stream record. Returns false if the key or the value is malformed. */
 MUST_USE bool stream_record_decode(struct bytes key, struct bytes value,
                                    struct stream_record *out);
+/* Appends the effect that stores `record`. */
+void stream_record_put(struct buf *out, const struct stream_record *record);
 /* Overwrites the first BATCH_HEAD_BYTES of `batch` with section 1. */
 void batch_set_head(struct buf *batch, const struct stream_record *record);
 

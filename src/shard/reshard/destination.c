@@ -10,9 +10,8 @@
 
 /* ---- stream records ---- */
 
-/* Gets the stream record of `source` and the index of the entry that wrote the record. */
-static bool find_stream(struct shard *s, struct group_id source,
-                        struct stream_record *out, struct log_index *change)
+bool destination_find_stream(struct shard *s, struct group_id source,
+                             struct stream_record *out, struct log_index *change)
 {
     uint8_t buffer[STREAM_KEY_BYTES];
     const struct bytes key = stream_record_key(buffer, source);
@@ -58,7 +57,7 @@ uint64_t shard_reshard_ended(struct shard *s, struct group_id source)
     struct stream_record record;
     struct log_index change;
 
-    return find_stream(s, source, &record, &change) ? record.round : 0;
+    return destination_find_stream(s, source, &record, &change) ? record.round : 0;
 }
 
 /* ---- when the destination serves ---- */
@@ -73,7 +72,8 @@ static bool has_every_end(struct shard *s, const struct reshard_origin *origin)
     /* A forced failover or a recovery after the cutover has lost what it has lost. */
     if (term_epoch(s->applied_term) > 0 || bugs->serves_early) return true;
     for (uint32_t i = 0; i < origin->sources.n; i++) {
-        if (!find_stream(s, origin->sources.at[i], &record, &change)) return false;
+        if (!destination_find_stream(s, origin->sources.at[i], &record, &change))
+            return false;
         if (change.v > s->applied.v || record.round == 0) return false;
         if (record.round != origin->round && !bugs->counts_old_end) return false;
     }
@@ -136,7 +136,8 @@ enum shard_position_state shard_reshard_position(struct shard *s, struct group_i
     if (p->index.v == 0) return POSITION_HERE;
     if (s->reshard.importing) return POSITION_AHEAD;
     if (!is_source_of(s, source)) return POSITION_HERE;
-    if (!find_stream(s, source, &end, &change) || (end.flags & STREAM_IS_END) == 0)
+    if (!destination_find_stream(s, source, &end, &change) ||
+        (end.flags & STREAM_IS_END) == 0)
         return POSITION_LOST;
     if (p->term.v >= end.term.v) return POSITION_HERE;
     return p->settled && term_epoch(p->term) == term_epoch(end.term) &&
@@ -211,7 +212,7 @@ struct shard_import shard_import(struct shard *s, const struct reshard_batch *ba
 
     if (!s->ready) return (struct shard_import){.status = BATCH_NOT_LEADER};
     if (!s->reshard.importing) destination_update(s);
-    (void)find_stream(s, next->source, &last, &change);
+    (void)destination_find_stream(s, next->source, &last, &change);
     if (last.id != next->id) return (struct shard_import){.status = BATCH_CONFLICT};
     const bool bug_repeats = s->config.reshard_bugs.batch_twice && next->sequence > 1 &&
                              next->sequence <= last.sequence;

@@ -2,6 +2,7 @@
 /* The functions through which the rest of src/shard follows the rules in reshard.h. */
 #pragma once
 
+#include "shard/reshard/batch.h"
 #include "shard/reshard/reshard.h"
 #include "shard/shard_state.h"
 
@@ -10,6 +11,8 @@
 void reshard_rebuild(struct shard *s);
 /* Frees the contents of s->reshard. */
 void reshard_free(struct shard *s);
+/* Drops the state of a leader, after its uncommitted changes were undone. */
+void reshard_term_ends(struct shard *s);
 /* Updates s->reshard from the store and the cluster metadata. Sets out->progressed if
  * waiting requests should be retried. */
 void reshard_after_apply(struct shard *s, struct shard_out *out);
@@ -32,7 +35,7 @@ bool reshard_needs_sync(const struct shard *s, struct log_index from,
                         struct log_index upto);
 
 /* ---- seal.c ---- */
-/* Records that the effect `e` on a system item may create a seal. */
+/* Records that the effect `e` on a system item may write a seal or an ADOPT's mark. */
 void seal_note(struct shard *s, const struct effect *e);
 /* Logs the seal for the metadata's current round. Returns the entry's index, or 0 if the
  * leader cannot log now. */
@@ -59,5 +62,8 @@ struct log_index source_log_floor(const struct shard *s, struct log_index base);
 bool source_will_separate(void *ctx, struct bytes a, struct bytes b);
 
 /* ---- destination.c ---- */
+/* Gets the stream record of `source` and the index of the entry that wrote the record. */
+bool destination_find_stream(struct shard *s, struct group_id source,
+                             struct stream_record *out, struct log_index *change);
 /* Decides whether the replica is still importing (R5). */
 void destination_update(struct shard *s);

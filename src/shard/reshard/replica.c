@@ -23,12 +23,18 @@ void reshard_free(struct shard *s)
     if (s->reshard.hidden_prefix.cap > 0) buf_free(&s->reshard.hidden_prefix);
 }
 
+void reshard_term_ends(struct shard *s)
+{
+    source_end(s);
+    s->reshard.is_complete = false;
+}
+
 void reshard_after_apply(struct shard *s, struct shard_out *out)
 {
     struct shard_reshard *r = &s->reshard;
     struct shard_seal seal;
 
-    if (!r->is_complete) {
+    if (!r->is_complete && !shard_is_applying(s)) {
         const bool was_importing = r->importing;
         destination_update(s);
         out->progressed |= r->importing != was_importing;

@@ -3,7 +3,11 @@
  * The seal is a system item, so it is replicated and survives a leader change:
  *
  *    key    u8 SYSTEM_RESHARD
- *    value  u8 format 1, u64 round, the prefix of an ADOPT (empty for all keys) */
+ *    value  u8 format 1, u64 round, the prefix of an ADOPT (empty for all keys)
+ *
+ * The source of an ADOPT keeps its request ids, and must recognize the ids from before the
+ * cutover (txn/dedup.c). The entry with the seal therefore also writes a "mark", which is a
+ * stream record (batch.h) that names the shard itself as the source. */
 #include "meta/reshard.h"
 #include "shard/reshard/hooks.h"
 #include "shard/shard_internal.h"
@@ -42,17 +46,30 @@ bool shard_reshard_seal(struct shard *s, struct shard_seal *out)
 
 void seal_note(struct shard *s, const struct effect *e)
 {
-    if (bytes_equal(e->key, seal_key())) s->reshard.may_be_sealed = true;
+    if (!bytes_equal(e->key, seal_key())) return;
+    s->reshard.may_be_sealed = true;
+    s->reshard.is_complete = false;
 }
 
 /* ---- logging ---- */
 
-static struct log_index log_effect(struct shard *s, const struct effect *e)
+static void put_mark(struct shard *s, struct buf *effects)
+{
+    struct stream_record mark = {.source = s->config.group};
+    struct log_index change;
+
+    (void)destination_find_stream(s, mark.source, &mark, &change);
+    mark.sequence++;
+    stream_record_put(effects, &mark);
+}
+
+static struct log_index log_effect(struct shard *s, const struct effect *e, bool has_mark)
 {
     struct buf effects = buf_new(s->config.mem);
     struct shard_reply_condition condition;
 
     effect_encode(&effects, e);
+    if (has_mark) put_mark(s, &effects);
     const enum shard_refusal refusal = shard_propose_effects(s, buf_bytes(&effects),
                                                              &condition);
     buf_free(&effects);
@@ -75,7 +92,7 @@ struct log_index seal_log(struct shard *s)
         .key = seal_key(),
         .value = buf_bytes(&value),
     };
-    const struct log_index index = log_effect(s, &e);
+    const struct log_index index = log_effect(s, &e, prefix.len > 0);
     buf_free(&value);
     return index;
 }
@@ -87,7 +104,7 @@ bool shard_reshard_unseal(struct shard *s)
     struct shard_seal seal;
 
     if (!shard_reshard_seal(s, &seal)) return s->reshard.unsealed.v <= s->applied.v;
-    const struct log_index index = log_effect(s, &e);
+    const struct log_index index = log_effect(s, &e, false);
     if (index.v != 0) s->reshard.unsealed = index;
     return false;
 }

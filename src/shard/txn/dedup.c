@@ -78,6 +78,12 @@ static uint64_t fingerprint(const struct shard_request *q, uint8_t resp)
     return h;
 }
 
+static bool has_fingerprint(struct bytes record, uint64_t asked)
+{
+    return record.len >= DEDUP_HEAD &&
+           load_u64le(record.at + DEDUP_HEAD - sizeof asked) == asked;
+}
+
 static bool answer_again(struct bytes record, uint64_t asked, struct reply *reply)
 {
     struct cursor in = cursor_of(record);
@@ -104,7 +110,12 @@ bool dedup_repeat_reply(struct shard *s, const struct shard_request *q,
     if (!store_find_system(s->store, (struct bytes){key.at, key.len}, &item))
         return false;
     if (item.change.v > s->seen.v) s->seen = item.change;
-    if (!answer_again(item.value, fingerprint(q, reply->version), reply))
+    /* A resharding changes how a request is divided among shards. The fingerprint and the
+     * reply of one division do not fit another. */
+    const uint64_t asked = fingerprint(q, reply->version);
+    const bool is_redivided = item.change.v <= s->reshard.ended.v &&
+                              (q->claims || !has_fingerprint(item.value, asked));
+    if (is_redivided || !answer_again(item.value, asked, reply))
         reply_error(reply, error_row(ERROR_REQUEST_DONE)->text);
     return true;
 }

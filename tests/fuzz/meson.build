@@ -25,6 +25,7 @@ fuzz_targets = [
     ['ranges', 'ranges_fuzz.c'],
     ['rdb_file', 'rdb_file_fuzz.c'],
     ['replication', ['replication_fuzz.c', '../../src/cli/migrate/stream.c']],
+    ['reshard_batch', 'reshard_batch_fuzz.c'],
     ['resp', 'resp_fuzz.c'],
     ['script', 'script_fuzz.c'],
     ['users', 'users_fuzz.c'],

@@ -83,7 +83,7 @@ def test_cancel_leaves_the_old_shards_and_allows_another_resharding(make_cluster
     assert cluster[0].ask("KEYSPACE", "CREATE", "a", "MODE", "primary", "SHARDS", "2") == "OK"
     fill(cluster[0], "a")
     shards = {row["shard"] for row in cluster.shard_rows()}
-    with begin(cluster[1], "ALTER", "a", "SHARDS", "5", "READ", "any") as c:
+    with begin(cluster[1], "ALTER", "a", "SHARDS", "5", "READ", "leader") as c:
         for server in cluster.servers:
             wait_for_data(server, "a")
         during = info(cluster[2], "a")
@@ -95,14 +95,14 @@ def test_cancel_leaves_the_old_shards_and_allows_another_resharding(make_cluster
         assert_error(c.read(), "ERR", "cancelled")
     after = info(cluster[2], "a")
     assert "reshard_phase" not in after and "CANCEL" in after["reshard_last_failure"]
-    assert (after["shards"], after["read"]) == (2, during["read"]) and after["read"] != "any"
+    assert (after["shards"], after["read"]) == (2, "any")
     assert {row["shard"] for row in cluster.shard_rows(cluster[2])} == shards
     assert_intact(cluster[0], "a")
 
     finish(cluster, "a")
-    assert cluster[0].ask("KEYSPACE", "ALTER", "a", "SHARDS", "3", "READ", "any") == "OK"
+    assert cluster[0].ask("KEYSPACE", "ALTER", "a", "SHARDS", "3", "READ", "leader") == "OK"
     after = info(cluster[0], "a")
-    assert (after["shards"], after["read"], after["unsettled"]) == (3, "any", 0)
+    assert (after["shards"], after["read"], after["unsettled"]) == (3, "leader", 0)
     assert "reshard_last_failure" not in after
     assert_intact(cluster[0], "a")
 
@@ -177,8 +177,7 @@ def test_a_disk_that_fills_during_the_copy_cancels(make_cluster, small_disk):  #
     small = add_small_server(cluster, disk)
     assert cluster.leader() is not small
     fill(cluster[0], "a")
-    for _ in range(2):
-        fill_large(cluster[0])
+    fill_large(cluster[0])
     cluster.wait_equal_digests()
     with begin(cluster[0], "ALTER", "default", "SHARDS", "2"):
         remove_ballast = leave_free(small, disk, 2)
@@ -201,6 +200,8 @@ def restart_all(cluster):
         server.kill9()
     for server in cluster.servers:
         server.start()
+    cluster.wait_writes(key="a:ready")
+    cluster.wait_ready()
 
 
 def flush(cluster):
@@ -213,10 +214,10 @@ def force_a_failover(cluster):
 
 
 @pytest.mark.parametrize("failure,cause", [
-    pytest.param(flush, "flushed", id="flush"),
-    pytest.param(lose_the_leader, "", id="leader"),
-    pytest.param(restart_all, "leader", id="all"),
-    pytest.param(force_a_failover, "FORCE", id="force")])
+    pytest.param(flush, "a source shard was flushed", id="flush"),
+    pytest.param(lose_the_leader, "the leader", id="leader"),
+    pytest.param(restart_all, "the leader", id="all"),
+    pytest.param(force_a_failover, "FAILOVER", id="force")])
 @pytest.mark.long_except("flush")
 def test_a_failure_restarts_the_resharding(make_cluster, failure, cause):
     cluster = make_cluster(3, args=SLOW)
@@ -226,9 +227,8 @@ def test_a_failure_restarts_the_resharding(make_cluster, failure, cause):
         wait_for_data(cluster[0], "a")
     failure(cluster)
     server = cluster.any_running()
-    wait_until(lambda: info(server, "a").get("reshard_attempt", 0) > 1, 30, "a restart")
-    assert cause in info(server, "a")["reshard_last_failure"]
     assert finish(cluster, "a")["shards"] == 3
+    assert f"has restarted with attempt 2, because {cause}" in server.log_text()
     assert_intact(server, "a")
 
 

@@ -250,3 +250,30 @@ def test_recover_cancels_the_resharding(make_cluster):
     finish(cluster, "default")
     assert survivor.ask("KEYSPACE", "ALTER", "default", "SHARDS", "2") == "OK"
     assert_intact(survivor, "a")
+
+
+@pytest.mark.long
+def test_lost_destinations_are_replaced(make_cluster):
+    cluster = make_cluster(3, args=SLOW)
+    assert cluster[0].ask("KEYSPACE", "CREATE", "a", "MODE", "raft", "REPLICAS", "1") == "OK"
+    source = cluster.wait_leader("a")
+    fill(source, "a")
+    with begin(source, "ALTER", "a", "SHARDS", "6"):
+        wait_for_data(source, "a")
+    cluster.others(source)[0].kill9()
+    assert finish(cluster, "a")["shards"] == 6
+    assert "because a new shard lost the majority" in source.log_text()
+    assert_intact(source, "a")
+
+
+@pytest.mark.long
+def test_a_copy_that_does_not_advance_is_cancelled(make_cluster):
+    cluster = make_cluster(1, args=["--transfer-rate", "1"])
+    server = cluster[0]
+    fill(server, "a")
+    with begin(server, "ALTER", "default", "SHARDS", "2") as c:
+        assert_error(c.read(), "UNCERTAIN", "continues")
+    wait_until(lambda: "reshard_phase" not in info(server, "default"), 360, "the end", 1)
+    after = info(server, "default")
+    assert after["shards"] == 1 and "did not catch up" in after["reshard_last_failure"]
+    assert_intact(server, "a")

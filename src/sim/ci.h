@@ -28,11 +28,11 @@ struct ci_options {
     const char *seeds_file;
 };
 
-/* Returns true if the plan has too many machines for --ci. Only --long and --plan run
+/* Returns true if the plan is too slow for --ci. Only --long and --plan run
  * such a plan. */
 static inline bool ci_is_long(const struct plan *plan)
 {
-    return plan->machines > 16;
+    return plan->machines > 16 || plan->is_long;
 }
 
 /* Runs the batch and prints the results, ending with "N passed, N failed". Returns 0 if

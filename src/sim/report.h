@@ -105,6 +105,23 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(keyspaces_made, "keyspaces created while their key was in use")                 \
     MARK(keyspaces_refused, "keyspaces rejected because a key had their prefix")         \
     MARK(keyspaces_dropped, "keyspaces dropped")                                         \
+    MARK(cutovers, "reshardings that reached their cutover")                             \
+    MARK(splits, "cutovers to more shards")                                              \
+    MARK(merges, "cutovers to fewer shards")                                             \
+    MARK(adoptions, "cutovers of ADOPT")                                                 \
+    MARK(rounds_abandoned, "sealing rounds abandoned")                                   \
+    MARK(attempts_restarted, "reshardings restarted")                                    \
+    MARK(cancellations, "reshardings cancelled")                                         \
+    MARK(prefixes_reopened, "adopted prefixes that returned to default")                 \
+    MARK(late_destinations, "iterations of a replica without END after the cutover")     \
+    MARK(faults_at_begin, "faults when a resharding began")                              \
+    MARK(faults_at_copy, "faults while a resharding copied")                             \
+    MARK(faults_at_caught_up, "faults when a sealing round began")                       \
+    MARK(faults_at_seal, "faults when a source was sealed")                              \
+    MARK(faults_at_end, "faults when END was sent")                                      \
+    MARK(faults_at_report, "faults when all sources had reported")                       \
+    MARK(faults_at_cutover, "faults at a cutover")                                       \
+    MARK(faults_at_cleanup, "faults during the cleanup after a cutover")                 \
     MARK(moved, "values moved to another shard or database")                             \
     MARK(lapsed, "values that expired or were absent")                                   \
     MARK(minded, "keys that expired on time")                                            \

@@ -12,6 +12,7 @@
 
 #include "sim/checkers/checks.h"
 #include "sim/checkers/paxos_members.h"
+#include "sim/checkers/reshard_check.h"
 #include "sim/faults/bootstrap.h"
 #include "sim/faults/disaster.h"
 #include "sim/faults/flipped_byte.h"
@@ -28,6 +29,7 @@
 #include "sim/workloads/multi_master.h"
 #include "sim/workloads/outage_probe.h"
 #include "sim/workloads/pubsub.h"
+#include "sim/workloads/reshard_operator.h"
 #include "sim/workloads/sessions.h"
 #include "sim/workloads/shard_backup.h"
 #include "sim/workloads/workload.h"
@@ -67,6 +69,7 @@ static void wait_clients(struct world *w, bool (*until)(struct world *w),
 
     if (world_run(w, w->time.now_ns + limit_ns, until)) return;
     clients_describe(w, &why);
+    reshard_operator_describe(w, &why);
     buf_putf(&why, "\n");
     checks_describe(w, &why);
     world_fail(w, "%s, after %" PRIu64 " s: %.*s", when, limit_ns / SEC_NS, (int)why.len,
@@ -138,6 +141,7 @@ static void run_fault_phase(struct world *w)
     multi_clients_begin(w);
     cross_shard_begin(w);
     workload_begin(w);
+    reshard_operator_begin(w);
     (void)world_run(w, w->time.now_ns + SEC_NS, NULL);
     world_log(w, "==== faults begin");
     faults_plan(w);
@@ -161,6 +165,8 @@ static void run_quiet_period(struct world *w)
     wait_clients(w, lost_disk_all_back, calm_ns,
                  "a server that lost its disk has not rejoined");
     if (flipped_byte_is_planned(w->plan)) wait_repaired(w);
+    wait_clients(w, reshard_operator_finished, repair_ns,
+                 "in the quiet period, a resharding does not finish (RS8)");
     clients_probe(w);
     wait_clients(w, clients_operator_done, calm_ns,
                  "in the quiet period, a write is not accepted");
@@ -230,6 +236,7 @@ _Noreturn void run_here(const struct run_options *order)
     run_fault_phase(w);
     run_quiet_period(w);
     checks_digests(w);
+    reshard_check_pages(w);
     expiry_client_check(w);
     clients_check(w);
     session_clients_check(w);

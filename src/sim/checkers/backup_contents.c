@@ -60,7 +60,11 @@ void backup_contents_take(struct backup_contents *c, struct bytes piece)
 
 void backup_contents_end(struct backup_contents *c)
 {
-    if (!c->reader.ended || c->told != c->n - c->before)
+    /* After an ADOPT, the announced number includes the old copies that a backup omits. */
+    const int64_t omitted = c->told - (c->n - c->before);
+
+    if (!c->reader.ended || omitted < 0 ||
+        (omitted > 0 && c->world->report.marks[MARK_adoptions] == 0))
         world_fail(c->world,
                    "a backup announced %" PRId64 " keys but ended normally after %" PRIu32
                    " (B1)",

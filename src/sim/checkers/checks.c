@@ -7,6 +7,7 @@
 
 #include "sim/checkers/checks_state.h"
 #include "sim/checkers/recycled_wal.h"
+#include "sim/checkers/reshard_check.h"
 #include "sim/checkers/sites.h"
 
 enum { VERIFY_EVERY = 16 };
@@ -170,6 +171,7 @@ void checks_after_iteration(struct world *w, uint32_t machine)
     struct checks *c = w->checks;
 
     recycled_wal_check(w, machine);
+    reshard_check_iteration(w, m);
     for (uint32_t i = 0;;) {
         struct shard *s = server_shard(m->process->server, &i);
         if (s == NULL) break;

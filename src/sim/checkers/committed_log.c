@@ -4,7 +4,9 @@
 #include <inttypes.h>
 
 #include "base/hash.h"
+#include "shard/reshard/reshard.h"
 #include "sim/checkers/checks_state.h"
+#include "sim/checkers/reshard_check.h"
 #include "sim/workloads/cross_shard.h"
 #include "sim/workloads/sessions.h"
 
@@ -182,7 +184,9 @@ void committed_log_check_entry(struct world *w, uint32_t machine,
         c->bytes = e.payload.len + ENTRY_BYTES;
     }
     if (c->term.v == 0) {
-        session_clients_committed(w, hash == 0 ? NULL : &e);
+        if (hash != 0) reshard_check_entry(w, g->group, &e);
+        if (hash == 0 || !reshard_entry_is_batch(e.payload))
+            session_clients_committed(w, hash == 0 ? NULL : &e);
         cross_shard_committed(w, g->group, index, hash == 0 ? NULL : &e);
         *c = (struct committed){term, in, hash, c->bytes, machine};
         return;

@@ -5,6 +5,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 
+#include "context/context.h"
 #include "sim/checkers/checks_state.h"
 #include "sim/workloads/client.h"
 
@@ -85,6 +86,17 @@ static bool is_dropped(struct world *w, struct group_id group)
     return true;
 }
 
+/* Returns whether the group is in the keyspace of world_first_group(), according to the
+ * metadata of the machine `leader`. */
+static bool is_under_test(struct world *w, int leader, struct group_id group)
+{
+    const struct meta *meta = &w->machines[leader].process->server->meta;
+    const struct meta_shard *shard = meta_shard(meta, group);
+    const struct meta_shard *first = meta_shard(meta, world_first_group(w));
+
+    return shard != NULL && first != NULL && shard->keyspace == first->keyspace;
+}
+
 static bool group_converged(struct world *w, struct group_id group, struct buf *why)
 {
     const int leader = world_leader(w, group);
@@ -103,7 +115,7 @@ static bool group_converged(struct world *w, struct group_id group, struct buf *
         return tell(why, "group %u: the leader has committed %" PRIu64 " of %" PRIu64,
                     group.v, info.commit.v, info.last.v);
     const uint32_t servers = machines_started(w);
-    const bool one = group.v == world_first_group(w).v && clients_one_voter(w);
+    const bool one = is_under_test(w, leader, group) && clients_one_voter(w);
     const uint32_t wanted = servers < 3 || one ? 1 : 3;
     const bool varies = replicas_vary(w->plan) && group.v != 0 && w->faults_began_ns > 0;
     if (!varies && info.config.n_voters < wanted)

@@ -7,11 +7,14 @@
 #include "context/context.h"
 #include "shard/evict/limit.h"
 #include "shard/keyspace_error.h"
+#include "shard/reshard/reshard.h"
 #include "shard/txn/txn.h"
 #include "sim/checkers/checks.h"
+#include "sim/checkers/reshard_check.h"
+#include "sim/workloads/workload.h"
 
 enum {
-    SHARDS_MAX = 4,
+    SHARDS_MAX = 256, /* This includes the former shards of reshardings. */
     BYTES_PER_KEY = 64,
     /* A wrong size or a missing key stays wrong, so the slow checks need not run often. */
     RECOUNT_EVERY = 32,
@@ -213,7 +216,8 @@ static void check_admission(struct world *w, const struct model *model, uint64_t
             (e.flags & (EFFECT_CREATED | EFFECT_SYSTEM)) == EFFECT_CREATED)
             created = e.key;
     }
-    if (created.len > 0)
+    /* The client of workloads/reshard_writer.h creates keys with RENAME, which may not wait. */
+    if (created.len > 0 && !reply_begins(created, "own:f"))
         fail(w, model, "EV5", "is created above 105 % of the limit", created);
 }
 
@@ -221,15 +225,18 @@ static void apply_command(struct eviction_check *c, struct model *model,
                           const struct raft_entry *entry)
 {
     const struct logged *logged = logged_at(model, entry->index);
-    const struct options *options = logged->term.v == entry->term.v ? &logged->options
-                                                                    : NULL;
+    /* The writes and evictions in a batch of a resharding were checked in its source. */
+    const bool is_imported = reshard_entry_is_batch(entry->payload);
+    const struct options *options = logged->term.v == entry->term.v && !is_imported
+                                        ? &logged->options
+                                        : NULL;
     struct cursor in = entry_effects(entry->payload, NULL);
     struct effect e;
 
     if (options != NULL) check_admission(c->world, model, options->limit, entry->payload);
     model->bytes_before = model->size.bytes;
     while (effect_decode(&in, &e) == EFFECT_OK) {
-        if (e.kind == EFFECT_CLEAR && (e.flags & EFFECT_EVICTED) != 0)
+        if (e.kind == EFFECT_CLEAR && (e.flags & EFFECT_EVICTED) != 0 && !is_imported)
             check_eviction(c, model, options, e.key);
         if (is_system(&e, SYSTEM_SIZE))
             model->size = (struct shard_size){e.value.len > 0 ? load_u64le(e.value.at)
@@ -310,7 +317,9 @@ void eviction_check_inspect(struct eviction_check *c, const struct machine *m)
 
     if (own == NULL) return;
     for (uint32_t at = 0; (s = server_shard(m->process->server, &at)) != NULL;) {
-        if (keyspace_of_group(meta, shard_group(s)) != own) continue;
+        /* In a plan with this checker, the operator reshards only the keyspace "own". */
+        const struct meta_keyspace *k = keyspace_of_group(meta, shard_group(s));
+        if (k != own && k != &meta->staging) continue;
         struct model *model = model_of(c, shard_group(s));
         const struct raft_info info = shard_status(s);
         note_options(model, m, s, &info);
@@ -321,9 +330,14 @@ void eviction_check_inspect(struct eviction_check *c, const struct machine *m)
 
 bool eviction_check_is_within(struct eviction_check *c, uint64_t limit_bytes)
 {
-    for (const struct model *model = c->models; model < c->models + c->n_models;
-         model++) {
-        if (!model->size.is_complete || model->size.bytes > limit_bytes) return false;
+    const struct meta *meta = reshard_newest_meta(c->world);
+    const struct meta_keyspace *own = meta_keyspace_named(meta, BYTES_OF("own"));
+
+    for (uint32_t i = 0; i < own->policy.shards; i++) {
+        const struct model *model = model_of(c, meta_shard_of(meta, own->id, i)->group);
+        if (!model->size.is_complete ||
+            model->size.bytes > limit_bytes / own->policy.shards)
+            return false;
         recount(c->world, model);
     }
     return true;

@@ -6,6 +6,7 @@
 
 #include "base/hash.h"
 #include "data/collection/hash_order.h"
+#include "sim/checkers/reshard_check.h"
 
 enum { ID_BYTES = PAGE_KEY_BYTES - sizeof(uint64_t) };
 
@@ -204,7 +205,7 @@ bool trees_audit(struct world *w, struct hmap *states, struct bytes expiring_key
             continue;
         }
         for (uint32_t at = 0; (s = server_shard(m->process->server, &at)) != NULL;)
-            tidy &= audit(m, s, states) &&
+            tidy &= !reshard_is_importing(w, s) && audit(m, s, states) &&
                     !store_find(shard_store(s), expiring_key, &item);
     }
     return tidy;

@@ -7,6 +7,7 @@
 #include "sim/faults/flipped_byte.h"
 #include "sim/faults/lost_disk.h"
 #include "sim/faults/region_outage.h"
+#include "sim/faults/reshard_faults.h"
 #include "sim/faults/restored_disk.h"
 #include "sim/workloads/client.h"
 #include "sim/world/world.h"
@@ -498,6 +499,7 @@ static bool begin_fault(struct world *w, uint64_t number, struct machine *m)
     case FAULT_DISASTER: disaster_begins(w, number); return true;
     case FAULT_FORCE: begin_trouble(w, number, m->index); return true;
     case FAULT_REGION: region_outage_begin(w, number, m); return true;
+    case FAULT_RESHARD: reshard_fault_arm(w, number); return false;
     case FAULT_LOST: lost_disk_begin(w, number); return false;
     case FAULT_COPY: restored_disk_save(m); return true;
     case FAULT_OUTCAST: cast_out(w, m, false); return true;
@@ -562,6 +564,7 @@ static void end_fault(struct world *w, uint64_t number, struct machine *m)
     case FAULT_REPLICAS:
     case FAULT_ALTER:
     case FAULT_LOST:
+    case FAULT_RESHARD:
     case FAULT_START: break;
     case FAULT_COPY: restored_disk_restore(m); break;
     case FAULT_OUTCAST: cast_out(w, m, true); break;
@@ -616,10 +619,12 @@ static bool waits_for_its_moment(struct world *w, uint64_t number, uint64_t trie
 
 static void on_fault(void *ctx, uint64_t number, uint64_t tries)
 {
-    struct world *w = ctx;
-    const struct fault *f = &w->schedule.faults[number];
+    if (!waits_for_its_moment(ctx, number, tries)) faults_begin_now(ctx, number);
+}
 
-    if (waits_for_its_moment(w, number, tries)) return;
+void faults_begin_now(struct world *w, uint64_t number)
+{
+    const struct fault *f = &w->schedule.faults[number];
     const bool one = f->kind != FAULT_CUT && f->kind != FAULT_CUT_BOTH &&
                      f->kind != FAULT_FRAMES && f->kind != FAULT_POWER_ALL &&
                      f->kind != FAULT_REPLICAS && f->kind != FAULT_ALTER;

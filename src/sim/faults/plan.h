@@ -116,7 +116,46 @@ enum fault_kind {
     FAULT_EMPTY_DISK,
     FAULT_REGION,      /* Hits the machine's whole region. See region_outage.h. */
     FAULT_FLIP_STORED, /* Changes a byte in n stored records. See flipped_byte.h. */
+    /* Waits until a resharding reaches the step `b` (enum reshard_step), and then performs
+     * the action n (enum reshard_action). See reshard_faults.h. */
+    FAULT_RESHARD,
     FAULT_KIND_END,
+};
+
+/* The steps of a resharding, at which FAULT_RESHARD strikes. */
+enum reshard_step {
+    STEP_BEGIN = 0, /* The meta shard has committed a new attempt. */
+    STEP_COPY,      /* A destination has received its first batch. */
+    STEP_CAUGHT_UP, /* The meta shard has committed a new sealing round. */
+    STEP_SEALED,    /* A source has logged its seal. */
+    STEP_END_SENT,  /* A destination has logged an END. */
+    STEP_REPORTED,  /* The meta leader has logged the cutover. */
+    STEP_CUTOVER,   /* The cutover is committed. */
+    STEP_CLEANUP,   /* The old copies are being deleted. */
+    STEP_COUNT,
+};
+
+/* The actions of FAULT_RESHARD. Most of them hit the leader of a source, of a destination
+ * or of the meta shard. */
+enum reshard_action {
+    ACTION_KILL = 1,
+    ACTION_POWER,
+    ACTION_POWER_ALL,
+    ACTION_BREAK,
+    ACTION_CUT_LINK, /* Holds back the victim's traffic to one other machine. */
+    ACTION_ISOLATE,
+    /* Isolates every machine except two with replicas of a source. In a cluster of five,
+     * the source then has its majority, but the meta shard does not. */
+    ACTION_NO_META_MAJORITY,
+    ACTION_PAUSE,
+    ACTION_STALL,
+    ACTION_TRANSFER,
+    ACTION_DISK_FULL,
+    ACTION_FORCE,
+    ACTION_DISASTER,
+    ACTION_CANCEL,
+    ACTION_FLUSH,
+    ACTION_COUNT,
 };
 
 /* The variants of FAULT_REGION. With _FORCE, the operator forces a failover to another
@@ -270,6 +309,18 @@ struct plan_link {
         *between; /* In plan.links, the letters of the two regions, such as "ac". */
 };
 
+enum { PLAN_RESHARD_KEYSPACES_MAX = 3 };
+
+/* The reshardings of a plan. See workloads/reshard_operator.h. */
+struct plan_reshard {
+    /* The keyspaces from which the operator draws. Empty if the plan does not reshard. */
+    const char *keyspaces[PLAN_RESHARD_KEYSPACES_MAX];
+    /* The options of KEYSPACE CREATE ... ADOPT, or NULL for MODE raft. */
+    const char *adopt_options;
+    uint32_t steps;         /* A bit for each step of FAULT_RESHARD, or 0 for all. */
+    bool may_flush_default; /* No checked client uses the keyspace `default`. */
+};
+
 struct plan {
     const char *name, *about;
     uint32_t machines;
@@ -337,7 +388,9 @@ struct plan {
     uint32_t work_us;
     /* Some commands of the workload in heavy.c take longer than busy-timeout. */
     bool endless_commands;
-    uint32_t client_memory_bytes;    /* maxmemory-clients, or 0 for the default. */
+    uint32_t client_memory_bytes; /* maxmemory-clients, or 0 for the default. */
+    struct plan_reshard reshard;
+    bool is_long;                    /* Only --long and --plan run the plan. */
     const struct workload *workload; /* An additional workload (workload.h), or NULL. */
 };
 
@@ -355,6 +408,12 @@ struct plan_table {
 static inline uint32_t plan_all_machines(const struct plan *plan)
 {
     return (uint32_t)((UINT64_C(1) << plan->machines) - 1);
+}
+
+/* Returns whether an operator reshards keyspaces during the plan's runs. */
+static inline bool plan_reshards(const struct plan *plan)
+{
+    return plan->reshard.keyspaces[0] != NULL;
 }
 
 /* Returns the number of all plans. */

@@ -37,6 +37,15 @@ static void draw_sides(const struct plan *plan, struct prng *p, struct fault *f)
     }
 }
 
+static uint32_t draw_step(const struct plan *plan, struct prng *p)
+{
+    for (;;) {
+        const uint32_t step = (uint32_t)prng_below(p, STEP_COUNT);
+        if (plan->reshard.steps == 0 || (plan->reshard.steps & 1u << step) != 0)
+            return step;
+    }
+}
+
 static struct fault draw_fault(const struct plan *plan, const struct plan_fault *row,
                                uint32_t victim, struct prng *p)
 {
@@ -108,6 +117,7 @@ static struct fault draw_fault(const struct plan *plan, const struct plan_fault 
     case FAULT_EMPTY_DISK:
     case FAULT_REGION:
     case FAULT_KIND_END: break;
+    case FAULT_RESHARD: f.b = draw_step(plan, p); break;
     case FAULT_COPY: f.a = plan->machines - 1; break;
     }
     return f;
@@ -219,6 +229,7 @@ static const char *fault_name(enum fault_kind kind)
     case FAULT_COPY: return "disk restored from an older image";
     case FAULT_OUTCAST: return "partitioned and removed";
     case FAULT_EMPTY_DISK: return "empty disk";
+    case FAULT_RESHARD: return "fault during a resharding";
     case FAULT_REGION: return "outage of or failover to the region";
     case FAULT_KIND_END: break;
     }
@@ -242,6 +253,8 @@ void fault_describe(struct buf *out, uint32_t number, const struct fault *f)
         tell_mask(out, f->a);
         buf_putf(out, f->kind == FAULT_CUT ? " -> " : " <-> ");
         tell_mask(out, f->b);
+    } else if (f->kind == FAULT_RESHARD) {
+        buf_putf(out, " at step %" PRIu32, f->b);
     } else if (f->kind != FAULT_POWER_ALL && f->kind != FAULT_FRAMES &&
                f->kind != FAULT_REPLICAS && f->kind != FAULT_ALTER &&
                f->kind != FAULT_FORCE && f->kind != FAULT_DISASTER) {

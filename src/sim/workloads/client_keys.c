@@ -2,6 +2,7 @@
 /* Sends the random commands of the simulated clients (client.h) on string keys and
  * counters. The requests and replies are recorded per key, for the linearizability
  * check. */
+#include "sim/checkers/reshard_check.h"
 #include "sim/faults/flipped_byte.h"
 #include "sim/workloads/client_state.h"
 
@@ -283,8 +284,8 @@ void client_ask_pipeline(struct client *c)
 {
     struct object *o = object_for(c->all, &c->prng);
 
-    for (uint64_t n = prng_range(&c->prng, 2, 6); n > 0 && c->n_pending < PENDING_MAX - 2;
-         n--)
+    for (uint64_t n = prng_range(&c->prng, 2, 6);
+         n > 0 && c->n_pending < PENDING_MAX - 2 && !c->alone; n--)
         ask_of(c, o);
 }
 
@@ -305,6 +306,7 @@ enum op_state client_state_of_error(struct clients *cs, struct bytes text)
 
     snprintf(cs->last_refusal, sizeof cs->last_refusal, "%.*s",
              (int)(text.len < 110 ? text.len : 110), (const char *)text.at);
+    reshard_check_error(cs->world, text);
     if (client_text_begins(text, "UNCERTAIN ")) return OP_UNKNOWN;
     if (client_text_begins(text, "STALE ")) cs->world->report.marks[MARK_stale]++;
     if (client_text_begins(text, "CORRUPT ") && flipped_byte_is_planned(cs->world->plan))

@@ -5,9 +5,12 @@
 #include <inttypes.h>
 #include <stdio.h>
 
+#include "meta/reshard.h"
 #include "sim/checkers/backup_contents.h"
+#include "sim/checkers/reshard_check.h"
 #include "sim/workloads/caller.h"
 #include "sim/workloads/cross_shard.h"
+#include "sim/workloads/workload.h"
 
 enum { GROUPS_MAX = 16 };
 
@@ -28,6 +31,7 @@ struct cluster_backup_client {
     struct one list[PLAN_MACHINES_MAX];
     enum { RESTS = 0, HOLDS, FIXES, TAKES } phase;
     uint32_t n_waiting;
+    uint32_t n_groups; /* The number of shards that the attempt needs. */
     /* While the backups are downloaded (phase TAKES): the current server, and the index
      * of that server's next Raft group. */
     uint32_t server, group;
@@ -48,11 +52,18 @@ static void ask(struct one *c, const char *text)
 
 static void hold(struct cluster_backup_client *h)
 {
+    const struct meta *meta = reshard_newest_meta(h->world);
     struct buf text = buf_new(&h->world->mem);
 
+    if (meta == NULL) return;
     buf_putf(&text, "BACKUP HOLD");
-    for (uint32_t g = 1; g <= world_first_group(h->world).v; g++)
-        buf_putf(&text, " %" PRIu32, g);
+    h->n_groups = 0;
+    for (uint32_t i = 0; i < meta->n_shards; i++) {
+        const struct meta_shard *shard = meta->shards[i];
+        if (shard->group.v == META_GROUP || meta_reshard_is_staged(meta, shard)) continue;
+        buf_putf(&text, " %" PRIu32, shard->group.v);
+        h->n_groups++;
+    }
     buf_putf(&text, "\r\n");
     buf_put_u8(&text, 0);
     h->begun_ns = h->world->time.now_ns;
@@ -70,7 +81,7 @@ static void fix(struct cluster_backup_client *h)
 
     for (uint32_t i = 0; i < h->world->plan->machines; i++)
         n += h->list[i].n;
-    h->failed = h->failed || n < world_first_group(h->world).v;
+    h->failed = h->failed || n < h->n_groups;
     if (h->failed) return;
     h->phase = FIXES;
     for (uint32_t i = 0; i < h->world->plan->machines; i++)
@@ -108,7 +119,8 @@ static void refused(struct one *c, struct bytes text)
     static const char *const may_be[] = {"NOLEADER ", "NOQUORUM ", "UNCERTAIN ",
                                          "FULL ",     "TXNABORT ", "ERR nothing is held"};
     struct world *w = c->all->world;
-    bool known = false;
+    /* BACKUP HOLD fails if a resharding has replaced one of the shards. */
+    bool known = plan_reshards(w->plan) && reply_begins(text, "TRYAGAIN ");
 
     for (uint32_t i = 0; i < sizeof may_be / sizeof *may_be; i++)
         known = known || (text.len > strlen(may_be[i]) &&

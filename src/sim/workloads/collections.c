@@ -213,7 +213,8 @@ static void act(struct collection_client *c)
     /* If the keyspace has several shards, the client sends no KEYSPACE FLUSH, which is
      * not atomic across shards. The client also limits each script to the keys of one
      * shard. */
-    const bool one_shard = strstr(clients_policy(c->all->world), "SHARDS") == NULL;
+    const bool one_shard = !plan_reshards(c->all->world->plan) &&
+                           strstr(clients_policy(c->all->world), "SHARDS") == NULL;
     struct deed *d = &c->deed;
 
     *d = (struct deed){0};
@@ -234,6 +235,9 @@ static void act(struct collection_client *c)
     if (writes) d->number = NUMBER_FIRST + (uint32_t)(c->all->deeds.len / sizeof *d);
     if (writes && prng_chance(&c->prng, 180))
         d->ending = (enum ending)prng_range(&c->prng, ENDS_FAILING, ENDS_SPENT);
+    /* Before an ADOPT, the key "elsewhere" may be in the script's own shard. */
+    if (d->ending == ENDS_ASTRAY && plan_reshards(c->all->world->plan))
+        d->ending = ENDS_WELL;
     d->scripted = prng_chance(&c->prng, 350);
     for (uint64_t left = prng_range(&c->prng, 1, 4); left > 0;) {
         const uint32_t n = model_draw(&c->prng, c->all->kind, writes, d->steps + d->n);

@@ -10,6 +10,7 @@
 #include "base/text.h"
 #include "data/error_code.h"
 #include "shard/txn/txn.h"
+#include "sim/checkers/reshard_check.h"
 
 void *cross_shard_more(struct mem *mem, void *old, uint32_t n, uint32_t *cap, size_t size)
 {
@@ -298,6 +299,7 @@ static enum deed_state state_of_error(const struct one *c, const struct deed *d,
     if (d->form == FORM_KEYSPACE) return DEED_REFUSED;
     if (d->lacks && bytes_equal(text, bytes_of_str(error_row(ERROR_NO_SUCH_KEY)->text)))
         return DEED_REFUSED;
+    reshard_check_error(c->all->world, text);
     for (enum error_code o = ERROR_NONE + 1; o < ERROR_END; o++) {
         const struct error_row *row = error_row(o);
         const size_t len = strlen(row->code);
@@ -650,9 +652,13 @@ void cross_shard_committed(struct world *w, struct group_id group, uint64_t inde
     w->cross_shard->gaps |= e == NULL;
     if (e == NULL || e->kind != RAFT_COMMAND) return;
     struct cursor in = entry_effects(e->payload, NULL);
-    while (effect_decode(&in, &effect) == EFFECT_OK)
-        if ((effect.flags & EFFECT_SYSTEM) == 0)
-            note_effect(w->cross_shard, index, &effect);
-        else if (effect.key.at[0] == SYSTEM_TXN)
-            note_part(w, &effect);
+    /* A resharding moves keys to shards with higher group ids, so this number orders the
+     * changes of a key across shards. */
+    const uint64_t order = (uint64_t)group.v << 32 | index;
+    while (effect_decode(&in, &effect) == EFFECT_OK) {
+        const bool is_system = (effect.flags & EFFECT_SYSTEM) != 0;
+        if (!is_system && !reshard_holds_copy(w, group, effect.key))
+            note_effect(w->cross_shard, order, &effect);
+        if (is_system && effect.key.at[0] == SYSTEM_TXN) note_part(w, &effect);
+    }
 }

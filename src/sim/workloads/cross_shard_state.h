@@ -95,7 +95,7 @@ struct deed {
 };
 
 struct version {
-    uint64_t index; /* Log index of the write. */
+    uint64_t index; /* The group id and the log index of the write. */
     /* A tie-breaker for sorting the key's versions (written values) that have the same
      * log index. */
     uint32_t nth;

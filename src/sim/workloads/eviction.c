@@ -16,7 +16,6 @@
 #include "sim/workloads/workload.h"
 
 enum {
-    SHARDS = 2,
     FINAL_LIMIT_BYTES = 16000,
     STRINGS = 60,
     COLLECTIONS = 4, /* The number of keys of each type of collection. */
@@ -185,7 +184,7 @@ static void ask_at_end(struct workload_client *m, struct eviction_run *r)
         c->request = REQUEST_LAST_WRITE;
         workload_send(m, "SET own:s0 last");
     } else {
-        m->run->done = eviction_check_is_within(r->check, FINAL_LIMIT_BYTES / SHARDS);
+        m->run->done = eviction_check_is_within(r->check, FINAL_LIMIT_BYTES);
     }
 }
 

@@ -461,8 +461,10 @@ struct queue_clients *queue_clients_new(struct world *w)
     const char *policy = w->plan->policies[0];
     const bool in_paxos = policy != NULL && strcmp(policy, "MODE paxos") == 0;
     all->has_streams = !in_paxos;
-    all->names[0] = in_paxos ? "own:{q}jobs0" : "jobs0";
-    all->names[1] = in_paxos ? "own:{q}jobs1" : "jobs1";
+    /* BLMOVE needs both queues in one shard, and in MODE paxos in one hash slot. */
+    const bool has_tag = in_paxos || plan_reshards(w->plan);
+    all->names[0] = has_tag ? "own:{q}jobs0" : "jobs0";
+    all->names[1] = has_tag ? "own:{q}jobs1" : "jobs1";
     for (uint32_t i = 0; i <= CLIENTS; i++) {
         struct queue_client *p = &all->list[i];
         p->all = all;

@@ -23,14 +23,17 @@ static void order_put(struct clients *cs, int target, bool once, const char *tex
 
 /* Queues a KEYSPACE CREATE, or a KEYSPACE DROP if `drops` is set, for the prefix of the
  * key `o`. Both commands count as operations on that key in the linearizability check:
- * CREATE succeeds only if the key is absent, and DROP deletes the key. */
+ * CREATE succeeds only if the key is absent, and DROP deletes the key. In a plan that
+ * reshards, CREATE adopts the key, and must have no visible effect. */
 static void order_keyspace(struct client *c, struct object *o, bool drops)
 {
     struct clients *cs = c->all;
+    const char *options = plan_reshards(cs->world->plan) ? " MODE raft ADOPT"
+                                                         : " MODE raft";
     char text[META_COMMAND_BYTES_MAX];
 
     snprintf(text, sizeof text, "KEYSPACE %s %.*s%s", drops ? "DROP" : "CREATE",
-             (int)o->n_space, o->key, drops ? "" : " MODE raft");
+             (int)o->n_space, o->key, drops ? "" : options);
     order_put(cs, -1, true, text);
     cs->orders->object = o;
 }
@@ -65,19 +68,20 @@ static void keyspace_told(struct clients *cs, const struct operator_command *o,
 {
     struct linear_op *op = &o->object->ops[o->op];
     const bool drops = op->kind == LINEAR_WRITE;
+    const bool adopts = !drops && plan_reshards(cs->world->plan);
     uint64_t *marks = cs->world->report.marks;
 
     if (p->type == '+') {
         o->object->made = !drops;
         marks[drops ? MARK_keyspaces_dropped : MARK_keyspaces_made]++;
-        client_op_end(cs, o->object, o->op, OP_TOLD);
+        client_op_end(cs, o->object, o->op, adopts ? OP_DROPPED : OP_TOLD);
     } else if (!drops && client_text_begins(p->b, "KEYSEXIST 1 ")) {
         op->yes = true;
         marks[MARK_keyspaces_refused]++;
         client_op_end(cs, o->object, o->op, OP_TOLD);
     } else if (client_text_begins(p->b, "UNCERTAIN ")) {
         o->object->made = !o->object->made;
-        client_op_end(cs, o->object, o->op, OP_UNKNOWN);
+        client_op_end(cs, o->object, o->op, adopts ? OP_DROPPED : OP_UNKNOWN);
     } else {
         /* The command changed nothing. KEYSPACE CREATE found an existing keyspace,
          * KEYSPACE DROP found no keyspace, or there is no leader. */

@@ -9,6 +9,7 @@
 #include <stdio.h>
 
 #include "base/text.h"
+#include "sim/checkers/reshard_check.h"
 #include "sim/workloads/reply.h"
 
 enum {
@@ -391,6 +392,7 @@ static void take_error(struct session_client *r, struct bytes text)
                                          "FULL ",      "STALE ",    "EXECABORT ",
                                          "READONLY ",  "LOADING "};
 
+    reshard_check_error(r->all->world, text);
     if (is_loose(r) && starts(text, "LOST ")) {
         r->lost = true;
         return;
@@ -398,6 +400,7 @@ static void take_error(struct session_client *r, struct bytes text)
     /* A client that tests WATCH restarts its transaction after any error. */
     if (watches(r->all)) r->lost = true;
     if (starts(text, "STALE ")) r->all->world->report.marks[MARK_stale]++;
+    if (plan_reshards(r->all->world->plan) && starts(text, "TRYAGAIN ")) return;
     for (uint32_t i = 0; i < sizeof may_be / sizeof may_be[0]; i++)
         if (starts(text, may_be[i])) return;
     world_fail(r->all->world, "a session client received an unexpected error: %.*s",

@@ -113,6 +113,8 @@ extern const struct workload workload_flipped_bytes;
 extern const struct workload workload_eviction;
 /* Test a live migration into MODE raft, and into MODE primary. See mirror.c. */
 extern const struct workload workload_mirror, workload_async_mirror;
+/* Tests KEYS and SCAN during reshardings. See reshard_scans.c. */
+extern const struct workload workload_reshard_scans;
 /* Tests numbered databases. See databases.c. */
 extern const struct workload workload_databases;
 /* Tests commands that keep a server busy. See heavy.c. */

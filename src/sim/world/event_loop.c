@@ -23,6 +23,7 @@
 #include "sim/workloads/multi_master.h"
 #include "sim/workloads/outage_probe.h"
 #include "sim/workloads/pubsub.h"
+#include "sim/workloads/reshard_operator.h"
 #include "sim/workloads/secret_rotation.h"
 #include "sim/workloads/sessions.h"
 #include "sim/workloads/shard_backup.h"
@@ -417,7 +418,9 @@ static void stream_input(struct world *w, struct net_stream *s, int side,
                          enum input_kind kind, const char *why)
 {
     if (s->ends[side].node >= CLIENT_NODE) {
-        if (s->ends[side].node == EXPIRY_NODE && w->crdt_clients != NULL)
+        if (s->ends[side].node == RESHARD_NODE)
+            reshard_operator_stream(w, s, kind);
+        else if (s->ends[side].node == EXPIRY_NODE && w->crdt_clients != NULL)
             crdt_clients_stream(w, s, kind);
         else if (s->ends[side].node == EXPIRY_NODE)
             expiry_client_stream(w, s, kind);

@@ -9,7 +9,9 @@
 
 #include "base/hash.h"
 #include "sim/checkers/checks.h"
+#include "sim/checkers/reshard_check.h"
 #include "sim/faults/flipped_byte.h"
+#include "sim/faults/reshard_faults.h"
 #include "sim/workloads/client.h"
 #include "sim/workloads/client_caching.h"
 #include "sim/workloads/cluster_backup.h"
@@ -205,6 +207,8 @@ static void draw_limits(struct world *w, struct machine *m)
         l->checkpoint_part_keys = 1 + (uint32_t)prng_below(&p, 4);
         l->log_bytes_checkpoint = small[0];
     }
+    if (plan_reshards(w->plan) && prng_chance(&p, 500))
+        l->transfer_bytes_per_s = pick(&p, small + 2, 2);
 }
 
 uint32_t world_first_feature(const struct world *w)
@@ -264,6 +268,8 @@ struct world *world_new(const struct plan *plan, uint64_t seed, uint8_t salt,
     for (uint32_t i = 0; i < plan->machines; i++)
         machine_init(w, i);
     w->checks = checks_new(w);
+    w->reshard_check = reshard_check_new(w);
+    w->reshard_faults = reshard_faults_new(w);
     w->clients = clients_new(w);
     w->session_clients = session_clients_new(w);
     w->shard_backup_client = shard_backup_client_new(w);
@@ -332,8 +338,13 @@ int world_leader(struct world *w, struct group_id group)
 
 struct group_id world_first_group(struct world *w)
 {
+    const struct meta *meta = plan_reshards(w->plan) ? reshard_newest_meta(w) : NULL;
+    const struct meta_shard *routed = meta == NULL
+                                          ? NULL
+                                          : meta_route(meta, 0, BYTES_OF("own:"));
     struct group_id first = {0};
 
+    if (routed != NULL) return meta_shard_of(meta, routed->keyspace, 0)->group;
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
         if (m->process == NULL) continue;

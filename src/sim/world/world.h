@@ -30,8 +30,9 @@ enum {
     BACKUP_NODE = WORKLOAD_NODE + WORKLOAD_CLIENTS_MAX,
     PROBE_NODE,
     EXPIRY_NODE,
+    RESHARD_NODE,
 };
-static_assert(EXPIRY_NODE + 1 == NET_NODES_MAX, "nodes");
+static_assert(RESHARD_NODE + 1 == NET_NODES_MAX, "nodes");
 
 struct bootstrap_run;
 struct clients;
@@ -50,6 +51,9 @@ struct multi_clients;
 struct cross_shard;
 struct crdt_clients;
 struct sites;
+struct reshard_check;
+struct reshard_faults;
+struct reshard_operator;
 struct disk_copy;
 struct checks;
 struct world;
@@ -278,6 +282,9 @@ struct world {
     struct cross_shard *cross_shard;
     struct crdt_clients *crdt_clients;
     struct sites *sites;
+    struct reshard_check *reshard_check;
+    struct reshard_faults *reshard_faults;
+    struct reshard_operator *reshard_operator;
 
     struct collection_clients *collection_clients;
     /* The running workload (workload.h). NULL until the clients start. */
@@ -334,12 +341,15 @@ struct shard *world_replica(const struct machine *m, struct group_id group);
 /* Returns the Raft group under test, which faults and clients should target. If the test
  * plan creates its own keyspace, this is the group with the highest id. Otherwise this is
  * the group with the lowest id, excluding the meta shard, which stores the cluster
- * metadata. */
+ * metadata. In a plan that reshards, this is the current first shard of "own" or, if that
+ * keyspace does not exist, of `default`. */
 struct group_id world_first_group(struct world *w);
 
 /* Schedules all faults of the run, starting now. Also starts the simulated service
  * manager, which restarts server processes that have exited. */
 void faults_plan(struct world *w);
+/* Begins the fault with this index in the schedule immediately, and schedules its end. */
+void faults_begin_now(struct world *w, uint64_t number);
 /* Reports that the event `moment` is happening on machine `leader`. If a fault is waiting
  * for that event, begins the fault. */
 void faults_moment(struct world *w, enum moment moment, uint32_t leader);

@@ -1,0 +1,470 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the rules of reshard_check.h, and reports the steps of each resharding to
+ * faults/reshard_faults.h. */
+#include "sim/checkers/reshard_check.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "context/context.h"
+#include "meta/reshard.h"
+#include "shard/txn/txn.h"
+#include "sim/checkers/reshard_content.h"
+#include "sim/checkers/trees.h"
+#include "sim/faults/reshard_faults.h"
+
+enum { SHARDS_MAX = 16 };
+
+/* The state of the most advanced replica of a source or destination during a round. */
+struct observation {
+    struct reshard_content content;
+    struct term term;
+    struct log_index applied; /* 0 if no replica has been seen. */
+    struct log_index marker;  /* The index of the seal, or of the last END. */
+    uint32_t n_voters, n_prepared;
+    struct log_index synced[PLAN_MACHINES_MAX]; /* An upper bound for each replica. */
+};
+
+/* A shard that is or was a source or destination. */
+struct shard_check {
+    bool is_importing; /* The shard is a destination that has not reached a cutover. */
+    /* For a destination after its cutover: the index of the last END, else 0. */
+    struct log_index end;
+    struct observation seen;
+    struct buf departures; /* A struct departure for each cutover of this source. */
+};
+
+/* The keys that have left a source at one cutover. */
+struct departure {
+    struct meta_text prefix; /* Empty if all keys have left. */
+    uint32_t keyspace;       /* The keyspace that has the keys now. */
+    struct term term;        /* The source's term and applied index at the cutover. */
+    struct log_index index;
+    /* The adopted keyspace is dropped, so the source may serve the prefix. */
+    bool has_ended;
+    bool is_verified; /* Rule RS7 has been checked. */
+};
+
+struct shard_list {
+    struct shard_check *at[SHARDS_MAX];
+    uint32_t n;
+};
+
+struct reshard_check {
+    struct world *world;
+    struct hmap shards;          /* Maps a group id to its struct shard_check. */
+    struct log_index meta_index; /* The newest index that any server has applied. */
+    struct meta_reshard record;  /* The record at that index. */
+    uint64_t recovered_ns; /* The last `sennit recover` that the checker has seen. */
+    struct lsn wal_synced[PLAN_MACHINES_MAX]; /* As of the previous iteration. */
+    /* The remaining fields describe the current attempt. */
+    struct shard_list sources, destinations;
+    struct meta_text prefix;
+    bool has_locks;
+};
+
+static struct bytes text_bytes(const struct meta_text *text)
+{
+    return (struct bytes){(const uint8_t *)text->at, text->len};
+}
+
+static struct departure *departure_at(const struct shard_check *shard, size_t i)
+{
+    struct departure *all = (void *)shard->departures.at;
+
+    return i < shard->departures.len / sizeof *all ? &all[i] : NULL;
+}
+
+static bool list_has(const struct shard_list *list, const struct shard_check *shard)
+{
+    for (uint32_t i = 0; i < list->n; i++)
+        if (list->at[i] == shard) return true;
+    return false;
+}
+
+struct reshard_check *reshard_check_new(struct world *w)
+{
+    if (!plan_reshards(w->plan)) return NULL;
+
+    struct reshard_check *c = mem_zero(&w->mem, sizeof *c);
+    c->world = w;
+    c->shards = hmap_new(&w->mem);
+    return c;
+}
+
+/* ---- the cutover ---- */
+
+static void check_synced(struct world *w, const struct observation *seen)
+{
+    uint32_t n = 0;
+
+    if (seen->marker.v == 0)
+        world_fail(w, "at the cutover, group %u has neither a seal nor an END (RS1)",
+                   seen->content.group.v);
+    for (uint32_t i = 0; i < w->plan->machines; i++)
+        n += seen->synced[i].v >= seen->marker.v;
+    if (n <= seen->n_voters / 2)
+        world_fail(
+            w,
+            "at the cutover, only %u of %u voters of group %u have synced the seal "
+            "or END at index %" PRIu64 " (RS1)",
+            n, seen->n_voters, seen->content.group.v, seen->marker.v);
+}
+
+static void check_cutover(struct reshard_check *c)
+{
+    const struct reshard_content *sources[SHARDS_MAX], *destinations[SHARDS_MAX];
+
+    for (uint32_t i = 0; i < c->sources.n; i++) {
+        const struct observation *seen = &c->sources.at[i]->seen;
+        check_synced(c->world, seen);
+        if (seen->n_prepared > 0 && c->prefix.len == 0)
+            world_fail(c->world,
+                       "at the cutover, group %u has a prepared transaction (RS4)",
+                       seen->content.group.v);
+        sources[i] = &seen->content;
+    }
+    for (uint32_t i = 0; i < c->destinations.n; i++) {
+        check_synced(c->world, &c->destinations.at[i]->seen);
+        destinations[i] = &c->destinations.at[i]->seen.content;
+    }
+    reshard_content_compare(c->world, (struct reshard_contents){sources, c->sources.n},
+                            (struct reshard_contents){destinations, c->destinations.n},
+                            c->has_locks);
+}
+
+static void cut_over(struct reshard_check *c)
+{
+    uint64_t *marks = c->world->report.marks;
+
+    check_cutover(c);
+    for (uint32_t i = 0; i < c->sources.n; i++) {
+        struct shard_check *source = c->sources.at[i];
+        const struct departure d = {.prefix = c->prefix,
+                                    .keyspace = c->record.keyspace,
+                                    .term = source->seen.term,
+                                    .index = source->seen.applied};
+        buf_put(&source->departures, &d, sizeof d);
+    }
+    for (uint32_t i = 0; i < c->destinations.n; i++) {
+        c->destinations.at[i]->is_importing = false;
+        c->destinations.at[i]->end = c->destinations.at[i]->seen.marker;
+    }
+    marks[MARK_cutovers]++;
+    marks[c->prefix.len > 0                  ? MARK_adoptions
+          : c->destinations.n > c->sources.n ? MARK_splits
+                                             : MARK_merges]++;
+    reshard_step_reached(c->world, STEP_CUTOVER);
+}
+
+/* ---- following the metadata ---- */
+
+static void list_shards(struct reshard_check *c, const struct meta *meta,
+                        uint32_t keyspace, struct shard_list *list)
+{
+    struct mem *mem = &c->world->mem;
+    const struct meta_shard *record;
+
+    for (list->n = 0; (record = meta_shard_of(meta, keyspace, list->n)) != NULL;) {
+        struct shard_check *shard = hmap_find(&c->shards, record->group.v);
+        if (shard == NULL) {
+            shard = mem_zero(mem, sizeof *shard);
+            shard->seen.content = reshard_content_new(mem, record);
+            shard->departures = buf_new(mem);
+            (void)hmap_put(&c->shards, record->group.v, shard);
+        }
+        shard->seen = (struct observation){.content = shard->seen.content};
+        shard->is_importing = list == &c->destinations;
+        check(list->n < SHARDS_MAX);
+        list->at[list->n++] = shard;
+    }
+}
+
+static void begin_attempt(struct reshard_check *c, const struct meta *meta)
+{
+    const struct bytes prefix = meta_reshard_prefix(meta);
+
+    list_shards(c, meta, meta->reshard.source, &c->sources);
+    list_shards(c, meta, meta->reshard.staging, &c->destinations);
+    c->prefix.len = (uint8_t)prefix.len;
+    if (prefix.len > 0) memcpy(c->prefix.at, prefix.at, prefix.len);
+    c->has_locks = meta->planned.policy.mode == MODE_RAFT;
+    c->world->report.marks[MARK_attempts_restarted] += meta->reshard.attempt > 1;
+    reshard_step_reached(c->world, STEP_BEGIN);
+}
+
+static void follow_metadata(struct reshard_check *c, const struct meta *meta)
+{
+    const struct meta_reshard old = c->record, now = meta->reshard;
+    const bool was_copying = old.phase == RESHARD_COPYING || old.phase == RESHARD_SEALING;
+    const bool is_same = was_copying && now.staging == old.staging;
+    uint64_t *marks = c->world->report.marks;
+
+    c->record = now;
+    if (now.phase == old.phase && now.staging == old.staging && now.round == old.round)
+        return;
+    world_log(c->world, "==== resharding of keyspace %u: %s, attempt %u, round %" PRIu64,
+              now.keyspace, reshard_phase_name(now.phase), now.attempt, now.round);
+    if (meta_reshard_is_copying(meta) && !is_same) begin_attempt(c, meta);
+    if (now.phase == RESHARD_SEALING) reshard_step_reached(c->world, STEP_CAUGHT_UP);
+    if (now.phase == RESHARD_CLEANING) cut_over(c);
+    marks[MARK_rounds_abandoned] += is_same && now.phase == RESHARD_COPYING;
+    marks[MARK_cancellations] += was_copying && now.phase == RESHARD_IDLE;
+}
+
+/* Ends the departures whose adopted keyspace no longer exists. */
+static void follow_drops(struct reshard_check *c, const struct meta *meta)
+{
+    struct departure *d;
+
+    for (uint32_t group = 1; group < meta->cluster.next_group; group++) {
+        const struct shard_check *shard = hmap_find(&c->shards, group);
+        for (size_t i = 0; shard != NULL && (d = departure_at(shard, i)) != NULL; i++)
+            d->has_ended = d->prefix.len > 0 && meta_keyspace(meta, d->keyspace) == NULL;
+    }
+}
+
+/* ---- replicas ---- */
+
+/* Returns whether the replica accepts the command `name`, SET or GET, on a key with this
+ * prefix. The SET is not executed. */
+static bool accepts(const struct machine *m, struct shard *s, const char *name,
+                    const struct meta_text *prefix)
+{
+    char key[META_NAME_MAX + 8];
+
+    snprintf(key, sizeof key, "%.*s:probe", (int)prefix->len, prefix->at);
+    const struct bytes words[] = {bytes_of_str(name), bytes_of_str(key), BYTES_OF("x")};
+    const struct bytes *args = words;
+    const struct command *command = command_named(words[0]);
+    const bool writes = (command->flags & CF_WRITE) != 0;
+    const uint32_t n_args = writes ? 3 : 2;
+    const struct shard_request q = {.commands = &command,
+                                    .args = &args,
+                                    .n_args = &n_args,
+                                    .n_commands = 1,
+                                    .now = world_wall(m),
+                                    .read = READ_ANY};
+    if (writes) return shard_may_run(s, &q) == SHARD_TAKEN;
+
+    struct buf out = buf_new(&m->world->mem);
+    const bool has_read = shard_read_here(s, &q, &(struct reply){&out, 2});
+    buf_free(&out);
+    return has_read;
+}
+
+/* Checks the rules RS1 and RS7 on the leader of a former source. */
+static void check_departure(const struct machine *m, struct shard *s, struct departure *d)
+{
+    const struct bytes prefix = text_bytes(&d->prefix);
+    struct bytes key;
+
+    if (d->is_verified || shard_term(s).v < d->term.v ||
+        !accepts(m, s, "SET", &d->prefix))
+        return;
+    if (!d->has_ended)
+        world_fail(m->world, "group %u: %s accepts writes for keys that have moved (RS1)",
+                   shard_group(s).v, m->name);
+    if (reshard_find_old_key(s, prefix, d->index, &key))
+        world_fail(m->world, "group %u: %s serves %.*s again, which was dropped (RS7)",
+                   shard_group(s).v, m->name, (int)key.len, (const char *)key.at);
+    d->is_verified = true;
+    m->world->report.marks[MARK_prefixes_reopened]++;
+}
+
+static void observe(struct reshard_check *c, const struct machine *m, struct shard *s,
+                    struct observation *seen)
+{
+    const struct raft_info info = shard_status(s);
+    struct term term;
+
+    /* With DURABILITY memory, info.durable also advances without a sync. */
+    if (wal_durable(m->process->server->wal).v != c->wal_synced[m->index].v &&
+        info.durable.v > seen->synced[m->index].v)
+        seen->synced[m->index] = info.durable;
+    if (info.applied.v <= seen->applied.v || shard_is_applying(s) ||
+        store_mixed(shard_store(s), &term).v > info.applied.v)
+        return;
+    seen->applied = info.applied;
+    seen->term = info.term;
+    seen->marker = reshard_last_marker(s);
+    seen->n_voters = info.config.n_voters;
+    (void)shard_n_open(s, &seen->n_prepared);
+    reshard_content_read(&seen->content, s, text_bytes(&c->prefix));
+}
+
+static void check_replica(struct reshard_check *c, const struct machine *m,
+                          struct shard *s)
+{
+    struct shard_check *shard = hmap_find(&c->shards, shard_group(s).v);
+    struct departure *d;
+
+    if (shard == NULL) return;
+    /* A server routes no request to a shard that its metadata does not have. */
+    if (!shard->is_importing && reshard_is_importing(c->world, s) &&
+        meta_shard(&m->process->server->meta, shard_group(s)) != NULL) {
+        c->world->report.marks[MARK_late_destinations]++;
+        if (accepts(m, s, "GET", &c->prefix))
+            world_fail(c->world,
+                       "group %u: %s serves reads at index %" PRIu64
+                       ", but the last END is at %" PRIu64 " (RS3)",
+                       shard_group(s).v, m->name, shard_shown(s).v, shard->end.v);
+    }
+    for (size_t i = 0; shard_leads(s) && (d = departure_at(shard, i)) != NULL; i++)
+        check_departure(m, s, d);
+    if (c->record.phase == RESHARD_SEALING &&
+        (list_has(&c->sources, shard) || list_has(&c->destinations, shard)))
+        observe(c, m, s, &shard->seen);
+}
+
+/* Starts again from the metadata that `sennit recover` has left, which may be older than
+ * the newest metadata so far. */
+static void follow_recovery(struct reshard_check *c, const struct machine *m)
+{
+    c->recovered_ns = c->world->recovered_ns;
+    c->meta_index.v = 0;
+    c->record = m->process->server->meta.reshard;
+    hmap_free(&c->shards);
+    c->shards = hmap_new(&c->world->mem);
+    if (meta_reshard_is_copying(&m->process->server->meta))
+        world_fail(c->world, "sennit recover did not cancel the resharding (RS1)");
+}
+
+void reshard_check_iteration(struct world *w, const struct machine *m)
+{
+    struct reshard_check *c = w->reshard_check;
+    struct shard *s;
+
+    if (c == NULL || (s = world_replica(m, (struct group_id){META_GROUP})) == NULL)
+        return;
+    if (m->recovering || m->outcast || !m->process->server->wal_open) return;
+    if (c->recovered_ns != w->recovered_ns) follow_recovery(c, m);
+    if (shard_applied(s).v > c->meta_index.v) {
+        c->meta_index = shard_applied(s);
+        follow_metadata(c, &m->process->server->meta);
+        follow_drops(c, &m->process->server->meta);
+    }
+    for (uint32_t at = 0; (s = server_shard(m->process->server, &at)) != NULL;)
+        check_replica(c, m, s);
+    c->wal_synced[m->index] = wal_durable(m->process->server->wal);
+    reshard_faults_inspect(m, &c->record);
+}
+
+void reshard_check_entry(struct world *w, struct group_id group,
+                         const struct raft_entry *e)
+{
+    const struct reshard_check *c = w->reshard_check;
+    const struct shard_check *shard = c == NULL ? NULL : hmap_find(&c->shards, group.v);
+    const struct departure *d;
+    struct effect effect;
+
+    if (shard == NULL || e->kind != RAFT_COMMAND) return;
+    for (size_t i = 0; (d = departure_at(shard, i)) != NULL; i++) {
+        struct cursor in = entry_effects(e->payload, NULL);
+        while (!d->has_ended && effect_decode(&in, &effect) == EFFECT_OK) {
+            const bool is_cleanup = d->prefix.len > 0 && effect.kind == EFFECT_CLEAR;
+            if ((effect.flags & EFFECT_SYSTEM) == 0 && !is_cleanup &&
+                reshard_key_moves(effect.key, text_bytes(&d->prefix)))
+                world_fail(w,
+                           "group %u commits a change of '%.*s' after the cutover (RS1)",
+                           group.v, (int)effect.key.len, (const char *)effect.key.at);
+        }
+    }
+}
+
+void reshard_check_error(struct world *w, struct bytes text)
+{
+    if (w->reshard_check != NULL && w->schedule.n == 0)
+        world_fail(w, "a client received an error without any fault: %.*s (RS6)",
+                   (int)text.len, (const char *)text.at);
+}
+
+/* ---- the quiet period ---- */
+
+static bool is_clean(const struct machine *m, struct buf *why)
+{
+    const struct meta *meta = &m->process->server->meta;
+    struct bytes key;
+    struct shard *s;
+
+    if (meta->reshard.phase != RESHARD_IDLE) {
+        buf_putf(why, "%s sees the phase %s in attempt %u", m->name,
+                 reshard_phase_name(meta->reshard.phase), meta->reshard.attempt);
+        return false;
+    }
+    for (uint32_t at = 0; (s = server_shard(m->process->server, &at)) != NULL;) {
+        const struct meta_shard *record = meta_shard(meta, shard_group(s));
+        if (shard_group(s).v == META_GROUP) continue;
+        if (record == NULL || meta_reshard_is_staged(meta, record))
+            buf_putf(why, "%s still has group %u", m->name, shard_group(s).v);
+        else if (reshard_find_stray_key(s, meta, &key))
+            buf_putf(why, "%s still has %.*s in group %u", m->name, (int)key.len,
+                     (const char *)key.at, shard_group(s).v);
+        else
+            continue;
+        return false;
+    }
+    return true;
+}
+
+bool reshard_check_is_clean(struct world *w, struct buf *why)
+{
+    struct buf unused = buf_new(&w->mem);
+    bool clean = true;
+
+    for (uint32_t i = 0; clean && w->reshard_check != NULL && i < w->plan->machines; i++)
+        if (w->machines[i].process != NULL)
+            clean = is_clean(&w->machines[i], why != NULL ? why : &unused);
+    buf_free(&unused);
+    return clean;
+}
+
+void reshard_check_pages(struct world *w)
+{
+    struct hmap states = hmap_new(&w->mem);
+
+    if (w->reshard_check != NULL) (void)trees_audit(w, &states, BYTES_OF("absent"));
+    hmap_free(&states);
+}
+
+/* ---- queries for other checkers ---- */
+
+bool reshard_holds_copy(const struct world *w, struct group_id group, struct bytes key)
+{
+    const struct reshard_check *c = w->reshard_check;
+    const struct shard_check *shard = c == NULL ? NULL : hmap_find(&c->shards, group.v);
+    const struct departure *d;
+
+    if (shard == NULL) return false;
+    for (size_t i = 0; (d = departure_at(shard, i)) != NULL; i++)
+        if (!d->has_ended && reshard_key_moves(key, text_bytes(&d->prefix))) return true;
+    return shard->is_importing;
+}
+
+bool reshard_is_importing(const struct world *w, const struct shard *s)
+{
+    const struct reshard_check *c = w->reshard_check;
+    const struct shard_check *shard = c == NULL ? NULL
+                                                : hmap_find(&c->shards, shard_group(s).v);
+
+    /* A forced failover after the cutover may have discarded END. */
+    return shard != NULL && (shard->is_importing || (shard_shown(s).v < shard->end.v &&
+                                                     term_epoch(shard_term(s)) == 0));
+}
+
+const struct meta *reshard_newest_meta(const struct world *w)
+{
+    const struct meta *newest = NULL;
+    uint64_t applied = 0;
+
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        const struct machine *m = &w->machines[i];
+        const struct shard *s = world_replica(m, (struct group_id){META_GROUP});
+        if (s == NULL || shard_applied(s).v <= applied || m->outcast ||
+            !m->process->server->meta.founded)
+            continue;
+        applied = shard_applied(s).v;
+        newest = &m->process->server->meta;
+    }
+    return newest;
+}

@@ -1,0 +1,201 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the operator that reshard_operator.h describes. */
+#include "sim/workloads/reshard_operator.h"
+
+#include <stdarg.h>
+#include <stdio.h>
+
+#include "meta/reshard.h"
+#include "sim/checkers/reshard_check.h"
+#include "sim/workloads/reshard_writer.h"
+#include "sim/workloads/workload.h"
+
+enum {
+    SHARDS_MAX = 4,
+    GROUPS_MAX = 160, /* The checkers follow a limited number of Raft groups. */
+    TEXT_MAX = 160,
+};
+
+/* A connection that sends one command at a time. */
+struct console {
+    struct caller caller;
+    bool waits;
+    char command[TEXT_MAX], reply[TEXT_MAX];
+};
+
+struct reshard_operator {
+    struct prng prng;
+    /* The reply to ALTER arrives when the resharding ends, so CANCEL and FLUSH need a
+     * second connection. */
+    struct console main, second;
+    struct reshard_writer *writer;
+    uint64_t next_ns; /* The next resharding does not begin before this time. */
+    /* The number of cutovers when the operator first found no resharding running in the
+     * quiet period. */
+    uint64_t cutovers_before;
+    bool is_last; /* `cutovers_before` is set. */
+    bool has_stopped;
+};
+
+static void send_command(struct console *c, const char *format, ...) PRINTF_LIKE(2, 3);
+static void send_command(struct console *c, const char *format, ...)
+{
+    va_list args;
+
+    va_start(args, format);
+    vsnprintf(c->command, sizeof c->command, format, args);
+    va_end(args);
+    world_log(c->caller.world, "operator sends to s%u: %s", c->caller.target + 1,
+              c->command);
+    caller_ask(&c->caller, c->command);
+    caller_ask(&c->caller, "\r\n");
+    c->waits = true;
+}
+
+static void replied(void *ctx, struct bytes reply)
+{
+    struct console *c = ctx;
+
+    c->waits = false;
+    snprintf(c->reply, sizeof c->reply, "%.*s", (int)reply.len - 2,
+             (const char *)reply.at);
+    world_log(c->caller.world, "operator: %s: %s", c->command, c->reply);
+    if (prng_chance(&c->caller.world->reshard_operator->prng, 300)) {
+        caller_next(&c->caller);
+        caller_give_up(&c->caller);
+    }
+}
+
+static void gone(void *ctx)
+{
+    struct console *c = ctx;
+
+    c->waits = false;
+}
+
+/* ---- commands ---- */
+
+static void start_resharding(struct world *w, const struct meta *meta)
+{
+    struct reshard_operator *o = w->reshard_operator;
+    const struct plan_reshard *plan = &w->plan->reshard;
+    const char *name = reshard_draw_keyspace(w, &o->prng);
+    const struct meta_keyspace *k = meta_keyspace_named(meta, bytes_of_str(name));
+    uint32_t shards = (uint32_t)prng_range(&o->prng, 1, SHARDS_MAX);
+
+    if (k == NULL) {
+        send_command(&o->main, "KEYSPACE CREATE %s %s SHARDS %u ADOPT", name,
+                     plan->adopt_options != NULL ? plan->adopt_options : "MODE raft",
+                     shards);
+    } else if (strcmp(name, "fill") == 0 && prng_chance(&o->prng, 600)) {
+        send_command(&o->main, "KEYSPACE DROP fill");
+    } else {
+        if (shards == k->policy.shards) shards = shards % SHARDS_MAX + 1;
+        send_command(&o->main, "KEYSPACE ALTER %s SHARDS %u", name, shards);
+    }
+}
+
+void reshard_operator_interfere(struct world *w, enum reshard_action action)
+{
+    struct console *c = &w->reshard_operator->second;
+    const struct meta *meta = reshard_newest_meta(w);
+
+    if (meta == NULL || meta->reshard.phase == RESHARD_IDLE || !c->caller.up || c->waits)
+        return;
+    const struct meta_keyspace *k = meta_keyspace(
+        meta, action == ACTION_CANCEL ? meta->reshard.keyspace : meta->reshard.source);
+    if (k == NULL) return;
+    if (action == ACTION_CANCEL)
+        send_command(c, "KEYSPACE CANCEL %s", k->name.at);
+    else if (strcmp(k->name.at, "fill") == 0 ||
+             (strcmp(k->name.at, "default") == 0 && w->plan->reshard.may_flush_default))
+        send_command(c, "KEYSPACE FLUSH %s", k->name.at);
+}
+
+/* Returns whether the operator should start another resharding now that none is running. */
+static bool wants_more(struct world *w, const struct meta *meta)
+{
+    struct reshard_operator *o = w->reshard_operator;
+
+    if (w->time.now_ns < o->next_ns) return false;
+    if (!w->calm) return meta->cluster.next_group < GROUPS_MAX;
+    if (!o->is_last) o->cutovers_before = w->report.marks[MARK_cutovers];
+    o->is_last = true;
+    o->has_stopped = w->report.marks[MARK_cutovers] > o->cutovers_before;
+    return !o->has_stopped;
+}
+
+static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
+{
+    struct world *w = ctx;
+    struct reshard_operator *o = w->reshard_operator;
+    const struct meta *meta = reshard_newest_meta(w);
+
+    (void)unused;
+    (void)unused_too;
+    if (o->has_stopped) return;
+    (void)caller_tick(&o->second.caller, o->second.waits);
+    if (!caller_tick(&o->main.caller, o->main.waits) || o->main.waits || meta == NULL ||
+        meta->reshard.phase != RESHARD_IDLE)
+        o->next_ns = w->time.now_ns + prng_below(&o->prng, 500 * MS_NS) +
+                     (w->calm ? SEC_NS / 2 : 0);
+    else if (wants_more(w, meta))
+        start_resharding(w, meta);
+    reshard_writer_tick(o->writer);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&o->prng, MS_NS, 40 * MS_NS),
+                on_tick, w, 0, 0);
+}
+
+/* ---- lifecycle ---- */
+
+static void console_init(struct world *w, struct console *c, uint32_t target)
+{
+    c->caller = (struct caller){.world = w,
+                                .node = RESHARD_NODE,
+                                .target = target,
+                                .in = buf_new(&w->mem),
+                                .replied = replied,
+                                .gone = gone,
+                                .ctx = c};
+}
+
+void reshard_operator_begin(struct world *w)
+{
+    if (w->reshard_check == NULL) return;
+
+    struct reshard_operator *o = w->reshard_operator = mem_zero(&w->mem, sizeof *o);
+    o->prng = prng_for(w->seed, PRNG_CLIENTS + 1100);
+    o->writer = reshard_writer_new(w);
+    console_init(w, &o->main, (uint32_t)prng_below(&o->prng, w->plan->machines));
+    console_init(w, &o->second, (uint32_t)prng_below(&o->prng, w->plan->machines));
+    on_tick(w, 0, 0);
+}
+
+void reshard_operator_stream(struct world *w, struct net_stream *s, enum input_kind kind)
+{
+    struct reshard_operator *o = w->reshard_operator;
+
+    if (s == o->main.caller.stream)
+        caller_stream(&o->main.caller, s, kind);
+    else if (s == o->second.caller.stream)
+        caller_stream(&o->second.caller, s, kind);
+    else
+        reshard_writer_stream(o->writer, s, kind);
+}
+
+bool reshard_operator_finished(struct world *w)
+{
+    return w->reshard_operator == NULL ||
+           (w->reshard_operator->has_stopped && w->time.happened % 64 == 0 &&
+            reshard_check_is_clean(w, NULL));
+}
+
+void reshard_operator_describe(struct world *w, struct buf *out)
+{
+    const struct reshard_operator *o = w->reshard_operator;
+
+    if (o == NULL) return;
+    buf_putf(out, "\nthe last resharding command is \"%s\", and the last reply \"%s\"; ",
+             o->main.command, o->main.reply);
+    (void)reshard_check_is_clean(w, out);
+}

@@ -854,7 +854,7 @@ void server_end_iteration(struct server *s, struct server_actions *out)
         reconcile_follow(s);
         start_follow_level(s);
         if (s->removed) retire_all(s);
-        more = reshard_cleanups_on_iteration(s) || more;
+        reshard_cleanups_on_iteration(s);
         reshard_senders_on_iteration(s);
         reshard_reports_on_iteration(s);
         more = closings_on_iteration(s) || s->n_dirty > 0 || more;

@@ -45,12 +45,15 @@ static struct bytes adopted_prefix(struct server *s, struct group_state *gs)
     return seal.prefix;
 }
 
-/* Takes the next step of the cleanup after an ADOPT. Returns true when all is done. */
-static bool step_adopted(struct server *s, struct group_state *gs, struct bytes prefix)
+/* Takes the next step of the cleanup after an ADOPT. Returns true when all is done. Sets
+ * `*has_advanced` unless the cleanup is waiting, for example for a commit. */
+static bool step_adopted(struct server *s, struct group_state *gs, struct bytes prefix,
+                         bool *has_advanced)
 {
     const struct meta_keyspace *k = meta_keyspace_named(&s->meta, prefix);
     const bool keeps_copies = s->config.mutant == MUTANT_reshard_reopens_adopted;
     struct shard_closed closed;
+    struct shard_seal seal;
 
     if (k != NULL && k->state != KEYSPACE_CREATING && !k->policy.numbered) {
         const struct bytes name = meta_text_bytes(&k->name);
@@ -58,14 +61,18 @@ static bool step_adopted(struct server *s, struct group_state *gs, struct bytes 
                                closed.keyspace >= k->id;
         if (!is_closed && shard_close(gs->shard, name, k->id, CLOSING_ALL) != SHARD_TAKEN)
             return false;
+        *has_advanced = !is_closed;
     }
-    return (keeps_copies || shard_reshard_delete_adopted(gs->shard)) &&
-           shard_reshard_unseal(gs->shard);
+    if (!keeps_copies && !shard_reshard_delete_adopted(gs->shard, has_advanced))
+        return false;
+    const bool was_sealed = shard_reshard_seal(gs->shard, &seal);
+    const bool is_done = shard_reshard_unseal(gs->shard);
+    *has_advanced |= was_sealed && !shard_reshard_seal(gs->shard, &seal);
+    return is_done;
 }
 
-/* Advances the cleanup of one shard. Returns true if the shard needs no further steps. Sets
- * `*has_logged` if the step added an entry to the shard's log. */
-static bool step(struct server *s, struct group_id group, bool *has_logged)
+/* Advances the cleanup of one shard. Returns true if the shard needs no further steps. */
+static bool step(struct server *s, struct group_id group)
 {
     struct group_state *gs = server_group_state_find(s, group);
     const struct meta_shard *record = meta_shard(&s->meta, group);
@@ -77,13 +84,11 @@ static bool step(struct server *s, struct group_id group, bool *has_logged)
         if (shard_n_open(gs->shard, &prepared) > 0) return false;
     } else {
         const struct bytes prefix = adopted_prefix(s, gs);
-        const struct log_index last = shard_status(gs->shard).last;
+        bool has_advanced = false;
         if (prefix.len == 0) return true;
         kind = RESHARD_ADOPT;
-        const bool is_done = step_adopted(s, gs, prefix);
-        if (shard_status(gs->shard).last.v != last.v || !is_done)
-            group_state_touch(s, gs);
-        *has_logged |= shard_status(gs->shard).last.v != last.v;
+        const bool is_done = step_adopted(s, gs, prefix, &has_advanced);
+        if (has_advanced) group_state_touch(s, gs);
         if (!is_done) return false;
     }
     if (is_cleaning(&s->meta, kind))
@@ -104,13 +109,12 @@ static void list_led_shards(struct server *s, uint32_t keyspace, struct buf *gro
             buf_put(groups, &shard->group, sizeof shard->group);
 }
 
-bool reshard_cleanups_on_iteration(struct server *s)
+void reshard_cleanups_on_iteration(struct server *s)
 {
     struct reshard_cleanup *c = s->controller->reshard_cleanups;
-    bool has_logged = false;
     size_t kept = 0;
 
-    if (s->meta.n_cutovers == 0 || s->phase != PHASE_RUNNING) return false;
+    if (s->meta.n_cutovers == 0 || s->phase != PHASE_RUNNING) return;
     if (c == NULL) {
         c = s->controller->reshard_cleanups = mem_zero(s->mem, sizeof *c);
         c->groups = buf_new(s->mem);
@@ -125,9 +129,8 @@ bool reshard_cleanups_on_iteration(struct server *s)
     }
     struct group_id *groups = (struct group_id *)(void *)c->groups.at;
     for (size_t i = 0; i < c->groups.len / sizeof *groups; i++)
-        if (!step(s, groups[i], &has_logged)) groups[kept++] = groups[i];
+        if (!step(s, groups[i])) groups[kept++] = groups[i];
     c->groups.len = kept * sizeof *groups;
-    return has_logged;
 }
 
 void reshard_cleanups_free(struct server *s)

@@ -29,8 +29,8 @@ bool reshard_leader_plan(struct server *s, struct meta_change *change);
 void reshard_leader_free(struct server *s);
 
 /* ---- cleanup.c: on the leaders of former sources ---- */
-/* Advances the cleanup after a cutover. Returns true if more work is ready. */
-bool reshard_cleanups_on_iteration(struct server *s);
+/* Advances the cleanup after a cutover. */
+void reshard_cleanups_on_iteration(struct server *s);
 void reshard_cleanups_free(struct server *s);
 
 /* ---- info.c: on every server ---- */

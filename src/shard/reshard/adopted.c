@@ -85,7 +85,7 @@ static struct key_place delete_locks(struct shard *s, struct key_place from,
     return (struct key_place){PASS_DONE};
 }
 
-bool shard_reshard_delete_adopted(struct shard *s)
+bool shard_reshard_delete_adopted(struct shard *s, bool *has_advanced)
 {
     static const struct shard_request none = {.n_commands = 0};
     const struct meta *m = s->config.meta;
@@ -115,5 +115,6 @@ bool shard_reshard_delete_adopted(struct shard *s)
                        ? delete_locks(s, r->delete_at, prefix)
                        : delete_keys(s, r->delete_at, prefix);
     evaluation_end(s, READ_ANY, &condition);
+    *has_advanced = true;
     return r->delete_at.v == PASS_DONE;
 }

@@ -40,8 +40,9 @@ struct shard_seal {
 bool shard_reshard_seal(struct shard *s, struct shard_seal *out);
 /* Logs the deletion of some of the keys and locks that an ADOPT has moved away, without
  * keyspace events. Returns true once none is left. Call this on the leader in each event
- * loop iteration after the cutover, and then call shard_end_iteration(). */
-bool shard_reshard_delete_adopted(struct shard *s);
+ * loop iteration after the cutover. Sets `*has_advanced` unless the deletion had to wait. The
+ * caller must then call shard_end_iteration(). */
+bool shard_reshard_delete_adopted(struct shard *s, bool *has_advanced);
 /* Logs the removal of the seal, if the leader can log it now. Returns true once the
  * removal is committed. The caller must then call shard_end_iteration(). */
 bool shard_reshard_unseal(struct shard *s);

@@ -25,7 +25,8 @@ enum shard_refusal reshard_check_request(struct shard *s, const struct shard_req
 static inline enum shard_refusal reshard_refusal(struct shard *s,
                                                  const struct shard_request *q)
 {
-    return UNLIKELY(s->reshard.importing || s->reshard.may_be_sealed)
+    return UNLIKELY(!s->reshard.is_complete || s->reshard.importing ||
+                    s->reshard.may_be_sealed)
                ? reshard_check_request(s, q)
                : SHARD_TAKEN;
 }

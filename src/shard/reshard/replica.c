@@ -63,6 +63,8 @@ void reshard_before_output(struct shard *s, struct shard_out *out)
 enum shard_refusal reshard_check_request(struct shard *s, const struct shard_request *q)
 {
     if (seal_blocks_request(s, q)) return SHARD_SEALED;
+    /* After a restart, the metadata may have learned of this shard since its last step. */
+    if (!s->reshard.is_complete && !s->reshard.importing) destination_update(s);
     return s->reshard.importing ? SHARD_BEHIND : SHARD_TAKEN;
 }
 

@@ -233,6 +233,8 @@ void clients_free(struct server *s)
     while (hmap_next(&s->client->by_conn, &at, &key, &value)) {
         struct client *c = value;
         c->send_busy = c->client_ctx.dirty = c->client_ctx.going_on = false;
+        /* The waiting requests must not be finished, because their replies are freed. */
+        c->client_ctx.has_rerouted_transaction = false;
         answers_of_client_free(s, c);
         if (c->client_ctx.gone)
             client_release(s, c);

@@ -43,7 +43,7 @@ void seal_note(struct shard *s, const struct effect *e);
 struct log_index seal_log(struct shard *s);
 /* Returns whether the seal blocks the request (R1). */
 bool seal_blocks_request(struct shard *s, const struct shard_request *q);
-/* Returns whether the key must not expire or be evicted, because the replica is importing
+/* Returns whether the key or lock must not expire or be evicted, because the replica is importing
  * or the seal covers the key. For the empty key, the result applies to all keys. */
 bool reshard_is_frozen(struct shard *s, struct bytes key);
 /* Sets view.has_left if the shard has old copies of keys that an ADOPT has moved away. */

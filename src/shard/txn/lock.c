@@ -29,6 +29,7 @@
 #include "base/text.h"
 #include "data/caller.h"
 #include "meta/meta.h"
+#include "shard/reshard/hooks.h"
 #include "shard/shard_internal.h"
 #include "shard/txn/lock_move.h"
 
@@ -336,6 +337,11 @@ static void expire(struct shard *s)
     for (uint32_t n = 0; n < EXPIRED_MAX && (lease = due(s)) != NULL; n++) {
         if (!has_ended(s, lease)) {
             lease_set(s, lease, lease->ttl_ms);
+            continue;
+        }
+        /* The destinations of a resharding would not learn of a release after END. */
+        if (reshard_is_frozen(s, name_of(lease))) {
+            heap_set(&s->locks.ends, &lease->end, after(s, AGAIN_MS).ns);
             continue;
         }
         clear(s, name_of(lease));

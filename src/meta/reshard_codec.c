@@ -277,6 +277,7 @@ bool reshard_cutover_apply(struct meta *m, uint32_t first_destination, struct by
     reshard_cutover_remove(m, first_destination);
     const uint32_t at = cutover_index(m, first_destination);
     resize_history(m, m->n_cutovers + 1);
+    check(m->cutovers != NULL);
     memmove(&m->cutovers[at + 1], &m->cutovers[at],
             (m->n_cutovers - at - 1) * sizeof *m->cutovers);
     m->cutovers[at] = c;

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests when controller/keyspace.c replies to a client that waits for a KEYSPACE ALTER to
  * take effect. */
+#include "controller/reshard/space.h"
 #include "mem_test_alloc.h"
 #include "route/stats/report.h"
 #include "server/rooms.h"
@@ -113,6 +114,36 @@ void client_ctx_resume(struct server *s, struct client_ctx *c)
 {
     (void)s;
     (void)c;
+}
+
+/* No command of these tests starts a resharding, so no disk space is checked. */
+struct space_check *space_check_begin(struct server *s, const struct bytes *args,
+                                      uint32_t n_args)
+{
+    (void)s, (void)args, (void)n_args;
+    return NULL;
+}
+
+enum space_result space_check_step(struct server *s, struct space_check *c,
+                                   struct reply *reply)
+{
+    (void)s, (void)c, (void)reply;
+    fail();
+    return SPACE_LACKING;
+}
+
+struct request *space_check_request(struct server *s, const struct space_check *c,
+                                    uint8_t resp)
+{
+    (void)s, (void)c, (void)resp;
+    fail();
+    return NULL;
+}
+
+void space_check_free(struct server *s, struct space_check *c)
+{
+    (void)s, (void)c;
+    fail();
 }
 
 /* ---- tests ---- */

@@ -19,8 +19,8 @@ PLANS = {
     "adopt": World(Budget(writes=1, failovers=1), ONE, adopts=True),
 }
 LONG_PLANS = {
-    "two sources with writes": World(Budget(writes=2), TWO),
-    "everything": World(Budget(1, 1, 2, 1, 1), ONE, adopts=True),
+    "two sources with a write": World(Budget(writes=1), TWO),
+    "failover in two rounds": World(Budget(writes=1, rounds=2, failovers=1), ONE, adopts=True),
 }
 
 

@@ -9,6 +9,8 @@
 #include "admin/scrub.h"
 #include "data/backup_format.h"
 #include "mem_test_alloc.h"
+#include "meta/reshard.h"
+#include "route/reroute.h"
 #include "server/rooms.h"
 #include "store/disk/kv_memory.h"
 #include "unit.h"
@@ -277,6 +279,24 @@ const struct meta_server *meta_server(const struct meta *m, struct server_id id)
     return id.v == 2 ? &rig->other : NULL;
 }
 
+/* No resharding happens in these tests. */
+bool meta_reshard_is_staged(const struct meta *m, const struct meta_shard *shard)
+{
+    (void)m, (void)shard;
+    return false;
+}
+
+uint32_t meta_reshard_successor(const struct meta *m, struct group_id old_group)
+{
+    (void)m, (void)old_group;
+    return 0;
+}
+
+void reroute_transaction_ended(struct server *s, struct client_ctx *c)
+{
+    (void)s, (void)c;
+}
+
 /* Stubs for admin/hold.c. These tests never send BACKUP HOLD or BACKUP FIX. */
 void backup_hold(struct server *s, struct client_ctx *c, const struct bytes *args,
                  uint32_t n_args)
@@ -302,12 +322,12 @@ void backup_let_go(struct server *s, struct backup *b)
     rig->fixed = false;
 }
 
-struct store_export *backup_fixed(struct backup *b, struct group_id group)
+struct backup_part backup_fixed(struct backup *b, struct group_id group)
 {
     (void)b;
-    if (!rig->fixed || group.v != 5) return NULL;
+    if (!rig->fixed || group.v != 5) return (struct backup_part){.copy = NULL};
     rig->fixed = false;
-    return shard_export(NULL);
+    return (struct backup_part){.copy = shard_export(NULL)};
 }
 
 void backup_hold_on_iteration(struct server *s, struct backup *b)

@@ -3,6 +3,7 @@
  * take effect. */
 #include "controller/reshard/space.h"
 #include "mem_test_alloc.h"
+#include "route/reroute.h"
 #include "route/stats/report.h"
 #include "server/rooms.h"
 #include "unit.h"
@@ -114,6 +115,11 @@ void client_ctx_resume(struct server *s, struct client_ctx *c)
 {
     (void)s;
     (void)c;
+}
+
+void reroute_transaction_ended(struct server *s, struct client_ctx *c)
+{
+    (void)s, (void)c;
 }
 
 /* No command of these tests starts a resharding, so no disk space is checked. */

@@ -7,6 +7,8 @@
 #include "mem_test_alloc.h"
 #include "route/prefetch.h"
 #include "route/request_wait.h"
+#include "route/reroute.h"
+#include "route/source_positions.h"
 #include "server/rooms.h"
 #include "unit.h"
 
@@ -33,6 +35,26 @@ static struct {
 } w;
 
 /* ---- stubs for other modules ---- */
+
+void source_positions_cancel(struct client_ctx *c)
+{
+    (void)c;
+}
+
+void reroute_abandon(struct server *s, struct request_queue *queue)
+{
+    (void)s, (void)queue;
+}
+
+void reroute_retry_client(struct server *s, const struct client_ctx *c)
+{
+    (void)s, (void)c;
+}
+
+void reroute_queue(struct server *s, struct request_queue *queue)
+{
+    (void)s, (void)queue;
+}
 
 struct group_state *server_group_state(struct server *s, struct group_id group)
 {

@@ -4,6 +4,7 @@
 #include "route/task.h"
 
 #include "mem_test_alloc.h"
+#include "route/reroute.h"
 #include "server/rooms.h"
 #include "unit.h"
 
@@ -22,6 +23,11 @@ static struct {
 } w;
 
 /* ---- stubs for other modules ---- */
+
+void reroute_transaction_ended(struct server *s, struct client_ctx *c)
+{
+    (void)s, (void)c;
+}
 
 struct pending_reply *pending_reply_open(struct client_ctx *c)
 {

@@ -7,6 +7,7 @@
 #include <stdlib.h>
 
 #include "mem_test_alloc.h"
+#include "route/reroute.h"
 #include "server/rooms.h"
 #include "unit.h"
 
@@ -104,6 +105,11 @@ static void answer(struct rig *r, uint32_t from, enum report_kind kind, uint64_t
 }
 
 /* ---- stubs for other modules ---- */
+
+void reroute_transaction_ended(struct server *s, struct client_ctx *c)
+{
+    (void)s, (void)c;
+}
 
 struct digests {
     int unused;

@@ -2,6 +2,8 @@
 /* Tests SESSION TOKEN and SESSION RESUME (client/token.c). A session token lists the log
  * position that a client has seen in each shard. RESUME must restore these positions, and
  * must reject malformed tokens and tokens of other clusters. */
+#include "route/reroute.h"
+#include "route/source_positions.h"
 #include "server/half_server.h"
 
 #include "base/hash.h"
@@ -11,6 +13,17 @@
 enum { SHARDS_MAX = 256, TEXT_MAX = 20000 };
 
 /* ---- stubs for other modules ---- */
+
+void reroute_transaction_ended(struct server *s, struct client_ctx *c)
+{
+    (void)s, (void)c;
+}
+
+bool source_position_is_covered(const struct client_ctx *c, struct group_id group)
+{
+    (void)c, (void)group;
+    return false;
+}
 
 /* If not 0, this server has a MODE multi replica (site) of shard 7, with entries up to
  * this index. If 0, the server has no replicas. */

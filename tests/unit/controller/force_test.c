@@ -1,10 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests how controller/force.c replies to a client whose forced failover or move was sent
  * to the meta leader (the leader of the Raft group that stores cluster metadata). */
+#include "route/reroute.h"
 #include "server/half_server.h"
 #include "unit.h"
 
 /* ---- stubs for other modules ---- */
+
+void reroute_transaction_ended(struct server *s, struct client_ctx *c)
+{
+    (void)s, (void)c;
+}
 
 static struct request *submitted;
 

@@ -10,6 +10,7 @@
 #include "context/users.h"
 #include "mem_test_alloc.h"
 #include "route/authorize.h"
+#include "route/source_positions.h"
 #include "unit.h"
 
 struct half *half;
@@ -294,6 +295,11 @@ bool blocked_end(struct server *s, struct client_ctx *c, enum unblock why)
 void blocked_free(struct server *s)
 {
     (void)s;
+}
+
+void source_positions_cancel(struct client_ctx *c)
+{
+    (void)c;
 }
 
 void cut_off_sweep(struct server *s)

@@ -4,6 +4,7 @@
  * that were undone are never counted. */
 #include "store/data_size.h"
 
+#include "store/memory/page_undo.h"
 #include "store/quarantine.h"
 #include "store/scan.h"
 
@@ -127,6 +128,8 @@ void data_size_add_entry(struct store *s, struct log_index index, struct data_si
     for (const struct node *n = wiped ? NULL : s->draft.hidden; n != NULL;
          n = node_links(n)->next)
         if (is_counted(&c, n) && node_change(n).v < index.v) c.removed += size_of_node(n);
+    const int64_t growth = wiped ? 0 : page_undo_growth(s, index, c.upto);
+    *(growth > 0 ? &c.added : &c.removed) += (uint64_t)(growth > 0 ? growth : -growth);
 
     if (c.is_unknown || c.removed > size->bytes + c.added)
         *size = (struct data_size){0};

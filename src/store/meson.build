@@ -29,6 +29,7 @@ core_sources += files(
     'memory/memtable.c',
     'memory/node.c',
     'memory/overlay.c',
+    'memory/page_undo.c',
     'memory/prefetch.c',
     'memory/read_cache.c',
     'memory/runs.c',

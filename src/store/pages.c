@@ -5,6 +5,7 @@
  * file also removes the pages of deleted collections. */
 #include "base/check.h"
 #include "data/collection/collection.h"
+#include "store/memory/page_undo.h"
 #include "store/quarantine.h"
 
 /* The context of the B+tree callbacks (struct tree_pages) while one effect (a logged
@@ -19,6 +20,9 @@ struct shelf {
     /* The log entry being applied is already committed and cannot be undone, so the
      * collection's committed B+tree pages may be modified in place. */
     bool is_final;
+    /* The version of the collection's record that this log entry has staged, or NULL. The
+     * root page inside that version is edited in place. */
+    struct node *record;
 };
 
 static NOT_INLINED void turn_to(struct at_hand *h, struct tree_id id)
@@ -53,8 +57,8 @@ static inline struct node *page_at_hand(struct store *s, struct tree_id id,
 /* Returns the newest in-memory version (node) of page `number` of the collection `id`, or
  * NULL if there is none. The node holds a B+tree page, a large element value or a
  * deletion marker. */
-static NOT_INLINED const struct node *page_in_memory(struct store *s, struct tree_id id,
-                                                     uint64_t number)
+static NOT_INLINED struct node *page_in_memory(struct store *s, struct tree_id id,
+                                               uint64_t number)
 {
     uint8_t key[PAGE_KEY_BYTES];
     bool hidden;
@@ -102,7 +106,10 @@ struct bytes store_page(struct store *s, struct tree_id id, uint64_t number)
 
 struct tree_finger *store_finger(struct store *s)
 {
-    return &hand_open(s)->finger;
+    struct hand *hand = hand_open(s);
+
+    if (hand->next_leaf < hand->n_leaves) prefetch_leaf(s);
+    return &hand->finger;
 }
 
 void store_read_page(struct store *s, struct tree_id id, uint64_t number, struct buf *out)
@@ -128,7 +135,7 @@ static struct bytes shelf_find(void *ctx, uint64_t number)
 }
 
 static struct node *shelf_stage(const struct shelf *shelf, uint64_t number,
-                                enum item_type type, struct bytes content)
+                                enum item_type type, struct bytes content, size_t spare)
 {
     const struct effect *e = shelf->e;
     uint8_t key[PAGE_KEY_BYTES];
@@ -140,6 +147,7 @@ static struct node *shelf_stage(const struct shelf *shelf, uint64_t number,
                                     .place = place_of_page(shelf->s, shelf->id, number),
                                     .key = at,
                                     .value = content,
+                                    .spare = (uint32_t)spare,
                                     .block = content.at == e->value.at ? e->block : NULL,
                                     .type = type,
                                     .change = shelf->index,
@@ -158,15 +166,13 @@ static inline bool is_own(const struct shelf *shelf, const struct node *n)
 /* Prepares the committed B+tree page `n` for modification in place and adds it to the
  * memtable. This avoids copying the page into the uncommitted changes and back. Returns
  * false unless the log entry being applied is already committed, no checkpoint is writing
- * the page, and `content` fits into `n`. */
-static inline bool take_over(const struct shelf *shelf, struct node *n,
-                             struct bytes content)
+ * the page, and `len` bytes fit into `n`. */
+static inline bool take_over(const struct shelf *shelf, struct node *n, size_t len)
 {
     struct store *s = shelf->s;
 
-    if (!shelf->is_final || n == NULL || hand_is_staged(&s->at_hand, n->place))
-        return false;
-    if (read_cache_is_being_written(s, n) || !node_page_fits(n, content)) return false;
+    if (!shelf->is_final || hand_is_staged(&s->at_hand, n->place)) return false;
+    if (read_cache_is_being_written(s, n) || !node_page_fits(n, len)) return false;
     if (!read_cache_is_changed(s, n)) memtable_put(s->memtable, n);
     node_set_change(n, shelf->index);
     return true;
@@ -177,25 +183,61 @@ static void shelf_put(void *ctx, uint64_t number, struct bytes content, bool apa
     const struct shelf *shelf = ctx;
     struct node *n = page_at_hand(shelf->s, shelf->id, number);
 
-    if (take_over(shelf, n, content))
+    if (n != NULL && n->evict_first == collection_page_is_of_queue(content) &&
+        take_over(shelf, n, content.len))
         node_set_page(n, content);
     else if (!is_own(shelf, n) || !node_set_value(n, content))
-        shelf_stage(shelf, number, apart ? ITEM_APART : ITEM_PAGE, content);
+        shelf_stage(shelf, number, apart ? ITEM_APART : ITEM_PAGE, content, 0);
 }
 
-static uint8_t *shelf_own(void *ctx, uint64_t number, struct bytes page)
+/* Applies an edit to the root page, if that page is the end of shelf->record. */
+static bool edit_root(const struct shelf *shelf, struct bytes root,
+                      const struct page_edit *edit)
+{
+    struct node *n = shelf->record;
+
+    if (n == NULL) return false;
+    const size_t len = n->value_len - root.len + page_edit_size(edit, root.len);
+    if (len != n->value_len && !node_has_room(n, len)) return false;
+    page_edit_apply((uint8_t *)(uintptr_t)root.at, root, edit);
+    n->value_len = (uint32_t)len;
+    return true;
+}
+
+/* Applies an edit to the committed page `n` if possible. */
+static bool edit_committed(const struct shelf *shelf, struct node *n,
+                           const struct page_edit *edit)
+{
+    if (!shelf->is_final)
+        return shelf->record != NULL && page_undo_edit(shelf->s, n, shelf->index, edit);
+    if (!take_over(shelf, n, page_edit_size(edit, n->value_len))) return false;
+    node_edit_page(n, edit);
+    return true;
+}
+
+static bool shelf_edit(void *ctx, uint64_t number, struct bytes page,
+                       const struct page_edit *edit)
 {
     const struct shelf *shelf = ctx;
-    struct node *n = page_at_hand(shelf->s, shelf->id, number);
 
-    if (!take_over(shelf, n, page) && !is_own(shelf, n))
-        n = shelf_stage(shelf, number, ITEM_PAGE, page);
-    return (uint8_t *)(uintptr_t)node_page(n).at;
+    if (number == 0) return edit_root(shelf, page, edit);
+    struct node *n = page_at_hand(shelf->s, shelf->id, number);
+    if (n == NULL) n = page_in_memory(shelf->s, shelf->id, number);
+    if (n != NULL && !hand_is_staged(&shelf->s->at_hand, n->place) &&
+        edit_committed(shelf, n, edit))
+        return true;
+
+    const size_t len = page_edit_size(edit, page.len);
+    if (!is_own(shelf, n) || !node_has_room(n, len))
+        n = shelf_stage(shelf, number, ITEM_PAGE, page,
+                        len > page.len ? len - page.len : 0);
+    node_edit_page(n, edit);
+    return true;
 }
 
 static void shelf_drop(void *ctx, uint64_t number)
 {
-    shelf_stage(ctx, number, ITEM_NONE, (struct bytes){NULL, 0});
+    shelf_stage(ctx, number, ITEM_NONE, (struct bytes){NULL, 0}, 0);
 }
 
 /* A collection's id is the log index plus a counter of the collections that this entry
@@ -206,25 +248,62 @@ struct tree_id elements_new_id(struct store *s, struct log_index index)
     return (struct tree_id){index.v, s->born.nth++};
 }
 
-static void record_stage(const struct shelf *shelf, const struct item *item,
-                         struct bytes value)
+/* Stages the collection's record with the given value. The key must be the one that was
+ * looked up last. */
+static struct node *record_stage(const struct shelf *shelf, const struct item *item,
+                                 struct bytes value, size_t spare)
 {
     const struct effect *e = shelf->e;
-    const bool created = (e->flags & EFFECT_CREATED) != 0;
-    struct node *n = hand_record(&shelf->s->at_hand, e->key);
 
-    if (!created && is_own(shelf, n) && node_set_value(n, value)) return;
-    stage_node(shelf->s, &(struct node_content){
-                             .what = NODE_RECORD,
-                             .more = created,
-                             .place = key_place_of(e->key).v,
-                             .key = e->key,
-                             .meta = e->meta,
-                             .value = value,
-                             .type = item->type,
-                             .deadline_ms = item->deadline_ms,
-                             .change = shelf->index,
-                         });
+    return stage_node(shelf->s, &(struct node_content){
+                                    .what = NODE_RECORD,
+                                    .more = (e->flags & EFFECT_CREATED) != 0,
+                                    .place = shelf->s->last_place,
+                                    .key = e->key,
+                                    .meta = e->meta,
+                                    .value = value,
+                                    .spare = (uint32_t)spare,
+                                    .type = item->type,
+                                    .deadline_ms = item->deadline_ms,
+                                    .change = shelf->index,
+                                });
+}
+
+/* Returns this log entry's version of the existing record `item`. If there is none yet,
+ * stages a copy that has space for the effect's element. */
+static struct node *record_own(const struct shelf *shelf, const struct item *item)
+{
+    enum { OVERHEAD_BYTES = 16 };
+    const struct effect *e = shelf->e;
+    struct node *n = hand_record(&shelf->s->at_hand, e->key);
+    const size_t added = e->field.len + e->value.len + OVERHEAD_BYTES;
+
+    if (is_own(shelf, n)) return n;
+    return record_stage(shelf, item, item->value,
+                        added < PAGE_EDIT_BYTES_MAX ? added : OVERHEAD_BYTES);
+}
+
+/* Stores the changed collection in its record. Usually only the header has to be written,
+ * because the root page was edited in place. */
+static void record_write(const struct shelf *shelf, const struct item *item,
+                         const struct collection *c)
+{
+    struct buf *encoded = &hand_open(shelf->s)->encoded;
+    const struct bytes root = c->tree.root;
+    struct node *n = shelf->record;
+
+    encoded->len = 0;
+    collection_encode_header(c, encoded);
+    const size_t len = encoded->len + root.len;
+    if (n == NULL || !node_has_room(n, len)) {
+        buf_put(encoded, root.at, root.len);
+        record_stage(shelf, item, buf_bytes(encoded), 0);
+        return;
+    }
+    uint8_t *value = (uint8_t *)(uintptr_t)item->value.at;
+    if (value + encoded->len != root.at) memmove(value + encoded->len, root.at, root.len);
+    memcpy(value, encoded->at, encoded->len);
+    n->value_len = (uint32_t)len;
 }
 
 void elements_stage(struct store *s, struct log_index index, const struct effect *e,
@@ -235,9 +314,8 @@ void elements_stage(struct store *s, struct log_index index, const struct effect
                                      .put = shelf_put,
                                      .drop = shelf_drop,
                                      .ctx = &shelf,
-                                     .own = shelf_own,
+                                     .edit = shelf_edit,
                                      .finger = store_finger(s)};
-    struct buf value = buf_new(mem_temporary(s->config.mem));
     struct collection c;
     struct item item;
 
@@ -245,14 +323,16 @@ void elements_stage(struct store *s, struct log_index index, const struct effect
     const bool found = store_find(s, e->key, &item) && item_has_fields(item.type);
     if (!found && (e->kind != EFFECT_PUT || s->failures != failures)) return;
     if (!found) item = (struct item){.type = e->type};
+    if (found && (e->flags & EFFECT_CREATED) == 0) {
+        shelf.record = record_own(&shelf, &item);
+        item.value = node_value(shelf.record);
+    }
     collection_open(&c, item.value, &pages, mem_temporary(s->config.mem));
     if (!found) c.id = elements_new_id(s, index);
     shelf.id = c.id;
     collection_apply(&c, item.type, e);
-    collection_encode(&c, &value);
+    record_write(&shelf, &item, &c);
     collection_close(&c);
-    record_stage(&shelf, &item, buf_bytes(&value));
-    buf_free(&value);
 }
 
 void elements_rename(struct store *s, struct log_index index, const struct effect *e)

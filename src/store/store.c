@@ -9,6 +9,7 @@
 #include "base/temporary.h"
 #include "data/multi/crdt_collection.h"
 #include "store/last_place.h"
+#include "store/memory/page_undo.h"
 #include "store/quarantine.h"
 
 /* Limits for the pools of free chunks (struct grave). Some freed memory is kept for
@@ -76,7 +77,10 @@ struct hand *hand_open(struct store *s)
 {
     struct at_hand *h = &s->at_hand;
 
-    if (UNLIKELY(h->hand == NULL)) h->hand = mem_zero(s->config.mem, sizeof *h->hand);
+    if (UNLIKELY(h->hand == NULL)) {
+        h->hand = mem_zero(s->config.mem, sizeof *h->hand);
+        h->hand->encoded = buf_new(s->config.mem);
+    }
     return h->hand;
 }
 
@@ -85,7 +89,9 @@ void hand_close(struct store *s)
     struct at_hand *h = &s->at_hand;
 
     hand_forget(h);
-    if (h->hand != NULL) mem_free(s->config.mem, h->hand, sizeof *h->hand);
+    if (h->hand == NULL) return;
+    buf_free(&h->hand->encoded);
+    mem_free(s->config.mem, h->hand, sizeof *h->hand);
     h->hand = NULL;
 }
 
@@ -135,6 +141,7 @@ void store_free(struct store *s)
     if (s->job.source != NULL) mem_free(mem, s->job.source, sizeof *s->job.source);
     quarantine_free(s);
     hand_close(s);
+    page_undo_free(s);
     s->config.kv.ops->reader_close(s->config.kv.engine, s->reader);
     install_free(s);
     frozen_drop(s);
@@ -209,6 +216,7 @@ void grave_on_iteration(struct store *s)
 void store_free_buffers(struct store *s)
 {
     if (s->first_staged == NULL && s->staging.bytes > 0) {
+        page_undo_free(s);
         arena_release_all(&s->staging);
         overlay_clear(&s->overlay);
     }
@@ -221,6 +229,7 @@ void store_renew(struct store *s)
 {
     grave_on_iteration(s);
     if (s->first_staged == NULL) {
+        page_undo_free(s);
         arena_release_all(&s->staging);
         overlay_clear(&s->overlay);
     }
@@ -516,7 +525,7 @@ static void memtable_wipe(struct store *s)
 static void take_down(struct store *s, const struct node *n)
 {
     s->committed++;
-    hand_forget(&s->at_hand);
+    hand_forget_place(&s->at_hand, n->place);
     counts_add(&s->count, n);
     if (n->what == NODE_WIPE) {
         if (s->quarantine != NULL) quarantine_commit(s, n);
@@ -740,6 +749,7 @@ bool store_commit_some(struct store *s, struct log_index upto, uint64_t most)
     const struct node *ahead = s->first_staged;
     uint32_t taken = 0;
 
+    if (!page_undo_is_empty(s)) page_undo_commit(s, upto);
     for (uint32_t i = 0; i < COMMIT_AHEAD; i++)
         ahead = expect_commit(ahead);
     for (; most > 0 && has_staged_upto(s, upto); most--) {
@@ -843,6 +853,7 @@ void store_unstage(struct store *s, struct log_index from)
     if (!s->config.bugs.born) s->born = (struct tree_id){0};
     if (s->last_staged == NULL || node_change(s->last_staged).v < from.v) return;
 
+    page_undo_discard(s, from);
     const bool known = s->draft.whole && node_change(s->last_staged).v == from.v;
     const struct node *first = known ? draft_undo(s) : restage(s, from);
     hand_forget(&s->at_hand);

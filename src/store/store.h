@@ -14,6 +14,8 @@
  * newest, so a command can be evaluated and then undone. A follower uses store_apply(),
  * which stages and commits. Checkpoints, snapshots and digests see only committed state.
  *
+ * Small staged changes of collection pages bypass the overlay (memory/page_undo.h).
+ *
  *      store_stage(s, index, &effect);    the leader evaluates a command
  *      store_commit(s, index);            the entry is committed
  *      struct kv_job *job = store_checkpoint(s, &base);
@@ -59,7 +61,7 @@
  * store. For a value that the engine stores in pieces, a result has only the length; read
  * the bytes with store_read().
  *
- * The invariants S1 to S12 are in store_state.h. */
+ * The invariants S1 to S13 are in store_state.h. */
 #pragma once
 
 #include "data/item.h"

@@ -35,7 +35,11 @@
  *      This does not apply to collection pages.
  *  S11 The nodes in kept.spares are dead. No memtable refers to those that are available
  *      for reuse.
- *  S12 While `ttl_scan` is NULL, `ttls` has the totals of the committed keys with a TTL. */
+ *  S12 While `ttl_scan` is NULL, `ttls` has the totals of the committed keys with a TTL.
+ *  S13 A committed page has uncommitted edits exactly if `undo` lists them
+ *      (memory/page_undo.h). Such a page has the log index of its last edit, and each such
+ *      index has a node in the queue. As an exception to S9, the page is in no memtable
+ *      from a freeze until its next edit is committed. */
 #pragma once
 
 #include "base/buf.h"
@@ -199,6 +203,11 @@ struct hand {
     struct node *node[1 << AT_HAND_BITS];
     bool staged[1 << AT_HAND_BITS];
     struct tree_finger finger;
+    /* The sort positions of the leaves that the next commands will use. The leaves from
+     * `next_leaf` on have not been prefetched yet. */
+    uint64_t leaves[STORE_EXPECTED];
+    uint32_t n_leaves, next_leaf;
+    struct buf encoded; /* A buffer for encoding the record of a collection. */
 };
 struct at_hand {
     /* The cache of recently used collection records and B+tree pages, or NULL if no
@@ -238,6 +247,8 @@ struct store {
     /* The unfinished count of the keys with a TTL in the storage engine, or NULL. */
     struct ttl_scan *ttl_scan;
     struct draft draft;
+    /* The uncommitted edits of committed pages. NULL if there were none recently. */
+    struct page_undo *undo;
     /* The id for the next new collection: the index of the latest log entry that created
      * a collection, and the number of collections that this entry has created. */
     struct tree_id born;
@@ -388,6 +399,14 @@ static inline void hand_forget(struct at_hand *h)
     memset(h->known, 0, sizeof h->known);
 }
 
+/* Invalidates the cached record or page with the sort position `place`. */
+static inline void hand_forget_place(struct at_hand *h, uint64_t place)
+{
+    const uint32_t at = hand_of(place);
+
+    h->known[at / 64] &= ~(UINT64_C(1) << at % 64);
+}
+
 /* Returns the cache of recently used collection records and B+tree pages, and allocates
  * the cache if necessary. */
 struct hand *hand_open(struct store *s);
@@ -435,6 +454,9 @@ struct node *stage_node(struct store *s, const struct node_content *of);
 /* ---- collections: pages.c ---- */
 /* Returns the sort position (place) of page `number` of the collection `id`. */
 uint64_t place_of_page(struct store *s, struct tree_id id, uint64_t number);
+/* Prefetches the next leaf that store_prefetch_command() or store_prefetch_effect() has
+ * found. One leaf per command lets the CPU load it while the previous command runs. */
+void prefetch_leaf(struct store *s);
 /* Returns the id for a new collection that log entry `index` creates. */
 struct tree_id elements_new_id(struct store *s, struct log_index index);
 /* Applies the effect (logged state change) `e` to one element of a collection. The

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements store_verify(), which checks the invariants listed in store_state.h. */
 #include "base/check.h"
-#include "store/store_state.h"
+#include "store/memory/page_undo.h"
 
 static void verify_overlay(const struct store *s)
 {
@@ -100,9 +100,7 @@ static void verify_spares(const struct store *s)
  * copy. */
 static bool is_in(const struct memtable *t, const struct node *n)
 {
-    if (t == NULL || n->number >= t->n) return false;
-    const struct node *listed = memtable_node(t, n->number);
-    return listed->place == n->place && bytes_equal(node_key(listed), node_key(n));
+    return t != NULL && memtable_has(t, n);
 }
 
 /* Subtracts from `ttls` the key versions in a memtable that no later change has replaced. */
@@ -158,6 +156,7 @@ void store_verify(const struct store *s)
 
     verify_overlay(s);
     verify_draft(s);
+    page_undo_verify(s);
     verify_table(s);
     verify_spares(s);
     const bool is_intact = verify_engine(s, &ttls) && s->quarantine == NULL;

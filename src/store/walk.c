@@ -4,6 +4,7 @@
  * and the storage engine. Keys are ordered by hash slot, then by key hash, and then by
  * their bytes. If several layers contain a key, the newest layer wins. */
 #include "base/check.h"
+#include "store/memory/page_undo.h"
 #include "store/quarantine.h"
 #include "store/scan.h"
 
@@ -214,6 +215,12 @@ static bool give(struct store *s, const struct layer *l, bool marks, struct byte
         if (l->node->what != NODE_RECORD) return false;
         *key = node_key(l->node);
         node_item(l->node, out);
+    }
+    if (UNLIKELY(out->type == ITEM_PAGE) && !page_undo_is_empty(s)) {
+        /* A page with uncommitted edits may be in no layer (S13 in store_state.h). */
+        bool hidden;
+        const struct node *n = newest_find(s, l->place, *key, &hidden);
+        if (n != NULL && n->what == NODE_RECORD) node_item(n, out);
     }
     if (!marks && out->type == ITEM_MARK) return false;
     return LIKELY(s->quarantine == NULL) || !quarantine_has_collection(s, *key, out);

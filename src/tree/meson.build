@@ -1,4 +1,5 @@
 core_sources += files(
     'page.c',
+    'page_edit.c',
     'tree.c',
 )

@@ -2,6 +2,8 @@
 /* Validates, searches and edits single B+tree pages. page.h describes the format. */
 #include "tree/page.h"
 
+#include "tree/page_edit.h"
+
 enum { ENTRY_USUAL_BYTES = 48 };
 
 static size_t count_bytes(const struct page *p)
@@ -256,6 +258,11 @@ uint32_t page_find_below(const struct page *p, struct bytes key, uint32_t guess)
     return end > 0 ? end - 1 : 0;
 }
 
+bool page_has_prefix(const struct page *p, struct bytes key)
+{
+    return has_prefix(p, key);
+}
+
 bool page_is_at(const struct page *p, const struct entry *e, struct bytes key)
 {
     return key.len == p->prefix.len + e->suffix.len && has_prefix(p, key) &&
@@ -410,53 +417,15 @@ static void finish(const struct writer *w)
     buf_put_u16(w->out, (uint16_t)n);
 }
 
-/* The fast path for edits that keep the common prefix of the page's keys, so that the
- * other entries can be copied as whole byte ranges. Replaces the entries [at, end) with
- * space for one entry of `len` bytes, or with nothing if `len` is 0. Returns where to
- * write the new entry. */
-static uint8_t *splice(struct buf *out, const struct page *p, uint32_t at, uint32_t end,
-                       size_t len)
+/* The fast path for a change that keeps the common prefix of the page's keys. Builds a copy
+ * of `p` with the entry `e`, or returns false if that change is not an edit. */
+static bool copy_with(struct buf *out, const struct page *p, const struct entry *e)
 {
-    const size_t each = sizeof(uint16_t);
-    const uint32_t from = start_of(p, at), to = start_of(p, end), later = p->n - end;
-    const uint32_t n = at + (len > 0) + later;
-    const uint16_t shift = (uint16_t)(from + len - to);
-    const uint8_t *page = page_bytes(p).at;
-    const size_t before = (size_t)(p->body - page) + from;
-    const size_t behind = (size_t)(p->ends - p->body) - to + at * each;
+    uint8_t buffer[PAGE_EDIT_BYTES_MAX];
+    struct page_edit edit;
 
-    check(n < PAGE_ENTRIES_MAX);
-    out->len = 0;
-    uint8_t *entry = buf_extend(out, before + len + behind + (n - at + 1) * each) +
-                     before;
-    uint8_t *restrict ends = entry + len + behind;
-    const uint8_t *restrict old = p->ends + end * each;
-    memcpy(entry - before, page, before);
-    memcpy(entry + len, p->body + to, behind);
-    if (len > 0) store_u16le(ends, (uint16_t)(from + len));
-    if (len > 0) ends += each;
-    for (size_t i = 0; i < later; i++)
-        store_u16le(ends + i * each, (uint16_t)(load_u16le(old + i * each) + shift));
-    store_u16le(ends + later * each, (uint16_t)n);
-    return entry;
-}
-
-/* Replaces the entries [at, end) with `e`. Returns false and does nothing if the page
- * might exceed 65535 bytes, because its table of entry offsets would then need u32
- * instead of u16. */
-static bool splice_entry(struct buf *out, const struct page *p, uint32_t at, uint32_t end,
-                         const struct entry *e)
-{
-    uint8_t head[VARINT_MAX];
-    const size_t head_len = store_varint(head, e->suffix.len * 2 + e->apart);
-    const size_t len = head_len + e->suffix.len + e->value.len;
-
-    if (p->size + len + sizeof(uint16_t) > UINT16_MAX) return false;
-    uint8_t *to = splice(out, p, at, end, len);
-    memcpy(to, head, head_len);
-    to += head_len;
-    if (e->suffix.len > 0) memcpy(to, e->suffix.at, e->suffix.len);
-    if (e->value.len > 0) memcpy(to + e->suffix.len, e->value.at, e->value.len);
+    if (!page_edit_put(&edit, p, e, buffer)) return false;
+    page_edit_copy(out, page_bytes(p), &edit);
     return true;
 }
 
@@ -473,10 +442,10 @@ void page_put(struct buf *out, const struct page *p, uint32_t at, uint32_t end,
 {
     const bool alone = at == 0 && end == p->n, keeps = !alone && has_prefix(p, key);
     const size_t len = alone ? key.len : keeps ? p->prefix.len : shared(p->prefix, key);
-    const struct entry e = {.suffix = behind(key, len), .value = value, .apart = apart};
+    const struct entry e = {behind(key, len), value, apart, at, end};
     struct writer w;
 
-    if (keeps && splice_entry(out, p, at, end, &e)) return;
+    if (keeps && copy_with(out, p, &e)) return;
     begin(&w, out, p, (struct bytes){key.at, len}, nothing);
     copy(&w, p, 0, at);
     put_entry(&w, e.suffix, nothing, value, apart);
@@ -487,11 +456,10 @@ void page_put(struct buf *out, const struct page *p, uint32_t at, uint32_t end,
 void page_set(struct buf *out, const struct page *p, uint32_t at, uint32_t end,
               struct bytes value, bool apart)
 {
-    const struct entry e = {
-        .suffix = entry_at(p, at).suffix, .value = value, .apart = apart};
+    const struct entry e = {entry_at(p, at).suffix, value, apart, at, end};
     struct writer w;
 
-    if (splice_entry(out, p, at, end, &e)) return;
+    if (copy_with(out, p, &e)) return;
     begin(&w, out, p, p->prefix, nothing);
     copy(&w, p, 0, at);
     put_entry(&w, e.suffix, nothing, value, apart);
@@ -501,10 +469,11 @@ void page_set(struct buf *out, const struct page *p, uint32_t at, uint32_t end,
 
 void page_cut(struct buf *out, const struct page *p, uint32_t at, uint32_t end)
 {
+    struct page_edit edit;
     struct writer w;
 
-    if (p->size <= UINT16_MAX) {
-        (void)splice(out, p, at, end, 0);
+    if (page_edit_cut(&edit, p, at, end)) {
+        page_edit_copy(out, page_bytes(p), &edit);
         return;
     }
     begin(&w, out, p, p->prefix, nothing);

@@ -15,8 +15,8 @@
  * bound for the keys in the child, except that the first child holds all keys before the
  * second entry's key.
  *
- * The editing functions build a new page and leave their input unchanged. Results point
- * into the page's bytes. Untrusted bytes must pass page_is_sound(); all other functions
+ * Only page_edit_apply() can change a page in place; the other editing functions build a
+ * new page. Results point into the page's bytes. Untrusted bytes must pass page_is_sound(); all other functions
  * assume a valid page. */
 #pragma once
 
@@ -81,6 +81,8 @@ uint32_t page_seek(const struct page *p, struct bytes key, uint32_t guess);
 uint32_t page_middle(const struct page *p);
 /* Returns true if the entry's full key equals `key`. */
 bool page_is_at(const struct page *p, const struct entry *e, struct bytes key);
+/* Returns true if `key` starts with the common prefix of the page's keys. */
+bool page_has_prefix(const struct page *p, struct bytes key);
 /* Appends the entry's full key (prefix and suffix) to `out`. */
 void page_put_key(const struct page *p, const struct entry *e, struct buf *out);
 /* Returns the number of tree elements under the page's first `upto` entries. In a leaf,

@@ -32,10 +32,15 @@ bool tree_is_sound(struct bytes stored)
            page_is_sound((struct bytes){in.at, cursor_left(&in)});
 }
 
-void tree_encode(const struct tree *t, struct buf *out)
+void tree_encode_counts(const struct tree *t, struct buf *out)
 {
     buf_put_varint(out, t->count);
     buf_put_varint(out, t->last);
+}
+
+void tree_encode(const struct tree *t, struct buf *out)
+{
+    tree_encode_counts(t, out);
     buf_put(out, t->root.at, t->root.len);
 }
 
@@ -237,6 +242,9 @@ uint64_t tree_rank(const struct tree *t, struct bytes key)
 
 /* ---- changing ---- */
 
+/* A page that a removal makes smaller than this is merged with a sibling if possible. */
+enum { SMALL_PAGE_BYTES = TREE_FINE_MAX / 4 };
+
 /* The state of a change that propagates from a leaf towards the root. `page` holds the
  * new content of the page on the current level. */
 struct change {
@@ -434,33 +442,57 @@ static bool write_page(struct change *c, uint64_t number, const struct page *up,
         split(c, number, up, below);
         return true;
     }
-    if (c->more < 0 && now.size < TREE_FINE_MAX / 4 && join(c, number, up, below))
+    if (c->more < 0 && now.size < SMALL_PAGE_BYTES && join(c, number, up, below))
         return true;
     put_page(c, number, &c->page);
     return false;
 }
 
-/* Modifies the page at `depth` on the root-to-leaf path c->path. `old` is a byte range
- * inside that page, and is overwritten with the same number of bytes from `with`. */
-static inline void patch(struct change *c, uint32_t depth, struct bytes old,
-                         const uint8_t *with)
+static void edit_root(struct change *c, const struct page_edit *edit)
 {
     struct tree *t = c->t;
+    const size_t size = page_edit_size(edit, t->root.len);
+    const bool is_own = t->root.at == t->own.at;
+
+    if (is_own && size <= t->own.cap) {
+        page_edit_apply(t->own.at, t->root, edit);
+        t->own.len = size;
+    } else if (is_own || t->pages->edit == NULL ||
+               !t->pages->edit(t->pages->ctx, 0, t->root, edit)) {
+        const struct buf own = t->own;
+        page_edit_copy(&c->part, t->root, edit);
+        t->own = c->part;
+        c->part = own;
+        t->root.at = t->own.at;
+    }
+    t->root.len = size;
+}
+
+/* Applies an edit to the page at `depth` on the root-to-leaf path c->path. */
+static inline void edit_page(struct change *c, uint32_t depth,
+                             const struct page_edit *edit)
+{
+    const struct tree_pages *pages = c->t->pages;
     const struct bytes page = page_bytes(&c->path.step[depth].page);
     const uint64_t number = c->path.step[depth].number;
-    const bool in_place = depth > 0 && t->pages->own != NULL;
-    struct buf *copy = depth > 0 ? &c->part : &t->own;
 
-    if (!in_place && copy->at != page.at) {
-        copy->len = 0;
-        buf_put(copy, page.at, page.len);
+    if (depth == 0) {
+        edit_root(c, edit);
+    } else if (pages->edit == NULL || !pages->edit(pages->ctx, number, page, edit)) {
+        page_edit_copy(&c->part, page, edit);
+        put_page(c, number, &c->part);
     }
-    uint8_t *at = in_place ? t->pages->own(t->pages->ctx, number, page) : copy->at;
-    if (old.len > 0) memmove(at + (old.at - page.at), with, old.len);
-    if (depth == 0)
-        t->root = buf_bytes(copy);
-    else if (!in_place)
-        put_page(c, number, copy);
+}
+
+/* Overwrites `old`, a byte range inside the page at `depth`, with the same number of bytes
+ * from `with`. */
+static inline void overwrite(struct change *c, uint32_t depth, struct bytes old,
+                             const uint8_t *with)
+{
+    const struct page_edit edit = page_edit_overwrite(
+        page_bytes(&c->path.step[depth].page), old, with);
+
+    edit_page(c, depth, &edit);
 }
 
 /* Updates the element counts in all ancestors of the page at `depth`. */
@@ -471,7 +503,7 @@ static void count_above(struct change *c, uint32_t depth)
     while (c->more != 0 && depth-- > 0) {
         const struct tree_step *s = &c->path.step[depth];
         store_u64le(count, page_below_count(&s->page, s->below) + (uint64_t)c->more);
-        patch(c, depth, page_count_at(&s->page, s->below), count);
+        overwrite(c, depth, page_count_at(&s->page, s->below), count);
     }
 }
 
@@ -509,6 +541,73 @@ static void change_end(struct change *c)
     change_free(c);
 }
 
+/* Returns true if change_end() might split, merge or drop a page because of this edit of
+ * the leaf. */
+static bool restructures(const struct change *c, const struct page_edit *edit)
+{
+    const struct tree_walk *path = &c->path;
+    const struct page *leaf = &path->step[path->depth].page;
+    const struct page after = {.n = leaf->n + (uint32_t)c->more,
+                               .size = (uint32_t)page_edit_size(edit, leaf->size)};
+
+    if (after.n == 0) return true;
+    if (path->depth == 0) return is_too_long(&after, TREE_PAGE_MAX);
+    return path->step->page.n == 1 ||
+           (c->more < 0 ? after.size < SMALL_PAGE_BYTES
+                        : is_too_long(&after, page_max(&after)));
+}
+
+/* Ends a change that is an edit of the leaf. */
+static void change_end_with(struct change *c, const struct page_edit *edit)
+{
+    if (restructures(c, edit)) {
+        page_edit_copy(&c->page, page_bytes(&c->path.step[c->path.depth].page), edit);
+        change_end(c);
+        return;
+    }
+    edit_page(c, c->path.depth, edit);
+    count_above(c, c->path.depth);
+    c->t->count += (uint64_t)c->more;
+    change_free(c);
+}
+
+/* Ends a change that stores an element in the leaf. `e` describes the new entry, except
+ * for its suffix. */
+static void change_end_put(struct change *c, struct bytes key, struct entry *e)
+{
+    const struct page *leaf = &c->path.step[c->path.depth].page;
+    uint8_t buffer[PAGE_EDIT_BYTES_MAX];
+    struct page_edit edit;
+
+    if (leaf->n > 0 && page_has_prefix(leaf, key)) {
+        e->suffix.len = key.len - leaf->prefix.len;
+        e->suffix.at = e->suffix.len > 0 ? key.at + leaf->prefix.len : NULL;
+        if (page_edit_put(&edit, leaf, e, buffer)) {
+            change_end_with(c, &edit);
+            return;
+        }
+    }
+    if (e->end > e->at)
+        page_set(&c->page, leaf, e->at, e->end, e->value, e->apart);
+    else
+        page_put(&c->page, leaf, e->at, e->end, key, e->value, e->apart);
+    change_end(c);
+}
+
+/* Ends a change that removes the entries [c->at, end) from the leaf. */
+static void change_end_cut(struct change *c, uint32_t end)
+{
+    const struct page *leaf = &c->path.step[c->path.depth].page;
+    struct page_edit edit;
+
+    if (end == c->at + 1 && page_edit_cut(&edit, leaf, c->at, end)) {
+        change_end_with(c, &edit);
+        return;
+    }
+    page_cut(&c->page, leaf, c->at, end);
+    change_end(c);
+}
+
 bool tree_put_ranked(struct tree *t, struct bytes key, struct bytes value, uint64_t *rank)
 {
     struct change c;
@@ -519,23 +618,20 @@ bool tree_put_ranked(struct tree *t, struct bytes key, struct bytes value, uint6
     const bool found = entry_of(leaf, key, c.at, &e);
 
     if (found && !apart && !e.apart && value.len == e.value.len) {
-        patch(&c, c.path.depth, e.value, value.at);
+        overwrite(&c, c.path.depth, e.value, value.at);
         change_free(&c);
         return true;
     }
     if (found) drop_apart(t, &e);
     if (!found && rank != NULL) *rank = rank_of(&c.path);
     if (apart) value = put_apart(t, value, room);
-    if (found)
-        page_set(&c.page, leaf, e.at, e.end, value, apart);
-    else
-        page_put(&c.page, leaf, c.at, c.at, key, value, apart);
     c.more = !found;
     if (!found && t->pages->finger != NULL)
         /* Advance the cached search position, because if keys are inserted in ascending
          * order, the next key goes one position further. */
         t->pages->finger->last.at[0]++;
-    change_end(&c);
+    e = (struct entry){.value = value, .apart = apart, .at = c.at, .end = c.at + found};
+    change_end_put(&c, key, &e);
     return found;
 }
 
@@ -650,8 +746,7 @@ static uint64_t cut_here(struct change *c, const struct page *leaf, struct bytes
         change_free(c);
         return 0;
     }
-    page_cut(&c->page, leaf, c->at, e.end);
-    change_end(c);
+    change_end_cut(c, e.end);
     return n;
 }
 
@@ -663,9 +758,8 @@ bool tree_remove(struct tree *t, struct bytes key)
 
     if (!entry_of(leaf, key, c.at, &e)) return false;
     drop_apart(t, &e);
-    page_cut(&c.page, leaf, e.at, e.end);
     c.more = -1;
-    change_end(&c);
+    change_end_cut(&c, e.end);
     return true;
 }
 

@@ -27,14 +27,14 @@
  * the tree ends. */
 #pragma once
 
-#include "tree/page.h"
+#include "tree/page_edit.h"
 
 enum {
     /* Maximum page size in bytes. A page with too few entries to split may be larger. */
     TREE_PAGE_MAX = 1900,
     /* A smaller maximum page size, which replaces TREE_PAGE_MAX for a non-root page with
-     * at least TREE_FINE_ENTRIES entries. Every change copies a page, so small pages are
-     * cheaper. */
+     * at least TREE_FINE_ENTRIES entries. A change moves or copies part of a page, so small pages
+     * are cheaper. */
     TREE_FINE_MAX = 1024,
     TREE_FINE_ENTRIES = 16,
     /* Maximum size of a root that has children. The root is rewritten by every change. */
@@ -74,11 +74,11 @@ struct tree_pages {
     void (*put)(void *ctx, uint64_t number, struct bytes content, bool apart);
     void (*drop)(void *ctx, uint64_t number);
     void *ctx;
-    /* Makes the page `number` writable, and returns a pointer through which the tree
-     * modifies the page in place. `page` is the content that find() returned. The tree's
-     * owner copies `page` unless it already has a writable copy. If this callback is
-     * NULL, the tree uses put(). */
-    uint8_t *(*own)(void *ctx, uint64_t number, struct bytes page);
+    /* Applies an edit that removes at most one entry to page `number`, whose content is
+     * `page`. Number 0 is the root inside the stored form, which may only be edited in
+     * place. If this callback is NULL or returns false, the tree copies the page instead. */
+    bool (*edit)(void *ctx, uint64_t number, struct bytes page,
+                 const struct page_edit *edit);
     struct tree_finger *finger; /* The cache of recent search positions, or NULL. */
     /* Like find(), but `number` need not exist in this tree. Returns empty bytes if there
      * is no page with that number in memory. This callback may be NULL. */
@@ -110,6 +110,8 @@ void tree_open(struct tree *t, struct bytes stored, const struct tree_pages *pag
                struct mem *mem);
 /* Appends the tree's serialized form (its counts and its root page) to `out`. */
 void tree_encode(const struct tree *t, struct buf *out);
+/* Appends the part of the serialized form that precedes the root page. */
+void tree_encode_counts(const struct tree *t, struct buf *out);
 /* Frees the tree's copy of its root. */
 void tree_close(struct tree *t);
 /* Returns true if the root is the tree's only page. */

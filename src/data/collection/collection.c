@@ -110,11 +110,11 @@ bool collection_is_sound(struct bytes value)
     return head_decode(&in, &c) && tree_is_sound((struct bytes){in.at, cursor_left(&in)});
 }
 
-void collection_encode(const struct collection *c, struct buf *out)
+void collection_encode_header(const struct collection *c, struct buf *out)
 {
     enum { NUMBERS_MAX = 8 };
 
-    buf_reserve(out, NUMBERS_MAX * VARINT_MAX + c->head.len + c->tree.root.len);
+    buf_reserve(out, NUMBERS_MAX * VARINT_MAX + c->head.len);
     buf_put_varint(out, c->id.entry);
     buf_put_varint(out, c->id.nth);
     if (c->timed.count > 0)
@@ -127,7 +127,13 @@ void collection_encode(const struct collection *c, struct buf *out)
         buf_put_varint(out, (uint64_t)c->timed.first_ms);
         buf_put_varint(out, (uint64_t)c->timed.end_ms);
     }
-    tree_encode(&c->tree, out);
+    tree_encode_counts(&c->tree, out);
+}
+
+void collection_encode(const struct collection *c, struct buf *out)
+{
+    collection_encode_header(c, out);
+    buf_put(out, c->tree.root.at, c->tree.root.len);
 }
 
 void collection_close(struct collection *c)

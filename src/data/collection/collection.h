@@ -115,6 +115,8 @@ void collection_apply_element(struct collection *c, enum item_type type,
 bool collection_score(const struct collection *c, struct bytes field, double *score);
 /* Appends to `out` the value to store under the collection's key. */
 void collection_encode(const struct collection *c, struct buf *out);
+/* Appends the part of that value that precedes the root page of the tree. */
+void collection_encode_header(const struct collection *c, struct buf *out);
 /* Frees the memory of an open collection. */
 void collection_close(struct collection *c);
 /* Returns whether a collection's stored value is well-formed and therefore safe to

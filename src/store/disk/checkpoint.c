@@ -3,6 +3,7 @@
  * storage engine, drop a shard and replace one store with another. store/store.h defines
  * the terms. */
 #include "base/check.h"
+#include "store/memory/page_undo.h"
 #include "store/quarantine.h"
 
 /* Maximum number of obsolete storage engine keys that one background cleanup (sweep) job
@@ -130,6 +131,7 @@ void store_freeze(struct store *s, const struct store_base *base)
     root_set_base(&s->frozen_root, s->config.mem, base);
     s->frozen_root.keys = s->count.keys;
     s->frozen_root.system = s->count.system;
+    page_undo_freeze(s);
 }
 
 uint64_t store_checkpoint_bytes(const struct store *s)

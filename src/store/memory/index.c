@@ -288,6 +288,19 @@ static const uint64_t *expect_in(const uint64_t *set, uint64_t tag)
     return further;
 }
 
+void index_prefetch_page(const struct index *x, uint64_t place)
+{
+    if (x->sets == 0) return;
+    for (const uint64_t *set = set_of(x, mix(place)); set != NULL;
+         set = further_of(set)) {
+        const uint32_t ways = ways_with(set, tag_of(mix(place)));
+        if (ways == 0) continue;
+        if (set[__builtin_ctz(ways)] != 0)
+            node_prefetch_page(pointer_of(set[__builtin_ctz(ways)]));
+        return;
+    }
+}
+
 void index_prefetch_nodes(const struct index *x, const uint64_t *places, uint32_t n)
 {
     const uint64_t *further[INDEX_EXPECTED];

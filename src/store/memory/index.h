@@ -44,6 +44,9 @@ void index_remove(struct index *x, uint64_t *entry);
 /* Prefetches the hash bucket of the key with the sort position `place`. The bucket is the
  * first cache line that a lookup reads. */
 void index_prefetch(const struct index *x, uint64_t place);
+/* Prefetches the whole collection page with the sort position `place`. Call
+ * index_prefetch() for that position first. */
+void index_prefetch_page(const struct index *x, uint64_t place);
 enum { INDEX_EXPECTED = 16 }; /* Maximum `n` for index_prefetch_nodes(). */
 /* Prefetches the data of the `n` keys whose sort positions are in `places`. Call
  * index_prefetch() for each position first. */

@@ -86,6 +86,14 @@ struct node *memtable_node(const struct memtable *t, uint32_t number)
     return *place_of(t, number);
 }
 
+bool memtable_has(const struct memtable *t, const struct node *n)
+{
+    if (n->number >= t->n) return false;
+    const struct node *listed = memtable_node(t, n->number);
+    return listed == n ||
+           (listed->place == n->place && bytes_equal(node_key(listed), node_key(n)));
+}
+
 uint64_t memtable_bytes(const struct memtable *t)
 {
     return t->bytes + t->n * sizeof(struct node *) + t->order.bytes +

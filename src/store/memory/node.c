@@ -110,8 +110,9 @@ static size_t size_for(const struct node_content *of)
     check(of->meta.len <= ITEM_META_MAX);
     check(of->value.len <= VALUE_MAX);
 
-    return size_class(
-        size_of(of->key.len, of->meta.len, of->value.len, stays_in_block(of)), of->type);
+    const size_t size = size_of(of->key.len, of->meta.len, of->value.len,
+                                stays_in_block(of));
+    return size_class(size + of->spare, of->type);
 }
 
 /* Returns true if an item is not worth keeping in memory after a checkpoint has written
@@ -213,26 +214,35 @@ struct node *node_stage_over(struct arena *arena, uint64_t number,
     return old;
 }
 
+bool node_has_room(const struct node *n, size_t len)
+{
+    if (n->value_len > STORE_PIECE_BYTES || len > STORE_PIECE_BYTES) return false;
+    return size_class(offsetof(struct node, data) + value_at(n) + len, node_type(n)) <=
+           n->room;
+}
+
 bool node_set_value(struct node *n, struct bytes value)
 {
-    const enum item_type type = node_type(n);
-
-    if (n->value_len > STORE_PIECE_BYTES || value.len > STORE_PIECE_BYTES) return false;
-    const size_t at = value_at(n);
-    if (size_class(offsetof(struct node, data) + at + value.len, type) > n->room)
-        return false;
-    memmove(n->data + at, value.at, value.len);
+    if (!node_has_room(n, value.len)) return false;
+    memmove(n->data + value_at(n), value.at, value.len);
     n->value_len = (uint32_t)value.len;
     return true;
 }
 
-bool node_page_fits(const struct node *n, struct bytes value)
+bool node_page_fits(const struct node *n, size_t len)
 {
     const size_t head = (size_t)(node_page(n).at - (const uint8_t *)n);
 
-    return size_class(head + value.len, ITEM_PAGE) ==
-               size_class(head + n->value_len, ITEM_PAGE) &&
-           n->evict_first == collection_page_is_of_queue(value);
+    return len == n->value_len || size_class(head + len, ITEM_PAGE) ==
+                                      size_class(head + n->value_len, ITEM_PAGE);
+}
+
+void node_edit_page(struct node *n, const struct page_edit *edit)
+{
+    const struct bytes page = node_page(n);
+
+    page_edit_apply((uint8_t *)(uintptr_t)page.at, page, edit);
+    n->value_len = (uint32_t)page_edit_size(edit, page.len);
 }
 
 void node_set_page(struct node *n, struct bytes value)

@@ -16,6 +16,8 @@
 #include "store/disk/record.h"
 #include "store/memory/arena.h"
 
+struct page_edit;
+
 enum node_what { NODE_RECORD = 1, NODE_GONE, NODE_WIPE };
 
 /* Widths in bits of the fields key_len and meta_len of struct node. */
@@ -80,6 +82,9 @@ struct node_content {
     bool late;
     uint64_t place;
     struct bytes key, meta, value;
+    /* The number of bytes by which the value of an uncommitted version can grow in
+     * place. */
+    uint32_t spare;
     /* The reference-counted buffer that contains the value, or NULL. */
     struct block *block;
     enum item_type type;
@@ -103,12 +108,16 @@ struct node *node_stage_over(struct arena *arena, uint64_t number,
 /* Replaces only the value of the uncommitted key version `n`, in place. Returns false if
  * the value does not fit. */
 bool node_set_value(struct node *n, struct bytes value);
-/* Returns true if `value` can replace the content of the committed B+tree page `n` in
- * place. Neither the allocated size of `n` nor its cache eviction flag (`evict_first`)
- * may change. */
-bool node_page_fits(const struct node *n, struct bytes value);
-/* Replaces the content of the committed B+tree page `n` in place. node_page_fits() must
- * be true. */
+/* Returns true if the value of the uncommitted key version `n` can have `len` bytes without
+ * a new allocation. */
+bool node_has_room(const struct node *n, size_t len);
+/* Returns true if the committed B+tree page `n` can have `len` bytes without a change of
+ * its allocated size. */
+bool node_page_fits(const struct node *n, size_t len);
+/* Changes the B+tree page `n` in place. The result must fit into `n`. */
+void node_edit_page(struct node *n, const struct page_edit *edit);
+/* Replaces the content of the committed B+tree page `n` in place. The content must fit into
+ * `n`, and must not change the flag `evict_first`. */
 void node_set_page(struct node *n, struct bytes value);
 /* Sets the index of the log entry that wrote the key version `n`. */
 void node_set_change(struct node *n, struct log_index change);

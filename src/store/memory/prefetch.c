@@ -51,16 +51,31 @@ static struct bytes peek_page(void *ctx, uint64_t number)
 static void expect_element(struct store *s, const struct node *record, struct bytes field,
                            struct bytes name)
 {
+    struct hand *hand = hand_open(s);
     struct ahead a;
     const struct tree_pages pages = {
-        .peek = peek_page, .ctx = &a, .finger = store_finger(s)};
+        .peek = peek_page, .ctx = &a, .finger = &hand->finger};
     uint8_t room[sizeof(uint64_t)];
 
     a.s = s;
     collection_open(&a.c, node_value(record), &pages, s->config.mem);
     if (a.c.tree.count < LARGE || UNLIKELY(s->quarantine != NULL)) return;
     if (field.len == 0) field = part_field_begin(room, sizeof room, name);
-    expect_place(s, place_of_page(s, a.c.id, tree_prefetch(&a.c.tree, field)));
+    const uint64_t place = place_of_page(s, a.c.id, tree_prefetch(&a.c.tree, field));
+    expect_place(s, place);
+    if (hand->next_leaf > 0 || hand->n_leaves == STORE_EXPECTED)
+        hand->n_leaves = hand->next_leaf = 0;
+    hand->leaves[hand->n_leaves++] = place;
+}
+
+void prefetch_leaf(struct store *s)
+{
+    struct hand *hand = s->at_hand.hand;
+
+    /* The first leaf is needed immediately, so stay one leaf ahead. */
+    if (hand->next_leaf == 0) hand->next_leaf++;
+    if (hand->next_leaf < hand->n_leaves)
+        index_prefetch_page(&s->index, hand->leaves[hand->next_leaf++]);
 }
 
 void store_prefetch_effect(struct store *s, const struct effect *e)

@@ -8,7 +8,7 @@
  * start of the arena, copies those that are still wanted to the end, and drops the
  * others. Memory is thus freed in whole chunks, and no call does much work. */
 #include "base/check.h"
-#include "store/store_state.h"
+#include "store/memory/page_undo.h"
 
 enum {
     /* A store with less data than this keeps no read cache, because a server may have
@@ -188,7 +188,8 @@ void read_cache_written(struct store *s)
 {
     s->kept.displaced_last = s->kept.displaced;
     s->kept.displaced = 0;
-    if (s->memtable->n == 0 && (s->config.kept == NULL || s->kept.used < KEPT_MIN_BYTES))
+    if (s->memtable->n == 0 && page_undo_is_empty(s) &&
+        (s->config.kept == NULL || s->kept.used < KEPT_MIN_BYTES))
         read_cache_forget(s);
     read_cache_release(s);
 }
@@ -251,7 +252,8 @@ static void pass(struct store *s, struct node *n)
             struct node *copy = read_cache_put(s, n);
             copy->found = false;
             index_replace(entry, copy);
-            if (read_cache_is_changed(s, n)) memtable_replace(s->memtable, n, copy);
+            if (read_cache_is_changed(s, n) && memtable_has(s->memtable, n))
+                memtable_replace(s->memtable, n, copy);
         }
         die(s, n);
     }

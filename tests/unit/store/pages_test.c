@@ -12,12 +12,13 @@
 #include "base/check.h"
 #include "data/command.h"
 #include "mem_test_alloc.h"
+#include "store/data_size.h"
 #include "store/disk/kv_memory.h"
-#include "store/store.h"
+#include "store/memory/page_undo.h"
 
 enum { KEYS = 12, ENTRIES_MAX = 1 << 16 };
 
-struct entry {
+struct logged_entry {
     struct buf effects;
 };
 
@@ -30,9 +31,10 @@ struct world {
     uint64_t index;  /* Log index of the current or last entry. */
     struct buf made; /* The effects of that entry. */
     struct view view;
+    bool grows; /* Collections are hardly ever removed, so they get many pages. */
 };
 
-static struct entry *entries; /* All committed entries, by log index. */
+static struct logged_entry *entries; /* All committed entries, by log index. */
 
 static struct store *open_store(struct world *w, uint32_t group)
 {
@@ -183,7 +185,8 @@ static void act(struct world *w)
 
     /* Choose the commands that remove much data (from index 21) only rarely. */
     uint64_t which = prng_below(&w->prng, 28);
-    if (which >= 21 && !prng_chance(&w->prng, 150)) which = prng_below(&w->prng, 21);
+    if (which >= 21 && !prng_chance(&w->prng, w->grows ? 3 : 150))
+        which = prng_below(&w->prng, 21);
     snprintf(line, sizeof line, "%s", lines[which]);
     for (char *word = strtok(line, " "); word != NULL; word = strtok(NULL, " ")) {
         const char kind = n > 0 && word[1] == 0 ? *word : 0;
@@ -434,13 +437,25 @@ static void memory_keeps_a_set_and_leaves_a_backlog_to_the_engine(void **state)
     world_free(w);
 }
 
+static void entries_new(struct world *w)
+{
+    entries = calloc(ENTRIES_MAX, sizeof *entries);
+    for (uint32_t i = 0; i < ENTRIES_MAX; i++)
+        entries[i].effects = buf_new(&w->mem);
+}
+
+static void entries_free(void)
+{
+    for (uint32_t i = 0; i < ENTRIES_MAX; i++)
+        buf_free(&entries[i].effects);
+    free(entries);
+}
+
 static void play(uint64_t seed)
 {
     struct world *w = world_new(seed), *plain = world_new(seed);
 
-    entries = calloc(ENTRIES_MAX, sizeof *entries);
-    for (uint32_t i = 0; i < ENTRIES_MAX; i++)
-        entries[i].effects = buf_new(&w->mem);
+    entries_new(w);
     for (uint32_t i = 0; i < 6000; i++) {
         enter(w);
         if (i % 8 == 0) sweep(w);
@@ -458,9 +473,7 @@ static void play(uint64_t seed)
     follow(plain, w->index);
     assert_same_digest(w, plain);
     copy(w);
-    for (uint32_t i = 0; i < ENTRIES_MAX; i++)
-        buf_free(&entries[i].effects);
-    free(entries);
+    entries_free();
     world_free(w);
     world_free(plain);
 }
@@ -470,6 +483,80 @@ static void collections_outlive_crashes(void **state)
     (void)state;
     for (uint64_t seed = 1; seed <= 6; seed++)
         play(seed);
+}
+
+/* Returns the data size of the newest state, counted from scratch. */
+static uint64_t counted_bytes(struct world *w)
+{
+    struct data_size size = {0};
+
+    while (size.upto != DATA_SIZE_COMPLETE)
+        data_size_count(w->store, &size, 1000);
+    return size.bytes;
+}
+
+/* Discards the entries from `from` on, as a leader does when it loses leadership. */
+static void discard(struct world *w, uint64_t from)
+{
+    store_unstage(w->store, (struct log_index){from});
+    for (; w->index >= from; w->index--)
+        entries[w->index].effects.len = 0;
+}
+
+/* Runs a leader whose commits lag, so that checkpoints begin and end while pages have
+ * uncommitted edits. Returns the number of such checkpoints. */
+static uint32_t lead_with_lag(struct world *w, struct world *plain)
+{
+    struct data_size size = {.upto = DATA_SIZE_COMPLETE};
+    uint64_t committed = 0;
+    uint32_t overlaps = 0;
+
+    for (uint32_t i = 0; i < 8000; i++) {
+        enter(w);
+        data_size_add_entry(w->store, (struct log_index){w->index}, &size, false);
+        if (i % 64 == 0) assert_int_equal(size.bytes, counted_bytes(w));
+        if (prng_chance(&w->prng, 100)) {
+            committed = prng_range(&w->prng, committed, w->index);
+            store_commit(w->store, (struct log_index){committed});
+        }
+        if (prng_chance(&w->prng, 10)) {
+            discard(w, prng_range(&w->prng, committed, w->index) + 1);
+            size.bytes = counted_bytes(w);
+        }
+        if (committed == 0 || !prng_chance(&w->prng, 20)) continue;
+        if (store_is_frozen(w->store)) {
+            checkpoint(w, w->store, plain->index);
+            checkpoint(plain, plain->store, plain->index);
+            assert_int_equal(digest_of(w, w->store).hash,
+                             digest_of(plain, plain->store).hash);
+        } else {
+            const struct store_base base = base_at(committed);
+            overlaps += !page_undo_is_empty(w->store);
+            store_freeze(w->store, &base);
+            follow(plain, committed);
+        }
+        store_verify(w->store);
+    }
+    return overlaps;
+}
+
+static void checkpoints_omit_uncommitted_edits(void **state)
+{
+    (void)state;
+    for (uint64_t seed = 1; seed <= 3; seed++) {
+        struct world *w = world_new(seed), *plain = world_new(seed);
+
+        entries_new(w);
+        w->grows = true;
+        assert_in_range(lead_with_lag(w, plain), 20, 1000);
+        store_commit(w->store, (struct log_index){w->index});
+        follow(plain, w->index);
+        assert_same(w, plain);
+        assert_same_digest(w, plain);
+        entries_free();
+        world_free(w);
+        world_free(plain);
+    }
 }
 
 static void one_entry_takes_room_by_its_elements(void **state)
@@ -521,6 +608,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(memory_keeps_a_set_and_leaves_a_backlog_to_the_engine),
         cmocka_unit_test(collections_outlive_crashes),
+        cmocka_unit_test(checkpoints_omit_uncommitted_edits),
         cmocka_unit_test(one_entry_takes_room_by_its_elements),
         cmocka_unit_test(a_sweep_that_is_lost_is_due_again),
     };

@@ -58,13 +58,28 @@ static void shelf_put(void *ctx, uint64_t number, struct bytes content, bool apa
     s->written += content.len;
 }
 
-static uint8_t *shelf_own(void *ctx, uint64_t number, struct bytes page)
+/* Edits a page in place, and checks that the inverse of the edit restores the page. */
+static bool shelf_edit(void *ctx, uint64_t number, struct bytes page,
+                       const struct page_edit *edit)
 {
-    const struct bytes own = shelf_find(ctx, number);
+    struct shelf *s = ctx;
 
-    assert_ptr_equal(own.at, page.at);
-    assert_int_equal(own.len, page.len);
-    return ((struct shelf *)ctx)->page[number].at;
+    if (number == 0) return false;
+    assert_ptr_equal(shelf_find(ctx, number).at, page.at);
+    assert_int_equal(s->page[number].len, page.len);
+    struct buf *now = &s->page[number], old = buf_new(s->mem), undone = buf_new(s->mem);
+    buf_put(&old, page.at, page.len);
+    buf_reserve(now, edit->with.len + sizeof(uint16_t));
+    page_edit_apply(now->at, buf_bytes(now), edit);
+    now->len = page_edit_size(edit, old.len);
+    assert_true(page_is_sound(buf_bytes(now)));
+
+    const struct page_edit inverse = page_edit_inverse(edit, old.at + edit->offset);
+    page_edit_copy(&undone, buf_bytes(now), &inverse);
+    assert_true(bytes_equal(buf_bytes(&undone), buf_bytes(&old)));
+    buf_free(&old);
+    buf_free(&undone);
+    return true;
 }
 
 static struct bytes shelf_peek(void *ctx, uint64_t number)
@@ -163,7 +178,7 @@ static struct pack *pack_new(uint64_t seed)
                                    shelf_put,
                                    shelf_drop,
                                    p->shelf,
-                                   seed % 2 == 0 ? shelf_own : NULL,
+                                   seed % 2 == 0 ? shelf_edit : NULL,
                                    seed % 3 != 0 ? &p->finger : NULL,
                                    shelf_peek};
     p->stored = buf_new(&p->mem);

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""One picture for each strategy: a pair of bars for each figure, the longer one at full width.
+"""One picture for each strategy: one bar for each system and figure, the longest one at full width.
 
 Plain SVG.  It has a ground of its own, so it can be read wherever it is shown, and takes dark
 colours where the reader's system does.
@@ -31,7 +31,7 @@ def text(x: int, y: int, words: str, kind: str, anchor: str = "start") -> str:
 
 
 def bars(row: Row, y: int) -> Iterator[str]:
-    """Two bars with their names and values, the title left of them."""
+    """The bars with their names and values, the title left of them."""
     values = {name: row.median(name) for name in row.runs}
     longest = max(values.values()) or 1
     hint = f"{row.unit}, less is better" if row.better == LESS else row.unit
@@ -56,7 +56,7 @@ def draw(strategy: str, origin: str, sections: list[tuple[str, list[Row]]]) -> s
         parts.append(text(20, y - 12, heading, "text head"))
         for row in rows:
             parts += bars(row, y)
-            y += 2 * BAR + GAP
+            y += len(row.runs) * BAR + GAP
     y += 10
     return (f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {y}" width="{WIDTH}" '
             f'height="{y}">\n<style>{STYLE}</style>\n'

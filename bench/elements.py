@@ -37,6 +37,12 @@ def load_script(cluster: Cluster) -> None:
         c.execute_command("SCRIPT", "LOAD", LIMITER)
 
 
+def fill_collections(cluster: Cluster, n: int) -> None:
+    """Creates one collection of n elements for each type."""
+    for commands in FILLS.values():
+        sennit_bench(cluster, [cluster.wait_leader()], Load("", commands, 4, 64), n, n)
+
+
 def fill_bytes(cluster: Cluster, commands: str, n: int) -> float:
     """Makes a collection of n elements; the resident memory that the leader takes for each."""
     leader = cluster.wait_leader()

@@ -15,9 +15,10 @@ from collections.abc import Callable, Sequence
 
 from loads import VALUE, Load, benchmark, resp, run_tool, sennit_bench_words
 from parts import ASYNC, CACHE, Part, Run
+from peers import INSTALLED
 from report import LESS, MORE
 from security import cpu_ns
-from systems import Cluster, CurrentRedis, Sennit, Server, fail, redis_client, wait_until
+from systems import Cluster, Redis, Sennit, Server, fail, redis_client, wait_until
 
 POLICIES = ("lru", "lfu")
 ZIPF_KEYS, ZIPF_EXPONENT = 200_000, 0.99
@@ -232,6 +233,6 @@ def measure_cpu(run: Run) -> None:
 PARTS = (
     Part("eviction", "eviction", f"eviction: {CACHE}; redis, appendfsync everysec",
          {"sennit": lambda directory: Sennit(directory, 1, ASYNC),
-          "redis": lambda directory: CurrentRedis(directory, 1, "everysec")},
+          "redis": lambda d: Redis(d, 1, "everysec", INSTALLED.get("redis 8.8", ""))},
          keys=(1, 1), measures=(measure_hit_ratios, measure_cpu)),
 )

@@ -15,6 +15,7 @@ import failover
 import heavy
 from loads import VALUE, Load, Pace, benchmark, fill, open_loop, percentile, resp
 from locks import take_locks
+from peers import current_peers
 from report import LESS, MORE, Row
 from systems import Cluster, Etcd, Redis, Sennit, Sentinels, fail, redis_client, wait_until
 
@@ -23,7 +24,7 @@ ASYNC = f"MODE {CACHE}"
 WRITES_A_SECOND = 20000
 WRITTEN = ("key", "count")  # keyspaces for SET and INCR
 
-READ_TURN_S = 3  # reads bring no checkpoints, which longer turns are for
+READ_TURN_S = 2  # reads bring no checkpoints, which longer turns are for
 
 T = TypeVar("T")
 
@@ -48,6 +49,7 @@ class Run:
     quick: bool
     systems: dict[str, Cluster]
     keys: int
+    rounds: int
     rows: list[Row] = field(default_factory=list)
 
     def add(self, title: str, unit: str, better: str, runs: Mapping[str, Sequence[float]],
@@ -60,7 +62,9 @@ class Run:
 
     def order(self, number: int) -> list[tuple[str, Cluster]]:
         """Systems take turns, also in being first: other work of the machine hits all."""
-        return list(self.systems.items())[::-1 if number % 2 else 1]
+        systems = list(self.systems.items())
+        first = number % len(systems)
+        return systems[first:] + systems[:first]
 
     def each(self, times: int, measure: Callable[[Cluster], T]) -> dict[str, list[T]]:
         """name -> what measure(cluster) returned in its turns."""
@@ -78,7 +82,7 @@ def measure_loads(run: Run) -> dict[Load, dict[str, list[dict[str, float]]]]:
     found = {load: {name: [benchmark(cluster, load, run.keys, 20 * load.clients * load.at_once)]
                     for name, cluster in run.systems.items()} for load in run.part.loads}
     last: dict[str, tuple[dict[str, float], int, float]] = {}
-    for number in range(run.times(3, 5)):
+    for number in range(run.rounds):
         for load, runs in found.items():
             turn_s = run.times(0.7, READ_TURN_S if load.test == "get" else run.part.turn_s)
             for name, cluster in run.order(number):
@@ -111,7 +115,7 @@ def measure_idle(run: Run) -> None:
     def percent(cluster: Cluster) -> float:
         cluster.wait_idle()
         before, began = cluster.cpu_s(), time.monotonic()
-        time.sleep(run.times(2, 10))
+        time.sleep(run.times(2, 5))
         return (cluster.cpu_s() - before) / (time.monotonic() - began) * 100
     run.add("all servers, without load", "% of a CPU", LESS, run.each(1, percent))
 
@@ -125,7 +129,7 @@ OPEN_LOOPS = (Load("SET", "set", 1), Load("GET and SET", "get=1,set=1", 1))
 def measure_open_loop(run: Run) -> None:
     """Measures the latency of one connection that sends at a fixed rate."""
     for load in run.part.loads:
-        found = run.each(run.times(3, 5), lambda cluster:
+        found = run.each(run.rounds, lambda cluster:
                          open_loop(cluster, load, run.keys, OPEN_LOOP_RATE, run.times(1, 3)))
         for what in ("p50", "p99"):
             run.add(f"{load.title}, {OPEN_LOOP_RATE:,}/s, open loop", f"{what} ms", LESS,
@@ -158,7 +162,7 @@ def measure_locks(run: Run) -> None:
     """Each client has a lock of its own, in the shard of the leader that is asked."""
     for clients, title in ((64, "64 clients"), (1, "one client")):
         names = [f"key:{TAGS[-1]}lock{number}" for number in range(clients)]
-        found = run.each(run.times(3, 5), lambda cluster:
+        found = run.each(run.rounds, lambda cluster:
                          take_locks(cluster, names, run.times(1, run.part.turn_s)))
         add_rates(run, f"lock and unlock, {title}", found)
 
@@ -208,23 +212,23 @@ def measure_visible(run: Run) -> None:
     """At half of what the slower one reached with the first load."""
     loads = measure_loads(run)
     reached = [r["ops"] for runs in next(iter(loads.values())).values() for r in runs[1:]]
-    half, seconds = int(min(reached) / 2), run.times(1, 5)
+    half, seconds = int(min(reached) / 2), run.times(1, run.part.turn_s)
 
     def beside_writes(cluster: Cluster) -> list[float]:
         with Pace(cluster.wait_leader(), run.keys, half):
             return seen_after(cluster, seconds)
     add_percentiles(run, "answered until a follower shows it",
-                    run.each(run.times(3, 5), beside_writes))
+                    run.each(run.rounds, beside_writes))
 
 
 def measure_followers(run: Run) -> None:
     measure_visible(run)
-    seconds = run.times(1, 5)
+    seconds = run.times(1, run.part.turn_s)
     sennit = run.systems["sennit"]
     assert isinstance(sennit, Sennit)
     sennit.alter("ACK 1")
     add_percentiles(run, "ACK 1 (WAIT 1), one client",
-                    run.each(run.times(3, 5), lambda cluster: confirmed(cluster, seconds)))
+                    run.each(run.rounds, lambda cluster: confirmed(cluster, seconds)))
 
 
 def copy_once(cluster: Cluster, keys: int, rate: int) -> dict[str, float]:
@@ -353,7 +357,7 @@ def measure_sites(run: Run) -> None:
     load, n = Load("", "set", 50, 16), run.times(20000, 200000)
     run.add("sent to each other server", "x command", LESS,
             run.each(3, lambda cluster: between(cluster, load, run.keys, n)))
-    found = run.each(run.times(3, 5), lambda cluster: heal(cluster, run.keys, 5000))
+    found = run.each(run.rounds, lambda cluster: heal(cluster, run.keys, 5000))
     for unit in ("s", "MB"):
         run.add("a server was away for 5,000 writes", unit, LESS,
                 {name: [r[unit] for r in turns] for name, turns in found.items()})
@@ -361,23 +365,28 @@ def measure_sites(run: Run) -> None:
 
 # ---- collections ----
 
-def measure_elements(run: Run) -> None:
+def measure_element_memory(run: Run) -> None:
     """Each collection has as many elements as there are keys."""
     run.each(1, lambda cluster: elements.fill_bytes(cluster, elements.WARM_UP, run.keys))
     for kind, commands in elements.FILLS.items():
         run.add(f"memory for an element of a {kind}", "bytes", LESS,
                 run.each(1, lambda cluster: elements.fill_bytes(cluster, commands, run.keys)))
+    run.add("memory for a hash of five fields", "bytes", LESS,
+            run.each(1, lambda cluster:
+                     elements.fill_bytes(cluster, elements.SMALL_HASHES, run.keys)))
+
+
+def measure_elements(run: Run) -> None:
+    """Each collection has as many elements as there are keys."""
+    run.each(1, lambda cluster: elements.fill_collections(cluster, run.keys))
     run.each(1, elements.load_script)
     measure_loads(run)
     for title, load in (("BLPOP hand-over", elements.hand_over),
                         (f"PUBLISH to {elements.SUBSCRIBERS}", elements.publish)):
         for at_once in (1, 16):
-            found = run.each(run.times(3, 5), lambda cluster:
+            found = run.each(run.rounds, lambda cluster:
                              load(cluster, at_once, run.times(0.7, run.part.turn_s)))
             add_rates(run, f"{title}, pipeline {at_once}", found)
-    run.add("memory for a hash of five fields", "bytes", LESS,
-            run.each(1, lambda cluster:
-                     elements.fill_bytes(cluster, elements.SMALL_HASHES, run.keys)))
 
 
 # ---- leaders that are lost ----
@@ -456,7 +465,7 @@ PARTS = (
                 Load("SET, one client", "set", 1),
                 Load("GET, 256 clients", "get", 256),
                 Load("GET, 256 clients, at a follower", "get", 256, at_follower=True)),
-         measures=(measure_loads, measure_idle)),
+         measures=(measure_loads, measure_idle), turn_s=2),
     Part("txn", "raft", f"raft on three servers, {SHARDS} shards; etcd on three nodes",
          {"sennit": lambda d: Sennit(d, 3, SHARDED, keyspaces=("key",)),
           "etcd": lambda d: Etcd(d, 3)},
@@ -479,33 +488,36 @@ PARTS = (
          {"sennit": lambda d: Sennit(d, 3, "MODE raft"), "etcd": lambda d: Etcd(d, 3)},
          keys=(10000, 100000), measures=(measure_failover,)),
     Part("alone", "raft", "raft on one server; redis, appendfsync always",
-         {"sennit": lambda d: Sennit(d, 1, "MODE raft"), "redis": lambda d: Redis(d, 1, "always")},
+         {"sennit": lambda d: Sennit(d, 1, "MODE raft"), **current_peers(1, "always")},
          keys=(100000, 1000000),
          loads=(Load("SET, 50 clients", "set", 50),
                 Load("SET, 50 clients, pipeline 16", "set", 50, 16)),
-         measures=(measure_loads,)),
+         measures=(measure_loads,), turn_s=2),
     *(Part(name, "primary", f"{CACHE} on one server; redis, appendfsync everysec",
-           {"sennit": lambda d: Sennit(d, 1, ASYNC), "redis": lambda d: Redis(d, 1, "everysec")},
+           {"sennit": lambda d: Sennit(d, 1, ASYNC), **current_peers(1, "everysec")},
            keys=keys,
            loads=tuple(Load(f"{test.upper()}, 50 clients, pipeline {at_once}", test, 50, at_once)
                        for test in ("set", "get") for at_once in pipelines),
-           measures=(measure_loads,), turn_s=12)  # 60 s of writes, so checkpoints are in it
-      for name, keys, pipelines in (("primary", (100000, 1000000), (1, 16, 64)),
+           measures=(measure_loads,), turn_s=5)  # The turns together include checkpoints.
+      for name, keys, pipelines in (("primary", (100000, 1000000), (1, 16)),
                                     ("primary-few", (0, 100000), (1, 16, 64)),
-                                    ("primary-many", (0, 5000000), (16, 64)))),
+                                    ("primary-many", (0, 5000000), (16,)))),
     Part("followers", "primary", f"{CACHE} with two followers; redis with two replicas",
-         {"sennit": lambda d: Sennit(d, 3, ASYNC), "redis": lambda d: Redis(d, 3, "everysec")},
+         {"sennit": lambda d: Sennit(d, 3, ASYNC), **current_peers(3, "everysec")},
          keys=(100000, 1000000),
          loads=(Load("SET, 50 clients", "set", 50),
                 Load("SET, 50 clients, pipeline 16", "set", 50, 16)),
-         measures=(measure_followers,)),
+         measures=(measure_followers,), turn_s=2),
     Part("types", "primary", f"collections: {CACHE} on one server; redis, appendfsync everysec",
-         {"sennit": lambda d: Sennit(d, 1, ASYNC), "redis": lambda d: Redis(d, 1, "everysec")},
-         keys=(1000000, 1000000), loads=elements.LOADS, measures=(measure_elements,), turn_s=3,
+         {"sennit": lambda d: Sennit(d, 1, ASYNC), **current_peers(1, "everysec")},
+         keys=(1000000, 1000000), loads=elements.LOADS, measures=(measure_elements,), turn_s=1,
          counts_pauses=True),
+    Part("types-memory", "primary", "collections: the memory of the same servers",
+         {"sennit": lambda d: Sennit(d, 1, ASYNC), **current_peers(1, "everysec")},
+         keys=(1000000, 1000000), measures=(measure_element_memory,)),
     Part("types-followers", "primary", "collections: the same with two followers, two replicas",
-         {"sennit": lambda d: Sennit(d, 3, ASYNC), "redis": lambda d: Redis(d, 3, "everysec")},
-         keys=(1000000, 1000000), loads=elements.LOADS, measures=(measure_elements,), turn_s=3,
+         {"sennit": lambda d: Sennit(d, 3, ASYNC), **current_peers(3, "everysec")},
+         keys=(1000000, 1000000), loads=elements.LOADS, measures=(measure_elements,), turn_s=1,
          counts_pauses=True),
     Part("lost-primary", "primary", "primary ACK 1 on three servers, the primary lost; redis with "
          "two replicas and three sentinels",

@@ -22,7 +22,9 @@ class Row:
         return statistics.median(self.runs[name])
 
     def other(self) -> str:
-        return next(name for name in self.runs if name != "sennit")
+        """Returns the best of the systems that sennit is compared with."""
+        best = max if self.better == MORE else min
+        return best((name for name in self.runs if name != "sennit"), key=self.median)
 
     def ratio(self) -> float | None:
         """How many times better sennit is, whichever way is better."""
@@ -54,11 +56,15 @@ def cell(row: Row, name: str) -> str:
 
 
 def tell(heading: str, rows: list[Row]) -> None:
-    say(f"\n{heading}\n  {'':<46}{'sennit':>11}{rows[0].other():>17}{'':6}{'ratio':>7}")
+    say(f"\n{heading}")
     last = None
+    names: list[str] = []
     for row in rows:
+        if list(row.runs) != names:
+            names = list(row.runs)
+            say(f"  {'':<46}" + "".join(f"{name:>11}{'':6}" for name in names) + f"{'ratio':>7}")
         title = row.title if row.title != last else ""
         last = row.title
         ratio = row.ratio()
-        say(f"  {title:<35}{row.unit:>10} {cell(row, 'sennit'):>17}{cell(row, row.other()):>17}"
+        say(f"  {title:<35}{row.unit:>10} " + "".join(f"{cell(row, name):>17}" for name in names)
             + (f"{number(ratio):>7}" if ratio else ""))

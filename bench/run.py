@@ -24,7 +24,9 @@ import chart
 import eviction
 import migration
 import parts
+import peers
 import regions
+import scaling
 import security
 from loads import fill, percentile
 from parts import Part, Run
@@ -32,8 +34,11 @@ from report import tell
 from systems import Cluster, Etcd, Redis, Sennit, Server, fail, say
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
-PARTS = parts.PARTS + security.PARTS + regions.PARTS + migration.PARTS + eviction.PARTS
-GROUPS = {"security": security.PARTS, "regions": regions.PARTS}
+PARTS = (parts.PARTS + security.PARTS + regions.PARTS + migration.PARTS + eviction.PARTS
+         + scaling.PARTS)
+HEADLINE = ("raft", "alone", "primary", "primary-many", "followers", "types")
+GROUPS = {"security": security.PARTS, "regions": regions.PARTS, "scaling": scaling.PARTS,
+          "headline": tuple(part for part in PARTS if part.name in HEADLINE)}
 
 
 # ---- the machine itself ----
@@ -105,10 +110,11 @@ def version_of(cluster: type[Cluster]) -> str:
 
 # ---- the run ----
 
-def measure(part: Part, quick: bool, directory: str) -> Run:
+def measure(part: Part, quick: bool, rounds: int, directory: str) -> Run:
+    began = time.monotonic()
     place = os.path.join(directory, part.name)
     systems = {name: start(os.path.join(place, name)) for name, start in part.systems.items()}
-    run = Run(part, quick, systems, part.keys[0 if quick else 1])
+    run = Run(part, quick, systems, part.keys[0 if quick else 1], rounds)
     for cluster in systems.values():
         fill(cluster, run.keys)
     for function in part.measures:
@@ -117,6 +123,7 @@ def measure(part: Part, quick: bool, directory: str) -> Run:
         cluster.stop()
     shutil.rmtree(place)
     tell(part.title + (f"; {run.keys:,} keys" if run.keys > 1 else ""), run.rows)
+    say(f"  ({part.name} took {time.monotonic() - began:.0f} s)")
     return run
 
 
@@ -128,7 +135,10 @@ def parse_args() -> argparse.Namespace:
     p.add_argument("--only", metavar="PART", action="append",
                    choices=[*(part.name for part in PARTS), *GROUPS],
                    help="this part; may be repeated; security means tls, acl and handshakes, "
-                        "and regions means the three parts regions-*")
+                        "regions means the three parts regions-*, scaling means io-threads, "
+                        "reshard and slots, and headline means " + ", ".join(HEADLINE))
+    p.add_argument("--rounds", type=int, choices=range(1, 100), metavar="N",
+                   help="the number of rounds of each load (5, or 3 with --quick)")
     p.add_argument("--json", metavar="FILE", help="also all numbers, for programs")
     p.add_argument("--svg", metavar="DIR", help="also a chart for each strategy")
     p.add_argument("--dir", help="where the data directories are made (the system's default)")
@@ -170,14 +180,17 @@ def measure_all(args: argparse.Namespace, directory: str) -> tuple[dict[str, Any
     result: dict[str, Any] = {
         "machine": machine(), "form": "quick" if args.quick else "full",
         "versions": [version_of(c) for c in (Sennit, Etcd, Redis)
-                     if c is not Etcd or needs_etcd(args)]}
+                     if c is not Etcd or needs_etcd(args)] + peers.versions(),
+        "rounds": args.rounds or (3 if args.quick else 5)}
     result["origin"] = (f"{', '.join(result['versions'])}; {result['machine']['processors']} x "
                         f"{result['machine']['cpu']}; {result['form']} form")
     say(f"{result['origin']}; data in {directory}")
+    peers.report_missing()
     result["floor"] = measure_floor(directory)
     say("\nMedians, and how far the rounds are from them.  A ratio above 1: sennit is better by "
-        "that factor.")
-    measured = [measure(part, args.quick, directory) for part in chosen_parts(args)]
+        "that factor.\nWith several other systems, the ratio refers to the best one in each row.")
+    measured = [measure(part, args.quick, result["rounds"], directory)
+                for part in chosen_parts(args)]
     result["parts"] = [{"name": run.part.name, "strategy": run.part.strategy,
                         "title": run.part.title, "rows": [row.as_json() for row in run.rows]}
                        for run in measured]

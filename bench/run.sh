@@ -7,6 +7,7 @@ set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 
 "$root/scripts/deps.sh" build bench >&2
+"$root/scripts/redis-versions.sh"
 case " $* " in
 *" --sennit"* | *" --help"* | *" -h "*) ;;
 *) "$root/scripts/build.sh" release sennit >&2 ;;

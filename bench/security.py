@@ -60,23 +60,19 @@ def tls_port(server: Server) -> int:
 
 
 class TlsRedisServer(RedisServer):
-    flags: Sequence[str] = ()
-
     def command(self) -> list[str]:
         # A rewrite would run in a child process, whose CPU time cpu_ns() does not see.
-        return [*super().command(), "--tls-port", str(tls_port(self)), *self.flags,
+        return [*super().command(), "--tls-port", str(tls_port(self)),
                 "--auto-aof-rewrite-percentage", "0"]
 
 
 class TlsRedis(Redis):
     def __init__(self, directory: str, count: int, fsync: str):
-        self.flags = create_certificates(directory)
-        super().__init__(directory, count, fsync)
+        super().__init__(directory, count, fsync, flags=create_certificates(directory))
 
     def add(self) -> Server:
         server = TlsRedisServer(f"r{len(self.servers) + 1}", self.directory,
-                                next(iter(self.servers), None), self.fsync)
-        server.flags = self.flags
+                                next(iter(self.servers), None), self.fsync, flags=self.flags)
         self.servers.append(server)
         server.start()
         return server

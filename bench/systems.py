@@ -182,14 +182,15 @@ class SennitServer(Server):
 
 class RedisServer(Server):
     def __init__(self, name: str, directory: str, primary: Server | None, fsync: str,
-                 program: str = ""):
+                 program: str = "", flags: Iterable[str] = ()):
         super().__init__(name, directory)
         self.primary, self.fsync, self.program = primary, fsync, program or Redis.program
+        self.flags = list(flags)
 
     def command(self) -> list[str]:
         words = [self.program, "--port", str(self.port), "--dir", self.data, "--bind",
                  "127.0.0.1", "--appendonly", "yes", "--appendfsync", self.fsync, "--save", "",
-                 "--repl-diskless-sync-delay", "0"]
+                 "--repl-diskless-sync-delay", "0", *self.flags]
         if self.primary is not None:
             words += ["--replicaof", "127.0.0.1", str(self.primary.port)]
         return words
@@ -437,16 +438,18 @@ class Sennit(Cluster):
 class Redis(Cluster):
     """A primary and its replicas."""
 
-    def __init__(self, directory: str, count: int, fsync: str):
+    def __init__(self, directory: str, count: int, fsync: str, program: str = "",
+                 flags: Iterable[str] = ()):
         super().__init__(directory)
-        self.fsync = fsync
+        self.fsync, self.program, self.flags = fsync, program or self.program, list(flags)
         for _ in range(count):
             self.add().wait_ready()
         self.wait_whole()
 
     def add(self) -> Server:
         self.servers.append(RedisServer(f"r{len(self.servers) + 1}", self.directory,
-                                        next(iter(self.servers), None), self.fsync, self.program))
+                                        next(iter(self.servers), None), self.fsync, self.program,
+                                        self.flags))
         self.servers[-1].start()
         return self.servers[-1]
 
@@ -461,26 +464,6 @@ class Redis(Cluster):
 
     def is_whole(self) -> bool:
         return all(self.has(s) for s in self.running())
-
-
-def redis_program(release: str = "redis-8.8") -> str:
-    """Returns the server of a release from scripts/redis-versions.sh, or else Debian's Redis."""
-    root = os.environ.get("SENNIT_REDIS_VERSIONS", os.path.expanduser("~/.cache/sennit"))
-    path = os.path.join(root, release, "bin", release.split("-")[0] + "-server")
-    if os.path.exists(path):
-        say(f"This part compares with {release}.")
-        return path
-    say(f"{release} is not installed, so this part compares with Debian's Redis; "
-        "run scripts/redis-versions.sh to install it.")
-    return Redis.program
-
-
-class CurrentRedis(Redis):
-    """A primary and its replicas that run Redis 8.8, if that release is installed."""
-
-    def __init__(self, directory: str, count: int, fsync: str):
-        self.program = redis_program()
-        super().__init__(directory, count, fsync)
 
 
 class Sentinels(Redis):

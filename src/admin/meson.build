@@ -22,6 +22,7 @@ core_sources += files(
     'regions.c',
     'remedy.c',
     'report.c',
+    'reshard_status.c',
     'scrub.c',
     'sentinel.c',
     'servers.c',

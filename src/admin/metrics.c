@@ -15,6 +15,7 @@
 #include "admin/info.h"
 #include "admin/prometheus.h"
 #include "admin/regions.h"
+#include "admin/reshard_status.h"
 #include "base/counters.h"
 #include "shard/evict/limit.h"
 

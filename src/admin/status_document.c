@@ -9,6 +9,7 @@
 #include <string.h>
 
 #include "admin/admin.h"
+#include "admin/reshard_status.h"
 #include "admin/status_state.h"
 #include "base/histogram.h"
 #include "base/json.h"
@@ -250,6 +251,7 @@ static void put_tail(const struct server *s, const struct gather *g,
     put_list(out, "keyspaces", &lists->keyspaces, lists->n_keyspaces,
              s->meta.n_keyspaces + s->meta.founded);
     put_list(out, "shards", &lists->shards, lists->n_shards, s->meta.n_shards);
+    reshard_status_put(s, out);
     put_recent(s, g, "slow_commands", STATUS_RECORD_SLOW_COMMAND, out);
     put_recent(s, g, "conflicts", STATUS_RECORD_CONFLICT, out);
     buf_putf(out, "}\n");

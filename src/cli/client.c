@@ -348,7 +348,7 @@ bool client_send(struct client *c, struct bytes bytes)
     return true;
 }
 
-static bool send_command(struct client *c, int n, const char *const *args)
+bool client_send_command(struct client *c, int n, const char *const *args)
 {
     size_t room = 32, len;
 
@@ -452,7 +452,7 @@ bool client_call(struct client *c, int n, const char *const *args,
                  const struct value **reply)
 {
     c->len = c->used = 0;
-    return send_command(c, n, args) && client_receive(c, reply);
+    return client_send_command(c, n, args) && client_receive(c, reply);
 }
 
 void client_take(struct client *c, struct owned_reply *out)

@@ -102,6 +102,8 @@ void owned_reply_free(struct owned_reply *k);
 /* Sends RESP-encoded commands without waiting for replies, for pipelining. Returns false
  * on failure. */
 MUST_USE bool client_send(struct client *c, struct bytes bytes);
+/* Sends a command of n arguments without waiting for its reply. Returns false on failure. */
+MUST_USE bool client_send_command(struct client *c, int n, const char *const *args);
 /* Sets `error` after a call on the transport has returned `result`, which is 0 or -1.
  * Returns false. */
 bool client_receive_failed(struct client *c, ssize_t result);

@@ -9,6 +9,7 @@
 #include "cli/grid.h"
 #include "cli/json.h"
 #include "cli/keyspace_check.h"
+#include "cli/keyspace_reshard.h"
 #include "cli/link.h"
 #include "cli/status/multi_status.h"
 #include "cli/status/paxos_status.h"
@@ -30,6 +31,7 @@ static const struct subcommand subcommands[] = {
      "  REGIONS LIST    the number of replicas in each region, such as eu:3,us:1\n"
      "  MAXMEMORY SIZE  limit the size of the data, such as 2gb\n"
      "  EVICT POLICY    which keys to evict at the limit, such as lru or lfu\n"
+     "  ADOPT           move the existing keys that start with NAME: out of default\n"
      "  other options   REPLICAS SHARDS READ ACK DURABILITY FAILOVER MAXLAG LEARNERS\n"
      "                  CONFLICT SURVIVE; see docs/reference/keyspace-options.md\n"
      "\n"
@@ -40,10 +42,20 @@ static const struct subcommand subcommands[] = {
     {"alter", 3, CLI_ARGS_MAX, "alter NAME OPTION VALUE...",
      "change the options of a keyspace while it is in use",
      "  Returns when all shards use the new options. Until then, the stricter of the\n"
-     "  old and the new options applies. SHARDS cannot be changed.\n"
+     "  old and the new options applies.\n"
      "\n"
-     "example: sync each write to two disks before the reply\n"
-     "  sennit keyspace alter cache ACK 1 DURABILITY fsync\n"},
+     "  SHARDS N copies the keys into N new shards, and shows the progress on a\n"
+     "  terminal. Ctrl-C ends only the wait; `sennit keyspace cancel` stops the "
+     "copying.\n"
+     "\n"
+     "examples: sync each write to two disks before the reply; spread a keyspace\n"
+     "  sennit keyspace alter cache ACK 1 DURABILITY fsync\n"
+     "  sennit keyspace alter bank SHARDS 8\n"},
+    {"cancel", 1, 1, "cancel NAME", "stop a change of SHARDS, or an ADOPT",
+     "  The keys stay in their old shards. Cancelling is possible until the cutover.\n"
+     "\n"
+     "example:\n"
+     "  sennit keyspace cancel bank\n"},
     {"drop", 1, 1, "drop NAME [--yes]", "delete a keyspace and all its keys",
      "  This cannot be undone, except from a backup. On a terminal, the command asks\n"
      "  for confirmation.\n"
@@ -395,6 +407,8 @@ int command_keyspace(int n, const char *const *args)
     if (wrong != 0) return wrong;
     if (family_find(&family, &o.words) == NULL) return 2;
 
+    if (keyspace_reshards(&o.words))
+        return keyspace_reshard(&target, &o.words, o.yes, o.json);
     if (!target_open(&target, &client)) return 1;
     const int code = execute(&client, &o);
     client_close(&client);

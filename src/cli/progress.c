@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Draws the progress line of backup, restore and import. */
+/* Draws the progress line of backup, restore, import and resharding. */
 #include "cli/progress.h"
 
 #include <stdio.h>
@@ -38,16 +38,20 @@ static double done_part(const struct progress *p)
     return 0;
 }
 
+static void draw_bar(double part)
+{
+    const int full = part < 1 ? (int)(part * BAR_CELLS) : BAR_CELLS;
+
+    fprintf(stderr, "[%-*.*s] ", BAR_CELLS, full, "############");
+}
+
 static void draw(struct progress *p, uint64_t now)
 {
     const double s = (double)(now - p->begun_ms) / 1000, part = done_part(p);
     char size[UNIT_TEXT_MAX], rate[UNIT_TEXT_MAX];
 
     fputc('\r', stderr);
-    if (part > 0) {
-        const int full = part < 1 ? (int)(part * BAR_CELLS) : BAR_CELLS;
-        fprintf(stderr, "[%-*.*s] ", BAR_CELLS, full, "############");
-    }
+    if (part > 0) draw_bar(part);
     fprintf(stderr, "%s %s, %llu keys", p->what, size_text(p->bytes, size),
             (unsigned long long)p->keys);
     if (now - p->begun_ms >= RATE_FROM_MS)
@@ -68,6 +72,16 @@ void progress_add(struct progress *p, uint64_t keys, uint64_t bytes)
     if (now - p->told_ms < EVERY_MS) return;
     p->told_ms = now;
     draw(p, now);
+}
+
+void progress_show(struct progress *p, double part, const char *text)
+{
+    if (!p->on) return;
+    fputc('\r', stderr);
+    draw_bar(part);
+    fprintf(stderr, "%s\033[K", text);
+    fflush(stderr);
+    p->shown = true;
 }
 
 void progress_hide(struct progress *p)

@@ -21,6 +21,8 @@ struct progress {
 struct progress progress_begin(const char *what, uint64_t of_keys, uint64_t of_bytes);
 /* Records completed work, and redraws the line at most five times per second. */
 void progress_add(struct progress *p, uint64_t keys, uint64_t bytes);
+/* Redraws the line with a bar that shows `part` (from 0 to 1), and with the caller's text. */
+void progress_show(struct progress *p, double part, const char *text);
 /* Erases the line. Call this before printing any other message. */
 void progress_hide(struct progress *p);
 /* Returns the seconds since progress_begin(). */

@@ -100,6 +100,20 @@ def test_the_page_is_smaller_than_150_kb():
     assert 0 < sum(file.stat().st_size for file in files) < 150_000
 
 
+def test_a_resharding_shows_its_progress_until_it_ends(browser, look, make_cluster):
+    server = make_cluster(1, http=True, args=("--transfer-rate", "10kb"))[0]
+    with server.conn() as c, server.conn() as operator:
+        c.pipeline([("SET", f"shop:{i}", "v" * 1000) for i in range(2000)])
+        operator.send("KEYSPACE", "CREATE", "shop", "MODE", "raft", "SHARDS", 3, "ADOPT")
+        browser.open(server.http_url)
+        browser.wait_text(".resharding", "Moving keys from default to shop into 3 new shards")
+        assert re.search(r"\d+% copied", browser.text(".resharding"))
+        look("resharding")
+        assert c("CONFIG", "SET", "transfer-rate", 0) == "OK"
+        browser.wait("!document.querySelector('.resharding')")
+    browser.wait_text("#keyspaces", "2,000 keys, 3 shards")
+
+
 def test_the_page_shows_every_section_and_key_names_stay_text(browser, make_cluster):
     server = make_cluster(1, http=True, args=LOG_EVERY_COMMAND)[0]
     for key in (MARKUP, b"bad\xff\xfe", "a\x1b[31m\n", "gpj.\u202eexe"):

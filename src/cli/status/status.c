@@ -19,6 +19,7 @@
 #include "cli/status/eviction_status.h"
 #include "cli/status/paxos_status.h"
 #include "cli/status/region_status.h"
+#include "cli/status/reshard_status.h"
 #include "cli/status/secret_status.h"
 #include "cli/status/watch.h"
 #include "cli/units.h"
@@ -526,6 +527,7 @@ static void print_screen(FILE *out, const struct options *opts, const struct lin
     secrets_print(out, snap, compact, opts->coloured);
     fputc('\n', out);
     whole = print_keyspaces(out, snap, opts, compact) && whole;
+    reshard_status_print(out, snap);
     eviction_table_print(out, snap, opts->coloured);
     region_table_print(out, snap, opts->coloured);
     if (compact) {

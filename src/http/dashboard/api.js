@@ -84,6 +84,16 @@
  * @typedef {{time_ms: number, server: string, duration_us: number, command: string[]}} SlowCommand
  * @typedef {{time_ms: number, server: string, keyspace: string, key: string, resolution: string}} Conflict
  *
+ * @typedef {object} Resharding
+ * @property {string} keyspace
+ * @property {string} source The keyspace that the keys come from. This is `default` for ADOPT.
+ * @property {number} shards
+ * @property {'copying' | 'sealing' | 'cleaning'} phase
+ * @property {number} progress A percentage.
+ * @property {number} lag_bytes
+ * @property {number} attempt
+ * @property {string | null} last_failure
+ *
  * @typedef {object} Status
  * @property {number} time_ms
  * @property {string} server The server that serves the page.
@@ -98,6 +108,7 @@
  * @property {number} keyspaces_omitted
  * @property {Shard[]} shards
  * @property {number} shards_omitted
+ * @property {Resharding | null} resharding
  * @property {SlowCommand[]} slow_commands
  * @property {Conflict[]} conflicts
  *

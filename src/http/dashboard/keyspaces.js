@@ -2,7 +2,7 @@
 /* The table of keyspaces. Its filter and its order also apply to the topology. */
 
 import { META } from './api.js';
-import { sparkline } from './chart.js';
+import { bar, sparkline } from './chart.js';
 import { benchCommand, commandBox, maySuggestBench } from './command.js';
 import { h, visible } from './dom.js';
 import { UNKNOWN, bytes, compareNames, count, duration, latency, plural, rate } from './format.js';
@@ -114,6 +114,21 @@ function row({ history, status }, keyspace) {
       Boolean(now?.conflicts) && h('small', {}, `${rate(now?.conflicts)}/s`)));
 }
 
+/** @param {import('./api.js').Resharding} resharding */
+function reshardingProgress({ keyspace, source, shards, phase, progress, lag_bytes: lag, attempt, last_failure: failure }) {
+  const state = {
+    copying: `${progress}% copied, ${bytes(lag)} of new writes pending`,
+    sealing: 'cutting over',
+    cleaning: 'deleting the old copies of the keys',
+  }[phase];
+  return h('div.resharding', {},
+    h('p', {},
+      h('strong', {}, keyspace === source ? 'Resharding ' : ['Moving keys from ', name(source), ' to '], name(keyspace)),
+      ` into ${plural(shards, 'new shard')}: ${state}`),
+    bar(progress / 100),
+    failure && h('small.warning', {}, `This is attempt ${attempt}. The previous attempt ended because ${failure}.`));
+}
+
 /** @param {Page} page */
 function filterField({ choose }) {
   return h('input', {
@@ -134,6 +149,7 @@ export function keyspacesSection(page) {
     : 'Charts show the last minute.';
   const tools = (status.keyspaces.length > FIRST_ROWS || choices.filter !== '') && filterField(page);
   return section('keyspaces', { title: 'Keyspaces', note, tools },
+    status.resharding && reshardingProgress(status.resharding),
     keyspaces.length > 0
       ? table('Keyspace list', COLUMNS, keyspaces.map((keyspace) => row(page, keyspace)))
       : h('p.empty', {}, 'No keyspace matches the filter.'),

@@ -1,0 +1,183 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Starts a resharding and waits for its end. One connection sends the KEYSPACE command, and
+ * a link asks for KEYSPACE INFO meanwhile. A resharding outlives both the command's timeout
+ * and the server that received the command. In those cases, KEYSPACE INFO of any server
+ * shows the result. */
+#include "cli/keyspace_reshard.h"
+
+#include <poll.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "base/text.h"
+#include "cli/json.h"
+#include "cli/progress.h"
+#include "cli/status/cluster_snapshot.h"
+#include "cli/status/reshard_status.h"
+
+enum {
+    LOOK_EVERY_MS = 200,
+    /* The command gives up if no server has reported a state for this long. */
+    UNKNOWN_MAX_MS = 60000,
+};
+
+enum state { STATE_UNKNOWN, STATE_RUNNING, STATE_ENDED, STATE_FAILED };
+
+struct watcher {
+    struct link link;
+    struct progress progress;
+    const char *name;
+    int64_t shards; /* The number of shards that ALTER asks for, or 0 for ADOPT. */
+    char failure[NOTE_TEXT_MAX];
+};
+
+/* Returns the index of an option in `words`, or 0 if the option is absent. Options are
+ * followed by a value, except for ADOPT. */
+static int option_index(const struct words *words, const char *option)
+{
+    for (int i = 2; i < words->n; i += 2) {
+        const struct bytes word = bytes_of_str(words->all[i]);
+
+        if (bytes_equal_nocase(word, option)) return i;
+        if (bytes_equal_nocase(word, "adopt")) i--;
+    }
+    return 0;
+}
+
+bool keyspace_reshards(const struct words *words)
+{
+    if (strcmp(words->all[0], "create") == 0) return option_index(words, "adopt") > 0;
+    return strcmp(words->all[0], "alter") == 0 && option_index(words, "shards") > 0;
+}
+
+/* Returns the value of SHARDS in an ALTER, or 0 if there is no valid value. */
+static int64_t wanted_shards(const struct words *words)
+{
+    const int at = option_index(words, "shards");
+    int64_t n;
+
+    if (strcmp(words->all[0], "alter") != 0 || at + 1 >= words->n) return 0;
+    return parse_i64(bytes_of_str(words->all[at + 1]), &n) ? n : 0;
+}
+
+/* Warns if clients have sent requests that fail when their keys are in different shards.
+ * Returns whether to proceed. */
+static bool may_split(struct watcher *w, bool yes)
+{
+    struct cluster_snapshot snap = {0};
+    char field[64 + CONFIG_NAME_MAX];
+    unsigned long long n = 0;
+
+    if (yes || w->shards < 2) return true;
+    snprintf(field, sizeof field, "cross_slot_requests_%s", w->name);
+    if (snapshot_take(&snap, &w->link))
+        for (uint32_t i = 0; i < snap.n_servers; i++)
+            n += snapshot_info_number(&snap.servers[i], field);
+    snapshot_free(&snap);
+    if (n == 0) return true;
+    problem(
+        "clients of keyspace %s have sent %llu script%s or blocking command%s with keys "
+        "in several hash slots; use hash tags for such keys",
+        w->name, n, n == 1 ? "" : "s", n == 1 ? "" : "s");
+    return confirm(false, "With %lld shards, such requests may fail with CROSSSLOT.",
+                   (long long)w->shards);
+}
+
+/* Asks any server for the state of the resharding, and updates the progress line. */
+static enum state look(struct watcher *w)
+{
+    const char *const args[] = {"KEYSPACE", "INFO", w->name};
+    char text[RESHARD_TEXT_MAX];
+
+    if (!w->link.open && !link_reconnect(&w->link)) return STATE_UNKNOWN;
+    const struct value *info = link_call(&w->link, 3, args);
+    if (info == NULL || (info->kind != VALUE_ARRAY && !is_code(info, "NOKEYSPACE")))
+        return STATE_UNKNOWN;
+    if (info->kind == VALUE_ARRAY && reshard_describe(info, text)) {
+        progress_show(&w->progress, (double)row_number(info, "reshard_progress") / 100,
+                      text);
+        return STATE_RUNNING;
+    }
+    if (info->kind != VALUE_ARRAY) info = NULL;
+    if (info != NULL && (w->shards == 0 || row_number(info, "shards") == w->shards))
+        return STATE_ENDED;
+    const struct bytes cause = row_text(info, "reshard_last_failure");
+    snprintf(w->failure, sizeof w->failure, "%s%.*s", cause.len > 0 ? ", because " : "",
+             (int)cause.len, (const char *)cause.at);
+    return STATE_FAILED;
+}
+
+/* Waits for the reply to the KEYSPACE command. Returns NULL if the connection fails. */
+static const struct value *wait_for_reply(struct watcher *w, struct client *c)
+{
+    struct pollfd socket = {.fd = c->transport.fd, .events = POLLIN};
+    const uint64_t until = clock_ms() + CALL_TIMEOUT_MS;
+    const struct value *reply;
+
+    while (poll(&socket, 1, LOOK_EVERY_MS) <= 0)
+        if (look(w) != STATE_RUNNING && clock_ms() > until) break;
+    return client_receive(c, &reply) ? reply : NULL;
+}
+
+/* Waits until a resharding whose command got no definite reply has ended. Returns the exit
+ * code. */
+static int wait_for_end(struct watcher *w)
+{
+    uint64_t known_ms = clock_ms();
+    enum state state = STATE_RUNNING;
+
+    while (state == STATE_RUNNING ||
+           (state == STATE_UNKNOWN && clock_ms() - known_ms < UNKNOWN_MAX_MS)) {
+        sleep_ms(LOOK_EVERY_MS);
+        state = look(w);
+        if (state != STATE_UNKNOWN) known_ms = clock_ms();
+    }
+    progress_hide(&w->progress);
+    if (state == STATE_FAILED)
+        return problem("keyspace %s was not resharded%s; no keys were moved", w->name,
+                       w->failure);
+    if (state == STATE_UNKNOWN)
+        return problem(
+            "no server reports the state of the resharding, which may continue; "
+            "see sennit status");
+    return 0;
+}
+
+static int run(struct watcher *w, struct client *c, const struct words *words, bool json)
+{
+    const struct value ok = {.kind = VALUE_SIMPLE, .text = BYTES_OF("OK"), .span = 1};
+    const char *args[CLI_ARGS_MAX + 1] = {"KEYSPACE"};
+
+    for (int i = 0; i < words->n; i++)
+        args[1 + i] = words->all[i];
+    if (!client_send_command(c, words->n + 1, args)) return problem("%s", c->error);
+    const struct value *reply = wait_for_reply(w, c);
+    /* UNCERTAIN without a resharding refers to the other options of the command. */
+    const bool continues = reply == NULL ||
+                           (is_code(reply, "UNCERTAIN") && look(w) == STATE_RUNNING);
+
+    progress_hide(&w->progress);
+    if (!continues && reply->kind == VALUE_ERROR) return print_error_reply(reply);
+    if (continues && wait_for_end(w) != 0) return 1;
+    json_or_text(stdout, json, &ok);
+    return 0;
+}
+
+int keyspace_reshard(const struct target *target, const struct words *words, bool yes,
+                     bool json)
+{
+    struct watcher w = {.progress = progress_begin("", 0, 0),
+                        .name = words->all[1],
+                        .shards = wanted_shards(words)};
+    struct client client;
+    int code = 1;
+
+    if (!target_open(target, &client)) return 1;
+    /* A link that cannot list the servers, for example for lack of permission, still knows
+     * the target. */
+    const bool knows_servers = link_open(&w.link, target, CALL_TIMEOUT_MS);
+    if (!knows_servers || may_split(&w, yes)) code = run(&w, &client, words, json);
+    link_close(&w.link);
+    client_close(&client);
+    return code;
+}

@@ -105,6 +105,39 @@ static void a_client_that_does_not_read_is_not_served_further(void **state)
     half_free(h);
 }
 
+/* With I/O threads, the host may report the result of a send many iterations later. */
+static void a_publisher_waits_for_unreported_sends(void **state)
+{
+    (void)state;
+    enum { MESSAGE_BYTES = 50000, SUBSCRIBERS = 30 };
+    struct half *h = half_new();
+    struct client *publisher = half_client(h, 1), *subscribers[SUBSCRIBERS];
+    struct buf in = buf_new(&h->mem);
+
+    buf_putf(&in, "*1\r\n$%d\r\n%*s\r\n", MESSAGE_BYTES, MESSAGE_BYTES, "");
+    for (uint64_t i = 0; i < SUBSCRIBERS; i++) {
+        subscribers[i] = half_client(h, 3 + 2 * i);
+        /* Any pointer makes the client a subscriber. */
+        subscribers[i]->client_ctx.listeners = (void *)h;
+        half_data(h, 3 + 2 * i, buf_bytes(&in));
+    }
+    h->s.route->memory.pushed_bytes = 8 << 20;
+    pacing_published(&h->s, publisher);
+    for (int i = 0; i < 3; i++) {
+        assert_false(clients_end_iteration(&h->s));
+        assert_true(pacing_pauses(publisher));
+    }
+    assert_int_equal(half_count(h, SERVER_SEND), SUBSCRIBERS);
+    for (uint64_t i = 0; i < SUBSCRIBERS; i++) {
+        assert_true(client_sent(&h->s, h->actions[i].conn, h->actions[i].bytes.len));
+        subscribers[i]->client_ctx.listeners = NULL;
+    }
+    assert_true(clients_end_iteration(&h->s));
+    assert_false(pacing_pauses(publisher));
+    buf_free(&in);
+    half_free(h);
+}
+
 /* Some clients send a whole pipeline before they read any reply. The server must keep
  * reading from such a client while memory allows, or both sides would wait forever. */
 static void what_a_client_sends_is_kept_while_there_is_memory(void **state)
@@ -301,6 +334,7 @@ int main(void)
         cmocka_unit_test(a_turn_serves_a_client_within_bounds),
         cmocka_unit_test(a_world_that_takes_little_is_given_the_rest),
         cmocka_unit_test(a_client_that_does_not_read_is_not_served_further),
+        cmocka_unit_test(a_publisher_waits_for_unreported_sends),
         cmocka_unit_test(what_a_client_sends_is_kept_while_there_is_memory),
         cmocka_unit_test(a_command_that_needs_all_before_it_waits_for_them),
         cmocka_unit_test(a_broken_stream_is_answered_in_its_turn_and_closed),

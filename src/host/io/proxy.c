@@ -9,6 +9,7 @@
 #include "host/loop_state.h"
 #include "host/os/allocation.h"
 #include "host/os/memory.h"
+#include "host/os/priority.h"
 
 /* Credit of this size is sent without waiting for a reply to carry it. The worker stops
  * reading only above this size. */
@@ -434,6 +435,9 @@ struct io_proxy *io_proxy_new(struct loop *loop, const struct config *config,
 
 static void *run_thread(void *worker)
 {
+    /* When CPUs are scarce, preempting the event loop or a local client for each request
+     * would make all batches small, and cost a third more CPU time. */
+    priority_avoid_preempting();
     while (io_worker_run(worker, io_worker_prepare(worker)))
         continue;
     return NULL;

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Sets the nice value of background threads. See priority.h. */
+/* Sets the nice value or the policy of background threads. See priority.h. */
 #include "host/os/priority.h"
 
+#include <sched.h>
 #include <sys/resource.h>
 #include <unistd.h>
 
@@ -12,4 +13,11 @@ enum { NICE = 5 };
 void priority_lower(void)
 {
     (void)setpriority(PRIO_PROCESS, (id_t)gettid(), NICE);
+}
+
+/* A policy that the operator has chosen stays in place. */
+void priority_avoid_preempting(void)
+{
+    if (sched_getscheduler(0) == SCHED_OTHER)
+        (void)sched_setscheduler(0, SCHED_BATCH, &(struct sched_param){0});
 }

@@ -300,7 +300,7 @@ static void record_write(const struct shelf *shelf, const struct item *item,
         record_stage(shelf, item, buf_bytes(encoded), 0);
         return;
     }
-    uint8_t *value = (uint8_t *)(uintptr_t)item->value.at;
+    uint8_t *value = (uint8_t *)(uintptr_t)node_value(n).at;
     if (value + encoded->len != root.at) memmove(value + encoded->len, root.at, root.len);
     memcpy(value, encoded->at, encoded->len);
     n->value_len = (uint32_t)len;

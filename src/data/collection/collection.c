@@ -110,7 +110,8 @@ bool collection_is_sound(struct bytes value)
     return head_decode(&in, &c) && tree_is_sound((struct bytes){in.at, cursor_left(&in)});
 }
 
-void collection_encode_header(const struct collection *c, struct buf *out)
+/* Appends the fields that precede the tree. */
+static void head_encode(const struct collection *c, struct buf *out)
 {
     enum { NUMBERS_MAX = 8 };
 
@@ -127,13 +128,18 @@ void collection_encode_header(const struct collection *c, struct buf *out)
         buf_put_varint(out, (uint64_t)c->timed.first_ms);
         buf_put_varint(out, (uint64_t)c->timed.end_ms);
     }
+}
+
+void collection_encode_header(const struct collection *c, struct buf *out)
+{
+    head_encode(c, out);
     tree_encode_counts(&c->tree, out);
 }
 
 void collection_encode(const struct collection *c, struct buf *out)
 {
-    collection_encode_header(c, out);
-    buf_put(out, c->tree.root.at, c->tree.root.len);
+    head_encode(c, out);
+    tree_encode(&c->tree, out);
 }
 
 void collection_close(struct collection *c)

@@ -262,6 +262,6 @@ def test_a_million_elements_and_large_values_move_within_the_memory_limit(make_c
             assert c("SET", key, value) == "OK"
         for shards in (8, 3):
             keyspace(cluster, "ALTER", "default", "SHARDS", shards)
-        assert c("HVALS", "hash") == [b"%d" % i for i in range(1_000_000)]
+        assert sorted(map(int, c("HVALS", "hash"))) == list(range(1_000_000))
         assert all(c("GET", key) == value for key, value in values.items())
     cluster.wait_equal_digests()

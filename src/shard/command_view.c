@@ -220,6 +220,7 @@ void shard_put(struct shard *s, const struct effect *e, const struct effect *sta
         store_stage(s->store, s->next_index, staged);
     if (staged->kind != EFFECT_PUT && (staged->flags & EFFECT_SYSTEM) == 0)
         s->cleared = s->next_index;
+    if (UNLIKELY(staged->kind == EFFECT_WIPE)) source_note_flush(s);
     txn_note(s, s->next_index, staged, false);
 }
 

@@ -126,6 +126,18 @@ def test_writes_during_the_copy_have_the_same_result_as_without_a_resharding(mak
         assert c("DBSIZE") == expected("DBSIZE")
 
 
+def test_a_flush_ends_the_copy_of_the_flushed_keys(make_cluster):
+    cluster = make_cluster(1, args=["--transfer-rate", "10kb"])  # The copy takes 200 seconds.
+    server = cluster[0]
+    with server.conn() as c, server.conn() as alter:
+        add_ballast(c)
+        alter.send("KEYSPACE", "ALTER", "default", "SHARDS", 3)
+        wait_until(lambda: info(server, "default").get("reshard_progress", 0) > 0, what="the copy")
+        assert (c("FLUSHALL"), c("SET", "after", "v")) == ("OK", "OK")
+        wait_until(lambda: info(server, "default")["shards"] == 3, what="the second attempt")
+        assert c("KEYS", "*") == [b"after"]
+
+
 def test_keys_expire_in_the_destinations(make_cluster):
     cluster = make_cluster(1)
     with cluster[0].conn() as c:

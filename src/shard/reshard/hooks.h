@@ -56,6 +56,9 @@ void seal_filter_export(struct shard *s, struct store_export *x);
 void source_end(struct shard *s);
 /* Ends the leader's streams if the metadata no longer shows their attempt. */
 void source_end_if_over(struct shard *s);
+/* Makes the attempt restart if the leader is copying a checkpoint. The tail would find the
+ * flush only after the whole copy. */
+void source_note_flush(struct shard *s);
 /* Returns the index up to which the log may be truncated, given that the last checkpoint
  * is at `base`. */
 struct log_index source_log_floor(const struct shard *s, struct log_index base);

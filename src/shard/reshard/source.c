@@ -81,6 +81,13 @@ void source_end_if_over(struct shard *s)
         source_end(s);
 }
 
+void source_note_flush(struct shard *s)
+{
+    struct reshard_source *src = s->reshard.source;
+
+    if (src != NULL && src->step == STEP_COPIES) src->failure = RESHARD_FAILURE_FLUSH;
+}
+
 struct log_index source_log_floor(const struct shard *s, struct log_index base)
 {
     const struct log_index next = s->reshard.source->log.next;

@@ -6,6 +6,7 @@
 #include <errno.h>
 #include <pthread.h>
 #include <stdlib.h>
+#include <sys/resource.h>
 
 #include "host/disk/wal_file.h"
 #include "host/os/allocation.h"
@@ -17,9 +18,10 @@
  * microseconds. */
 enum { SHORT_BYTES = 16 << 10 };
 #define SLOW_NS (1 * MS_NS)
-/* If a write by the event loop itself was slow, the loop passes all writes to the WAL
- * thread for SLOW_REST_TIMES times the duration of that write. Slow writes thus take at
- * most 1% of the loop's time. */
+/* After a slow write by the event loop itself, the loop watches its writes for
+ * SLOW_REST_TIMES times the duration of that write. If another write is slow meanwhile, and
+ * not merely because the loop was preempted, the loop passes all writes to the WAL thread
+ * for as long. Slow writes thus take about 2% of the loop's time at most. */
 enum { SLOW_REST_TIMES = 100 };
 
 struct ops {
@@ -33,12 +35,15 @@ struct dones {
 };
 
 struct wal_thread {
-    /* Only the event loop's thread uses `pushed`, `taken` and `slow_until_ns`. */
+    /* Only the event loop's thread uses the fields from here to `watch_until_ns`. */
     struct ops pushed;
     struct dones taken;
     /* Until this time, the event loop passes even small log writes to the WAL thread,
      * because a write that the loop performed itself was slow. */
     uint64_t slow_until_ns;
+    /* Until this time, the event loop determines why a write was slow, which costs a system
+     * call for each write. */
+    uint64_t watch_until_ns;
 
     /* Both threads use the fields from here to `busy`, which `lock` protects. */
     pthread_mutex_t lock;
@@ -203,15 +208,48 @@ bool wal_thread_is_short(struct wal_thread *t)
     return idle;
 }
 
+static struct rusage thread_usage(void)
+{
+    struct rusage usage = {0};
+
+    (void)getrusage(RUSAGE_THREAD, &usage);
+    return usage;
+}
+
+/* Returns true if this thread has been preempted since `before`, and has not slept. A long
+ * write then shows that the CPUs are busy, not that the disk is slow. Waking the WAL thread
+ * for later writes would only add to their load. */
+static bool was_only_preempted(const struct rusage *before)
+{
+    const struct rusage now = thread_usage();
+
+    return now.ru_nivcsw != before->ru_nivcsw && now.ru_nvcsw == before->ru_nvcsw;
+}
+
+static struct wal_thread_done perform_on_loop(struct wal_thread *t,
+                                              const struct wal_op *op)
+{
+    const bool watches = clock_monotonic_ns() < t->watch_until_ns;
+    const struct rusage before = watches ? thread_usage() : (struct rusage){0};
+    const struct wal_thread_done done = perform(t, op);
+
+    if (done.took_ns <= SLOW_NS) return done;
+    const uint64_t rest_ns = SLOW_REST_TIMES * done.took_ns;
+    t->watch_until_ns = clock_monotonic_ns() + rest_ns;
+    if (watches && !was_only_preempted(&before)) {
+        t->slow_until_ns = t->watch_until_ns;
+        t->watch_until_ns += rest_ns;
+    }
+    return done;
+}
+
 /* Runs on the event loop's thread, but uses fields that belong to the WAL thread. That is
  * safe, because the WAL thread is asleep and only the event loop can wake it. */
 void wal_thread_perform(struct wal_thread *t)
 {
     for (size_t i = 0; i < t->pushed.len; i++) {
-        const struct wal_thread_done done = perform(t, &t->pushed.at[i]);
+        const struct wal_thread_done done = perform_on_loop(t, &t->pushed.at[i]);
 
-        if (done.took_ns > SLOW_NS)
-            t->slow_until_ns = clock_monotonic_ns() + SLOW_REST_TIMES * done.took_ns;
         check(pthread_mutex_lock(&t->lock) == 0);
         dones_put(&t->done, &done, 1);
         check(pthread_mutex_unlock(&t->lock) == 0);

@@ -8,7 +8,7 @@
 #include "base/file_error.h"
 #include "wal/wal_state.h"
 
-enum { GROW_MIN = 8 };
+enum { GROW_MIN = 8, PAGE_BYTES = 4096 };
 
 void *wal_grow(struct wal *wal, void *at, size_t n, size_t *cap, size_t size)
 {
@@ -346,6 +346,27 @@ static bool segment_sync_give(struct wal *wal, const struct wal_part *part)
     return true;
 }
 
+/* Extends the last write of a batch with zeros up to the end of the file's page, and
+ * returns their number. If a write covers only a part of a page that is not in the page
+ * cache, the kernel first reads that page from the disk, and the write waits. A recycled
+ * file has usually left the cache. */
+static size_t pad_to_page(struct wal *wal, const struct wal_part *part,
+                          const struct wal_segment *segment)
+{
+    struct wal_batch *batch = &wal->flight;
+    const uint64_t end = part->offset + part->len;
+    const size_t zeros = (size_t)(-end % PAGE_BYTES);
+
+    if (part != &batch->parts[batch->n_parts - 1] || part->block != NULL) return 0;
+    /* An earlier write has already filled the page. */
+    if (part->len + zeros < PAGE_BYTES) return 0;
+    if (end + zeros > segment->length - WAL_NOTE) return 0;
+    check(part->at + part->len == batch->bytes.len);
+    check(batch->bytes.cap - batch->bytes.len >= zeros);
+    memset(batch->bytes.at + batch->bytes.len, 0, zeros);
+    return zeros;
+}
+
 static uint32_t part_give(struct wal *wal, const struct wal_part *part)
 {
     const struct wal_segment *segment = wal_segment_find(wal, part->seq);
@@ -359,8 +380,8 @@ static uint32_t part_give(struct wal *wal, const struct wal_part *part)
     op->kind = WAL_OP_WRITE;
     op->file = segment->file;
     op->offset = part->offset;
-    op->length = part->len;
-    op->data = (struct bytes){from->at + part->at, part->len};
+    op->length = part->len + pad_to_page(wal, part, segment);
+    op->data = (struct bytes){from->at + part->at, op->length};
     return segment->file;
 }
 
@@ -375,6 +396,8 @@ static void parts_give(struct wal *wal)
     uint32_t file;
 
     if (segment_sync_give(wal, part)) return;
+    /* The buffer must not move once a write points into it; see pad_to_page(). */
+    buf_reserve(&wal->flight.bytes, PAGE_BYTES);
     wal->flight_left = 0;
     do {
         part = &batch->parts[wal->flight_at++];

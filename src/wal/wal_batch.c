@@ -39,11 +39,12 @@ void wal_batch_empty(struct wal *wal, struct wal_batch *batch)
 }
 
 /* Records that are synced only once per second can fill many MB of buffer. Keep such
- * large buffers only while those writes continue. */
+ * large buffers only while those writes continue, because new memory costs a page fault for
+ * every 4 KB. When the writes end, the sync of the last WAL_MARK record frees the buffers. */
 void wal_batch_synced(struct wal *wal)
 {
     wal_batch_empty(wal, &wal->syncing);
-    if (wal->unsynced.n_parts > 0) return;
+    if (wal->unsynced.n_parts > 0 || wal->unmarked) return;
     if (wal->syncing.bytes.cap > IDLE_BYTES) buf_free(&wal->syncing.bytes);
     if (wal->unsynced.bytes.cap > IDLE_BYTES) buf_free(&wal->unsynced.bytes);
 }

@@ -136,6 +136,36 @@ static void one_write_and_one_sync_serve_all_groups(void **state)
     world_free(w);
 }
 
+/* The kernel would read a page from the disk if the first write covered only a part. */
+static void the_first_write_to_a_page_fills_the_page(void **state)
+{
+    enum { PAGE = 4096, SEGMENT = 16 * PAGE, ENTRIES = 200 };
+    (void)state;
+    struct world *w = world_new(4, SEGMENT);
+    uint64_t filled = PAGE;
+
+    world_start(w);
+    entries_put(w, 1, 1, 8);
+    for (uint64_t i = 2; i <= ENTRIES; i++) {
+        world_entry(w, 1, i, i, 64);
+        world_turn(w);
+        const struct wal_op op = w->queue[w->queue_at];
+        assert_int_equal(op.kind, WAL_OP_WRITE);
+        if (op.offset + op.length > filled) {
+            filled += PAGE;
+            assert_int_equal(op.offset + op.length, filled);
+        } else {
+            assert_int_equal(op.length, wal_record_size(sizeof(uint64_t) + 64));
+        }
+        world_run(w);
+    }
+    assert_true(filled > 4 * PAGE);
+    restart(w);
+    assert_false(w->torn);
+    expect_entries(&w->recovered, 1, ENTRIES);
+    world_free(w);
+}
+
 /* R116: a truncation in one group does not affect other groups. */
 static void a_truncation_is_one_groups_own(void **state)
 {
@@ -1311,6 +1341,7 @@ int main(void)
         cmocka_unit_test(durable_moves_with_the_sync_and_not_with_the_write),
         cmocka_unit_test(the_mutant_that_calls_it_durable_early_is_seen),
         cmocka_unit_test(one_write_and_one_sync_serve_all_groups),
+        cmocka_unit_test(the_first_write_to_a_page_fills_the_page),
         cmocka_unit_test(a_truncation_is_one_groups_own),
         cmocka_unit_test(a_torn_last_record_is_cut_at_every_byte),
         cmocka_unit_test(records_behind_a_cut_never_come_back),

@@ -58,10 +58,13 @@ enum {
     /* The leader sends a new commit index after at most 1 / RAFT_NOTIFY_PARTS of a
      * heartbeat interval. */
     RAFT_NOTIFY_PARTS = 10,
-    /* The minimum interval between two empty AppendEntries requests that only announce a
-     * new commit index to a follower. Applies in MODE primary, where the leader announces
-     * each commit without waiting for further entries. */
-    RAFT_NOTICES_NS = 300000,
+    /* In MODE primary, the leader announces each commit without waiting for further
+     * entries, unless its last two appends were less than this time apart. */
+    RAFT_STREAM_GAP_NS = 1000000,
+    /* How long the leader then waits for further entries: normally, and after
+     * raft_hurry(). */
+    RAFT_STREAM_WAIT_NS = 2 * RAFT_STREAM_GAP_NS,
+    RAFT_HURRIED_WAIT_NS = 300000,
     /* With the keyspace option ACK async, no client waits for followers. A follower
      * therefore delays its AppendEntries reply until RAFT_UNHURRIED_NS have passed or
      * RAFT_UNHURRIED_ENTRIES entries have arrived since its previous reply. */
@@ -124,8 +127,11 @@ struct raft_progress {
      * the leader. */
     enum raft_flow flow;
     struct log_index match, next;
-    struct log_index told;  /* The highest commit index sent to the peer. */
-    struct instant noticed; /* When the last append without entries was sent. */
+    struct log_index told; /* The highest commit index sent to the peer. */
+    /* When the last append with entries was sent, and whether it followed the previous one
+     * within RAFT_STREAM_GAP_NS. */
+    struct instant appended;
+    bool streams;
     enum raft_pause pause;
     bool probe_sent;
     bool send_now; /* Send an append in this iteration even if there are no entries. */

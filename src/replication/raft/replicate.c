@@ -418,6 +418,9 @@ static void emit_append(struct raft *raft, struct raft_progress *peer,
     peer->round_sent = raft->round;
     peer->told.v = max_u64(peer->told.v, min_u64(raft->commit.v, prev.v + n));
     peer->send_now = false;
+    if (n == 0) return;
+    peer->streams = raft->now.ns < peer->appended.ns + RAFT_STREAM_GAP_NS;
+    peer->appended = raft->now;
 }
 
 /* Returns how many of the `n` entries fit in one append, and sets *bytes to their size.
@@ -518,8 +521,8 @@ static uint64_t heartbeat_due(const struct raft *raft, const struct raft_progres
  * The commit index normally travels with the next entries, so the leader waits a fraction
  * of a heartbeat interval for those. In MODE primary, followers serve reads locally and a
  * delay would make those reads staler. There the leader announces the index immediately,
- * but at most once per RAFT_NOTICES_NS, since under load the next entries carry the index
- * anyway.
+ * unless entries follow each other so closely that the next ones will probably carry the
+ * index. Announcing it anyway would double the messages of a client that writes in a loop.
  *
  * The exception in MODE primary is a keyspace with the option ACK async. Reads on its
  * followers already include uncommitted entries, so the leader waits as usual, unless a
@@ -529,10 +532,11 @@ static uint64_t notify_due(const struct raft *raft, const struct raft_progress *
     const uint64_t known = min_u64(raft->commit.v, peer->match.v);
 
     if (peer->flow != RAFT_FLOW_PIPELINE || peer->told.v >= known) return UINT64_MAX;
-    const bool shown = raft_answers_at_once(raft) && peer->told.v >= raft->hurried.v;
-    if (raft_member_rules(raft)->early && !shown)
-        return max_u64(peer->sent.ns, peer->noticed.ns + RAFT_NOTICES_NS);
-    return peer->sent.ns + raft->settings.heartbeat_ns / RAFT_NOTIFY_PARTS;
+    const bool is_async = raft_answers_at_once(raft);
+    if (!raft_member_rules(raft)->early || (is_async && peer->told.v >= raft->hurried.v))
+        return peer->sent.ns + raft->settings.heartbeat_ns / RAFT_NOTIFY_PARTS;
+    if (!peer->streams) return peer->sent.ns;
+    return peer->sent.ns + (is_async ? RAFT_HURRIED_WAIT_NS : RAFT_STREAM_WAIT_NS);
 }
 
 void raft_hurry(struct raft *raft)
@@ -558,7 +562,6 @@ static void send_empty(struct raft *raft, struct raft_progress *peer)
     if (peer->flow == RAFT_FLOW_SNAPSHOT)
         prev.v = max_u64(peer->match.v, raft->log.base.v);
     emit_append(raft, peer, prev, NULL, 0);
-    peer->noticed = raft->now;
 }
 
 static void send_to(struct raft *raft, struct raft_progress *peer)

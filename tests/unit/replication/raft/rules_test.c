@@ -235,7 +235,7 @@ static void followers_hear_of_a_commit_at_once(void **state)
     rig_durable(&rig);
     rig_ack(&rig, 2, at.v);
     assert_null(rig_sent(&rig, RAFT_APPEND, 2));
-    assert_in_range(rig.out.wake.ns, rig.now.ns, rig.now.ns + MS_NS / 2);
+    assert_in_range(rig.out.wake.ns, rig.now.ns, rig.now.ns + 2 * MS_NS);
     rig.now = rig.out.wake;
     rig_turn(&rig);
     m = rig_sent(&rig, RAFT_APPEND, 2);
@@ -264,6 +264,34 @@ static void an_async_commit_is_told_at_once_only_in_a_hurry(void **state)
     raft_hurry(rig.raft);
     assert_true(commit_is_told(&rig, rig_propose(&rig, "y")));
     assert_false(commit_is_told(&rig, rig_propose(&rig, "z")));
+    rig_close(&rig);
+}
+
+/* Commits one entry after `pause_ns`. Returns whether the leader announces the commit
+ * immediately. */
+static bool announces_after(struct rig *rig, uint64_t pause_ns)
+{
+    rig->now.ns += pause_ns;
+    const struct log_index at = rig_propose(rig, "x");
+    rig_turn(rig);
+    assert_int_equal(rig_sent(rig, RAFT_APPEND, 2)->commit.v, at.v - 1);
+    rig_durable(rig);
+    rig_ack(rig, 2, at.v);
+    return rig_sent(rig, RAFT_APPEND, 2) != NULL;
+}
+
+static void commits_of_a_write_loop_travel_with_the_next_entries(void **state)
+{
+    struct rig rig;
+    (void)state;
+    open_leader(&rig, 3, ack_one);
+    assert_true(announces_after(&rig, 5 * MS_NS));
+    for (uint32_t i = 0; i < 10; i++)
+        assert_false(announces_after(&rig, MS_NS / 2));
+    assert_in_range(rig.out.wake.ns - rig.now.ns, 1, 2 * MS_NS);
+    rig_tick_after(&rig, 2 * MS_NS);
+    assert_int_equal(rig_sent(&rig, RAFT_APPEND, 2)->commit.v, rig_info(&rig).last.v);
+    assert_true(announces_after(&rig, MS_NS));
     rig_close(&rig);
 }
 
@@ -797,6 +825,7 @@ int main(void)
         cmocka_unit_test(a_leader_that_is_left_out_does_not_answer_early),
         cmocka_unit_test(followers_hear_of_a_commit_at_once),
         cmocka_unit_test(an_async_commit_is_told_at_once_only_in_a_hurry),
+        cmocka_unit_test(commits_of_a_write_loop_travel_with_the_next_entries),
         cmocka_unit_test(async_entries_share_an_acknowledgement),
         cmocka_unit_test(P2_elections_meet_a_minority_of_copies),
         cmocka_unit_test(a_smaller_number_of_copies_comes_through_a_joint_phase),

@@ -55,10 +55,6 @@ enum {
     /* Between two checkpoints, the write-ahead log may grow by at most (free memory /
      * TABLES_PART) bytes, because the memtables hold the same changes in memory. */
     TABLES_PART = 4,
-    /* The more data is in memory, the more the write-ahead log may grow between two
-     * checkpoints. log_growth_max() computes that limit from (size of the data in memory
-     * / LOG_PART). */
-    LOG_PART = 2,
     /* Number of shards whose storage reader is moved to the latest state after each
      * storage job (see renew_some()). */
     RENEW_PER_JOB = 256,
@@ -756,7 +752,7 @@ static void sweep_on_iteration(struct server *s)
 static uint64_t log_growth_max(const struct server *s)
 {
     const uint64_t most = checkpoint_bound(s->config.limits.log_bytes_checkpoint,
-                                           (s->kept.bytes + s->kept.changed) / LOG_PART);
+                                           s->kept.bytes + s->kept.changed);
     const uint64_t share = mem_left(s->mem) / TABLES_PART;
 
     if (s->wal_full || share == 0) return 1;

@@ -15,8 +15,10 @@ enum {
      * the data that FLUSHALL has left behind. A check costs as much as a write. */
     SWEEP_LOOK_MS = 10,
     /* The memtable size that triggers a checkpoint grows with the shard, to 1/4 of the
-     * size of the shard's memtable and read cache together. */
+     * size of the shard's memtable and read cache together, but at most to 4 times
+     * `table_bytes_max`. */
     TABLE_PART = 4,
+    TABLE_GROWTH_MAX = 4,
     LOGGED_TIMES = 2,
     /* Hard limit for the memtable, as a multiple of its normal limit. The memtable must
      * stay small, because a checkpoint writes all changed collection pages in one storage
@@ -84,6 +86,15 @@ static bool is_mixed(const struct shard *s)
     return store_mixed(s->store, &term).v != 0;
 }
 
+/* Returns the normal limit of the memtable in a shard with `data_bytes` in memory. */
+static uint64_t table_limit(const struct shard *s, uint64_t data_bytes)
+{
+    const uint64_t least = s->config.table_bytes_max, part = data_bytes / TABLE_PART;
+
+    if (part <= least) return least;
+    return part < TABLE_GROWTH_MAX * least ? part : TABLE_GROWTH_MAX * least;
+}
+
 /* Returns whether the memtable is large enough for a checkpoint. If the read cache has
  * space to keep the written data, a checkpoint frees no memory. In that case the shard
  * waits for more writes. A checkpoint rewrites whole pages even for small changes, so a
@@ -92,13 +103,14 @@ static bool is_table_large(const struct shard *s)
 {
     const struct store_read_cache *kept = s->config.kept;
     const uint64_t bytes = store_memtable_bytes(s->store);
-    const uint64_t bound = checkpoint_bound(s->config.table_bytes_max,
-                                            (store_read_cache_bytes(s->store) + bytes) /
-                                                TABLE_PART);
+    const uint64_t data_bytes = store_read_cache_bytes(s->store) + bytes;
+    const uint64_t bound = table_limit(s, data_bytes);
 
     if (bytes < bound) return false;
     if (kept == NULL || kept->bytes + bytes >= kept->bytes_max) return true;
-    return s->logged >= LOGGED_TIMES * bound || bytes >= TABLE_TIMES * bound;
+    const uint64_t logged_least = LOGGED_TIMES * s->config.table_bytes_max;
+    return bytes >= TABLE_TIMES * bound ||
+           s->logged >= checkpoint_bound(logged_least, data_bytes);
 }
 
 /* Data that will not be read soon, such as a queue's backlog, is marked "evict first". It

@@ -202,16 +202,17 @@ struct shard_work {
     uint64_t emitted, applied;
 };
 
-/* Returns how many bytes may accumulate before a checkpoint: `data_part`, clamped to
- * between `least` and 4 times `least`. A checkpoint rewrites most pages of the store even
- * if few keys have changed, so a larger store waits for more changes. The upper limit
- * keeps log replay after a restart short. */
-static inline uint64_t checkpoint_bound(uint64_t least, uint64_t data_part)
+/* Returns how many bytes of log may accumulate before a checkpoint: twice the data in
+ * memory, clamped to between `least` and 8 times `least`. A checkpoint rewrites most pages
+ * of the store even if few keys have changed, so a larger store waits for more changes. The
+ * upper limit keeps log replay after a restart short. */
+static inline uint64_t checkpoint_bound(uint64_t least, uint64_t data_bytes)
 {
-    enum { TIMES_MAX = 4 };
+    enum { DATA_TIMES = 2, TIMES_MAX = 8 };
+    const uint64_t bytes = DATA_TIMES * data_bytes;
 
-    if (data_part <= least) return least;
-    return data_part < TIMES_MAX * least ? data_part : TIMES_MAX * least;
+    if (bytes <= least) return least;
+    return bytes < TIMES_MAX * least ? bytes : TIMES_MAX * least;
 }
 
 struct shard_config {
@@ -232,7 +233,7 @@ struct shard_config {
     struct store_read_cache *kept; /* Read cache shared by all shards; may be NULL. */
     /* Maximum keys per storage engine transaction in a checkpoint; 0 means unlimited. */
     uint32_t checkpoint_part_keys;
-    /* Memtable size that triggers a checkpoint; see checkpoint_bound(). */
+    /* Memtable size that triggers a checkpoint; see is_table_large(). */
     uint64_t table_bytes_max;
     /* Bytes of checkpointed entries that the log keeps for lagging followers. */
     uint64_t log_keep_bytes;

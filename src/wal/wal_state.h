@@ -281,7 +281,7 @@ enum wal_phase {
  * high because a finished checkpoint frees many segments at once. Reusing all of them
  * pays off, because filling a new file with zeros costs as much disk I/O as writing its
  * records. */
-enum { WAL_TEXT_MAX = 160, WAL_DONE_MAX = 16, WAL_SPARES_MAX = 16 };
+enum { WAL_TEXT_MAX = 160, WAL_DONE_MAX = 16, WAL_SPARES_MAX = 24 };
 
 struct wal {
     struct wal_config config;

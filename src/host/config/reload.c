@@ -256,6 +256,11 @@ const char *reload_poll(struct reload *r, const struct bytes *pairs, uint32_t n,
     return r->reply;
 }
 
+bool reload_is_running(const struct reload *r)
+{
+    return r->is_running;
+}
+
 bool reload_is_done(const struct reload *r)
 {
     return r->is_running && atomic_load(&r->run.is_done);

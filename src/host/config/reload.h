@@ -53,6 +53,8 @@ const char *reload_poll(struct reload *r, const struct bytes *pairs, uint32_t n,
 
 /* Returns whether a run has ended and awaits reload_finish(). */
 bool reload_is_done(const struct reload *r);
+/* Returns whether a reload has started and reload_finish() has not ended it yet. */
+bool reload_is_running(const struct reload *r);
 /* Installs the results of the run. The server core must be ready for events. */
 void reload_finish(struct reload *r);
 

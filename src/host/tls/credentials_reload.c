@@ -62,7 +62,10 @@ static void on_timer(uv_timer_t *timer)
 {
     const struct tls_reload *r = timer->data;
 
-    if (!r->loop->exiting) reload_request(r->loop->reload, RELOAD_TLS);
+    /* If reloads take longer than the interval, queueing the next one would keep CONFIG SET
+     * waiting forever. */
+    if (!r->loop->exiting && !reload_is_running(r->loop->reload))
+        reload_request(r->loop->reload, RELOAD_TLS);
 }
 
 static void set_interval(struct tls_reload *r, uint64_t ms)

@@ -20,16 +20,11 @@ static void move(const struct server *s, struct instant *heard, uint64_t ns)
 
 static void excuse_connections(struct server *s, struct peer *p, uint64_t ns)
 {
-    uint64_t at = 0, key;
-    void *value;
-
     move(s, &p->heard, ns);
     move(s, &p->responded, ns);
     move(s, &p->links_at, ns);
     move(s, &p->clock.at, ns);
-    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
-        struct peer_conn *c = value;
-        if (c->id.v != p->id.v) continue;
+    for (struct peer_conn *c = peer_conns_of(s, p->id); c != NULL; c = c->sibling) {
         move(s, &c->heard, ns);
         move(s, &c->vouched_at, ns);
     }
@@ -112,11 +107,7 @@ static bool takes_notices(const struct server *s, const struct peer_conn *c)
 
 void busy_prepare_notices(struct server *s)
 {
-    uint64_t at = 0, key;
-    void *value;
-
-    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
-        struct peer_conn *c = value;
+    for (struct peer_conn *c = s->peer->active_first; c != NULL; c = c->active_next) {
         if (c->has_notice || !takes_notices(s, c)) continue;
         struct buf notice = buf_new(s->mem);
         put_notice(s, c, s->identity.server, &notice);
@@ -139,11 +130,13 @@ static void cover_tunnels(struct server *s, struct server_id busy, uint64_t tota
     while (hmap_next(&s->peer->all, &at, &key, &value)) {
         struct peer *p = value;
         if (p->way == NULL) continue;
-        if (p->way->tunnel.relay.v == busy.v)
+        if (p->way->tunnel.relay.v == busy.v) {
             excuse_peer(s, p, total_ns);
-        else if (links_relay(s, p->id, busy).v == s->identity.server.v &&
-                 takes_notices(s, p->way))
+        } else if (links_relay(s, p->id, busy).v == s->identity.server.v &&
+                   takes_notices(s, p->way)) {
             put_notice(s, p->way, busy, &p->way->out);
+            peer_conn_activate(s, p->way);
+        }
     }
 }
 

@@ -27,6 +27,8 @@ enum {
     ASK_MS = 100,
     LATELY_MS = 10000,
     SAVE_MS = 300000,
+    AGREE_PAUSE_US_PER_SERVER = 500, /* See agree_unless_recent(). */
+    AGREE_FREELY_MAX = 16,
     BIT_AGREED = 1,
     BIT_OFF = 2,
     SPAN_MAX = 32,
@@ -155,6 +157,17 @@ static void agree(struct server *s)
     if (!known) s->wall.ms = clock_say(&s->peer->clock, s->now).time_ms;
 }
 
+/* Updates the cluster time, unless a large cluster has just done so. An update sorts the
+ * readings of all servers, which is too slow to do for the reading of each server. */
+static void agree_unless_recent(struct server *s)
+{
+    const uint64_t n = s->meta.n_servers;
+
+    if (n > AGREE_FREELY_MAX && s->now.ns < s->peer->agree_at.ns) return;
+    s->peer->agree_at.ns = s->now.ns + n * AGREE_PAUSE_US_PER_SERVER * 1000;
+    agree(s);
+}
+
 bool clocks_message(struct server *s, struct server_id from, struct bytes body)
 {
     struct cursor in = cursor_of(body);
@@ -174,7 +187,7 @@ bool clocks_message(struct server *s, struct server_id from, struct bytes body)
     if (!agreed || clock_settles(&s->peer->clock, s->now))
         /* Update the cluster time from this reading now, so that requests that arrive
          * after this message use the updated time. */
-        agree(s);
+        agree_unless_recent(s);
     if (agreed && !word.agreed) clocks_tell(s, from);
     return true;
 }
@@ -184,7 +197,7 @@ bool clocks_message(struct server *s, struct server_id from, struct bytes body)
 bool clocks_wait(struct server *s)
 {
     if (!clock_waits(&s->peer->clock, s->now)) return false;
-    agree(s);
+    agree_unless_recent(s);
     /* Do not wait for clock readings if the cluster's feature level (protocol version) is
      * so old that the other servers send none. */
     return clock_waits(&s->peer->clock, s->now) &&

@@ -26,8 +26,12 @@ enum {
     JOIN_GREETING_MS = 2000,
     /* The reply to a join request may have to wait for an election. */
     JOINING_MS = 60000,
-    /* Maximum number of accepted connections that are not known to be from members. */
+    /* Maximum number of accepted connections that are not known to be from members. One
+     * more is allowed for each peer, because all peers connect to a restarted server. */
     STRANGERS_MAX = 64,
+    /* Looking for due connection attempts examines all peers. The pause between two such
+     * passes therefore grows with the number of peers. */
+    DIAL_PAUSE_US_PER_PEER = 100,
     SILENT_MS = 5000, /* A connection that receives nothing for this long is closed. */
 };
 
@@ -54,13 +58,42 @@ static struct peer_conn *conn_new(struct server *s, struct conn_id id, bool dial
     vouches_init(&c->out_vouches, s->mem);
     vouches_init(&c->in_vouches, s->mem);
     c->opened = s->now;
+    c->read_bytes = PEER_READ_MIN_BYTES;
     hmap_put(&s->peer->conns, id.v, c);
+    peer_conn_activate(s, c);
     return c;
+}
+
+void peer_conn_list(struct server *s, struct peer_conn *c, struct server_id id)
+{
+    struct hmap *lists = &s->peer->by_server;
+
+    if (c->listed.v == id.v) return;
+    if (c->listed.v != 0) {
+        struct peer_conn *first = hmap_remove(lists, c->listed.v), **at = &first;
+        while (*at != c)
+            at = &(*at)->sibling;
+        *at = c->sibling;
+        if (first != NULL) hmap_put(lists, c->listed.v, first);
+    }
+    c->listed = id;
+    c->sibling = id.v != 0 ? hmap_put(lists, id.v, c) : NULL;
+}
+
+void peer_dial_at(struct server *s, struct peer *p, uint64_t at_ns)
+{
+    const uint64_t first_ns = s->peer->dialed_at.ns +
+                              s->peer->all.count * DIAL_PAUSE_US_PER_PEER * 1000;
+
+    p->dial_at.ns = at_ns;
+    peer_timer_by(&s->peer->dial_at, at_ns > first_ns ? at_ns : first_ns);
 }
 
 void peer_conn_free(struct server *s, struct peer_conn *c)
 {
     hmap_remove(&s->peer->conns, c->conn.v);
+    peer_conn_list(s, c, (struct server_id){0});
+    peer_conn_deactivate(s, c);
     if (peer_conn_is_tunnel(c)) s->peer->n_tunnels--;
     send_queues_free(s, &c->queues);
     transmit_free(s, &c->transmit);
@@ -87,6 +120,7 @@ static struct peer_conn *dial(struct server *s, struct bytes address, struct ser
     struct peer_conn *c = peer_conn_new(s, true);
     c->state = PEER_DIALING;
     c->id = id;
+    peer_conn_list(s, c, id);
     memcpy(c->address, address.at,
            address.len < META_ADDRESS_MAX ? address.len : META_ADDRESS_MAX);
     struct server_action *a = server_act(s, SERVER_DIAL);
@@ -116,10 +150,8 @@ static bool is_inbound(const struct peer_conn *c, struct server_id id)
  * still has another connection on which it can send to this server. */
 static void peer_lost(struct server *s, struct server_id id)
 {
-    uint64_t at = 0, key;
-    void *value;
-    while (hmap_next(&s->peer->conns, &at, &key, &value))
-        if (is_inbound(value, id)) return;
+    for (const struct peer_conn *c = peer_conns_of(s, id); c != NULL; c = c->sibling)
+        if (is_inbound(c, id)) return;
     peer_notify_lost(s, id);
 }
 
@@ -162,11 +194,8 @@ void peers_tell(struct server *s, struct shard *shard)
 static struct peer_conn *newest_inbound(const struct server *s, struct server_id id)
 {
     struct peer_conn *best = NULL;
-    uint64_t at = 0, key;
-    void *value;
 
-    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
-        struct peer_conn *c = value;
+    for (struct peer_conn *c = peer_conns_of(s, id); c != NULL; c = c->sibling) {
         if (!is_inbound(c, id)) continue;
         if (best == NULL || c->conn.v > best->conn.v) best = c;
     }
@@ -203,6 +232,7 @@ static void conn_lost(struct server *s, struct peer_conn *c)
          * peer has moved, it will announce its new address again. */
         if (p->recorded.len > 0) p->address = p->recorded;
     }
+    if (p != NULL) peer_dial_at(s, p, p->dial_at.ns);
     vouch_conn_lost(s, c);
     peer_conn_free(s, c);
     if (was_way) p->way = newest_inbound(s, id);
@@ -242,16 +272,19 @@ static void limit_strangers(struct server *s)
 {
     struct peer_conn *oldest = NULL;
     uint64_t at = 0, key;
+    const uint32_t most = STRANGERS_MAX + peers_known(s);
     uint32_t n = 0;
     void *value;
+
+    if (++s->peer->strangers_most <= most) return;
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         struct peer_conn *c = value;
         if (!is_stranger(c)) continue;
         n++;
         if (oldest == NULL || c->conn.v < oldest->conn.v) oldest = c;
     }
-    if (n > STRANGERS_MAX)
-        peer_conn_close(s, oldest, "too many connections from non-members");
+    s->peer->strangers_most = n;
+    if (n > most) peer_conn_close(s, oldest, "too many connections from non-members");
 }
 
 void peer_conn_accepted(struct server *s, struct peer_conn *c)
@@ -273,6 +306,7 @@ void server_peer_open(struct server *s, struct conn_id conn, struct bytes addres
     if (dialed) {
         c->state = PEER_GREETING;
         c->opened = s->now;
+        peer_conn_activate(s, c);
         peer_send_hello(s, c);
         return;
     }
@@ -307,14 +341,19 @@ void peers_dial_due(struct server *s)
 {
     uint64_t at = 0, key;
     void *value;
+
+    if (s->peer->dial_at.ns == 0 || s->now.ns < s->peer->dial_at.ns) return;
+    s->peer->dial_at.ns = 0;
+    s->peer->dialed_at = s->now;
+    s->peer->visits += s->peer->all.count;
     while (hmap_next(&s->peer->all, &at, &key, &value)) {
         struct peer *p = value;
-        if (p->address.len == 0 || s->now.ns < p->dial_at.ns) continue;
-        if (peer_is_dialed_directly(p)) continue;
+        if (p->address.len == 0 || peer_is_dialed_directly(p)) continue;
+        const bool is_due = s->now.ns >= p->dial_at.ns;
         /* Allow this attempt the full handshake timeout before the next one. If the
          * attempt fails sooner, conn_lost() schedules an earlier retry. */
-        p->dial_at.ns = s->now.ns + GREETING_MS * MS_NS;
-        dial(s, meta_text_bytes(&p->address), p->id);
+        peer_dial_at(s, p, is_due ? s->now.ns + GREETING_MS * MS_NS : p->dial_at.ns);
+        if (is_due) dial(s, meta_text_bytes(&p->address), p->id);
     }
 }
 

@@ -161,13 +161,9 @@ static bool replaces(const struct peer_conn *c, const struct peer_conn *old)
 
 static struct peer_conn *conn_given_up(struct server *s, const struct peer_conn *c)
 {
-    uint64_t at = 0, key;
-    void *value;
-
-    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
-        struct peer_conn *other = value;
+    for (struct peer_conn *other = peer_conns_of(s, c->id); other != NULL;
+         other = other->sibling)
         if (other->id.v == c->id.v && replaces(c, other)) return other;
-    }
     return NULL;
 }
 
@@ -184,10 +180,8 @@ static void close_given_up(struct server *s, const struct peer_conn *c)
  * yet. */
 static bool has_twin(const struct server *s, const struct peer_conn *c)
 {
-    uint64_t at = 0, key;
-    void *value;
-    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
-        const struct peer_conn *other = value;
+    for (const struct peer_conn *other = peer_conns_of(s, c->id); other != NULL;
+         other = other->sibling) {
         if (other->dialed || other->state != PEER_UP || other->id.v != c->id.v) continue;
         if (other->incarnation.v == c->incarnation.v) continue;
         if (s->now.ns < other->heard.ns + TWIN_MS * MS_NS) return true;
@@ -386,6 +380,7 @@ bool peer_on_hello(struct server *s, struct peer_conn *c, const struct frame *f)
     }
     c->hello_got = true;
     c->id = f->from;
+    peer_conn_list(s, c, c->id);
     c->incarnation = f->incarnation;
     if (!c->dialed) peer_send_hello(s, c);
     if (s->config.secret.len == 0) return conn_is_up(s, c);
@@ -419,6 +414,8 @@ void peers_refuse_old(struct server *s)
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         struct peer_conn *c = value;
         if (c->state != PEER_UP || c->id.v == 0) continue;
+        /* The new level may allow busy notices. */
+        peer_conn_activate(s, c);
         if (peer_conn_is_outdated(s, c))
             refuse_old(s, c);
         else if (c->said < s->config.feature)

@@ -96,6 +96,12 @@ static struct vouches take_all(struct vouches *v)
     return all;
 }
 
+static uint64_t timeout_ns(const struct server *s, const struct peer_conn *c)
+{
+    return rtt_timeout_ns(s->config.limits.election_ns, RAFT_ELECTION_ROUND_TRIPS,
+                          peer_rtt_ns(s, c->id));
+}
+
 /* ---- sending ---- */
 
 static bool say(struct server *s, struct server_id to, struct group_id group,
@@ -119,7 +125,10 @@ void vouch_said(struct server *s, struct group_state *gs, const struct raft_msg 
      * the peer must exist. */
     check(p != NULL && p->way != NULL);
     gs->vouched = true;
-    if (is_empty(&p->way->out_vouches)) p->way->beat_at = p->way->beats_began = s->now;
+    if (is_empty(&p->way->out_vouches)) {
+        p->way->beat_at = p->way->beats_began = s->now;
+        peer_timer_by(&s->peer->vouch_at, s->now.ns);
+    }
     put_in(&p->way->out_vouches, gs->group, msg->term);
 }
 
@@ -181,7 +190,10 @@ void vouch_heard(struct server *s, struct peer_conn *c, struct group_state *gs,
     const void *known = hmap_find(&c->in_vouches.terms, gs->group.v);
     /* Ignore a delayed message from an older term. */
     if (known != NULL && to_term(known).v > msg->term.v) return;
-    if (is_empty(&c->in_vouches)) c->vouched_at = s->now;
+    if (is_empty(&c->in_vouches)) {
+        c->vouched_at = s->now;
+        peer_timer_by(&s->peer->vouch_at, s->now.ns + timeout_ns(s, c));
+    }
     put_in(&c->in_vouches, gs->group, msg->term);
     gs->followed = true;
 }
@@ -264,10 +276,9 @@ static uint64_t beat_ns(const struct server *s)
     return s->config.limits.election_ns / BEATS_PER_ELECTION;
 }
 
-static uint64_t timeout_ns(const struct server *s, const struct peer_conn *c)
+static bool is_due(const struct server *s)
 {
-    return rtt_timeout_ns(s->config.limits.election_ns, RAFT_ELECTION_ROUND_TRIPS,
-                          peer_rtt_ns(s, c->id));
+    return s->peer->vouch_at.ns != 0 && s->now.ns >= s->peer->vouch_at.ns;
 }
 
 static bool is_stale(const struct server *s, const struct peer_conn *c,
@@ -281,6 +292,7 @@ void vouch_on_iteration(struct server *s)
     uint64_t at = 0, key;
     void *value;
 
+    if (!is_due(s)) return;
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         struct peer_conn *c = value;
         /* Before the first BEAT, only the replies to pings arrived on the connection. */
@@ -298,34 +310,35 @@ void vouch_on_iteration(struct server *s)
     }
 }
 
+/* Sends the connection's idle heartbeat if it is due. The heartbeats of all connections
+ * are due at the same times, so that one event loop iteration sends them all. */
+static void beat_if_due(struct server *s, struct peer_conn *c)
+{
+    const struct instant replied = c->heard.ns > c->beats_began.ns ? c->heard
+                                                                   : c->beats_began;
+
+    if (s->now.ns >= c->beat_at.ns) {
+        c->beat_at.ns = (s->now.ns / beat_ns(s) + 1) * beat_ns(s);
+        (void)say(s, c->id, (struct group_id){0}, VOUCH_BEAT, c->out_vouches.sum);
+    }
+    peer_timer_by(&s->peer->vouch_at, c->beat_at.ns);
+    peer_timer_by(&s->peer->vouch_at, replied.ns + timeout_ns(s, c));
+}
+
 void vouch_beats(struct server *s)
 {
     uint64_t at = 0, key;
     void *value;
 
+    if (!is_due(s)) return;
+    s->peer->vouch_at.ns = 0;
+    s->peer->visits += s->peer->conns.count;
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         struct peer_conn *c = value;
-        if (is_empty(&c->out_vouches) || s->now.ns < c->beat_at.ns) continue;
-        c->beat_at.ns = s->now.ns + beat_ns(s);
-        (void)say(s, c->id, (struct group_id){0}, VOUCH_BEAT, c->out_vouches.sum);
+        if (!is_empty(&c->out_vouches)) beat_if_due(s, c);
+        if (!is_empty(&c->in_vouches))
+            peer_timer_by(&s->peer->vouch_at, c->vouched_at.ns + timeout_ns(s, c));
     }
-}
-
-struct instant vouch_wake(const struct server *s)
-{
-    struct instant wake = {0};
-    uint64_t at = 0, key;
-    void *value;
-
-    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
-        const struct peer_conn *c = value;
-        const uint64_t stale_ns = c->vouched_at.ns + timeout_ns(s, c);
-        if (!is_empty(&c->out_vouches) && (wake.ns == 0 || c->beat_at.ns < wake.ns))
-            wake = c->beat_at;
-        if (!is_empty(&c->in_vouches) && (wake.ns == 0 || stale_ns < wake.ns))
-            wake.ns = stale_ns;
-    }
-    return wake;
 }
 
 void vouch_verify(const struct server *s, const struct group_state *gs)

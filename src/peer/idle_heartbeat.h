@@ -41,8 +41,6 @@ void vouch_on_iteration(struct server *s);
  * idle groups. Call this at the end of the event loop iteration, so that the checksum
  * includes the changes made by all messages sent earlier. */
 void vouch_beats(struct server *s);
-/* Returns the time of the next idle heartbeat or timeout, or 0 if there is none. */
-struct instant vouch_wake(const struct server *s);
 /* Asserts that, if the local replica is an idle follower, an open connection from its
  * leader carries a shared heartbeat that covers the group (invariant PS1 in
  * peer_state.h). */

@@ -94,15 +94,19 @@ void links_on_iteration(struct server *s)
 {
     struct peers *all = s->peer;
     struct buf report = buf_new(s->mem);
+    bool all_direct = true;
 
+    if (all->n_tunnels == 0 && !all->had_broken_link) return;
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct meta_server *other = s->meta.servers[i];
         const struct server_id relay = relay_to(peer_find(s, other->id));
         log_link(s, other, relay);
+        all_direct &= other->id.v == s->identity.server.v || peer_reachable(s, other->id);
         if (relay.v == 0) continue;
         buf_put_u32(&report, other->id.v);
         buf_put_u32(&report, relay.v);
     }
+    all->had_broken_link = report.len > 0 || (all->had_broken_link && !all_direct);
     const bool is_due = report.len > 0 &&
                         s->now.ns >= all->links_sent.ns + REPEAT_MS * MS_NS;
     if (is_due || report.len != all->links_len) {

@@ -62,6 +62,7 @@ void peer_joined_reply(struct server *s, struct conn_id conn, const struct joine
 {
     struct peer_conn *c = peer_conn_find(s, conn);
     if (c == NULL) return;
+    peer_conn_activate(s, c);
     const struct frame head = peer_frame_head(s, c, FRAME_JOINED);
     const size_t at = frame_begin(&c->out, &head);
     joined_encode(&c->out, j);

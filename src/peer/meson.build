@@ -1,4 +1,5 @@
 core_sources += files(
+    'activity.c',
     'backlog.c',
     'busy.c',
     'clock.c',

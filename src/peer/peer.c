@@ -33,15 +33,10 @@ static void peer_free(struct server *s, struct peer *p)
 
 bool peer_is_moving(const struct server *s, struct server_id id)
 {
-    uint64_t at = 0, key;
-    void *value;
-    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
-        const struct peer_conn *c = value;
-        if (c->id.v == id.v &&
-            (c->queues.large.first != NULL || c->partial[0].total > PIECE_BYTES ||
-             c->partial[1].total > PIECE_BYTES))
+    for (const struct peer_conn *c = peer_conns_of(s, id); c != NULL; c = c->sibling)
+        if (c->queues.large.first != NULL || c->partial[0].total > PIECE_BYTES ||
+            c->partial[1].total > PIECE_BYTES)
             return true;
-    }
     return false;
 }
 
@@ -73,7 +68,7 @@ void peer_place(struct server *s, struct peer *p, struct bytes address)
 {
     if (bytes_equal(meta_text_bytes(&p->address), address)) return;
     meta_text_set(&p->address, address);
-    p->dial_at = s->now;
+    peer_dial_at(s, p, s->now.ns);
     p->dial_tries = 0;
 }
 
@@ -124,7 +119,7 @@ void peers_end_iteration(struct server *s)
         peers_dial_due(s);
         relay_on_iteration(s);
     }
-    peers_close_timed_out(s);
+    peers_check_connections(s);
     vouch_beats(s);
     busy_prepare_notices(s);
     /* Tunnels go first, because their output becomes messages on direct connections. */
@@ -137,16 +132,11 @@ void peers_end_iteration(struct server *s)
 
 struct instant peers_wake(const struct server *s)
 {
-    struct instant wake = vouch_wake(s);
-    const struct instant output = s->peer->wake;
-    uint64_t at = 0, key;
-    void *value;
-    if (output.ns != 0 && (wake.ns == 0 || output.ns < wake.ns)) wake = output;
-    while (hmap_next(&s->peer->all, &at, &key, &value)) {
-        const struct peer *p = value;
-        if (p->address.len == 0 || peer_is_dialed_directly(p)) continue;
-        if (wake.ns == 0 || p->dial_at.ns < wake.ns) wake = p->dial_at;
-    }
+    const struct peers *all = s->peer;
+    struct instant wake = all->wake;
+
+    if (all->vouch_at.ns != 0) peer_timer_by(&wake, all->vouch_at.ns);
+    if (all->dial_at.ns != 0 && s->wal_open) peer_timer_by(&wake, all->dial_at.ns);
     return wake;
 }
 
@@ -157,6 +147,7 @@ void peers_begin(struct server *s, const struct peers_events *events)
     p->events = events;
     p->conns = hmap_new(s->mem);
     p->all = hmap_new(s->mem);
+    p->by_server = hmap_new(s->mem);
     p->decompressed = buf_new(s->mem);
     p->spare = mem_alloc(s->mem, PEER_SPARE_BYTES);
     p->entries = mem_zero(s->mem, SERVER_ENTRIES_MAX * sizeof *p->entries);
@@ -181,6 +172,7 @@ void peers_free(struct server *s)
     probes_free(s);
     buf_free(&s->peer->decompressed);
     hmap_free(&s->peer->all);
+    hmap_free(&s->peer->by_server);
     hmap_free(&s->peer->conns);
     mem_free(s->mem, s->peer->spare, PEER_SPARE_BYTES);
     mem_free(s->mem, s->peer->entries, SERVER_ENTRIES_MAX * sizeof *s->peer->entries);

@@ -45,6 +45,16 @@ struct peer_conn {
     enum peer_conn_state state;
     /* The other server's id. 0 while unknown, and for a server that is asking to join. */
     struct server_id id;
+    struct instant opened, heard, ping_at;
+    /* The connection is in the list of active connections (activity.c). */
+    bool is_active;
+    struct peer_conn *active_before, *active_next;
+    /* The server under which peers.by_server lists this connection, and the next
+     * connection with that server. */
+    struct server_id listed;
+    struct peer_conn *sibling;
+    uint32_t read_bytes;    /* The free space that `in` must have for the next read. */
+    uint64_t carried_bytes; /* Sent and received since the buffers were last trimmed. */
     struct incarnation incarnation;
     uint32_t feature; /* The feature level in the other server's HELLO. */
     uint32_t said;    /* The feature level in this server's HELLO. */
@@ -72,8 +82,7 @@ struct peer_conn {
     struct decompressor *decompressor; /* NULL until a compressed frame arrives. */
     /* `in` has compressed frames that wait for the next event loop iteration. */
     bool is_deferred;
-    bool is_paused; /* The host does not read from the socket. */
-    struct instant opened, heard, ping_at;
+    bool is_paused;           /* The host does not read from the socket. */
     struct instant ping_sent; /* When the oldest ping without a reply was sent, or 0. */
     /* One shared heartbeat per connection replaces the Raft heartbeats of idle groups
      * (idle_heartbeat.c). `out_vouches` has the groups that the heartbeats sent on this
@@ -95,6 +104,9 @@ struct peer_conn {
 enum {
     PEER_SPARE_BYTES = 64 * 1024,
     PEER_PING_MS = 1000,
+    /* The size of a connection's reads grows from the first value to the second. */
+    PEER_READ_MIN_BYTES = 512,
+    PEER_READ_MAX_BYTES = 256 * 1024,
 };
 
 struct peers {
@@ -102,6 +114,18 @@ struct peers {
     const struct peers_events *events;
     struct hmap conns; /* Maps a connection id to its struct peer_conn. */
     struct hmap all;   /* Maps a server id to its struct peer. */
+    /* Maps a server id to the first of the connections with that server. */
+    struct hmap by_server;
+    /* The active connections, and the times of the next periodic work (activity.c). */
+    struct peer_conn *active_first, *active_last;
+    struct instant check_at, trim_at;
+    /* The earliest times at which an idle heartbeat or its timeout, and a connection
+     * attempt, can be due. 0 if there is none. */
+    struct instant vouch_at, dial_at;
+    struct instant dialed_at; /* When the peers were last examined for due attempts. */
+    uint32_t strangers_most;  /* At least the number of unidentified connections. */
+    /* How often the iterations have examined a connection. The simulator limits this. */
+    uint64_t visits;
     struct peer_conn *join_conn;
     struct probes *probes; /* NULL unless --join has several addresses. */
     /* Time of the next attempt to connect to the --join address. */
@@ -141,6 +165,7 @@ struct peers {
      * (links.c). */
     struct instant links_sent;
     size_t links_len;
+    bool had_broken_link; /* A link broke, and may not have been logged as restored. */
 
     struct clock clock;
     /* When to send this server's next clock reading to the other servers. */
@@ -148,6 +173,7 @@ struct peers {
     /* The state of this server's clock (such as CLOCK_OFF) that was last logged. */
     enum clock_state clock_said;
     struct instant clock_saved_at;
+    struct instant agree_at; /* See agree_unless_recent() in clocks.c. */
     /* The running job that saves the cluster time, or NULL. */
     struct clock_job *clock_job;
 };
@@ -171,6 +197,28 @@ void peer_conn_parse(struct server *s, struct peer_conn *c);
 /* Closes and frees the connection. */
 void peer_conn_close(struct server *s, struct peer_conn *c, const char *why);
 
+/* Returns the first of the connections with server `id`, or NULL. `sibling` leads to the
+ * others. The list includes the tunnels whose other end has not sent its HELLO yet. */
+static inline struct peer_conn *peer_conns_of(const struct server *s, struct server_id id)
+{
+    return hmap_find(&s->peer->by_server, id.v);
+}
+
+/* Moves the timer `at` to `due_ns`, unless the timer is set to an earlier time. */
+static inline void peer_timer_by(struct instant *at, uint64_t due_ns)
+{
+    if (at->ns == 0 || due_ns < at->ns) at->ns = due_ns != 0 ? due_ns : 1;
+}
+
+/* ---- activity.c ---- */
+/* Makes this event loop iteration flush the connection. */
+void peer_conn_activate(struct server *s, struct peer_conn *c);
+/* Removes the connection from the list of active connections. */
+void peer_conn_deactivate(struct server *s, struct peer_conn *c);
+/* Periodically closes the connections that have timed out, and activates those that have
+ * to send a ping. */
+void peers_check_connections(struct server *s);
+
 /* ---- peer.c ---- */
 /* Returns the peer with this id, created if necessary. */
 struct peer *peer_get(struct server *s, struct server_id id);
@@ -180,6 +228,11 @@ struct peer *peer_get(struct server *s, struct server_id id);
 bool peer_is_dialed_directly(const struct peer *p);
 /* Returns the connection with this id, or NULL. */
 struct peer_conn *peer_conn_find(const struct server *s, struct conn_id id);
+/* Adds the connection to the list that peer_conns_of() returns for server `id`, and
+ * removes it from any other list. An id of 0 only removes it. */
+void peer_conn_list(struct server *s, struct peer_conn *c, struct server_id id);
+/* Schedules the next connection attempt to `p`. */
+void peer_dial_at(struct server *s, struct peer *p, uint64_t at_ns);
 /* Frees a connection without notifying other modules. */
 void peer_conn_free(struct server *s, struct peer_conn *c);
 /* Informs all local replicas that contact with server `id` was lost. */

@@ -55,10 +55,20 @@ void ping_on_handshake(struct server *s, struct peer_conn *c)
     if (c->dialed) add_sample(s, c, c->opened);
 }
 
+/* Returns the time of the next ping. If possible that is the time of the next clock
+ * reading, so that the two share a packet. */
+static struct instant next_ping(const struct server *s)
+{
+    const struct instant clocks_at = s->peer->clocks_at;
+
+    if (s->peer->clock.agreed && clocks_at.ns > s->now.ns) return clocks_at;
+    return (struct instant){s->now.ns + PEER_PING_MS * MS_NS};
+}
+
 void ping_if_due(struct server *s, struct peer_conn *c)
 {
     if (c->state != PEER_UP || c->id.v == 0 || s->now.ns < c->ping_at.ns) return;
-    c->ping_at.ns = s->now.ns + PEER_PING_MS * MS_NS;
+    c->ping_at = next_ping(s);
     if (!c->dialed && !(has_timed_pings(c) && is_way(s, c))) return;
     if (has_timed_pings(c))
         send_ping(s, c, PING_REQUEST, s->now.ns);

@@ -153,6 +153,7 @@ static void send_signed(struct server *s, struct peer_conn *c, struct bytes secr
 
     sign(s, secret, m, buf_extend(&c->out, PROOF_BYTES));
     frame_end(&c->out, at);
+    peer_conn_activate(s, c);
 }
 
 static void prove(struct server *s, struct peer_conn *c, struct bytes secret)

@@ -225,12 +225,11 @@ static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *
 uint8_t *server_peer_space(struct server *s, struct conn_id conn, size_t *room)
 {
     struct peer_conn *c = peer_conn_find(s, conn);
-    enum { ROOM = 256 * 1024 };
     if (c == NULL) {
         *room = PEER_SPARE_BYTES;
         return s->peer->spare;
     }
-    buf_reserve(&c->in, ROOM);
+    buf_reserve(&c->in, c->read_bytes);
     *room = c->in.cap - c->in.len;
     return c->in.at + c->in.len;
 }
@@ -239,6 +238,9 @@ void server_peer_data(struct server *s, struct conn_id conn, size_t len)
 {
     struct peer_conn *c = peer_conn_find(s, conn);
     if (c == NULL) return;
+    /* Most connections of a large cluster carry only pings, and keep a small buffer. */
+    if (len >= c->read_bytes && c->read_bytes < PEER_READ_MAX_BYTES) c->read_bytes *= 8;
+    c->carried_bytes += len;
     buf_extend(&c->in, len);
     if (!c->is_deferred) peer_conn_parse(s, c);
 }
@@ -246,6 +248,8 @@ void server_peer_data(struct server *s, struct conn_id conn, size_t len)
 void peer_conn_parse(struct server *s, struct peer_conn *c)
 {
     size_t at = 0;
+
+    peer_conn_activate(s, c);
     for (;;) {
         struct frame f;
         size_t used, want;

@@ -148,6 +148,7 @@ static struct peer_conn *tunnel_new(struct server *s, struct tunnel t, bool dial
     struct peer_conn *c = peer_conn_new(s, dialed);
 
     c->tunnel = t;
+    peer_conn_list(s, c, t.far);
     s->peer->n_tunnels++;
     snprintf(c->address, sizeof c->address, "%s (through %s)",
              meta_server_name(&s->meta, t.far), meta_server_name(&s->meta, t.relay));
@@ -156,13 +157,8 @@ static struct peer_conn *tunnel_new(struct server *s, struct tunnel t, bool dial
 
 static struct peer_conn *tunnel_find(const struct server *s, const struct relay_msg *m)
 {
-    uint64_t at = 0, key;
-    void *value;
-
-    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
-        struct peer_conn *c = value;
+    for (struct peer_conn *c = peer_conns_of(s, m->from); c != NULL; c = c->sibling)
         if (c->tunnel.far.v == m->from.v && c->tunnel.id == m->tunnel) return c;
-    }
     return NULL;
 }
 
@@ -271,12 +267,13 @@ bool relay_message(struct server *s, struct peer_conn *c, struct bytes body)
 /* ---- opening and closing ---- */
 
 /* Returns the next server that could relay messages between this server and peer `p`, or
- * 0 if there is none. Servers are tried in rotation. */
+ * 0 if there is none. Servers are tried in rotation. The rotation starts at a different
+ * server for each pair, so that one relay does not get the attempts of the whole cluster. */
 static struct server_id next_relay(const struct server *s, struct peer *p)
 {
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
-        const struct server_id id =
-            s->meta.servers[p->relay_tries++ % s->meta.n_servers]->id;
+        const uint32_t turn = s->identity.server.v + p->id.v + p->relay_tries++;
+        const struct server_id id = s->meta.servers[turn % s->meta.n_servers]->id;
         if (id.v != p->id.v && is_direct_and_alive(s, peer_find(s, id))) return id;
     }
     return (struct server_id){0};
@@ -291,7 +288,8 @@ static bool is_opening(const struct server *s, const struct peer *p)
 
 static void open_if_unreachable(struct server *s, struct peer *p)
 {
-    if (!has_passed(s, p->responded, unreachable_ms(s, p)) ||
+    if (!has_passed(s, p->responded, UNREACHABLE_MS) ||
+        !has_passed(s, p->responded, unreachable_ms(s, p)) ||
         !has_passed(s, p->known_since, unreachable_ms(s, p)) ||
         !has_passed(s, p->relay_tried, RETRY_MS) || is_opening(s, p))
         return;
@@ -323,18 +321,13 @@ static const char *reason_to_close(const struct server *s, const struct peer_con
 
 void relay_on_iteration(struct server *s)
 {
-    uint64_t at = 0, key;
-    void *value;
-
     if (!has_passed(s, s->peer->relay_checked, CHECK_MS)) return;
     s->peer->relay_checked = s->now;
-    while (s->peer->n_tunnels > 0 && hmap_next(&s->peer->conns, &at, &key, &value)) {
-        const char *why = peer_conn_is_tunnel(value) ? reason_to_close(s, value) : NULL;
-        if (why == NULL) continue;
-        peer_conn_close(s, value, why);
-        /* Closing the connection has modified the hash table, so restart the
-         * iteration. */
-        at = 0;
+    /* Tunnels are always active, and closing one closes no other connection. */
+    for (struct peer_conn *c = s->peer->active_first, *next; c != NULL; c = next) {
+        const char *why = peer_conn_is_tunnel(c) ? reason_to_close(s, c) : NULL;
+        next = c->active_next;
+        if (why != NULL) peer_conn_close(s, c, why);
     }
     if (s->meta.cluster.feature < META_FEATURE_RELAY) return;
     if (s->config.without_relay || s->config.mutant == MUTANT_link_not_relayed) return;

@@ -53,6 +53,7 @@ struct buf *peer_say(struct server *s, struct server_id to, struct group_id grou
     if (p->way->queues.unsent.small_bytes > PEER_OUT_MAX && kind != MESSAGE_RAFT &&
         send_queue_waits(&p->way->queues, group, kind))
         return NULL;
+    peer_conn_activate(s, p->way);
     *start = message_begin(&p->batch, group, kind);
     return &p->batch;
 }
@@ -108,6 +109,7 @@ void peer_sent(struct server *s, struct conn_id conn, size_t taken)
     struct peer_conn *c = peer_conn_find(s, conn);
     if (c == NULL) return;
     const bool all = taken == c->out.len;
+    c->carried_bytes += taken;
     buf_cut_front(&c->out, taken);
     if (!all) return;
     c->send_busy = false;
@@ -117,7 +119,9 @@ void peer_sent(struct server *s, struct conn_id conn, size_t taken)
 void peer_writable(struct server *s, struct conn_id conn)
 {
     struct peer_conn *c = peer_conn_find(s, conn);
-    if (c != NULL) c->send_busy = false;
+    if (c == NULL) return;
+    c->send_busy = false;
+    peer_conn_activate(s, c);
 }
 
 void peers_wake_by(struct server *s, struct instant at)
@@ -148,21 +152,32 @@ static bool write_frames(struct server *s, struct peer_conn *c)
     return more;
 }
 
+/* Returns whether a connection that was just flushed may have more to send, although
+ * nothing is queued for it or received on it. */
+static bool stays_active(const struct server *s, const struct peer_conn *c)
+{
+    const struct transmit *t = &c->transmit;
+
+    return peer_conn_is_tunnel(c) || send_queues_wait(&c->queues) ||
+           s->now.ns < t->batch_at.ns ||
+           (t->has_window && window_wake(t->window, s->now).ns != 0);
+}
+
 void peers_flush(struct server *s, bool tunnels)
 {
     struct peer_conn *broken = NULL;
-    uint64_t at = 0, key;
-    void *value;
 
-    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
-        struct peer_conn *c = value;
+    for (struct peer_conn *c = s->peer->active_first, *next; c != NULL; c = next) {
+        next = c->active_next;
         if (peer_conn_is_tunnel(c) != tunnels) continue;
+        s->peer->visits++;
         const bool more = write_frames(s, c);
         if (tunnels)
             relay_flush(s, c);
         else
             conn_flush(s, c, more);
         if (send_queue_is_broken(&c->queues)) broken = c;
+        if (!stays_active(s, c)) peer_conn_deactivate(s, c);
     }
     if (broken != NULL)
         peer_conn_close(s, broken, "a stored value in a reply is corrupt");

@@ -208,12 +208,15 @@ static void lone_free(struct lone *l)
 
 static void give(struct lone *l, uint64_t conn, struct bytes bytes)
 {
-    size_t room = 0;
-    uint8_t *at = server_peer_space(l->server, (struct conn_id){conn}, &room);
-
-    assert_true(room >= bytes.len);
-    memcpy(at, bytes.at, bytes.len);
-    server_peer_data(l->server, (struct conn_id){conn}, bytes.len);
+    while (bytes.len > 0) {
+        size_t room = 0;
+        uint8_t *at = server_peer_space(l->server, (struct conn_id){conn}, &room);
+        const size_t len = room < bytes.len ? room : bytes.len;
+        assert_true(len > 0);
+        memcpy(at, bytes.at, len);
+        server_peer_data(l->server, (struct conn_id){conn}, len);
+        bytes = (struct bytes){bytes.at + len, bytes.len - len};
+    }
 }
 
 static struct frame head_of(const struct lone *l, enum frame_kind kind)
@@ -575,8 +578,8 @@ static void open_conn(struct lone *l, uint64_t conn)
     server_peer_open(l->server, (struct conn_id){conn}, BYTES_OF("127.0.0.1:9"), false);
 }
 
-/* At most 64 connections may be waiting for their handshake. A further connection closes
- * the oldest of those, but never a connection to a cluster member. */
+/* At most 64 connections, plus one for each peer, may be waiting for their handshake. A
+ * further connection closes the oldest of those, but never a connection to a member. */
 static void strangers_do_not_use_up_the_descriptors(void **state)
 {
     struct lone *l = lone_new("");
@@ -585,7 +588,7 @@ static void strangers_do_not_use_up_the_descriptors(void **state)
 
     open_conn(l, 1);
     connect_as_peer(l, 3);
-    for (uint64_t conn = 5; conn < 5 + 2 * 63; conn += 2)
+    for (uint64_t conn = 5; conn < 5 + 2 * 64; conn += 2)
         open_conn(l, conn);
     turn(l);
     assert_false(l->closed[1]);
@@ -593,12 +596,12 @@ static void strangers_do_not_use_up_the_descriptors(void **state)
     turn(l);
     assert_true(l->closed[1]);
     assert_false(l->closed[5]);
-    for (uint64_t conn = 131; conn < 249; conn += 2)
+    for (uint64_t conn = 133; conn < 249; conn += 2)
         open_conn(l, conn);
     turn(l);
     for (uint64_t conn = 1; conn < CONNS_MAX; conn += 2)
         n_open += conn != 249 && conn < 252 && !l->closed[conn];
-    assert_int_equal(n_open, 64 + 1);
+    assert_int_equal(n_open, 65 + 1);
     assert_false(l->closed[251]);
     assert_false(l->closed[3]);
     lone_free(l);

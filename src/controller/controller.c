@@ -15,6 +15,8 @@ void controller_begin(struct server *s)
     peers_listen(s, MESSAGE_INTEGRITY, integrity_message);
     s->controller->absences = buf_new(s->mem);
     reshard_senders_begin(s);
+    s->controller->changed_shards = buf_new(s->mem);
+    s->controller->settled = hmap_new(s->mem);
 }
 
 void controller_group_free(struct server *s, struct group_state *gs)
@@ -33,5 +35,7 @@ void controller_free(struct server *s)
     reshard_senders_free(s);
     bootstrap_free(s);
     buf_free(&s->controller->absences);
+    buf_free(&s->controller->changed_shards);
+    hmap_free(&s->controller->settled);
     mem_free(s->mem, s->controller, sizeof *s->controller);
 }

@@ -86,6 +86,14 @@ struct controller {
     bool meta_rebuild;
     /* The metadata version that the local replicas were last compared with. */
     uint64_t meta_seen;
+    /* The group ids (u32) of the shard records that have changed since then. */
+    struct buf changed_shards;
+    /* meta.version_others when the peers were last compared with the metadata. */
+    uint64_t peers_seen;
+    /* On the meta leader: maps the group id of each shard that was reported as settled to
+     * 1 + the reported version. The reports are due at `settled_at` (settled.h). */
+    struct hmap settled;
+    struct instant settled_at;
     /* The cluster's feature level when this server last disconnected the peers that do
      * not support that level. */
     uint32_t feature_seen;

@@ -102,9 +102,9 @@ void force_on_iteration(struct server *s)
 {
     struct meta_command o = {.kind = META_COMMAND_FENCED, .server = s->identity.server};
 
-    for (uint32_t i = 0; i < s->meta.n_shards && o.n_rows < META_COMMAND_ROWS_MAX; i++) {
-        const struct meta_shard *shard = s->meta.shards[i];
-        if (shard->decree != DECREE_NONE)
+    for (uint32_t i = 0; i < s->n_slots && o.n_rows < META_COMMAND_ROWS_MAX; i++) {
+        const struct meta_shard *shard = meta_shard(&s->meta, s->all_groups[i]->group);
+        if (shard != NULL && shard->decree != DECREE_NONE)
             o.n_rows += look_at(s, shard, &o.rows[o.n_rows]);
     }
     if (o.n_rows > 0) (void)reconcile_tell(s, &o);

@@ -267,7 +267,10 @@ static void on_status(struct server *s, struct group_state *gs, struct server_id
 
 bool integrity_message(struct server *s, const struct heard *heard)
 {
-    struct group_state *gs = server_group_state_find(s, heard->group);
+    /* A server without a replica replies too, so it may have to create the state. */
+    struct group_state *gs = meta_shard(&s->meta, heard->group) != NULL
+                                 ? server_group_state(s, heard->group)
+                                 : server_group_state_find(s, heard->group);
     struct integrity_message m;
 
     if (!integrity_decode(heard->body, &m)) return false;

@@ -77,10 +77,10 @@ void membership_report_settled(struct server *s)
 {
     struct meta_command o = {.kind = META_COMMAND_SETTLED};
     if (s->controller->telling) return;
-    for (uint32_t i = 0; i < s->meta.n_shards && o.n_rows < META_COMMAND_ROWS_MAX; i++) {
-        const struct meta_shard *target = s->meta.shards[i];
-        if (target->settled) continue;
-        if (!has_arrived(s, server_group_state_find(s, target->group), target)) continue;
+    for (uint32_t i = 0; i < s->n_slots && o.n_rows < META_COMMAND_ROWS_MAX; i++) {
+        struct group_state *gs = s->all_groups[i];
+        const struct meta_shard *target = meta_shard(&s->meta, gs->group);
+        if (target == NULL || target->settled || !has_arrived(s, gs, target)) continue;
         o.rows[o.n_rows++] = (struct meta_command_row){.group = target->group,
                                                        .version = target->version};
     }

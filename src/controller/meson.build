@@ -26,6 +26,7 @@ core_sources += files(
     'reshard/space.c',
     'retire.c',
     'rollback.c',
+    'settled.c',
     'sites.c',
     'users.c',
 )

@@ -3,6 +3,7 @@
  * changes that clients and other servers request. */
 #include "controller/controller.h"
 #include "controller/reshard/control.h"
+#include "controller/settled.h"
 #include "controller/users.h"
 #include "meta/default_eviction.h"
 #include "meta/functions.h"
@@ -174,10 +175,7 @@ void meta_leader_evaluate(struct server *s, struct server_id from,
     case META_COMMAND_REGION:
         (void)meta_update_region(&s->meta, o.server, o.region, change);
         break;
-    case META_COMMAND_SETTLED:
-        for (uint32_t i = 0; i < o.n_rows; i++)
-            (void)meta_arrived(&s->meta, o.rows[i].group, o.rows[i].version, change);
-        break;
+    case META_COMMAND_SETTLED: settled_receive(s, &o, change); break;
     case META_COMMAND_PREFER:
         (void)meta_prefer(&s->meta, o.group, o.server, change);
         break;

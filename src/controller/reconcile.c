@@ -9,8 +9,10 @@
 #include "controller/controller.h"
 #include "controller/mutant_settings.h"
 #include "controller/reshard/control.h"
+#include "controller/settled.h"
 #include "controller/users.h"
 #include "meta/functions.h"
+#include "meta/record.h"
 #include "meta/users.h"
 #include "peer/clocks.h"
 #include "route/reroute.h"
@@ -20,6 +22,7 @@
 enum {
     PLAN_MS = 200,
     ALIVE_MS = 3000,
+    CHANGED_SHARDS_MAX = 4096, /* After more changes, all shards are examined. */
 };
 
 /* ---- the in-memory metadata ---- */
@@ -32,12 +35,23 @@ void reconcile_refuse_newer(struct server *s)
                 s->config.feature);
 }
 
+static void note_changed_shard(struct server *s, const struct effect *e)
+{
+    struct buf *changed = &s->controller->changed_shards;
+    struct record_key key;
+
+    if (changed->len < CHANGED_SHARDS_MAX * sizeof key.id &&
+        record_key_decode(e->key, &key) && key.kind == RECORD_SHARD)
+        buf_put_u32(changed, key.id);
+}
+
 static void apply_effect(struct server *s, const struct effect *e)
 {
     if (users_apply_effect(s, e)) return;
     if (!meta_apply(&s->meta, e) || !meta_function_apply(s->scripts, e))
         reconcile_refuse_newer(s);
     keyspaces_note(s, e);
+    note_changed_shard(s, e);
 }
 
 void reconcile_effect(void *ctx, const struct effect *e)
@@ -308,6 +322,52 @@ static void follow_level(struct server *s)
     peers_refuse_old(s);
 }
 
+static void follow_servers(struct server *s, uint64_t seen)
+{
+    if (s->meta.version_others > seen) learn_servers(s, &s->meta);
+    if (s->controller->peers_seen == s->meta.version_others || !view_is_whole(s)) return;
+    s->controller->peers_seen = s->meta.version_others;
+    peers_forget_strangers(s);
+}
+
+/* Acts on the record of a shard. A shard that does not concern this server gets no group
+ * state, so that the periodic work does not grow with the shards of the whole cluster. */
+static void follow_shard(struct server *s, const struct meta_shard *target)
+{
+    if (target == NULL) return;
+    if (placed_here(s, target)) make_replica(s, target->group, target);
+    struct group_state *gs = target->n_withdrawn > 0
+                                 ? server_group_state(s, target->group)
+                                 : server_group_state_find(s, target->group);
+    if (gs == NULL) return;
+    if (meta_has_sites(&s->meta, target)) sites_follow(s, gs, target);
+    if (gs->shard != NULL) shard_read_limit(gs->shard);
+    group_state_retry(s, gs);
+}
+
+/* Acts on the shards that the changes since metadata version `seen` may affect. Each
+ * change adds 1 to the version, which shows whether `changed_shards` lists them all. */
+static void follow_shards(struct server *s, uint64_t seen)
+{
+    struct buf *changed = &s->controller->changed_shards;
+    const bool others = s->meta.version_others > seen;
+
+    if (!others && changed->len / sizeof(uint32_t) == s->meta.version - seen) {
+        follow_shard(s, meta_shard(&s->meta, (struct group_id){META_GROUP}));
+        for (size_t at = 0; at < changed->len; at += sizeof(uint32_t)) {
+            const struct group_id group = {load_u32le(changed->at + at)};
+            follow_shard(s, meta_shard(&s->meta, group));
+        }
+    } else {
+        for (uint32_t i = 0; i < s->meta.n_shards; i++) {
+            const struct meta_shard *target = s->meta.shards[i];
+            if (others || target->changed > seen || target->group.v == META_GROUP)
+                follow_shard(s, target);
+        }
+    }
+    buf_free(changed);
+}
+
 static void follow_changes(struct server *s)
 {
     const uint64_t seen = s->controller->meta_seen;
@@ -320,19 +380,8 @@ static void follow_changes(struct server *s)
     keep_view(s);
     follow_level(s);
     keyspace_stats_follow(s);
-    learn_servers(s, &s->meta);
-    if (view_is_whole(s)) peers_forget_strangers(s);
-    for (uint32_t i = 0; i < s->meta.n_shards; i++) {
-        const struct meta_shard *target = s->meta.shards[i];
-        const bool same = target->changed <= seen && s->meta.version_others <= seen;
-        if (same && target->group.v != META_GROUP) continue;
-        struct group_state *gs = server_group_state(s, target->group);
-        if (gs->shard == NULL && placed_here(s, target))
-            make_replica(s, target->group, target);
-        if (meta_has_sites(&s->meta, target)) sites_follow(s, gs, target);
-        if (gs->shard != NULL) shard_read_limit(gs->shard);
-        group_state_retry(s, gs);
-    }
+    follow_servers(s, seen);
+    follow_shards(s, seen);
     /* The metadata change may have moved keys between shards, so route the waiting
      * requests again. */
     reroute_follow_metadata(s);
@@ -489,7 +538,11 @@ void reconcile_on_iteration(struct server *s)
     if (s->controller->meta_rebuild) reconcile_rebuild(s);
     reconcile_follow(s);
     retire_on_iteration(s);
-    if (s->now.ns < s->controller->plan_at.ns || s->phase == PHASE_STOPPING) return;
+    if (s->phase == PHASE_STOPPING) return;
+    if (s->now.ns < s->controller->plan_at.ns) {
+        settled_on_iteration(s);
+        return;
+    }
     s->controller->plan_at.ns = s->now.ns + PLAN_MS * MS_NS;
     meta_leader_plan(s);
     if (s->phase == PHASE_RUNNING) {

@@ -62,6 +62,17 @@ static void count_replicas(struct place *p, const struct server_id *ids, uint8_t
     }
 }
 
+static uint32_t fewest_replicas(const struct place *p)
+{
+    uint32_t fewest = UINT32_MAX - 1;
+
+    for (uint32_t i = 0; i < p->n_servers; i++) {
+        const struct place_server *s = &p->servers[i];
+        if (s->active && s->alive && s->replicas < fewest) fewest = s->replicas;
+    }
+    return fewest;
+}
+
 struct place place_new(const struct meta *m, const struct meta_judge *judge)
 {
     struct place p = {.mem = m->mem, .judge = judge, .n_servers = m->n_servers};
@@ -95,6 +106,7 @@ struct place place_new(const struct meta *m, const struct meta_judge *judge)
         struct place_server *lead = find(&p, s->lead);
         if (lead != NULL) lead->leads++;
     }
+    p.fewest_replicas = fewest_replicas(&p);
     return p;
 }
 
@@ -455,6 +467,29 @@ static void keep_sites(struct place *p, bool settled)
         if (p->servers[i].was == ROLE_VOTER) role_set(p, &p->servers[i], ROLE_VOTER);
 }
 
+static bool all_stay(const struct place *p, const struct server_id *ids, uint8_t n)
+{
+    for (uint8_t i = 0; i < n; i++) {
+        const struct place_server *s = find(p, ids[i]);
+        if (s == NULL || !s->active || s->lost) return false;
+    }
+    return true;
+}
+
+bool place_is_complete(const struct place *p, const struct place_options *options,
+                       const struct meta_shard *s)
+{
+    const uint32_t wanted = options->one_voter ? 1 : options->replicas;
+    const uint32_t voters = place_voters(wanted, wanted, options->sites);
+    const uint32_t learners = options->sites
+                                  ? 0
+                                  : options->replicas - voters + options->learners;
+
+    return options->regions == NULL && s->founder.v != 0 && s->n_voters == voters &&
+           s->n_learners == learners && voters + learners <= p->replicas_max &&
+           all_stay(p, s->voters, s->n_voters) && all_stay(p, s->learners, s->n_learners);
+}
+
 bool place_shard(struct place *p, const struct place_options *options,
                  struct meta_shard *s)
 {
@@ -531,6 +566,25 @@ static bool is_useful(struct place *p, const struct meta_shard *s, struct move *
     if (move->zones != zones) return move->zones > zones;
     return to->is == ROLE_NONE && s->group.v != META_GROUP &&
            from->replicas >= to->replicas + 2;
+}
+
+bool place_is_balanced(const struct place *p, const struct place_options *options,
+                       const struct meta_shard *s)
+{
+    uint32_t zones[META_REPLICAS_MAX];
+
+    if (p->n_regions > 1 || options->regions != NULL) return false;
+    for (uint32_t i = 0; i < (uint32_t)s->n_voters + s->n_learners; i++) {
+        const bool votes = i < s->n_voters;
+        const struct place_server *at = find(p, votes ? s->voters[i]
+                                                      : s->learners[i - s->n_voters]);
+        if (at == NULL || at->replicas > p->fewest_replicas + 1) return false;
+        if (!votes) continue;
+        for (uint32_t k = 0; k < i; k++)
+            if (zones[k] == at->zone) return false;
+        zones[i] = at->zone;
+    }
+    return true;
 }
 
 bool place_improve(struct place *p, const struct place_options *options,

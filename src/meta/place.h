@@ -112,6 +112,8 @@ struct place {
      * reduce the zones with voters or could not be committed. */
     bool keep_lost;
     bool begins; /* True if the shard that is being placed is new. */
+    /* The fewest replicas that a live, active server had when the planning began. */
+    uint32_t fewest_replicas;
 };
 
 struct place_options {
@@ -138,6 +140,13 @@ void place_free(struct place *p);
  * election, is the reachable voter that leads the fewest shards. */
 bool place_shard(struct place *p, const struct place_options *options,
                  struct meta_shard *s);
+/* Returns true only if place_shard() would not change `s`. This test and the next take no
+ * time for each server, and recognize the shards of an ordinary healthy cluster. */
+bool place_is_complete(const struct place *p, const struct place_options *options,
+                       const struct meta_shard *s);
+/* Returns true only if place_improve() would not change `s`. */
+bool place_is_balanced(const struct place *p, const struct place_options *options,
+                       const struct meta_shard *s);
 /* Moves one replica in the shard record `s` to another server, if that improves the
  * spread over regions, zones or servers. Returns whether `s` changed. Never moves the single voter
  * of a FAILOVER manual keyspace. */

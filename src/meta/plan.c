@@ -22,6 +22,9 @@ enum {
      * with many shards causes neither a huge log entry nor a burst of transfers. */
     CHANGES_MAX = 16,
     MOVING_MANY = 64,
+    /* More servers can do more transfers, so the two limits above are multiplied by
+     * (number of servers / SERVERS_EACH_SHARE) in a large cluster. */
+    SERVERS_EACH_SHARE = 32,
     /* Maximum number of (shard, server) pairs that one meta_plan() call examines. That
      * many take a few milliseconds. */
     PLAN_WORK_MAX = 1 << 18,
@@ -151,13 +154,26 @@ static uint32_t changes_max(const struct meta *m, uint32_t step, uint32_t moving
 {
     const uint32_t by_size = m->n_shards / SHARDS_EACH_MOVES;
     const uint32_t improving = by_size > MOVING_LEAST ? by_size : MOVING_LEAST;
+    const uint32_t shares = (m->n_servers + SERVERS_EACH_SHARE - 1) / SERVERS_EACH_SHARE;
 
     switch (step) {
-    case STEP_PLACE: return moving < MOVING_MANY ? CHANGES_MAX : 1;
+    case STEP_PLACE: return moving < shares * MOVING_MANY ? shares * CHANGES_MAX : 1;
     case STEP_IMPROVE: return moving < improving ? improving - moving : 0;
-    case STEP_LEAD: return CHANGES_MAX;
+    case STEP_LEAD: return shares * CHANGES_MAX;
     }
     return 0;
+}
+
+/* Returns whether the planning step certainly leaves the shard's record unchanged. */
+static bool may_skip(const struct meta *m, const struct place *p, uint32_t step,
+                     const struct meta_shard *s)
+{
+    struct place_options options;
+
+    if (step == STEP_LEAD || s->n_withdrawn > 0 || !options_of(m, p, s, &options))
+        return false;
+    return step == STEP_PLACE ? place_is_complete(p, &options, s)
+                              : place_is_balanced(p, &options, s);
 }
 
 /* Continues the planner's current pass over the shards, and appends each changed shard
@@ -171,9 +187,12 @@ static uint32_t look(const struct meta *m, struct meta_planner *planner, struct 
 
     while (planner->left > 0 && planner->looked < looks && n < max) {
         if (planner->at >= m->n_shards) planner->at = 0;
-        struct meta_shard s = *m->shards[planner->at++];
+        const struct meta_shard *now = m->shards[planner->at++];
         planner->left--;
-        planner->looked++;
+        if (may_skip(m, p, planner->step, now)) continue;
+        struct meta_shard s = *now;
+        /* Choosing a leader examines only the shard's voters. */
+        planner->looked += planner->step != STEP_LEAD;
         if (s.decree == DECREE_FENCED || !steps[planner->step](m, p, &s)) continue;
         record_put_shard(out->effects, &s, false);
         n++;

@@ -132,13 +132,19 @@ static bool has_id(const struct server_id *ids, uint16_t n, struct server_id id)
 
 static bool get_ids(struct cursor *c, struct server_id *ids, uint64_t max, uint16_t *out)
 {
+    uint32_t highest = 0;
     uint64_t n;
 
     if (!get_varint(c, &n) || n > max) return false;
     *out = (uint16_t)n;
-    for (uint16_t i = 0; i < *out; i++)
-        if (!get_server(c, &ids[i]) || ids[i].v == 0 || has_id(ids, i, ids[i]))
+    for (uint16_t i = 0; i < *out; i++) {
+        if (!get_server(c, &ids[i]) || ids[i].v == 0) return false;
+        /* The meta shard has up to 512 members, mostly in ascending order. */
+        if (ids[i].v > highest)
+            highest = ids[i].v;
+        else if (has_id(ids, i, ids[i]))
             return false;
+    }
     return true;
 }
 

@@ -78,6 +78,16 @@ static bool update_own_profile(struct server *s, struct member *self)
     return true;
 }
 
+/* Returns the index of the first event whose id is above `id`. The ids ascend. */
+static uint32_t first_after(const struct event_log *log, uint64_t id)
+{
+    uint32_t i = log->n;
+
+    while (i > 0 && log->at[i - 1]->id > id)
+        i--;
+    return i;
+}
+
 static void send_events(struct server *s, struct server_id to, struct member *m,
                         struct bytes profile)
 {
@@ -89,9 +99,9 @@ static void send_events(struct server *s, struct server_id to, struct member *m,
 
     if (!is_new && sent_id == log->last_id) return;
     if (is_new) buf_put(&records, profile.at, profile.len);
-    for (uint32_t i = 0; i < log->n && records.len < EVENTS_BYTES_MAX; i++) {
+    for (uint32_t i = first_after(log, sent_id);
+         i < log->n && records.len < EVENTS_BYTES_MAX; i++) {
         const struct cluster_event *e = log->at[i];
-        if (e->id <= sent_id) continue;
         sent_id = e->id;
         if (e->origin.v == s->incarnation.v && cluster_event_type(e->kind)->shared)
             put_event(e, &records);

@@ -11,9 +11,9 @@ static const struct report_row *best_row(const struct gather *g, struct group_id
 {
     const struct report_row *best = NULL;
 
-    for (uint32_t i = 0; i < g->n_parts; i++) {
+    for (uint32_t i = 0; (i = gather_next_holder(g, group, i)) < g->n_parts; i++) {
         const struct report_row *row = gather_row(&g->parts[i], group);
-        if (row == NULL || !row->has_usage) continue;
+        if (!row->has_usage) continue;
         if (best == NULL || (row->role == REPORT_LEADER && row->term.v >= best->term.v))
             best = row;
     }

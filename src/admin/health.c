@@ -92,8 +92,11 @@ static bool leads_rather(const struct shard_view *a, const struct report_row *ro
 
 static void find_leader(struct shard_view *a)
 {
-    for (uint32_t i = 0; i < a->gather->n_parts; i++) {
-        const struct server_id id = a->gather->parts[i].server;
+    const struct gather *g = a->gather;
+
+    for (uint32_t i = 0; (i = gather_next_holder(g, a->shard->group, i)) < g->n_parts;
+         i++) {
+        const struct server_id id = g->parts[i].server;
         const struct report_row *row = row_at(a, id);
         if (row == NULL) continue;
         a->is_flawed |= integrity_of_problem(row->problem) != INTEGRITY_HEALTHY;
@@ -442,9 +445,7 @@ static bool reads_without_leader(const struct shard_view *a)
     if (a->keyspace == NULL || a->keyspace->policy.read != READ_ANY ||
         a->keyspace->policy.maxlag_ms > 0)
         return false;
-    for (uint32_t i = 0; i < a->gather->n_parts; i++)
-        if (row_at(a, a->gather->parts[i].server) != NULL) return true;
-    return false;
+    return gather_next_holder(a->gather, a->shard->group, 0) < a->gather->n_parts;
 }
 
 /* Returns how many servers can reach both `x` and `y` directly. */

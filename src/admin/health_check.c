@@ -24,6 +24,11 @@ enum {
     PAUSE_MS = 500,
     PAUSE_US_PER_SHARD = 400,
     PAUSE_MS_PER_SERVER = 40,
+    /* Every check costs every server a report, so only this many servers check without a
+     * request. They are the reachable servers with the lowest ids. */
+    WATCHERS_MAX = 16,
+    /* Any other server keeps its history while it checks on request this often. */
+    HISTORY_KEPT_MS = 10000,
     PROBLEM_PAUSES = 4, /* While a problem lasts, a check runs after this many pauses. */
     /* A change of health is logged once it has lasted this long. Creating a keyspace or a
      * quick election is not worth a health event. */
@@ -257,6 +262,32 @@ static bool is_due(const struct server *s, const struct health_check *c)
            s->now.ns >= c->began.ns + pause_ns * (c->changed ? 1 : PROBLEM_PAUSES);
 }
 
+static bool is_watcher(const struct server *s)
+{
+    uint32_t before = 0;
+
+    for (uint32_t i = 0; i < s->meta.n_servers && before < WATCHERS_MAX; i++) {
+        const struct server_id id = s->meta.servers[i]->id;
+        if (id.v == s->identity.server.v) break;
+        before += admin_is_up(s, id);
+    }
+    return before < WATCHERS_MAX;
+}
+
+/* Begins a check that no client requested. A server that is not a watcher instead forgets
+ * since when each state has lasted, because that server may miss a change. */
+static void check_unrequested(struct server *s, const struct health_check *c)
+{
+    struct health_history *h = &s->admin->status->history;
+
+    if (is_watcher(s)) {
+        check_begin(s, REPORT_ASK_REPLICAS);
+    } else if (s->now.ns >= c->began.ns + HISTORY_KEPT_MS * MS_NS) {
+        h->rows.len = 0;
+        *h = (struct health_history){.rows = h->rows};
+    }
+}
+
 bool health_check_step(struct server *s)
 {
     const struct status *status = s->admin->status;
@@ -264,7 +295,7 @@ bool health_check_step(struct server *s)
     const bool has_figures = c->step != CHECK_IDLE && c->gather->ask == REPORT_ASK_STATUS;
 
     if (status->is_requested && !has_figures) check_begin(s, REPORT_ASK_STATUS);
-    if (c->step == CHECK_IDLE && is_due(s, c)) check_begin(s, REPORT_ASK_REPLICAS);
+    if (c->step == CHECK_IDLE && is_due(s, c)) check_unrequested(s, c);
     switch (c->step) {
     case CHECK_IDLE: return false;
     case CHECK_GATHER:

@@ -75,9 +75,8 @@ static void holders_of(const struct server *s, const struct gather *g,
         add_holder(out, target.voters[i]);
     for (uint32_t i = 0; i < target.n_learners; i++)
         add_holder(out, target.learners[i]);
-    for (uint32_t i = 0; i < g->n_parts; i++)
-        if (gather_row(&g->parts[i], shard->group) != NULL)
-            add_holder(out, g->parts[i].server);
+    for (uint32_t i = 0; (i = gather_next_holder(g, shard->group, i)) < g->n_parts; i++)
+        add_holder(out, g->parts[i].server);
 }
 
 static uint32_t each_shard(struct server *s, const struct gather *g, struct reply *r,
@@ -243,9 +242,8 @@ static void look_around(struct server *s, const struct gather *g,
     const struct group_state *gs = server_group_state_find(s, shard->group);
 
     *out = (struct shard_view){.shard = shard, .gather = g};
-    for (uint32_t i = 0; i < g->n_parts; i++) {
+    for (uint32_t i = 0; (i = gather_next_holder(g, shard->group, i)) < g->n_parts; i++) {
         const struct report_row *row = gather_row(&g->parts[i], shard->group);
-        if (row == NULL) continue;
         if (row->commit.v > out->commit) out->commit = row->commit.v;
         if (row->role == REPORT_LEADER && row->term.v > out->lead.v)
             out->lead = row->term;

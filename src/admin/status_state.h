@@ -10,7 +10,8 @@
  * A health check runs when /api/status is requested. To know when a failure began, a
  * check also runs without a request: after anything has happened that can change the
  * health, and every few seconds while there is a problem. A healthy cluster in which
- * nothing happens runs no checks.
+ * nothing happens runs no checks. In a large cluster, only 16 servers (the watchers) check
+ * without a request.
  *
  * A profile holds the facts about a server that the cluster metadata lacks, such as the
  * HTTP address (struct status_profile). */

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Asks every server for a report on its replicas and collects the replies. report.h
  * defines the terms. */
+#include <stdlib.h>
+
 #include "route/outage.h"
 #include "route/route.h"
 #include "route/stats/report.h"
@@ -9,6 +11,7 @@ enum {
     REPLICAS_WAIT_MS = 1000,
     DIGESTS_TAKEN_WAIT_MS = 60000,
     MISSED_WAIT_MS = 100,
+    UNINDEXED_PARTS_MAX = 8,
 };
 
 /* ---- allocation ---- */
@@ -35,6 +38,7 @@ static void gather_free(struct server *s, struct gather *g)
         buf_free(&g->parts[i].records);
     }
     mem_free(s->mem, g->parts, g->n_parts * sizeof *g->parts);
+    mem_free(s->mem, g->holders, g->n_holders * sizeof *g->holders);
     if (g->own != NULL) digests_free(s, g->own);
     mem_free(s->mem, g, sizeof *g);
 }
@@ -115,9 +119,17 @@ struct gather *gather_open(struct server *s, enum report_kind ask, uint32_t keys
 
 static struct gather_part *part_find(const struct gather *g, struct server_id id)
 {
-    for (uint32_t i = 0; i < g->n_parts; i++)
-        if (g->parts[i].server.v == id.v) return &g->parts[i];
-    return NULL;
+    uint32_t lo = 1, hi = g->n_parts;
+
+    if (g->n_parts > 0 && g->parts[0].server.v == id.v) return &g->parts[0];
+    while (lo < hi) {
+        const uint32_t mid = lo + (hi - lo) / 2;
+        if (g->parts[mid].server.v < id.v)
+            lo = mid + 1;
+        else
+            hi = mid;
+    }
+    return lo < g->n_parts && g->parts[lo].server.v == id.v ? &g->parts[lo] : NULL;
 }
 
 const struct gather_part *gather_part(const struct gather *g, struct server_id id)
@@ -139,6 +151,50 @@ const struct report_row *gather_row(const struct gather_part *part, struct group
     }
     return lo < part->n_rows && part->rows[lo].group.v == group.v ? &part->rows[lo]
                                                                   : NULL;
+}
+
+uint32_t gather_next_holder(const struct gather *g, struct group_id group, uint32_t from)
+{
+    const uint64_t wanted = (uint64_t)group.v << 32 | from;
+    uint32_t lo = 0, hi = g->n_holders;
+
+    if (g->holders == NULL) {
+        while (from < g->n_parts && gather_row(&g->parts[from], group) == NULL)
+            from++;
+        return from;
+    }
+    while (lo < hi) {
+        const uint32_t mid = lo + (hi - lo) / 2;
+        if (g->holders[mid] < wanted)
+            lo = mid + 1;
+        else
+            hi = mid;
+    }
+    const bool found = lo < g->n_holders && g->holders[lo] >> 32 == group.v;
+    return found ? (uint32_t)g->holders[lo] : g->n_parts;
+}
+
+static int compare_holders(const void *a, const void *b)
+{
+    const uint64_t x = *(const uint64_t *)a, y = *(const uint64_t *)b;
+
+    return (x > y) - (x < y);
+}
+
+/* Builds g->holders. With few servers, searching each report is faster than sorting. */
+static void index_holders(struct server *s, struct gather *g)
+{
+    uint32_t n = 0;
+
+    if (g->n_parts <= UNINDEXED_PARTS_MAX) return;
+    for (uint32_t i = 0; i < g->n_parts; i++)
+        n += g->parts[i].n_rows;
+    if (n == 0) return;
+    g->holders = mem_alloc(s->mem, n * sizeof *g->holders);
+    for (uint32_t i = 0; i < g->n_parts; i++)
+        for (uint32_t k = 0; k < g->parts[i].n_rows; k++)
+            g->holders[g->n_holders++] = (uint64_t)g->parts[i].rows[k].group.v << 32 | i;
+    qsort(g->holders, n, sizeof *g->holders, compare_holders);
 }
 
 static void keep_rows(struct server *s, struct gather_part *part, struct report r)
@@ -179,9 +235,8 @@ void gather_answer(struct server *s, struct server_id from, const struct report 
  * Returns true if that server has replied, timed out or been disconnected. */
 static bool part_ended(struct server *s, struct gather_part *part)
 {
-    struct peer *p = peer_find(s, part->server);
-
     if (part->state != PART_ASKED && part->state != PART_TAKEN) return true;
+    struct peer *p = peer_find(s, part->server);
     if (p == NULL || p->way == NULL || p->incarnation.v != part->incarnation.v) {
         part->state = PART_LOST;
     } else if (s->now.ns >= part->deadline.ns) {
@@ -239,6 +294,7 @@ void gather_add_own(struct server *s, struct gather *g)
     own->state = PART_ANSWERED;
     own->n_rows = g->own == NULL ? report_replicas(s, g->keyspace, &own->rows, &own->body)
                                  : digests_rows(s, g->own, &own->rows);
+    index_holders(s, g);
 }
 
 static bool gather_step(struct server *s, struct task *t)

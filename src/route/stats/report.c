@@ -3,6 +3,8 @@
  * See report.h. */
 #include "route/stats/report.h"
 
+#include <stdlib.h>
+
 #include "context/users.h"
 #include "peer/clocks.h"
 #include "route/outage.h"
@@ -44,27 +46,54 @@ static bool is_of(const struct meta_shard *shard, uint32_t keyspace)
     return keyspace == REPORT_ALL || shard->keyspace == keyspace;
 }
 
-/* Returns the group's state if this server has a replica of the group that is not being
- * removed, else NULL. */
+/* Returns whether the group has a local replica that is not being removed. */
+static bool is_kept(const struct group_state *gs)
+{
+    return gs->shard != NULL && (!gs->withheld || gs->is_site_learner ||
+                                 shard_service(gs->shard) == SERVICE_WITHHELD);
+}
+
+/* Returns the group's state if is_kept() is true, else NULL. */
 static struct group_state *group_state_kept(const struct server *s, struct group_id group)
 {
     struct group_state *gs = server_group_state_find(s, group);
 
-    if (gs != NULL && gs->shard != NULL &&
-        (gs->is_site_learner || shard_service(gs->shard) == SERVICE_WITHHELD))
-        return gs;
-    return group_state_replica(gs) == NULL ? NULL : gs;
+    return gs != NULL && is_kept(gs) ? gs : NULL;
 }
 
-/* Returns the number of local replicas of a keyspace, at most REPORT_ROWS_MAX. */
-static uint32_t count_here(const struct server *s, uint32_t keyspace)
+static int compare_groups(const void *a, const void *b)
 {
-    uint32_t n = 0;
+    const uint32_t x = (*(struct group_state *const *)a)->group.v;
+    const uint32_t y = (*(struct group_state *const *)b)->group.v;
 
-    for (uint32_t i = 0; i < s->meta.n_shards; i++)
-        n += is_of(s->meta.shards[i], keyspace) &&
-             group_state_kept(s, s->meta.shards[i]->group) != NULL;
-    return n < REPORT_ROWS_MAX ? n : REPORT_ROWS_MAX;
+    return (x > y) - (x < y);
+}
+
+struct local_replicas {
+    struct buf memory;
+    struct group_state **at; /* Sorted by group id. */
+    uint32_t n;              /* At most REPORT_ROWS_MAX. */
+};
+
+/* Lists the local replicas of a keyspace. The caller frees the result's `memory`. */
+static struct local_replicas list_here(const struct server *s, uint32_t keyspace)
+{
+    struct local_replicas l = {.memory = buf_new(s->mem)};
+    bool is_sorted = true;
+
+    l.at = (struct group_state **)(void *)buf_extend(&l.memory,
+                                                     s->n_slots * sizeof *l.at);
+    for (uint32_t i = 0; i < s->n_slots; i++) {
+        struct group_state *gs = s->all_groups[i];
+        if (!is_kept(gs)) continue;
+        const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
+        if (shard == NULL || !is_of(shard, keyspace)) continue;
+        is_sorted &= l.n == 0 || l.at[l.n - 1]->group.v < gs->group.v;
+        l.at[l.n++] = gs;
+    }
+    if (!is_sorted) qsort(l.at, l.n, sizeof *l.at, compare_groups);
+    if (l.n > REPORT_ROWS_MAX) l.n = REPORT_ROWS_MAX;
+    return l;
 }
 
 /* ---- replicas ---- */
@@ -212,25 +241,24 @@ static void put_acceptor(const struct server *s, const struct meta_shard *shard,
 uint32_t report_replicas(struct server *s, uint32_t keyspace, struct report_row **rows,
                          struct buf *more)
 {
-    const uint32_t cap = count_here(s, keyspace);
-    uint32_t n = 0;
+    struct local_replicas here = list_here(s, keyspace);
+    const uint32_t n = here.n;
 
-    *rows = cap == 0 ? NULL : mem_alloc(s->mem, cap * sizeof **rows);
-    for (uint32_t i = 0; i < s->meta.n_shards && n < cap; i++) {
-        const struct meta_shard *shard = s->meta.shards[i];
-        const struct group_state *gs = group_state_kept(s, shard->group);
-        if (gs == NULL || !is_of(shard, keyspace)) continue;
-        struct report_row *row = &(*rows)[n++];
+    *rows = n == 0 ? NULL : mem_alloc(s->mem, n * sizeof **rows);
+    for (uint32_t i = 0; i < n; i++) {
+        const struct group_state *gs = here.at[i];
+        const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
+        struct report_row *row = &(*rows)[i];
         const size_t at = more->len;
         *row = replica_here(s, gs);
         add_usage(s, shard, gs, row);
         if (row->role == REPORT_SITE)
-            put_site(s, gs, TO_FORGET_COUNTED / cap, more);
+            put_site(s, gs, TO_FORGET_COUNTED / n, more);
         else if (row->role == REPORT_ACCEPTOR)
             put_acceptor(s, shard, gs, more);
         row->more.len = more->len - at;
     }
-    check(n == cap);
+    buf_free(&here.memory);
     size_t at = 0;
     /* Point each entry at its details only now, because appending to the buffer `more` in
      * the loop above may have reallocated it. */
@@ -257,19 +285,19 @@ static void digest_want(struct server *s, struct group_state *gs)
 struct digests *digests_begin(struct server *s, uint32_t keyspace)
 {
     struct digests *d = mem_zero(s->mem, sizeof *d);
+    struct local_replicas here = list_here(s, keyspace);
 
     d->keyspace = keyspace;
     d->deadline.ns = s->now.ns + DIGESTS_WAIT_MS * MS_NS;
-    d->cap = count_here(s, keyspace);
+    d->cap = here.n;
     if (d->cap > 0) d->all = mem_zero(s->mem, d->cap * sizeof *d->all);
-    for (uint32_t i = 0; i < s->meta.n_shards && d->n < d->cap; i++) {
-        const struct meta_shard *shard = s->meta.shards[i];
-        struct group_state *gs = group_state_kept(s, shard->group);
-        if (gs == NULL || !is_of(shard, keyspace)) continue;
-        d->all[d->n++] = (struct digest_one){.group = shard->group,
+    for (uint32_t i = 0; i < here.n; i++) {
+        struct group_state *gs = here.at[i];
+        d->all[d->n++] = (struct digest_one){.group = gs->group,
                                              .wanted = shard_applied(gs->shard)};
         digest_want(s, gs);
     }
+    buf_free(&here.memory);
     return d;
 }
 

@@ -134,11 +134,19 @@ struct gather {
      * this server's own computation of those hashes. */
     struct digests *own;
     /* The report of each server, expected or received. parts[0] is this server's own
-     * report. */
+     * report, and the others are sorted by server id. */
     struct gather_part *parts;
     uint32_t n_parts;
+    /* The index of gather_next_holder(), or NULL until all reports are in: for each row,
+     * the group id in the high half and the index of the part in the low half. Sorted. */
+    uint64_t *holders;
+    uint32_t n_holders;
     struct gather *next;
 };
+
+/* Returns the index of the first part, from index `from` on, that has a row for `group`.
+ * Returns g->n_parts if there is none. */
+uint32_t gather_next_holder(const struct gather *g, struct group_id group, uint32_t from);
 
 /* Asks all servers for a report of kind `ask` on `keyspace`, and then calls `reply` to
  * write the reply to client `c`. Reports that were requested before this call are never

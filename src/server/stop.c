@@ -117,6 +117,9 @@ void stop_on_iteration(struct server *s)
             s->lifecycle->stop_led = s->now;
             waits = true;
         }
+        /* Leader balancing may give leadership back to this server. If the server exited
+         * as a candidate, the shard would have no leader for an election timeout. */
+        if (shard_status(gs->shard).role == RAFT_CANDIDATE) waits = true;
         if (has_lagging_site(s, gs)) waits = true;
         if (owes_reply(gs)) s->lifecycle->stop_owed = s->now;
     }

@@ -11,6 +11,8 @@
 
 enum { PLANS_MAX = 256, SHRINK_TRIES = 60, FAILURES_SHOWN = 3, SEED_LINES_MAX = 4096 };
 
+enum { SCALE_TIME_FACTOR = 60, SCALE_SEEDS = 2 };
+
 struct tally {
     const struct ci_options *order;
     uint32_t passed, failed;
@@ -107,7 +109,10 @@ static bool plan_next(void *ctx, uint32_t i, struct run_options *out)
     out->seed = distance_batch_seed(out->plan, t->order->first_seed + i / plan_count());
     out->distance = t->order->distance;
     out->seconds_max = t->order->run_seconds_max;
-    return true;
+    if (!plan_is_scale(out->plan)) return true;
+    /* A scale plan has no random faults and is expensive, so it gets few seeds. */
+    out->seconds_max *= SCALE_TIME_FACTOR;
+    return i / plan_count() < (ci_is_long(out->plan) ? 1 : SCALE_SEEDS);
 }
 
 static bool plan_done(void *ctx, uint32_t i, const struct run_options *order,

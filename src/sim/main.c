@@ -155,7 +155,7 @@ static int run_seed(const struct arguments *a)
                " events, %.1f s of virtual time\n",
                ok ? "passed" : "FAILED", order.plan->name, order.seed, r.trace,
                r.happened, (double)r.ended_ns / 1e9);
-        if (!ok) printf("%s\n", r.text);
+        if (r.text[0] != 0) printf("%s\n", r.text);
         for (uint32_t k = 0; k < MARK_END; k++)
             if (order.verbose && r.marks[k] > 0)
                 printf("  %8" PRIu64 "  %s\n", r.marks[k], mark_text((enum mark)k));

@@ -199,7 +199,8 @@ struct report {
     /* Longest time that a client waited for a reply during the faults. */
     uint64_t longest_ns;
     uint64_t marks[MARK_END];
-    /* The violated rule and the last known state, if the run failed. */
+    /* The violated rule and the last known state if the run failed, or else the figures
+     * of a scale plan. */
     char text[REPORT_TEXT_MAX];
 };
 

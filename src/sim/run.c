@@ -17,6 +17,7 @@
 #include "sim/faults/disaster.h"
 #include "sim/faults/flipped_byte.h"
 #include "sim/faults/lost_disk.h"
+#include "sim/scale/scale.h"
 #include "sim/workloads/client.h"
 #include "sim/workloads/client_caching.h"
 #include "sim/workloads/cluster_backup.h"
@@ -224,14 +225,10 @@ static void end_all(struct world *w)
         world_kill(w, i, false);
 }
 
-_Noreturn void run_here(const struct run_options *order)
+static void run_phases(struct world *w, const struct run_options *order)
 {
-    struct world *w = world_new(order->plan, order->seed, order->salt, order->verbose);
-
-    w->mutant = order->mutant;
     distance_set_up(w, &order->distance);
     memcpy(w->schedule.left_out, order->left_out, sizeof order->left_out);
-    if (order->seconds_max > 0) (void)alarm(order->seconds_max);
     set_up(w);
     run_fault_phase(w);
     run_quiet_period(w);
@@ -242,6 +239,18 @@ _Noreturn void run_here(const struct run_options *order)
     session_clients_check(w);
     sites_check(w);
     cross_shard_check(w);
+}
+
+_Noreturn void run_here(const struct run_options *order)
+{
+    struct world *w = world_new(order->plan, order->seed, order->salt, order->verbose);
+
+    w->mutant = order->mutant;
+    if (order->seconds_max > 0) (void)alarm(order->seconds_max);
+    if (plan_is_scale(w->plan))
+        scale_run(w);
+    else
+        run_phases(w, order);
     end_all(w);
     distance_log_traffic(w);
 

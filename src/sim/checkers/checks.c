@@ -40,6 +40,7 @@ const struct machine *checks_machine_of(const struct world *w, struct server_id 
 
 void checks_incarnation_begins(struct world *w, uint32_t machine)
 {
+    if (plan_is_scale(w->plan)) return;
     for (uint32_t i = 0; i < GROUPS_MAX; i++) {
         struct replica_check *r = &w->checks->replicas[machine][i];
         *r = (struct replica_check){
@@ -170,6 +171,7 @@ void checks_after_iteration(struct world *w, uint32_t machine)
     const struct machine *m = &w->machines[machine];
     struct checks *c = w->checks;
 
+    if (plan_is_scale(w->plan)) return; /* scale/census.h checks these plans. */
     recycled_wal_check(w, machine);
     reshard_check_iteration(w, m);
     for (uint32_t i = 0;;) {

@@ -14,6 +14,7 @@
 
 enum {
     PLAN_MACHINES_MAX = 32,
+    PLAN_SCALE_MACHINES_MAX = 512, /* The limit for scale plans (scale/scale.h). */
     PLAN_LINKS_MAX = 3,
     PLAN_FAULTS_MAX = 16,
     SCHEDULE_MAX = 160,
@@ -390,7 +391,12 @@ struct plan {
     bool endless_commands;
     uint32_t client_memory_bytes; /* maxmemory-clients, or 0 for the default. */
     struct plan_reshard reshard;
-    bool is_long;                    /* Only --long and --plan run the plan. */
+    bool is_long; /* Only --long and --plan run the plan. */
+    /* If `zones` is not 0, this is a scale plan (scale/scale.h). The machines take turns
+     * among the zones, and the cluster has `shards` shards in total. */
+    struct plan_scale {
+        uint32_t zones, shards;
+    } scale;
     const struct workload *workload; /* An additional workload (workload.h), or NULL. */
 };
 
@@ -414,6 +420,12 @@ static inline uint32_t plan_all_machines(const struct plan *plan)
 static inline bool plan_reshards(const struct plan *plan)
 {
     return plan->reshard.keyspaces[0] != NULL;
+}
+
+/* Returns whether the plan measures a large cluster (scale/scale.h). */
+static inline bool plan_is_scale(const struct plan *plan)
+{
+    return plan->scale.zones != 0;
 }
 
 /* Returns the number of all plans. */

@@ -115,6 +115,8 @@ extern const struct workload workload_eviction;
 extern const struct workload workload_mirror, workload_async_mirror;
 /* Tests KEYS and SCAN during reshardings. See reshard_scans.c. */
 extern const struct workload workload_reshard_scans;
+/* Creates the shards of a scale plan and writes to them. See scale/writers.h. */
+extern const struct workload workload_scale;
 /* Tests numbered databases. See databases.c. */
 extern const struct workload workload_databases;
 /* Tests commands that keep a server busy. See heavy.c. */

@@ -6,6 +6,7 @@
 
 #include <inttypes.h>
 #include <stdio.h>
+#include <stdlib.h>
 
 #include "base/hash.h"
 #include "sim/checkers/checks.h"
@@ -53,7 +54,10 @@ void world_wake(struct machine *m)
     struct world *w = m->world;
 
     if (m->process == NULL) return;
-    schedule_iteration(m, w->time.now_ns + prng_below(&w->servers, 60000));
+    /* The iterations of a large cluster are longer, which also shortens the run. */
+    const uint64_t most_ns = plan_is_scale(w->plan) ? 4000 * (uint64_t)w->plan->machines
+                                                    : 60000;
+    schedule_iteration(m, w->time.now_ns + prng_below(&w->servers, most_ns));
 }
 
 void machine_add_input(struct machine *m, const struct input *input)
@@ -77,6 +81,7 @@ static void on_wake(void *ctx, uint64_t index, uint64_t number)
     struct machine *m = &w->machines[index];
 
     if (m->process == NULL || m->process->wake_number != number) return;
+    m->process->wake_ns = 0;
     schedule_iteration(m, w->time.now_ns);
 }
 
@@ -132,7 +137,7 @@ static void hand_in_opened(struct machine *m, const struct input *in)
     char address[32];
 
     if (other >= CLIENT_NODE)
-        snprintf(address, sizeof address, "10.0.1.%u:40000", other);
+        snprintf(address, sizeof address, "10.0.1.%u:40000", other - CLIENT_NODE + 1);
     else
         snprintf(address, sizeof address, "10.0.0.%u:40000", other + 1);
     const struct conn_id conn = s->ends[in->side].conn;
@@ -211,6 +216,19 @@ static void hand_in_all(struct machine *m)
         memmove(l->inputs, l->inputs + done, l->n_inputs * sizeof *l->inputs);
 }
 
+static void set_wake_timer(struct machine *m, struct instant wake)
+{
+    struct process *l = m->process;
+    const uint64_t at_ns = wake.ns != 0 ? machine_to_world_ns(m, wake.ns) : 0;
+
+    if (at_ns == l->wake_ns) return;
+    l->wake_ns = at_ns;
+    l->wake_number++;
+    if (at_ns != 0)
+        timeline_at(&m->world->time, at_ns, on_wake, m->world, machine_event_key(m),
+                    l->wake_number);
+}
+
 /* Runs or continues an iteration. The iteration is interrupted when the process becomes
  * busy. */
 static void run_iteration(struct machine *m)
@@ -242,10 +260,7 @@ static void run_iteration(struct machine *m)
     if (l->n_inputs > 0) world_wake(m);
     /* `sennit recover` waits only for its disk, and needs no timer. */
     if (m->recovering) return;
-    l->wake_number++;
-    if (wake.ns != 0)
-        timeline_at(&w->time, machine_to_world_ns(m, wake.ns), on_wake, w,
-                    machine_event_key(m), l->wake_number);
+    set_wake_timer(m, wake);
     bootstrap_check(w, m->index);
     checks_after_iteration(w, m->index);
     stalls_after_iteration(m);
@@ -269,6 +284,13 @@ static void on_iteration(void *ctx, uint64_t index, uint64_t number)
 
 static uint32_t machine_at(const struct world *w, const char *address)
 {
+    /* The last part of a machine's first address is its index + 1. */
+    const char *dot = strrchr(address, '.');
+    const unsigned long guess = dot != NULL ? strtoul(dot + 1, NULL, 10) - 1 : 0;
+
+    if (guess < w->plan->machines &&
+        strcmp(w->machines[guess].peer_address, address) == 0)
+        return (uint32_t)guess;
     for (uint32_t i = 0; i < w->plan->machines; i++)
         if (strcmp(w->machines[i].peer_address, address) == 0) return i;
     return bootstrap_resolve(w, address);
@@ -309,6 +331,8 @@ static void perform_send(struct machine *m, const struct server_action *a)
     if (s == NULL) return;
     const size_t taken = net_send(&m->world->net, s, machine_side_of(m, s, a->conn),
                                   a->bytes);
+    m->sends++;
+    m->sent_bytes += taken;
     work_sent(m, a->conn, taken == a->bytes.len);
     const bool soon = server_sent(l->server, a->conn, taken);
     if (soon || (taken > 0 && a->more)) world_wake(m);

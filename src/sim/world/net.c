@@ -12,6 +12,8 @@ enum {
     /* The limit on the bytes that wait for a link: TCP_NOTSENT_LOWAT of host/net/conn.c. */
     UNSENT_BYTES_MAX = 512 << 10,
     PACKET_BYTES = 8 << 10,
+    KEPT_BYTES = 256,
+    MANY_STREAMS = 4096,
 };
 
 struct net_chunk {
@@ -28,8 +30,10 @@ void net_init(struct net *n, struct mem *mem, struct timeline *time, uint64_t se
     n->mem = mem;
     n->time = time;
     n->prng = prng_seed(seed);
-    for (uint32_t i = 0; i < NET_NODES_MAX; i++)
+    for (uint32_t i = 0; i < NET_NODES_MAX; i++) {
         n->slow[i] = 1;
+        n->streams_of[i] = buf_new(mem);
+    }
 }
 
 static void chunks_drop(struct net *n, struct net_pipe *p)
@@ -56,6 +60,8 @@ void net_free(struct net *n)
         mem_free(n->mem, s, sizeof *s);
     }
     mem_free(n->mem, n->streams, n->cap * sizeof *n->streams);
+    for (uint32_t i = 0; i < NET_NODES_MAX; i++)
+        buf_free(&n->streams_of[i]);
 }
 
 static bool is_cut(const struct net *n, uint32_t from, uint32_t to)
@@ -397,7 +403,12 @@ size_t net_send(struct net *n, struct net_stream *s, int side, struct bytes byte
 
 void net_took(struct net *n, struct net_stream *s, int side, size_t len)
 {
-    buf_cut_front(net_readable(s, side), len);
+    struct buf *readable = net_readable(s, side);
+
+    buf_cut_front(readable, len);
+    /* A large cluster has too many connections for each to keep a buffer. */
+    if (readable->len == 0 && readable->cap > KEPT_BYTES && n->n_streams > MANY_STREAMS)
+        buf_free(readable);
     wake_sender(n, s, 1 - side);
 }
 
@@ -452,8 +463,10 @@ void net_break(struct net *n, struct net_stream *s)
 
 void net_incarnation_ended(struct net *n, uint32_t node, uint64_t process, bool power)
 {
-    for (uint64_t i = 0; i < n->n_streams; i++) {
-        struct net_stream *s = n->streams[i];
+    const struct buf *ids = &n->streams_of[node];
+
+    for (size_t at = 0; at < ids->len; at += sizeof(uint32_t)) {
+        struct net_stream *s = stream_of(n, load_u32le(ids->at + at));
         for (int side = 0; side < 2; side++) {
             const struct net_end *e = &s->ends[side];
             if (e->node != node || e->process != process) continue;
@@ -549,6 +562,8 @@ struct net_stream *net_dial(struct net *n, uint32_t node, uint64_t process,
     n->streams[n->n_streams++] = s;
     s->id = n->n_streams;
     s->peer = peer;
+    buf_put_u32(&n->streams_of[node], (uint32_t)s->id);
+    if (target != node) buf_put_u32(&n->streams_of[target], (uint32_t)s->id);
     s->ends[0] = (struct net_end){.node = node, .process = process, .conn = conn};
     s->ends[1] = (struct net_end){.node = target};
     for (int side = 0; side < 2; side++) {

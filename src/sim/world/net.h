@@ -23,7 +23,7 @@
 #include "sim/report.h"
 #include "sim/world/timeline.h"
 
-enum { NET_NODES_MAX = 47, NET_REGIONS_MAX = 4 };
+enum { NET_NODES_MAX = 527, NET_REGIONS_MAX = 4 };
 
 struct net_chunk;
 struct net_pipe;
@@ -117,10 +117,11 @@ struct net {
     /* Current chance, in thousandths, that a frame is dropped, duplicated or delayed. */
     uint32_t frames_per_thousand;
     /* cut[from][to] is the number of faults that cut this direction. */
-    uint32_t cut[NET_NODES_MAX][NET_NODES_MAX];
+    uint16_t cut[NET_NODES_MAX][NET_NODES_MAX];
     uint32_t slow[NET_NODES_MAX]; /* Delay factor of each node's links. 1 is normal. */
     struct net_stream **streams;
     uint64_t n_streams, cap;
+    struct buf streams_of[NET_NODES_MAX]; /* The ids (u32) of each node's streams. */
 };
 
 /* Initializes a network without streams or faults. */

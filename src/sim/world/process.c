@@ -59,7 +59,8 @@ static uint64_t boot_of(const struct world *w, const struct machine *m)
  * partitions. */
 static bool relays(const struct world *w)
 {
-    return w->plan->workload == &workload_links || w->seed % 2 == 0;
+    return w->plan->workload == &workload_links || plan_is_scale(w->plan) ||
+           w->seed % 2 == 0;
 }
 
 /* Returns whether servers in this run check the cluster's health and exchange events, as
@@ -67,7 +68,8 @@ static bool relays(const struct world *w)
  * slow down a run. */
 static bool keeps_timeline(const struct world *w)
 {
-    return w->plan->workload == &workload_event_logs || w->seed % 3 == 0;
+    return w->plan->workload == &workload_event_logs || plan_is_scale(w->plan) ||
+           w->seed % 3 == 0;
 }
 
 void world_start(struct world *w, uint32_t index)
@@ -96,6 +98,7 @@ void world_start(struct world *w, uint32_t index)
         .version = "0.1.0",
         .feature = m->feature,
         .region = bytes_of_str(m->region != NULL ? m->region : ""),
+        .zone = bytes_of_str(m->zone),
         .without_relay = !relays(w),
         .without_timeline = !keeps_timeline(w),
         .process_id = (uint32_t)(1000 + l->number),

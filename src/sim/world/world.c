@@ -265,6 +265,9 @@ struct world *world_new(const struct plan *plan, uint64_t seed, uint8_t salt,
     w->net.high_ns = (uint64_t)plan->net_us_high * 1000;
     for (uint32_t i = 0; i < PLAN_FAULTS_MAX; i++)
         if (plan->faults[i].kind == FAULT_FRAMES) w->net.by_frames = true;
+    const uint32_t n = plan->machines > PLAN_MACHINES_MAX ? plan->machines
+                                                          : PLAN_MACHINES_MAX;
+    w->machines = mem_zero(&w->mem, n * sizeof *w->machines);
     for (uint32_t i = 0; i < plan->machines; i++)
         machine_init(w, i);
     w->checks = checks_new(w);
@@ -299,7 +302,7 @@ bool world_run(struct world *w, uint64_t until_ns, bool (*until)(struct world *w
             return false;
         }
         (void)timeline_next(&w->time);
-        if (w->time.happened > EVENTS_MAX)
+        if (w->time.happened > EVENTS_MAX && !plan_is_scale(w->plan))
             world_fail(w, "the run exceeded the limit on events");
         if (w->time.happened_now > SIMULTANEOUS_MAX)
             world_fail(w, "time does not advance: a server probably keeps asking to be "

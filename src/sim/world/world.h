@@ -25,7 +25,7 @@
 enum {
     WORLD_CLIENTS_MAX = 5,
     WORKLOAD_CLIENTS_MAX = 5,
-    CLIENT_NODE = PLAN_MACHINES_MAX,
+    CLIENT_NODE = PLAN_SCALE_MACHINES_MAX,
     WORKLOAD_NODE = CLIENT_NODE + WORLD_CLIENTS_MAX + 1,
     BACKUP_NODE = WORKLOAD_NODE + WORKLOAD_CLIENTS_MAX,
     PROBE_NODE,
@@ -145,6 +145,7 @@ struct process {
     struct log_index unfrozen[WORK_GROUPS_MAX];
     /* Identifies the newest wake-up timer. Older timers are ignored. */
     uint64_t wake_number;
+    uint64_t wake_ns; /* When that timer fires, or 0 if it has fired or there is none. */
     uint64_t next_conn;  /* Id for the next accepted connection. These ids are odd. */
     struct hmap streams; /* Maps connection ids to streams. */
     struct hmap paused;  /* The streams from which the server has paused reading. */
@@ -167,6 +168,9 @@ struct machine {
     uint32_t index;
     char name[16], client_address[24], peer_address[24];
     const char *region; /* The server's --region, or NULL. */
+    char zone[16];      /* The server's --zone, or empty. */
+    /* The writes to sockets of all of the machine's processes, and their bytes. */
+    uint64_t sends, sent_bytes;
     struct disk disk;
     struct kv_memory *kv;
     /* FAULT_FLIP_STORED has changed a record that is not replaced yet. Checkers must not
@@ -237,7 +241,7 @@ struct world {
     struct timeline time;
     struct net net;
     struct prng disks, servers, faults;
-    struct machine machines[PLAN_MACHINES_MAX];
+    struct machine *machines; /* Has at least PLAN_MACHINES_MAX elements. */
     uint64_t incarnations;
     uint64_t faults_began_ns; /* When the fault phase began. */
     bool calm;

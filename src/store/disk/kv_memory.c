@@ -244,10 +244,14 @@ static struct kv_reader *reader_open(void *engine)
 static void reader_renew(void *engine, struct kv_reader *r)
 {
     struct kv_memory *m = engine;
+    const uint64_t before = r->commit;
 
     r->at_len = 0;
-    if (r->commit == m->commit) return;
+    if (before == m->commit) return;
     r->commit = m->commit;
+    /* No version becomes invisible while another reader is at least as old. */
+    for (const struct kv_reader *other = m->readers; other != NULL; other = other->next)
+        if (other->commit <= before) return;
     prune_all(m);
 }
 
@@ -399,7 +403,8 @@ static void end_txn(struct kv_memory *m, bool commit)
         }
     }
     if (commit) m->commit++;
-    prune_all(m);
+    /* After a commit, the open readers still see the versions that they saw before. */
+    if (!commit || m->readers == NULL) prune_all(m);
 }
 
 int kv_memory_run(struct kv_memory *m, struct kv_job *job, int fail)

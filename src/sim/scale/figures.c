@@ -1,0 +1,48 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Records the figures of a scale plan. See figures.h. */
+#include "sim/scale/figures.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "sim/ci.h"
+
+static const struct figure_row {
+    const char *text;
+    uint64_t constant, per_server, per_1000_shards;
+} rows[FIGURE_END] = {
+#define FIGURE(name, text, constant, per_server, per_1000_shards)                        \
+    {text, constant, per_server, per_1000_shards},
+    SCALE_FIGURES
+#undef FIGURE
+};
+
+void figure_record(struct figures *f, enum figure figure, uint64_t value)
+{
+    struct world *w = f->world;
+    const char *name = rows[figure].text;
+    char *text = w->report.text;
+    const size_t len = strlen(text);
+
+    f->values[figure] = value;
+    snprintf(text + len, sizeof w->report.text - len, "%10" PRIu64 "  %s\n", value, name);
+    world_log(w, "==== %s: %" PRIu64, name, value);
+    /* A long run shows its progress. */
+    if (ci_is_long(w->plan) && !w->verbose)
+        fprintf(stderr, "%s at %.1f s: %s: %" PRIu64 "\n", w->plan->name,
+                (double)w->time.now_ns / 1e9, name, value);
+}
+
+void figures_verify(const struct figures *f)
+{
+    const struct plan *plan = f->world->plan;
+
+    for (uint32_t i = 0; i < FIGURE_END; i++) {
+        const struct figure_row *row = &rows[i];
+        const uint64_t limit = row->constant + row->per_server * plan->machines +
+                               row->per_1000_shards * plan->scale.shards / 1000;
+        if (f->values[i] > limit)
+            world_fail(f->world, "%s: %" PRIu64 ", but the limit is %" PRIu64 " (SC4)",
+                       row->text, f->values[i], limit);
+    }
+}

@@ -100,6 +100,7 @@ def test_the_page_is_smaller_than_150_kb():
     assert 0 < sum(file.stat().st_size for file in files) < 150_000
 
 
+@pytest.mark.long
 def test_a_resharding_shows_its_progress_until_it_ends(browser, look, make_cluster):
     server = make_cluster(1, http=True, args=("--transfer-rate", "10kb"))[0]
     with server.conn() as c, server.conn() as operator:

@@ -166,8 +166,6 @@ static void run_quiet_period(struct world *w)
     wait_clients(w, lost_disk_all_back, calm_ns,
                  "a server that lost its disk has not rejoined");
     if (flipped_byte_is_planned(w->plan)) wait_repaired(w);
-    wait_clients(w, reshard_operator_finished, repair_ns,
-                 "in the quiet period, a resharding does not finish (RS8)");
     clients_probe(w);
     wait_clients(w, clients_operator_done, calm_ns,
                  "in the quiet period, a write is not accepted");
@@ -175,6 +173,8 @@ static void run_quiet_period(struct world *w)
     multi_clients_finish(w);
     wait_clients(w, clients_quiet, calm_ns,
                  "in the quiet period, a client gets no reply");
+    wait_clients(w, reshard_operator_finished, repair_ns,
+                 "in the quiet period, a resharding does not finish (RS8)");
     wait_clients(w, multi_clients_finished, calm_ns,
                  "in the quiet period, a client gets no reply");
     queue_clients_finish(w);

@@ -115,6 +115,8 @@ void reshard_writer_tick(struct reshard_writer *x)
     for (uint32_t n = 1 + draw(x, PIPELINE_MAX); n > 0; n--)
         put_command(x);
     buf_put_u8(&x->out, 0);
+    world_log(x->caller.world, "     the resharding's writer sends to s%u: %s",
+              x->caller.target + 1, (const char *)x->out.at);
     caller_ask(&x->caller, (const char *)x->out.at);
 }
 

@@ -151,6 +151,7 @@ static bool follow_round(struct shard *s, struct source_status *status)
     const struct meta_reshard *r = &s->config.meta->reshard;
     const struct reshard_bugs *bugs = &s->config.reshard_bugs;
     struct reshard_source *src = s->reshard.source;
+    struct shard_seal seal;
 
     if (r->phase != RESHARD_SEALING) return true;
     if (r->round > src->round) {
@@ -165,8 +166,9 @@ static bool follow_round(struct shard *s, struct source_status *status)
     if (src->end_after.v == 0 && (shard_settled(s, src->sealed) || bugs->ends_prepared))
         src->end_after.v = last_index(s).v - bugs->seal_unsynced;
     if (bugs->reopens_on_timer && src->has_sent_end &&
-        s->now.ns > src->sealed_at.ns + BUG_REOPEN_MS * MS_NS && !shard_reshard_unseal(s))
-        status->must_step = true;
+        s->now.ns > src->sealed_at.ns + BUG_REOPEN_MS * MS_NS &&
+        shard_reshard_seal(s, &seal))
+        status->must_step |= !shard_reshard_unseal(s);
     return true;
 }
 

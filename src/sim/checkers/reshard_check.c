@@ -8,6 +8,7 @@
 
 #include "context/context.h"
 #include "meta/reshard.h"
+#include "shard/reshard/reshard.h"
 #include "shard/txn/txn.h"
 #include "sim/checkers/reshard_content.h"
 #include "sim/checkers/trees.h"
@@ -21,6 +22,7 @@ struct observation {
     struct term term;
     struct log_index applied; /* 0 if no replica has been seen. */
     struct log_index marker;  /* The index of the seal, or of the last END. */
+    uint64_t round;           /* The round of the seal, or of the oldest END. */
     uint32_t n_voters, n_prepared;
     struct log_index synced[PLAN_MACHINES_MAX]; /* An upper bound for each replica. */
 };
@@ -94,13 +96,15 @@ struct reshard_check *reshard_check_new(struct world *w)
 
 /* ---- the cutover ---- */
 
-static void check_synced(struct world *w, const struct observation *seen)
+static void check_synced(const struct reshard_check *c, const struct observation *seen)
 {
+    struct world *w = c->world;
     uint32_t n = 0;
 
-    if (seen->marker.v == 0)
-        world_fail(w, "at the cutover, group %u has neither a seal nor an END (RS1)",
-                   seen->content.group.v);
+    if (seen->round != c->record.round || seen->marker.v > seen->applied.v)
+        world_fail(
+            w, "at the cutover, group %u has not committed the round's seal or END (RS1)",
+            seen->content.group.v);
     for (uint32_t i = 0; i < w->plan->machines; i++)
         n += seen->synced[i].v >= seen->marker.v;
     if (n <= seen->n_voters / 2)
@@ -117,7 +121,7 @@ static void check_cutover(struct reshard_check *c)
 
     for (uint32_t i = 0; i < c->sources.n; i++) {
         const struct observation *seen = &c->sources.at[i]->seen;
-        check_synced(c->world, seen);
+        check_synced(c, seen);
         if (seen->n_prepared > 0 && c->prefix.len == 0)
             world_fail(c->world,
                        "at the cutover, group %u has a prepared transaction (RS4)",
@@ -125,7 +129,7 @@ static void check_cutover(struct reshard_check *c)
         sources[i] = &seen->content;
     }
     for (uint32_t i = 0; i < c->destinations.n; i++) {
-        check_synced(c->world, &c->destinations.at[i]->seen);
+        check_synced(c, &c->destinations.at[i]->seen);
         destinations[i] = &c->destinations.at[i]->seen.content;
     }
     reshard_content_compare(c->world, (struct reshard_contents){sources, c->sources.n},
@@ -272,6 +276,23 @@ static void check_departure(const struct machine *m, struct shard *s, struct dep
     m->world->report.marks[MARK_prefixes_reopened]++;
 }
 
+/* Returns the round of a source's seal, or the oldest round among a destination's ENDs. */
+static uint64_t round_of(const struct reshard_check *c, struct shard *s,
+                         const struct reshard_content *own)
+{
+    struct shard_seal seal;
+    uint64_t round = UINT64_MAX;
+
+    if (!group_range_has(c->record.destinations, own->group))
+        return shard_reshard_seal(s, &seal) ? seal.round : 0;
+    for (uint32_t i = 0; i < c->sources.n; i++) {
+        const struct reshard_content *source = &c->sources.at[i]->seen.content;
+        const uint64_t ended = shard_reshard_ended(s, source->group);
+        if (reshard_content_overlaps(source, own) && ended < round) round = ended;
+    }
+    return round;
+}
+
 static void observe(struct reshard_check *c, const struct machine *m, struct shard *s,
                     struct observation *seen)
 {
@@ -288,6 +309,7 @@ static void observe(struct reshard_check *c, const struct machine *m, struct sha
     seen->applied = info.applied;
     seen->term = info.term;
     seen->marker = reshard_last_marker(s);
+    seen->round = round_of(c, s, &seen->content);
     seen->n_voters = info.config.n_voters;
     (void)shard_n_open(s, &seen->n_prepared);
     reshard_content_read(&seen->content, s, text_bytes(&c->prefix));

@@ -242,9 +242,7 @@ static void check_inherited(struct world *w, const struct reshard_content *sourc
 {
     const struct summary *s;
 
-    if (source->slot_last < destination->slot_first ||
-        source->slot_first > destination->slot_last)
-        return;
+    if (!reshard_content_overlaps(source, destination)) return;
     for (size_t i = 0; (s = summary_at(&source->requests, i)) != NULL; i++)
         if (summary_like(&destination->requests, s) == NULL)
             world_fail(

@@ -22,6 +22,13 @@ struct reshard_contents {
     uint32_t n;
 };
 
+/* Returns whether two shards have a hash slot in common. */
+static inline bool reshard_content_overlaps(const struct reshard_content *a,
+                                            const struct reshard_content *b)
+{
+    return a->slot_first <= b->slot_last && b->slot_first <= a->slot_last;
+}
+
 /* Returns whether `key` has the keyspace prefix `prefix`. An empty prefix matches every
  * key. */
 bool reshard_key_moves(struct bytes key, struct bytes prefix);

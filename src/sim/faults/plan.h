@@ -151,6 +151,12 @@ enum reshard_action {
     ACTION_PAUSE,
     ACTION_STALL,
     ACTION_TRANSFER,
+    /* Holds back the traffic from a destination's leader to a source's leader, which then
+     * resends batches. */
+    ACTION_CUT_REPLIES,
+    /* Holds back the traffic from a source's followers to their leader, which then cannot
+     * commit. */
+    ACTION_CUT_FOLLOWERS,
     ACTION_DISK_FULL,
     ACTION_FORCE,
     ACTION_DISASTER,

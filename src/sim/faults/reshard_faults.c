@@ -57,47 +57,58 @@ static uint32_t draw_victim(struct world *w)
     return (uint32_t)prng_below(&w->faults, w->plan->machines);
 }
 
-/* Returns the bit mask of the source's leader and of one more machine with a replica. */
-static uint32_t source_majority(struct world *w)
+/* Returns the bit mask of the machines that have a replica of the group and that lead it or,
+ * unless `leads` is set, do not lead it. */
+static uint32_t machines_of(struct world *w, struct group_id group, bool leads)
 {
-    const struct group_id source = w->reshard_faults->source;
-    const int leader = world_leader(w, source);
+    uint32_t mask = 0;
 
-    for (uint32_t i = 0; leader >= 0 && i < w->plan->machines; i++)
-        if (i != (uint32_t)leader && world_replica(&w->machines[i], source) != NULL)
-            return 1u << i | 1u << leader;
-    return 0;
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        const struct shard *s = world_replica(&w->machines[i], group);
+        if (s != NULL && shard_leads(s) == leads) mask |= 1u << i;
+    }
+    return mask;
+}
+
+/* Returns the fault for an action that partitions the network. */
+static struct fault partition(struct world *w, enum reshard_action action,
+                              uint32_t victim)
+{
+    const struct reshard_faults *r = w->reshard_faults;
+    const uint32_t n = w->plan->machines, all = plan_all_machines(w->plan);
+    const uint32_t other = (victim + (uint32_t)prng_range(&w->faults, 1, n - 1)) % n;
+    const uint32_t leader = machines_of(w, r->source, true);
+    const uint32_t followers = machines_of(w, r->source, false);
+
+    if (action == ACTION_CUT_LINK)
+        return (struct fault){.kind = FAULT_CUT, .a = 1u << victim, .b = 1u << other};
+    if (action == ACTION_ISOLATE)
+        return (struct fault){.kind = FAULT_CUT_BOTH, .a = 1u << victim, .b = all};
+    if (action == ACTION_NO_META_MAJORITY)
+        return (struct fault){.kind = FAULT_CUT_BOTH,
+                              .a = all & ~leader & ~(followers & -followers),
+                              .b = all};
+    if (action == ACTION_CUT_REPLIES)
+        return (struct fault){
+            .kind = FAULT_CUT, .a = machines_of(w, r->destination, true), .b = leader};
+    check(action == ACTION_CUT_FOLLOWERS);
+    return (struct fault){.kind = FAULT_CUT, .a = followers, .b = leader};
 }
 
 /* Returns the ordinary fault for an action that is not a command. */
 static struct fault ordinary_fault(struct world *w, enum reshard_action action)
 {
     static const enum fault_kind kinds[ACTION_COUNT] = {
-        [ACTION_KILL] = FAULT_KILL,
-        [ACTION_POWER] = FAULT_POWER,
-        [ACTION_POWER_ALL] = FAULT_POWER_ALL,
-        [ACTION_ISOLATE] = FAULT_CUT_BOTH,
-        [ACTION_CUT_LINK] = FAULT_CUT,
-        [ACTION_PAUSE] = FAULT_PAUSE,
-        [ACTION_BREAK] = FAULT_BREAK,
-        [ACTION_STALL] = FAULT_DISK_STALL,
-        [ACTION_TRANSFER] = FAULT_FAILOVER,
-        [ACTION_DISK_FULL] = FAULT_DISK_FULL,
-        [ACTION_FORCE] = FAULT_FORCE,
-        [ACTION_DISASTER] = FAULT_DISASTER,
-        [ACTION_NO_META_MAJORITY] = FAULT_CUT_BOTH};
-    const uint32_t victim = draw_victim(w), n = w->plan->machines;
-    const uint32_t other = (victim + (uint32_t)prng_range(&w->faults, 1, n - 1)) % n;
-    struct fault f = {.kind = kinds[action], .a = victim};
+        [ACTION_KILL] = FAULT_KILL,           [ACTION_POWER] = FAULT_POWER,
+        [ACTION_POWER_ALL] = FAULT_POWER_ALL, [ACTION_PAUSE] = FAULT_PAUSE,
+        [ACTION_BREAK] = FAULT_BREAK,         [ACTION_STALL] = FAULT_DISK_STALL,
+        [ACTION_TRANSFER] = FAULT_FAILOVER,   [ACTION_DISK_FULL] = FAULT_DISK_FULL,
+        [ACTION_FORCE] = FAULT_FORCE,         [ACTION_DISASTER] = FAULT_DISASTER};
+    struct fault f = {.kind = kinds[action], .a = draw_victim(w)};
 
-    if (action == ACTION_ISOLATE || action == ACTION_CUT_LINK) f.a = 1u << victim;
-    if (action == ACTION_ISOLATE) f.b = plan_all_machines(w->plan) & ~f.a;
-    if (action == ACTION_CUT_LINK) f.b = 1u << other;
-    if (action == ACTION_NO_META_MAJORITY) f.b = plan_all_machines(w->plan);
-    if (action == ACTION_NO_META_MAJORITY) f.a = f.b & ~source_majority(w);
     if (action == ACTION_FORCE)
         f.n = (int64_t)prng_below(&w->faults, TROUBLE_CUT_TWO + 1);
-    return f;
+    return f.kind != 0 ? f : partition(w, action, f.a);
 }
 
 static void on_triggered(void *ctx, uint64_t number, uint64_t unused)

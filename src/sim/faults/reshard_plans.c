@@ -73,13 +73,26 @@ static const struct plan plans[] = {
     {
         .name = "reshard-sessions",
         .about = "retried requests, and sessions that change servers, during reshardings",
-        .machines = 3, .shards = 1, .faults_ms = 8000, LAN, .traits = PLAN_SESSIONS,
-        .reshard = {{"default", "any", "loose"}},
+        .machines = 4, .shards = 1, .faults_ms = 8000, LAN, .traits = PLAN_SESSIONS,
+        .reshard = {{"default", "any", "loose"}, .steps = ROUND_STEPS},
         .faults = {
-            OUTAGES(2, 4), ACTIONS(ACTION_CUT_LINK, 2, 4), {FAULT_CUT, 0, 2, 200, 2000, 0, 0},
+            OUTAGES(1, 3), {FAULT_RESHARD, 2, 3, 3000, 5000, ACTION_ISOLATE, ACTION_ISOLATE},
         },
         .marks = {MARK_cutovers, MARK_repeats, MARK_resumed},
         .n_marks = 3,
+    },
+    {
+        .name = "reshard-links",
+        .about = "the leaders of sources receive late replies, repeat batches and miss rounds",
+        .machines = 5, .shards = 1, .faults_ms = 10000, LAN, .is_long = true,
+        .reshard = {{"own"}, .steps = 1u << STEP_COPY | 1u << STEP_CAUGHT_UP | 1u << STEP_SEALED},
+        .faults = {
+            {FAULT_RESHARD, 8, 12, 300, 1800, ACTION_CUT_REPLIES, ACTION_CUT_REPLIES},
+            {FAULT_RESHARD, 4, 8, 100, 500, ACTION_CUT_FOLLOWERS, ACTION_CUT_FOLLOWERS},
+        },
+        .marks = {MARK_cutovers, MARK_rounds_abandoned},
+        .n_marks = 2,
+        .policies = {"MODE raft SHARDS 2"},
     },
     {
         .name = "reshard-apart",

@@ -20,7 +20,8 @@ struct reshard_writer {
 
 /* The commands. In a template, S is a string key, K is a collection key of the row's type, N
  * is a small number, T is a TTL in milliseconds and V is a new value. Each of these letters
- * stands alone between spaces. */
+ * stands alone between spaces. Keys of the types 'a' and 'q' only grow, so that no later
+ * command hides a change that was applied twice. */
 static const struct {
     char type;
     const char *text;
@@ -28,6 +29,8 @@ static const struct {
     {0, "SET S V"},
     {0, "SET S V"},
     {0, "SET S V PX T"},
+    {'a', "APPEND K N"},
+    {'a', "APPEND K N"},
     {0, "APPEND S N"},
     {0, "DEL S"},
     {0, "PEXPIRE S T"},
@@ -40,6 +43,8 @@ static const struct {
     {'h', "HPEXPIRE K T FIELDS 1 N"},
     {'h', "RENAME K K"},
     {'l', "RPUSH K V V V V"},
+    {'q', "RPUSH K N"},
+    {'q', "LPUSH K N"},
     {'l', "LPOP K 3"},
     {'l', "LTRIM K 1 N"},
     {'l', "RENAME K K"},

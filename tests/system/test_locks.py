@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """LOCK and FENCE: one owner at a time, served in order, and a token that the store checks."""
 import json
+import select
 import shutil
 import time
 
@@ -147,8 +148,12 @@ def test_nobody_waits_for_a_keyspace_that_is_dropped(three):
         wait_until(lambda: acquire(c, "gone:job"))
         with Line(three.servers, "gone:job", 3) as conns:
             assert c("KEYSPACE", "DROP", "gone") == "OK"
-            for conn in conns:
-                answer = conn.read()  # or a lock of `default`, which has the name now
+            # The waiters move to `default`, which has the name now, and arrive in any order.
+            waiting = {conn.sock: conn for conn in conns}
+            while waiting:
+                ready = select.select(list(waiting), [], [], 20)[0]
+                assert ready, f"{len(waiting)} clients still wait"
+                answer = waiting.pop(ready[0]).read()
                 assert isinstance(answer, int) or answer.code in ("NOLEADER", "TRYAGAIN"), answer
                 if isinstance(answer, int):
                     assert release(c, "gone:job", answer) == 1

@@ -23,8 +23,11 @@ def running(cluster):
 def is_whole(cluster):
     """Returns whether every shard has a leader, and all its voters on running servers."""
     shards = collections.defaultdict(list)
+    stopped = {s.name for s in cluster if not s.is_running}
     for row in cluster.shard_rows():
-        shards[row["shard"]].append(row)
+        # A lost server remains a member, and so a learner of the meta shard.
+        if row["keyspace"] != "(meta)" or row["name"] not in stopped:
+            shards[row["shard"]].append(row)
     return all(cluster.is_whole([{**row, "own": True} for row in rows])
                for rows in shards.values())
 

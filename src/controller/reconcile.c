@@ -336,9 +336,10 @@ static void follow_shard(struct server *s, const struct meta_shard *target)
 {
     if (target == NULL) return;
     if (placed_here(s, target)) make_replica(s, target->group, target);
-    struct group_state *gs = target->n_withdrawn > 0
-                                 ? server_group_state(s, target->group)
-                                 : server_group_state_find(s, target->group);
+    const bool needs_state = target->n_withdrawn > 0 ||
+                             s->config.mutant == MUTANT_state_for_foreign_shards;
+    struct group_state *gs = needs_state ? server_group_state(s, target->group)
+                                         : server_group_state_find(s, target->group);
     if (gs == NULL) return;
     if (meta_has_sites(&s->meta, target)) sites_follow(s, gs, target);
     if (gs->shard != NULL) shard_read_limit(gs->shard);

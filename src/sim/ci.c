@@ -127,6 +127,8 @@ static bool plan_done(void *ctx, uint32_t i, const struct run_options *order,
         t->longest_ns[plan] = report->longest_ns;
     if (report->verdict == REPORT_PASSED) {
         t->good[plan]++;
+        if (order->seed < 64 && !order->distance.has_rtt && !order->distance.has_mbit)
+            t->sound_seeds[plan] |= UINT64_C(1) << order->seed;
         return true;
     }
     if (t->bad[plan]++ < FAILURES_SHOWN) tell_failure(order, report);

@@ -17,6 +17,18 @@ static const struct figure_row {
 #undef FIGURE
 };
 
+static void verify(const struct figures *f, enum figure figure)
+{
+    const struct plan *plan = f->world->plan;
+    const struct figure_row *row = &rows[figure];
+    const uint64_t limit = row->constant + row->per_server * plan->machines +
+                           row->per_1000_shards * plan->scale.shards / 1000;
+
+    if (f->values[figure] > limit)
+        world_fail(f->world, "%s: %" PRIu64 ", but the limit is %" PRIu64 " (SC4)",
+                   row->text, f->values[figure], limit);
+}
+
 void figure_record(struct figures *f, enum figure figure, uint64_t value)
 {
     struct world *w = f->world;
@@ -27,22 +39,15 @@ void figure_record(struct figures *f, enum figure figure, uint64_t value)
     f->values[figure] = value;
     snprintf(text + len, sizeof w->report.text - len, "%10" PRIu64 "  %s\n", value, name);
     world_log(w, "==== %s: %" PRIu64, name, value);
-    /* A long run shows its progress. */
-    if (ci_is_long(w->plan) && !w->verbose)
+    if (!ci_is_long(w->plan))
+        verify(f, figure);
+    else if (!w->verbose) /* A long run shows its progress. */
         fprintf(stderr, "%s at %.1f s: %s: %" PRIu64 "\n", w->plan->name,
                 (double)w->time.now_ns / 1e9, name, value);
 }
 
 void figures_verify(const struct figures *f)
 {
-    const struct plan *plan = f->world->plan;
-
-    for (uint32_t i = 0; i < FIGURE_END; i++) {
-        const struct figure_row *row = &rows[i];
-        const uint64_t limit = row->constant + row->per_server * plan->machines +
-                               row->per_1000_shards * plan->scale.shards / 1000;
-        if (f->values[i] > limit)
-            world_fail(f->world, "%s: %" PRIu64 ", but the limit is %" PRIu64 " (SC4)",
-                       row->text, f->values[i], limit);
-    }
+    for (uint32_t i = 0; i < FIGURE_END; i++)
+        verify(f, (enum figure)i);
 }

@@ -54,7 +54,8 @@ struct figures {
     uint64_t values[FIGURE_END];
 };
 
-/* Stores a figure, and appends a line with it to the report's text. */
+/* Stores a figure, and appends a line with it to the report's text. In a plan that is not
+ * long, also checks SC4. */
 void figure_record(struct figures *f, enum figure figure, uint64_t value);
-/* Checks SC4. This happens last, so that a long run yields all its figures. */
+/* Checks SC4 for all figures. This happens last, so that a long run yields all its figures. */
 void figures_verify(const struct figures *f);

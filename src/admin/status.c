@@ -4,6 +4,7 @@
 
 #include "admin/admin.h"
 #include "admin/status_state.h"
+#include "context/scan_pause.h"
 #include "controller/reshard/space.h"
 
 enum {
@@ -173,7 +174,8 @@ bool status_on_iteration(struct server *s)
     if (s->config.without_timeline || !status_is_member(s)) return false;
     if (s->meta.version_others != status->timeline.meta_version)
         timeline_follow_metadata(s);
-    const bool is_tick = s->now.ns >= status->ticked.ns + TICK_MS * MS_NS;
+    const bool is_tick = s->now.ns >=
+                         status->ticked.ns + scan_pause_ms(s, TICK_MS) * MS_NS;
     if (is_tick) tick(s);
     if (LIKELY(!is_tick && !status->is_requested && status->check.step == CHECK_IDLE))
         return false;

@@ -22,6 +22,7 @@ enum {
     DOWN_AFTER_MS = 1000,
     /* The elections of this period are logged together. */
     ELECTIONS_MS = 1000,
+    ELECTIONS_MS_PER_SERVER = 20,
     /* If one server wins elections in more keyspaces than this, one event covers all. */
     ELECTION_KEYSPACES_LISTED = 2,
 };
@@ -269,6 +270,15 @@ static struct elections *elections_of(struct timeline *t, struct server_id leade
     return added;
 }
 
+/* Returns for how long elections are collected into one event. Every server receives
+ * every event, so the time grows with the cluster, which limits the total rate. */
+static uint64_t elections_pause_ms(const struct server *s)
+{
+    const uint64_t ms = (uint64_t)s->meta.n_servers * ELECTIONS_MS_PER_SERVER;
+
+    return ms > ELECTIONS_MS ? ms : ELECTIONS_MS;
+}
+
 void status_leader_elected(struct server *s, struct group_id group,
                            struct server_id leader)
 {
@@ -284,7 +294,7 @@ void status_leader_elected(struct server *s, struct group_id group,
         return;
     if (t->elections.len == 0) {
         t->elected_at = s->wall;
-        t->elections_due.ns = s->now.ns + ELECTIONS_MS * MS_NS;
+        t->elections_due.ns = s->now.ns + elections_pause_ms(s) * MS_NS;
     }
     struct elections *e = elections_of(t, leader);
     if (group.v == META_GROUP) {

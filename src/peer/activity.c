@@ -5,6 +5,7 @@
  * of them. A connection is "active" if it has received something or may have something
  * to send. An iteration flushes only the active connections. A periodic check examines
  * all connections for timeouts and due pings, and frees the buffers of the quiet ones. */
+#include "context/scan_pause.h"
 #include "peer/peer_state.h"
 
 enum {
@@ -63,7 +64,7 @@ void peers_check_connections(struct server *s)
     void *value;
 
     if (s->now.ns < all->check_at.ns) return;
-    all->check_at.ns = s->now.ns + CHECK_MS * MS_NS;
+    all->check_at.ns = s->now.ns + scan_pause_ms(s, CHECK_MS) * MS_NS;
     if (trims) all->trim_at.ns = s->now.ns + TRIM_MS * MS_NS;
     peers_close_timed_out(s);
     all->visits += all->conns.count;

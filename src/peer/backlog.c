@@ -92,13 +92,12 @@ static void report(struct server *s, struct bytes groups)
 void backlog_on_iteration(struct server *s)
 {
     struct buf groups = buf_new(s->mem);
-    uint64_t at = 0, key;
-    void *value;
 
     if (s->now.ns < s->peer->backlog_at.ns) return;
     s->peer->backlog_at.ns = s->now.ns + CHECK_MS * MS_NS;
-    while (hmap_next(&s->peer->conns, &at, &key, &value))
-        add_backlogs(s, value, &groups);
+    /* A connection with waiting messages is always active. */
+    for (const struct peer_conn *c = s->peer->active_first; c != NULL; c = c->active_next)
+        add_backlogs(s, c, &groups);
     if (groups.len > 0) {
         postpone_timeouts(s, buf_bytes(&groups));
         if (s->config.feature >= META_FEATURE_SLOW_LINK) report(s, buf_bytes(&groups));

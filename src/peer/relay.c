@@ -5,6 +5,7 @@
  *    RELAY body: u8 kind, u32 from, u32 to, u64 tunnel, u64 offset, bytes (DATA only) */
 #include <stdio.h>
 
+#include "context/scan_pause.h"
 #include "peer/events.h"
 #include "peer/peer_state.h"
 
@@ -321,7 +322,7 @@ static const char *reason_to_close(const struct server *s, const struct peer_con
 
 void relay_on_iteration(struct server *s)
 {
-    if (!has_passed(s, s->peer->relay_checked, CHECK_MS)) return;
+    if (!has_passed(s, s->peer->relay_checked, scan_pause_ms(s, CHECK_MS))) return;
     s->peer->relay_checked = s->now;
     /* Tunnels are always active, and closing one closes no other connection. */
     for (struct peer_conn *c = s->peer->active_first, *next; c != NULL; c = next) {

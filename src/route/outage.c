@@ -75,13 +75,14 @@ bool outage_may_ask(const struct server *s, struct server_id id)
 static bool has_quorum(const struct server *s, const struct meta_shard *shard,
                        bool (*counts)(const struct server *s, struct server_id id))
 {
-    const bool alone = meta_has_sites(&s->meta, shard) &&
-                       !meta_has_acceptors(&s->meta, shard);
     uint32_t n = 0;
 
     for (uint32_t i = 0; i < shard->n_voters; i++)
         n += counts(s, shard->voters[i]);
-    return alone ? n > 0 : n > shard->n_voters / 2;
+    if (n > shard->n_voters / 2u) return true;
+    /* In MODE multi, one replica is enough. */
+    return n > 0 && meta_has_sites(&s->meta, shard) &&
+           !meta_has_acceptors(&s->meta, shard);
 }
 
 bool outage_has_majority(const struct server *s, const struct meta_shard *shard)

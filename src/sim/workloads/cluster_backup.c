@@ -6,6 +6,7 @@
 #include <stdio.h>
 
 #include "meta/reshard.h"
+#include "route/cutover.h"
 #include "sim/checkers/backup_contents.h"
 #include "sim/checkers/reshard_check.h"
 #include "sim/workloads/caller.h"
@@ -32,6 +33,7 @@ struct cluster_backup_client {
     enum { RESTS = 0, HOLDS, FIXES, TAKES } phase;
     uint32_t n_waiting;
     uint32_t n_groups; /* The number of shards that the attempt needs. */
+    uint64_t adoption_round; /* The last ADOPT when those shards were listed. */
     /* While the backups are downloaded (phase TAKES): the current server, and the index
      * of that server's next Raft group. */
     uint32_t server, group;
@@ -58,6 +60,7 @@ static void hold(struct cluster_backup_client *h)
     if (meta == NULL) return;
     buf_putf(&text, "BACKUP HOLD");
     h->n_groups = 0;
+    h->adoption_round = cutover_adoption_round(meta);
     for (uint32_t i = 0; i < meta->n_shards; i++) {
         const struct meta_shard *shard = meta->shards[i];
         if (shard->group.v == META_GROUP || meta_reshard_is_staged(meta, shard)) continue;
@@ -86,6 +89,20 @@ static void fix(struct cluster_backup_client *h)
     h->phase = FIXES;
     for (uint32_t i = 0; i < h->world->plan->machines; i++)
         if (h->list[i].n > 0) ask(&h->list[i], "BACKUP FIX\r\n");
+}
+
+/* Checks rule B6 for the keys of the shard that has just been read. */
+static void check_unique(const struct backup_contents *c)
+{
+    struct bytes first;
+
+    for (uint32_t i = c->before; i < c->n; i++) {
+        const struct bytes key = {c->bytes.at + c->keys[i].key_at, c->keys[i].key_len};
+        check(backup_contents_value(c, key, &first));
+        if (first.at < c->bytes.at + c->keys[c->before].key_at)
+            world_fail(c->world, "the backups of two shards have the key %.*s (B6)",
+                       (int)key.len, (const char *)key.at);
+    }
 }
 
 /* Starts the backup of the next shard, or records the whole backup if no shard is
@@ -133,17 +150,32 @@ static void refused(struct one *c, struct bytes text)
     c->all->failed = true;
 }
 
+/* Returns whether the server knows an ADOPT whose shards the attempt lacks. `sennit backup`
+ * finds that out with KEYSPACE LIST after BACKUP BEGIN, and then starts again. */
+static bool is_outdated(const struct one *c)
+{
+    const struct process *p = c->all->world->machines[c->caller.target].process;
+
+    return p != NULL && cutover_adoption_round(&p->server->meta) > c->all->adoption_round;
+}
+
 static void take_piece(struct cluster_backup_client *h, struct one *c,
                        const struct parsed_reply *a)
 {
     const struct parsed_part *p = &a->parts[0];
 
+    if (p->type == '*' && is_outdated(c)) {
+        world_log(h->world, "     the cluster backup client starts again after an ADOPT");
+        h->failed = true;
+        return;
+    }
     if (p->type == '*') {
         backup_contents_begin(&h->copy, a);
     } else if (p->type == '$') {
         backup_contents_take(&h->copy, p->b);
     } else {
         backup_contents_end(&h->copy);
+        check_unique(&h->copy);
         take(h);
         return;
     }

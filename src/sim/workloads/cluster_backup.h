@@ -5,7 +5,8 @@
  *   B4  A cross-shard transaction is in the backups of all its shards or of none.
  *       Every transaction acknowledged before BACKUP HOLD is in the backup.
  *       cross_shard_check.c checks this rule.
- *   B5  A backup succeeds in the quiet period after the faults. */
+ *   B5  A backup succeeds in the quiet period after the faults.
+ *   B6  No key is in the backups of two shards, not even while an ADOPT moves the key. */
 #pragma once
 
 #include "sim/world/world.h"

@@ -178,6 +178,7 @@ struct transaction {
     uint32_t doubled;
     enum error_code last; /* The reason why the last attempt failed. */
     struct instant begins, ends;
+    uint64_t cutover; /* The result of last_cutover() when `ends` was last checked. */
     /* Start time of the transaction, so that each attempt computes the same expiry
      * times. */
     struct wall wall;
@@ -852,6 +853,27 @@ static enum shard_position_state check_session(struct server *s, struct transact
     return POSITION_HERE;
 }
 
+static uint64_t last_cutover(const struct meta *m)
+{
+    return m->n_cutovers > 0 ? m->cutovers[m->n_cutovers - 1].round : 0;
+}
+
+/* Returns whether the time for further attempts has run out. An outage sets `ends` to 0. A
+ * busy server extends the limit. A resharding holds keys until its cutover, so the limit is
+ * the whole request timeout during a sealing round, and starts again after a cutover. */
+static bool is_overdue(const struct server *s, struct transaction *x)
+{
+    const uint64_t half_ns = server_request_timeout_ns(s) / 2;
+    const bool is_sealing = s->meta.reshard.phase == RESHARD_SEALING;
+
+    if (x->renews || x->cutover != last_cutover(&s->meta))
+        x->ends.ns = s->now.ns + half_ns;
+    x->renews = false;
+    x->cutover = last_cutover(&s->meta);
+    const struct instant ends = {x->ends.ns + (is_sealing ? half_ns : 0)};
+    return x->ends.ns == 0 || server_is_overdue(s, ends, s->patient_until);
+}
+
 /* Starts the next attempt if it is due. Returns true if the transaction has ended. */
 static bool start_attempt(struct server *s, struct transaction *x)
 {
@@ -867,11 +889,7 @@ static bool start_attempt(struct server *s, struct transaction *x)
     if (x->reserver != NULL) return reserve(s, x);
     /* The time for the client's earlier transactions does not count. */
     x->renews |= t->answer->client_ctx->has_rerouted_transaction && !t->is_rerouted;
-    if (x->renews) x->ends.ns = s->now.ns + server_request_timeout_ns(s) / 2;
-    x->renews = false;
-    /* An outage sets `ends` to 0. Otherwise a busy server extends the time limit. */
-    if (x->ends.ns == 0 || server_is_overdue(s, x->ends, s->patient_until))
-        return task_fail(t, x->last);
+    if (is_overdue(s, x)) return task_fail(t, x->last);
     /* The shards that refused the last attempt may have been replaced, so do not wait. */
     if (p->made < s->meta.version_keyspaces) x->begins.ns = x->doubled = 0;
     if (p->stale || p->made < s->meta.version_keyspaces ||
@@ -952,6 +970,7 @@ static void transaction_init(struct server *s, struct transaction *x, struct pla
             note_conflict(x);
     x->last = ERROR_NOLEADER;
     x->wall = s->wall;
+    x->cutover = last_cutover(&s->meta);
     x->ends.ns = s->now.ns + server_request_timeout_ns(s) / 2;
 }
 

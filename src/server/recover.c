@@ -157,6 +157,18 @@ static void apply_all(struct store *store, struct log_index at, struct bytes eff
     check(got == EFFECT_END);
 }
 
+/* Starts a new epoch in the replicas of dropped shards that this server has not removed yet.
+ * The next start would otherwise miss their log, and treat the whole log as lost. */
+static void checkpoint_dropped(struct server *s)
+{
+    for (uint32_t i = 0; i < s->n_slots; i++) {
+        struct group_state *gs = s->all_groups[i];
+        if (!has_replica(gs) || meta_shard(&s->meta, gs->group) != NULL) continue;
+        const struct raft_info info = shard_status(gs->shard);
+        checkpoint(s, gs, info.last, term_epoch(info.term) + 1, info.config.version + 1);
+    }
+}
+
 static void rewrite(struct server *s)
 {
     struct group_state *root = server_group_state_find(s, (struct group_id){META_GROUP});
@@ -184,6 +196,7 @@ static void rewrite(struct server *s)
         }
         checkpoint(s, gs, at, epoch, shard->version + 1);
     }
+    checkpoint_dropped(s);
     buf_free(&effects);
 }
 

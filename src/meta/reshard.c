@@ -88,17 +88,30 @@ struct group_range meta_reshard_destinations(const struct meta *m, struct group_
         r->sources.n, r->destinations.first.v, r->destinations.n);
 }
 
+/* Returns whether the cutover has moved the keys of a seal. A lagging replica may have the
+ * seal of a round before the final one, or the seal of a cancelled resharding. */
+static bool has_moved(const struct meta *m, const struct meta_cutover *c, uint64_t round,
+                      struct bytes prefix)
+{
+    const struct meta_keyspace *k = meta_keyspace(m, c->keyspace);
+
+    return c->round == round || c->kind == RESHARD_SHARDS ||
+           (k != NULL && bytes_equal(bytes_of_str(k->name.at), prefix));
+}
+
 enum reshard_round_state meta_reshard_round_state(const struct meta *m,
-                                                  struct group_id source, uint64_t round)
+                                                  struct group_id source, uint64_t round,
+                                                  struct bytes prefix)
 {
     const struct meta_reshard *r = &m->reshard;
 
     if (round > r->round || (round == r->round && r->phase == RESHARD_SEALING))
         return RESHARD_ROUND_OPEN;
-    /* A lagging replica may still have the seal of a round before the final one. */
-    for (uint32_t i = m->n_cutovers; i > 0 && m->cutovers[i - 1].round >= round; i--)
-        if (index_in(m->cutovers[i - 1].sources, source) < m->cutovers[i - 1].sources.n)
+    for (uint32_t i = m->n_cutovers; i > 0 && m->cutovers[i - 1].round >= round; i--) {
+        const struct meta_cutover *c = &m->cutovers[i - 1];
+        if (index_in(c->sources, source) < c->sources.n && has_moved(m, c, round, prefix))
             return RESHARD_ROUND_CUT_OVER;
+    }
     return meta_shard(m, source) == NULL ? RESHARD_ROUND_CUT_OVER
                                          : RESHARD_ROUND_ABANDONED;
 }

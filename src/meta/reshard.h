@@ -49,9 +49,11 @@ const struct meta_shard *meta_reshard_destination(const struct meta *m, struct b
  * range is empty unless the shard has RESHARD_ROLE_SOURCE. */
 struct group_range meta_reshard_destinations(const struct meta *m,
                                              struct group_id source);
-/* Returns the state of the round for which the shard `source` is sealed. */
+/* Returns the state of the round for which the shard `source` is sealed. `prefix` is the
+ * seal's prefix, which is empty unless the round belongs to an ADOPT. */
 enum reshard_round_state meta_reshard_round_state(const struct meta *m,
-                                                  struct group_id source, uint64_t round);
+                                                  struct group_id source, uint64_t round,
+                                                  struct bytes prefix);
 
 /* The resharding that filled, or is filling, one destination. */
 struct reshard_origin {

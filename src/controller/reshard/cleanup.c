@@ -39,7 +39,7 @@ static struct bytes adopted_prefix(struct server *s, struct group_state *gs)
     if (!shard_reshard_seal(gs->shard, &seal))
         return is_cleaning(&s->meta, RESHARD_ADOPT) ? meta_reshard_prefix(&s->meta)
                                                     : (struct bytes){NULL, 0};
-    if (meta_reshard_round_state(&s->meta, gs->group, seal.round) !=
+    if (meta_reshard_round_state(&s->meta, gs->group, seal.round, seal.prefix) !=
         RESHARD_ROUND_CUT_OVER)
         return (struct bytes){NULL, 0};
     return seal.prefix;

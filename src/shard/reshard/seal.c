@@ -123,8 +123,8 @@ static bool covers(const struct shard_seal *seal, struct bytes key)
 static bool is_adopted(const struct shard *s, const struct shard_seal *seal)
 {
     return seal->prefix.len > 0 && s->config.meta != NULL &&
-           meta_reshard_round_state(s->config.meta, s->config.group, seal->round) ==
-               RESHARD_ROUND_CUT_OVER;
+           meta_reshard_round_state(s->config.meta, s->config.group, seal->round,
+                                    seal->prefix) == RESHARD_ROUND_CUT_OVER;
 }
 
 /* After the cutover of an ADOPT, scans skip the adopted keys, and scripts find that those

@@ -77,6 +77,14 @@ static const struct meta_keyspace *named(const struct meta_world *w, const char 
     return meta_keyspace_named(&w->meta, bytes_of_str(name));
 }
 
+/* Returns the state of a seal in the first shard of `default`. */
+static enum reshard_round_state round_state(const struct meta_world *w, uint64_t round,
+                                            const char *prefix)
+{
+    return meta_reshard_round_state(&w->meta, (struct group_id){GROUP_DEFAULT}, round,
+                                    bytes_of_str(prefix));
+}
+
 static bool list_has(struct group_list list, struct group_id group)
 {
     for (uint32_t i = 0; i < list.n; i++)
@@ -173,8 +181,7 @@ static void cancelling_leaves_the_sources_unchanged(void **state)
     assert_null(meta_keyspace(&w.meta, w.meta.reshard.keyspace));
     assert_null(meta_keyspace(&w.meta, w.meta.reshard.staging));
     assert_int_equal(route(&w, "a:1")->changed, before.changed);
-    assert_int_equal(meta_reshard_round_state(&w.meta, before.group, 1),
-                     RESHARD_ROUND_ABANDONED);
+    assert_int_equal(round_state(&w, 1, "a"), RESHARD_ROUND_ABANDONED);
     assert_accepted(&w, "KEYSPACE CREATE a MODE raft");
     meta_world_free(&w);
 }
@@ -261,28 +268,47 @@ static void sources_and_destinations_are_paired_by_their_slots(void **state)
 static void only_an_abandoned_round_lets_a_source_reopen(void **state)
 {
     (void)state;
-    const struct group_id source = {GROUP_DEFAULT};
     struct meta_world w;
 
     found(&w);
     assert_accepted(&w, "KEYSPACE ALTER default SHARDS 2");
-    assert_int_equal(meta_reshard_round_state(&w.meta, source, 1), RESHARD_ROUND_OPEN);
+    assert_int_equal(round_state(&w, 1, ""), RESHARD_ROUND_OPEN);
     step(&w, meta_reshard_seal);
-    assert_int_equal(meta_reshard_round_state(&w.meta, source, 1), RESHARD_ROUND_OPEN);
+    assert_int_equal(round_state(&w, 1, ""), RESHARD_ROUND_OPEN);
     step(&w, meta_reshard_abandon);
-    assert_int_equal(meta_reshard_round_state(&w.meta, source, 1),
-                     RESHARD_ROUND_ABANDONED);
+    assert_int_equal(round_state(&w, 1, ""), RESHARD_ROUND_ABANDONED);
     step(&w, meta_reshard_seal);
     restart(&w);
-    assert_int_equal(meta_reshard_round_state(&w.meta, source, 2),
-                     RESHARD_ROUND_ABANDONED);
+    assert_int_equal(round_state(&w, 2, ""), RESHARD_ROUND_ABANDONED);
     cut_over(&w);
-    assert_int_equal(meta_reshard_round_state(&w.meta, source, 3),
-                     RESHARD_ROUND_CUT_OVER);
+    assert_int_equal(round_state(&w, 3, ""), RESHARD_ROUND_CUT_OVER);
     step(&w, meta_reshard_finish);
     reshard(&w, "default", 3);
-    assert_int_equal(meta_reshard_round_state(&w.meta, source, 3),
-                     RESHARD_ROUND_CUT_OVER);
+    assert_int_equal(round_state(&w, 3, ""), RESHARD_ROUND_CUT_OVER);
+    meta_world_free(&w);
+}
+
+/* FAILOVER ... FORCE can make a replica with such an old seal the leader. */
+static void a_later_adopt_does_not_complete_a_cancelled_round(void **state)
+{
+    (void)state;
+    struct meta_world w;
+
+    found(&w);
+    assert_accepted(&w, "KEYSPACE ALTER default SHARDS 2");
+    step(&w, meta_reshard_seal);
+    assert_accepted(&w, "KEYSPACE CANCEL default");
+    assert_accepted(&w, "KEYSPACE CREATE a MODE raft ADOPT");
+    step(&w, meta_reshard_seal);
+    assert_accepted(&w, "KEYSPACE CANCEL a");
+    assert_accepted(&w, "KEYSPACE CREATE b MODE raft ADOPT");
+    step(&w, meta_reshard_seal);
+    step(&w, meta_reshard_abandon);
+    cut_over(&w);
+    assert_int_equal(round_state(&w, 1, ""), RESHARD_ROUND_ABANDONED);
+    assert_int_equal(round_state(&w, 2, "a"), RESHARD_ROUND_ABANDONED);
+    assert_int_equal(round_state(&w, 3, "b"), RESHARD_ROUND_CUT_OVER);
+    assert_int_equal(round_state(&w, 4, "b"), RESHARD_ROUND_CUT_OVER);
     meta_world_free(&w);
 }
 
@@ -352,9 +378,7 @@ static void recovery_cancels_and_ends_rounds_that_it_cannot_know(void **state)
     assert_true(w.meta.reshard.cancelled);
     assert_int_equal(w.meta.reshard.failure, RESHARD_FAILURE_RECOVER);
     assert_int_equal(w.meta.n_shards, 2);
-    assert_int_equal(
-        meta_reshard_round_state(&w.meta, (struct group_id){GROUP_DEFAULT}, 2),
-        RESHARD_ROUND_ABANDONED);
+    assert_int_equal(round_state(&w, 2, ""), RESHARD_ROUND_ABANDONED);
     meta_world_free(&w);
 }
 
@@ -427,6 +451,7 @@ int main(void)
         cmocka_unit_test(keys_and_options_switch_at_the_cutover),
         cmocka_unit_test(sources_and_destinations_are_paired_by_their_slots),
         cmocka_unit_test(only_an_abandoned_round_lets_a_source_reopen),
+        cmocka_unit_test(a_later_adopt_does_not_complete_a_cancelled_round),
         cmocka_unit_test(each_attempt_has_new_destinations_until_the_limit),
         cmocka_unit_test(an_adopted_prefix_stays_away_until_the_cleanup_ends),
         cmocka_unit_test(recovery_cancels_and_ends_rounds_that_it_cannot_know),

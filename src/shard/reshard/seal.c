@@ -157,7 +157,10 @@ bool seal_blocks_request(struct shard *s, const struct shard_request *q)
         if (covers(&seal, q->watches[i].key)) return true;
     for (uint32_t i = 0; i < q->n_commands; i++)
         if (blocks_command(s, &seal, q, i)) return true;
-    return q->n_commands == 0 && seal.prefix.len == 0;
+    if (q->n_commands > 0) return false;
+    /* A backup begins with a request without keys, and must know whether to omit the keys of
+     * an ADOPT. */
+    return seal.prefix.len == 0 || (q->n_watches == 0 && !is_adopted(s, &seal));
 }
 
 bool reshard_is_frozen(struct shard *s, struct bytes key)

@@ -3,6 +3,7 @@
  * backup_hold.h lists the steps. */
 #include "shard/txn/backup_hold.h"
 
+#include "shard/reshard/hooks.h"
 #include "shard/shard_internal.h"
 
 bool shard_hold(struct shard *s, uint64_t by)
@@ -43,6 +44,8 @@ struct store_export *shard_take_copy(struct shard *s, uint64_t by)
     check(shard_held(s, by) == HOLD_WRITTEN);
     struct store_export *copy = s->hold.copy;
     s->hold = (struct shard_hold){0};
+    /* This server may have learned of the cutover of an ADOPT since the export was opened. */
+    if (copy != NULL) seal_filter_export(s, copy);
     return copy;
 }
 

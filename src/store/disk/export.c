@@ -134,6 +134,7 @@ void store_export_omit(struct store_export *x,
                        struct bytes prefix)
 {
     x->prefix_of = prefix_of;
+    x->omitted_prefix.len = 0;
     buf_put(&x->omitted_prefix, prefix.at, prefix.len);
 }
 

@@ -26,13 +26,10 @@
 #include "data/effect.h"
 
 enum stream_flag {
-    STREAM_IS_END = 1, /* This batch is the END of `round`. */
-    /* The destination may issue a fencing token without first waiting out the difference
-     * between clocks (txn/lock.c). */
-    STREAM_TOKENS_SAFE = 2,
-    STREAM_HAS_WRITE_RECORD = 4, /* The source has a write record (shard/mirror.h). */
-    STREAM_CLIENT_WROTE = 8,     /* MIRROR WRITTEN would return 1 in the source. */
-    STREAM_FLAGS_ALL = 15,
+    STREAM_IS_END = 1,           /* This batch is the END of `round`. */
+    STREAM_HAS_WRITE_RECORD = 2, /* The source has a write record (shard/mirror.h). */
+    STREAM_CLIENT_WROTE = 4,     /* MIRROR WRITTEN would return 1 in the source. */
+    STREAM_FLAGS_ALL = 7,
 };
 
 struct stream_record {

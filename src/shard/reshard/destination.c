@@ -184,7 +184,7 @@ static void merge_system_items(struct shard *s, struct bytes effects)
 static void merge_end(struct shard *s, const struct stream_record *end)
 {
     if (s->config.meta->planned.policy.mode == MODE_RAFT)
-        lock_inherit_token(s, end->token, (end->flags & STREAM_TOKENS_SAFE) != 0);
+        lock_inherit_token(s, end->token);
     if ((end->flags & STREAM_HAS_WRITE_RECORD) == 0 && !mirror_has_write_record(s))
         return;
     mirror_set_write_record(s, (summarize(s).flags & STREAM_CLIENT_WROTE) != 0);

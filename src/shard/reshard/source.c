@@ -183,7 +183,6 @@ static void send_end(struct shard *s)
         .token = s->config.reshard_bugs.omits_token ? 0 : lock_last_token(s),
     };
 
-    if (!lock_must_wait(s)) end.flags |= STREAM_TOKENS_SAFE;
     if (mirror_has_write_record(s)) end.flags |= STREAM_HAS_WRITE_RECORD;
     if (mirror_was_written(s)) end.flags |= STREAM_CLIENT_WROTE;
     for (uint32_t i = 0; i < src->n_streams; i++)
@@ -237,6 +236,14 @@ static uint64_t lag_bytes(const struct shard *s)
     return src->totals.queued_bytes + entries * s->entry_bytes_mean;
 }
 
+/* Returns whether the leader may not issue a fencing token yet. The cutover waits for the end
+ * of that time. Each destination would otherwise have to start the wait again, and a waiting
+ * LOCK ACQUIRE could time out during reshardings in quick succession. */
+static bool awaits_tokens(struct shard *s)
+{
+    return s->config.meta->planned.policy.mode == MODE_RAFT && lock_must_wait(s);
+}
+
 static enum source_progress progress_of(struct shard *s, enum source_pause pause)
 {
     struct reshard_source *src = s->reshard.source;
@@ -248,6 +255,7 @@ static enum source_progress progress_of(struct shard *s, enum source_pause pause
     if (is_in_round(s))
         return src->has_sent_end && src->totals.queued_bytes == 0 ? SOURCE_ENDED
                                                                   : SOURCE_CAUGHT_UP;
+    if (awaits_tokens(s)) return SOURCE_TAILING;
     for (uint32_t i = 0; i < src->n_streams; i++)
         is_stalled |= src->streams[i].is_stalled;
     src->is_caught_up = !is_stalled && (src->is_caught_up ? lag <= 2 * CAUGHT_UP_BYTES

@@ -666,18 +666,15 @@ uint64_t lock_last_token(struct shard *s)
 
 bool lock_must_wait(struct shard *s)
 {
-    return is_early(s);
+    return s->locks.term.v != s->lead_term.v || is_early(s);
 }
 
-/* The item's epoch says whether the next token needs the wait, so an item that is not safe
- * gets an epoch that no leader has. */
-void lock_inherit_token(struct shard *s, uint64_t token, bool is_safe)
+void lock_inherit_token(struct shard *s, uint64_t token)
 {
     struct lock last = {.ttl_ms = term_epoch(s->lead_term)};
     const bool found = find(s, SYSTEM_TOKEN, BYTES_OF(""), &last);
 
     if (token > last.token) last.token = token;
-    if (!is_safe) last.ttl_ms = UINT32_MAX;
     put(s, SYSTEM_TOKEN, BYTES_OF(""), &last, !found);
 }
 

@@ -11,7 +11,7 @@ uint64_t lock_last_token(struct shard *s);
  * may issue a token. */
 bool lock_must_wait(struct shard *s);
 /* Adds an effect to the current entry that raises the last token to at least `token`.
- * Unless `is_safe` was true in every call, the next token needs that wait. */
-void lock_inherit_token(struct shard *s, uint64_t token, bool is_safe);
+ * The next token then needs no wait, so lock_must_wait() must be false in every source. */
+void lock_inherit_token(struct shard *s, uint64_t token);
 /* Adds the removal of the lock `name`, which must exist, to the current entry. */
 void lock_drop(struct shard *s, struct bytes name);

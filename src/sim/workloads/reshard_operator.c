@@ -117,8 +117,6 @@ static bool wants_more(struct world *w, const struct meta *meta)
 {
     struct reshard_operator *o = w->reshard_operator;
 
-    /* A new keyspace grants no lock in its first second. Reshardings in quick succession
-     * would extend that wait until the request times out. */
     if (w->faults_began_ns == 0 || w->time.now_ns < o->next_ns) return false;
     if (!w->calm) return meta->cluster.next_group < GROUPS_MAX;
     if (!o->is_last) o->cutovers_before = w->report.marks[MARK_cutovers];

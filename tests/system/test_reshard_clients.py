@@ -116,6 +116,7 @@ def several_keys(prefix):
 @pytest.mark.parametrize("options", ["raft", "primary", "raft READ any", "primary ACK 1"])
 @pytest.mark.long_except("raft")
 def test_pipelines_keep_their_order_and_get_no_error(three, options):
+    """Covers the scenario R118."""
     name = create(three, "MODE", *options.split())
     with running(three.servers, counters(f"{name}:"), several_keys(f"{name}:")):
         for shards in (4, 3):

@@ -220,6 +220,7 @@ def force_a_failover(cluster):
     pytest.param(force_a_failover, "FAILOVER", id="force")])
 @pytest.mark.long_except("flush")
 def test_a_failure_restarts_the_resharding(make_cluster, failure, cause):
+    """Covers the scenario P16."""
     cluster = make_cluster(3, args=SLOW)
     assert cluster[0].ask("KEYSPACE", "CREATE", "a", "MODE", "raft") == "OK"
     fill(cluster[0], "a")

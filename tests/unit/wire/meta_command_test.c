@@ -76,6 +76,8 @@ static const struct travels {
     {{.kind = META_COMMAND_SWAP_MIRROR, .databases = {1, 2}, .name = TEXT("db1")},
      TEXT("\3\13SWAP_MIRROR\10\1\0\0\0\2\0\0\0\3db1")},
     {{.kind = META_COMMAND_EVICT, .evict = 2}, TEXT("\2\5EVICT\4\2\0\0\0")},
+    {{.kind = META_COMMAND_RESHARD_REPORT, .reports = TEXT("abc")},
+     TEXT("\2\16RESHARD_REPORT\3abc")},
 };
 enum { ORDERS = sizeof orders / sizeof orders[0], ARGS = 2 + META_COMMAND_ROWS_MAX + 1 };
 

@@ -29,9 +29,9 @@
 #include "host/tls/credentials_reload.h"
 
 enum {
-    /* File descriptors wanted for peer connections: two connections with each of up to
-     * 512 servers. */
-    FDS_PEERS = 1024,
+    /* File descriptors wanted for peer connections: two connections and one TLS handshake
+     * with each of up to 512 servers. */
+    FDS_PEERS = 1536,
     CLIENTS_MIN = 16,
     READERS_MAX = 1 << 17,
     /* How long a server that has created a new cluster waits before it serves keys. If

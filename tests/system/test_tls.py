@@ -424,14 +424,30 @@ def test_unfinished_handshakes_lock_nobody_out(mutual, many_files):
     peer_context = mutual.authority.ssl_context(server.certificate)
     with failure(server, "overload", "too many unfinished"), contextlib.ExitStack() as stack:
         for port in server.port, server.peer_port, server.http_port:
-            for i in range(450):
+            for i in range(700 if port == server.peer_port else 450):
                 stack.enter_context(connect(port)).sendall(hello[:(0, 1, 60)[i % 3]])
         assert server.ask("SET", "flooded", "1") == "OK"
         assert server.http_get("/livez").status == 200
         with peer_context.wrap_socket(connect(server.peer_port), server_hostname="localhost") as s:
             s.sendall(b"not a frame")
             assert b"not a sennit peer frame" in s.recv(1000)
-        assert count(server, "tls_handshakes_unfinished") <= 150 + 128 + 128 + 64
+        assert count(server, "tls_handshakes_unfinished") <= 150 + 128 + 640 + 64
+    wait_until(lambda: count(server, "tls_handshakes_unfinished") == 0)
+
+
+@pytest.mark.long
+def test_511_concurrent_peer_handshakes_fit(mutual, many_files):
+    """All other servers of the largest cluster connect to a server that has restarted."""
+    server = mutual[0]
+    hello = client_hello(mutual.authority.ssl_context(server.certificate))
+    overloads = count(server, "tls_failures_overload")
+    with contextlib.ExitStack() as stack:
+        peers = []
+        for _ in range(511):
+            peers.append(stack.enter_context(connect(server.peer_port)))
+            peers[-1].sendall(hello)
+        assert all(peer.recv(1) == hello[:1] for peer in peers)  # A handshake record.
+        assert count(server, "tls_failures_overload") == overloads
     wait_until(lambda: count(server, "tls_handshakes_unfinished") == 0)
 
 

@@ -184,7 +184,8 @@ waiting and other clients are active, handshakes get at most half of the server'
      "stays open as plain text."),
     ("Unfinished handshakes of clients; fewer if the process may open few files",
      count(HANDSHAKES, "CLIENT_HANDSHAKES_MAX"), REPLACES),
-    ("Unfinished handshakes on the peer port", count(HANDSHAKES, "PEER_HANDSHAKES_MAX"), REPLACES),
+    ("Unfinished handshakes on the peer port; fewer if the process may open few files",
+     count(HANDSHAKES, "PEER_HANDSHAKES_MAX"), REPLACES),
     ("Unfinished handshakes on the HTTP port", count(HANDSHAKES, "HTTP_HANDSHAKES_MAX"), REPLACES),
     ("Client handshakes in progress: one per "
      f"{size(HANDSHAKES, 'MEMORY_PER_STARTED_BYTES')} of `--memory`",

@@ -26,10 +26,12 @@
 #include <errno.h>
 #include <poll.h>
 #include <stdlib.h>
+#include <sys/resource.h>
 
 #include "host/net/net.h"
 #include "host/os/allocation.h"
 #include "host/os/clock.h"
+#include "meta/meta.h"
 #include "wire/frame.h"
 #include "wire/tls_hello.h"
 
@@ -40,7 +42,9 @@ enum {
     SLICE_MS = 2,
     /* Limits on unfinished handshakes. */
     CLIENT_HANDSHAKES_MAX = 16384,
-    PEER_HANDSHAKES_MAX = 128,
+    PEER_HANDSHAKES_MIN = 128,
+    /* All other servers connect to a restarted server at the same time. */
+    PEER_HANDSHAKES_MAX = PEER_HANDSHAKES_MIN + META_SERVERS_MAX,
     HTTP_HANDSHAKES_MAX = 64,
     /* Limits on the started handshakes of clients. Between the two, the limit is one
      * handshake for every MEMORY_PER_STARTED_BYTES of --memory. */
@@ -513,7 +517,7 @@ static bool is_full(struct net *net, enum tls_role role)
     const uint32_t n = net->tls.roles[role].n;
 
     switch (role) {
-    case TLS_ACCEPT_PEER: return n >= PEER_HANDSHAKES_MAX;
+    case TLS_ACCEPT_PEER: return n >= net->tls.peer_handshakes_max;
     case TLS_ACCEPT_HTTP: return n >= HTTP_HANDSHAKES_MAX;
     case TLS_DIAL_PEER: return false;
     case TLS_ACCEPT_CLIENT: break;
@@ -572,6 +576,20 @@ static uint32_t clients_started_max(uint64_t memory_bytes)
     return n < STARTED_MIN ? STARTED_MIN : (uint32_t)n;
 }
 
+/* Returns the limit on the unfinished handshakes of the peer port. They may use a third of
+ * the descriptors that clients and files leave, because each peer also has two
+ * connections. */
+static uint32_t peer_handshakes_max(const struct config *config)
+{
+    const uint64_t taken = config->clients_max + FDS_RESERVED;
+    struct rlimit limit;
+
+    if (getrlimit(RLIMIT_NOFILE, &limit) != 0 || limit.rlim_cur <= taken)
+        return PEER_HANDSHAKES_MIN;
+    const uint64_t n = PEER_HANDSHAKES_MIN + (limit.rlim_cur - taken) / 3;
+    return n < PEER_HANDSHAKES_MAX ? (uint32_t)n : PEER_HANDSHAKES_MAX;
+}
+
 void tls_handshakes_init(struct net *net, const struct config *config,
                          struct tls_credentials *credentials)
 {
@@ -587,6 +605,7 @@ void tls_handshakes_init(struct net *net, const struct config *config,
     if (t->clients_started_max < STARTED_PER_THREAD_MIN)
         t->clients_started_max = STARTED_PER_THREAD_MIN;
     t->client_handshakes_max = CLIENT_HANDSHAKES_MAX / n_shares;
+    t->peer_handshakes_max = peer_handshakes_max(config);
     check(uv_timer_init(net->uv, &t->due_timer) == 0);
     t->due_timer.data = net;
     if (t->clients == TLS_OFF && t->peers == TLS_OFF) return;

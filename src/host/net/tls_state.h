@@ -48,7 +48,7 @@ struct net_tls {
     uint32_t n_sends;
 
     struct handshakes roles[TLS_ROLES];
-    uint32_t client_handshakes_max, clients_started_max;
+    uint32_t client_handshakes_max, clients_started_max, peer_handshakes_max;
     bool is_due; /* The owner must call tls_handshakes_run() without sleeping first. */
     uv_timer_t due_timer;
     /* Until this time, handshakes run only if no open connection has had input. */

@@ -14,7 +14,7 @@
  *
  *  M1  A key's versions have strictly decreasing commit numbers, all <= commit + 1. A
  *      version numbered commit + 1 exists only while a transaction runs.
- *  M2  Keys with versions that may become unnecessary are on the list `stale`. Every
+ *  M2  Keys with versions that may become unnecessary are in the queue `stale`. Every
  *      other key has exactly one version, which is not a deletion. */
 enum { LEVELS = 12 };
 
@@ -27,13 +27,14 @@ struct version {
 };
 
 struct entry {
-    /* The next entry in the list of keys that may have versions to free. */
+    /* The next entry in the queue of keys that may have versions to free, and the commit
+     * that all readers must reach before this entry is examined. */
     struct entry *stale;
-    bool on_stale;
+    uint64_t stale_at;
     /* The next entry in the list of keys that the running transaction wrote. */
     struct entry *touched;
-    bool on_touched;
     struct version *newest;
+    bool on_stale, on_touched;
     uint8_t height;
     uint16_t key_len;
     struct entry *next[]; /* `height` skip list links, followed by the key's bytes. */
@@ -58,7 +59,7 @@ struct kv_memory {
     /* Chooses skip list heights. The seed is fixed, so runs are repeatable. */
     struct prng prng;
     struct entry *head[LEVELS];
-    struct entry *stale, *touched;
+    struct entry *stale, *stale_last, *touched;
     struct kv_reader *readers;
     uint64_t commit;
     uint64_t bytes;
@@ -190,9 +191,21 @@ static uint64_t oldest_reader(const struct kv_memory *m)
     return oldest;
 }
 
-/* Frees the versions of a key that no reader can see. Returns true if more can be freed
- * after the readers have advanced. */
-static bool prune(struct kv_memory *m, struct entry *e, uint64_t oldest)
+/* Adds the key to the queue `stale`, if M2 requires that. */
+static void queue_if_stale(struct kv_memory *m, struct entry *e)
+{
+    const struct version *v = e->newest;
+
+    if (e->on_stale || (v != NULL && v->older == NULL && !v->gone)) return;
+    e->on_stale = true;
+    e->stale_at = v != NULL ? v->commit : 0;
+    e->stale = NULL;
+    *(m->stale == NULL ? &m->stale : &m->stale_last->stale) = e;
+    m->stale_last = e;
+}
+
+/* Frees the versions of a key that no reader can see. */
+static void prune(struct kv_memory *m, struct entry *e, uint64_t oldest)
 {
     struct version *v = e->newest;
 
@@ -207,23 +220,21 @@ static bool prune(struct kv_memory *m, struct entry *e, uint64_t oldest)
         version_free(m, v);
         e->newest = NULL;
     }
-    return e->newest != NULL && (e->newest->older != NULL || e->newest->gone);
 }
 
 static void prune_all(struct kv_memory *m)
 {
     const uint64_t oldest = oldest_reader(m);
-    struct entry **link = &m->stale;
 
-    while (*link != NULL) {
-        struct entry *e = *link;
-        if (prune(m, e, oldest)) {
-            link = &e->stale;
-            continue;
-        }
-        *link = e->stale;
+    while (m->stale != NULL && m->stale->stale_at <= oldest) {
+        struct entry *e = m->stale;
+        m->stale = e->stale;
         e->on_stale = false;
-        if (e->newest == NULL) entry_free(m, e);
+        prune(m, e, oldest);
+        if (e->newest == NULL)
+            entry_free(m, e);
+        else
+            queue_if_stale(m, e);
     }
 }
 
@@ -249,6 +260,7 @@ static void reader_renew(void *engine, struct kv_reader *r)
     r->at_len = 0;
     if (before == m->commit) return;
     r->commit = m->commit;
+    if (m->stale == NULL) return;
     /* No version becomes invisible while another reader is at least as old. */
     for (const struct kv_reader *other = m->readers; other != NULL; other = other->next)
         if (other->commit <= before) return;
@@ -396,11 +408,7 @@ static void end_txn(struct kv_memory *m, bool commit)
             e->newest = own->older;
             version_free(m, own);
         }
-        if (!e->on_stale) {
-            e->on_stale = true;
-            e->stale = m->stale;
-            m->stale = e;
-        }
+        queue_if_stale(m, e);
     }
     if (commit) m->commit++;
     /* After a commit, the open readers still see the versions that they saw before. */

@@ -84,7 +84,12 @@ void rtt_add_sample(struct rtt_table *t, struct server_id id, uint32_t path, uin
     if (s->path != path) *s = (struct samples){.path = path};
     /* An estimate of 0 would mean that the round-trip time is unknown. */
     samples_add(s, ns == 0 ? 1 : ns < RTT_MAX_NS ? ns : RTT_MAX_NS);
-    if (estimate_ns(s) != before_ns) update_max(t);
+    const uint64_t after_ns = estimate_ns(s);
+    /* Only a fall of the highest estimate needs a look at all servers. */
+    if (after_ns >= t->max_ns)
+        t->max_ns = after_ns;
+    else if (before_ns == t->max_ns)
+        update_max(t);
 }
 
 void rtt_forget(struct rtt_table *t, struct server_id id)

@@ -383,6 +383,8 @@ void meta_free(struct meta *m)
 
 uint32_t meta_server_place(const struct meta *m, struct server_id id)
 {
+    /* The ids have no gaps until a server is removed. */
+    if (id.v - 1 < m->n_servers && m->servers[id.v - 1]->id.v == id.v) return id.v - 1;
     const uint32_t at = place_of(m->servers, m->n_servers, id.v);
 
     return at < m->n_servers && m->servers[at]->id.v == id.v ? at : m->n_servers;

@@ -42,10 +42,8 @@ static struct loaded *loaded_new(const struct file_pair *pair, const struct conf
 
 static void discard(void *loaded)
 {
-    struct loaded *l = loaded;
-
-    explicit_bzero(l->secrets, sizeof l->secrets);
-    free(l);
+    explicit_bzero(loaded, sizeof(struct loaded));
+    free(loaded);
 }
 
 static void load_one(const struct file_pair *pair, const struct config *c,

@@ -90,7 +90,8 @@ whole_link = []
 by_profile = []
 profile = []
 if is_whole
-    whole = ['-O3', '-flto=auto']
+    # GCC would clear and copy structs with x86 string instructions, which are slow to start.
+    whole = ['-O3', '-flto=auto'] + cc.get_supported_arguments('-mstringop-strategy=libcall')
     whole_link = whole
     trained = get_option('trained')
     if trained and not (meson.can_run_host_binaries() and

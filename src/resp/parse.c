@@ -15,7 +15,7 @@ enum {
     ARGS_CAP_KEPT = 1024,
     /* An inline command buffer with more bytes than this is freed after the command. */
     LINE_CAP_KEPT = 16 * 1024,
-    LENGTH_DIGITS_FAST = 18, /* A number with this many digits cannot overflow int64_t. */
+    SHORT_DIGITS_MAX = 6, /* A short length line has at most this many digits. */
 };
 
 void resp_parser_init(struct resp_parser *p, struct mem *mem)
@@ -99,10 +99,41 @@ static void begin(struct resp_parser *p)
 
 enum length_result { LENGTH_OK, LENGTH_MORE, LENGTH_BAD, LENGTH_LONG };
 
-/* Parses a length line that the fast path in length_read() did not accept: an incomplete
- * line, a negative number or malformed input. The result depends only on the bytes up to
- * the line's end or the length limit, and so not on how the input was split into
- * reads. */
+/* Parses the short length line at `at`, which must have the type byte `type`. Returns the
+ * end of the line, or NULL if the input up to `end` does not begin with such a line. */
+static inline const uint8_t *short_line(const uint8_t *at, const uint8_t *end,
+                                        uint8_t type, uint32_t *length)
+{
+    if (end - at < 4 || at[0] != type) return NULL;
+    uint32_t v = (uint32_t)at[1] - '0';
+    const uint8_t *cr = at + 2;
+
+    if (v > 9) return NULL;
+    for (; *cr != '\r'; cr++) {
+        const uint32_t digit = (uint32_t)*cr - '0';
+        if (digit > 9 || v == 0 || cr - at > SHORT_DIGITS_MAX || end - cr < 3)
+            return NULL;
+        v = v * 10 + digit;
+    }
+    *length = v;
+    return cr[1] == '\n' ? cr + 2 : NULL;
+}
+
+/* Parses a complete bulk string with a short length line. Returns as short_line(). */
+static inline const uint8_t *short_bulk(const uint8_t *at, const uint8_t *end,
+                                        struct bytes *out)
+{
+    uint32_t len;
+
+    at = short_line(at, end, '$', &len);
+    if (at == NULL || (size_t)(end - at) < (size_t)len + 2) return NULL;
+    *out = (struct bytes){at, len};
+    return memcmp(at + len, "\r\n", 2) == 0 ? at + len + 2 : NULL;
+}
+
+/* Parses a length line that short_line() did not accept: an incomplete line, a large or
+ * negative number, or malformed input. The result depends only on the bytes up to the line's
+ * end or the length limit, and so not on how the input was split into reads. */
 static enum length_result length_slow(struct resp_parser *p, uint32_t line_max,
                                       struct bytes line, int64_t *v, size_t *len)
 {
@@ -127,20 +158,12 @@ static enum length_result length_slow(struct resp_parser *p, uint32_t line_max,
 static inline enum length_result length_read(struct resp_parser *p, uint32_t line_max,
                                              struct bytes line, int64_t *v, size_t *len)
 {
-    const size_t look = line.len < LENGTH_DIGITS_FAST ? line.len : LENGTH_DIGITS_FAST;
-    int64_t n = 0;
-    size_t at = 1;
+    uint32_t n = 0;
+    const uint8_t *after = short_line(line.at, line.at + line.len, line.at[0], &n);
 
-    for (; at < look; at++) {
-        const unsigned digit = (unsigned)line.at[at] - '0';
-        if (digit > 9) break;
-        n = n * 10 + (int64_t)digit;
-    }
-    if (LIKELY(at > 1 && line.len - at >= 2 && line.at[at] == '\r' &&
-               line.at[at + 1] == '\n' && (line.at[1] != '0' || at == 2) &&
-               at <= line_max)) {
+    if (LIKELY(after != NULL && (size_t)(after - line.at) <= line_max)) {
         *v = n;
-        *len = at + 2;
+        *len = (size_t)(after - line.at);
         return LENGTH_OK;
     }
     return length_slow(p, line_max, line, v, len);
@@ -226,6 +249,26 @@ static enum resp_result bulks_read(struct resp_parser *p,
     }
     args_point_into(p, in.at);
     return finish(p, out, p->looked);
+}
+
+/* Parses the usual command, which is complete and has few, short arguments, without saving
+ * any progress. Returns the command's size, or 0 if the incremental parser has to decide. */
+static size_t short_command_read(struct resp_parser *p, const struct resp_limits *limits,
+                                 struct bytes in)
+{
+    const uint8_t *end = in.at + in.len;
+    struct bytes *args = p->args;
+    uint32_t n = 0;
+    const uint8_t *at = short_line(in.at, end, '*', &n);
+
+    if (at == NULL || n > p->args_cap || n > limits->args_max) return 0;
+    for (uint32_t i = 0; i < n; i++)
+        if ((at = short_bulk(at, end, &args[i])) == NULL) return 0;
+    /* No argument or line is longer than the whole command. */
+    const size_t used = (size_t)(at - in.at);
+    if (used > limits->bulk_max || used > limits->inline_max) return 0;
+    p->n_args = n;
+    return used;
 }
 
 /* ---- skipping a command ---- */
@@ -396,6 +439,8 @@ enum resp_result resp_parse(struct resp_parser *p, const struct resp_limits *lim
         if (p->scanned == 0) begin(p);
         if (in.len == 0) return more(out, 1);
         if (in.at[0] != '*') return inline_read(p, limits, in, out);
+        const size_t used = short_command_read(p, limits, in);
+        if (LIKELY(used > 0)) return finish(p, out, used);
 
         const enum resp_result r = count_read(p, limits, in, out);
         if (r != RESP_COMMAND) return r;
@@ -407,37 +452,21 @@ enum resp_result resp_parse(struct resp_parser *p, const struct resp_limits *lim
 
 /* ---- looking ahead ---- */
 
-/* Parses the length line at offset `at`, which must have the type byte `first` and at
- * most six digits. Returns the offset after the line, or 0 for any other input. */
-static size_t peek_line(struct bytes in, size_t at, uint8_t first, uint32_t *length)
-{
-    enum { DIGITS_MAX = 6 };
-    const size_t from = at + 1;
-
-    *length = 0;
-    if (at >= in.len || in.at[at] != first) return 0;
-    for (at = from; at < in.len && at <= from + DIGITS_MAX; at++) {
-        const uint8_t digit = in.at[at] - '0';
-        if (digit > 9) return at > from && in.at[at] == '\r' ? at + 2 : 0;
-        *length = *length * 10 + digit;
-    }
-    return 0;
-}
-
 size_t resp_peek(struct bytes in, struct resp_peeked *out)
 {
-    uint32_t n, length;
-    size_t at = peek_line(in, 0, '*', &n);
+    if (in.len == 0) return 0;
+    const uint8_t *end = in.at + in.len;
+    uint32_t n = 0;
+    const uint8_t *at = short_line(in.at, end, '*', &n);
 
-    if (at == 0 || n < 2) return 0;
+    if (at == NULL || n < 2) return 0;
     for (uint32_t i = 0; i < n; i++) {
-        at = peek_line(in, at, '$', &length);
-        if (at == 0 || in.len < at || in.len - at < length + 2) return 0;
-        const struct bytes argument = {in.at + at, length};
+        struct bytes argument;
+
+        if ((at = short_bulk(at, end, &argument)) == NULL) return 0;
         if (i == 1) *out = (struct resp_peeked){.key = argument};
         if (i == 2) out->next = argument;
         if (i >= 2) out->last = argument;
-        at += length + 2;
     }
-    return at;
+    return (size_t)(at - in.at);
 }

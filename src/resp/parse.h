@@ -75,7 +75,7 @@ struct resp_peeked {
 
 /* Extracts a few arguments of the command at the start of `in`, so that the caller can
  * prefetch data before the command is parsed. Returns the command's size in bytes.
- * Returns 0 if the command is incomplete, has no key, or is not a RESP array with short
+ * Returns 0 if the command is incomplete or malformed, has no key, or is not a RESP array with short
  * length lines. */
 size_t resp_peek(struct bytes in, struct resp_peeked *out);
 

@@ -26,17 +26,33 @@ static void put_str(struct reply *r, const char *text)
     buf_put(r->out, text, strlen(text));
 }
 
+/* Appends a header line whose number is below 1,000. Most lengths and counts are that small.
+ * The multiplications divide exactly in this range, and are much faster than a division. */
+static void put_short_head(struct buf *out, char sign, uint32_t v)
+{
+    const uint32_t hundreds = v * 41 >> 12, tens = v * 205 >> 11;
+    uint8_t *at = buf_extend(out, 4U + (v >= 10) + (v >= 100));
+
+    *at++ = (uint8_t)sign;
+    if (v >= 100) *at++ = (uint8_t)('0' + hundreds);
+    if (v >= 10) *at++ = (uint8_t)('0' + tens - 10 * hundreds);
+    *at++ = (uint8_t)('0' + v - 10 * tens);
+    at[0] = '\r';
+    at[1] = '\n';
+}
+
 /* Appends a header line: the RESP type byte `sign`, the number `v`, and CR LF. */
 static void put_head(struct buf *out, char sign, int64_t v)
 {
     char text[HEAD_MAX];
     size_t len = 1;
 
+    if (LIKELY(v >= 0 && v < 1000)) {
+        put_short_head(out, sign, (uint32_t)v);
+        return;
+    }
     text[0] = sign;
-    if (v >= 0 && v <= 9)
-        text[len++] = (char)('0' + v);
-    else
-        len += format_i64(text + 1, v);
+    len += format_i64(text + 1, v);
     text[len++] = '\r';
     text[len++] = '\n';
     buf_put(out, text, len);

@@ -62,6 +62,11 @@ static struct story stories(const struct resp_limits *limits, const void *at, si
     size_t from = 0, to = 0;
 
     resp_parser_init(&p, &mem);
+    /* The shortcut for complete commands applies from a connection's second command on. */
+    if (step >= len)
+        assert_int_equal(resp_parse(&p, &usual, BYTES_OF("*1\r\n$0\r\n\r\n"),
+                                    &(struct resp_parsed){0}),
+                         RESP_COMMAND);
     while (to < len && s.last != RESP_BROKEN) {
         to = len - to < step ? len : to + step;
         do {

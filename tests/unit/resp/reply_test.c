@@ -4,6 +4,7 @@
 
 #include <math.h>
 #include <stdint.h>
+#include <stdio.h>
 
 #include "mem_test_alloc.h"
 #include "unit.h"
@@ -41,6 +42,17 @@ static void both_versions_share_the_plain_types(void **state)
            "$12\r\nhello world!\r\n");
     expect(reply_bulk_int(r, -5), "$2\r\n-5\r\n", "$2\r\n-5\r\n");
     expect(reply_array(r, 3), "*3\r\n", "*3\r\n");
+}
+
+static void small_numbers_have_the_right_digits(void **state)
+{
+    char text[16];
+
+    (void)state;
+    for (int v = -2; v < 1100; v++) {
+        snprintf(text, sizeof text, ":%d\r\n", v);
+        expect(reply_int(r, v), text, text);
+    }
 }
 
 static void richer_types_become_plain_ones_in_resp2(void **state)
@@ -114,6 +126,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(both_versions_share_the_plain_types),
+        cmocka_unit_test(small_numbers_have_the_right_digits),
         cmocka_unit_test(richer_types_become_plain_ones_in_resp2),
         cmocka_unit_test(doubles_take_the_shortest_form),
         cmocka_unit_test(errors_stay_on_one_line),

@@ -4,6 +4,9 @@
 #include "store/memory/index.h"
 
 #include <string.h>
+#ifdef __SSE2__
+#include <emmintrin.h>
+#endif
 
 #include "base/check.h"
 
@@ -20,6 +23,9 @@ enum {
     /* Flag of a hash index entry that points to an overflow bucket instead of a key's
      * data. Pointers are aligned, so their low bit is free. */
     FURTHER = 1,
+    /* The buckets from this number on are in huge pages of this many buckets each. A lookup
+     * in a large index would otherwise spend most of its time on translating the address. */
+    PAGE_SETS = MEM_HUGE / (WAYS * sizeof(uint64_t)),
 };
 static_assert(sizeof(uintptr_t) == sizeof(uint64_t), "a pointer and a tag share 64 bits");
 
@@ -74,13 +80,30 @@ static uint64_t *first_set(void *piece)
     return (uint64_t *)(void *)(at + (-(uintptr_t)at & (SET - 1)));
 }
 
-/* Returns the hash bucket (set) with the given number. The array piece[0] holds bucket 0,
- * and piece[i] holds the buckets from 2^(i-1) on. */
+/* Returns the number of the first bucket in an array. */
+static uint64_t piece_start(uint32_t piece)
+{
+    return UINT64_C(1) << piece >> 1;
+}
+
+static uint32_t piece_of(uint64_t number)
+{
+    return number == 0 ? 0 : 64 - (uint32_t)__builtin_clzll(number);
+}
+
+/* Returns the address of the pointer to the huge page that holds bucket `number`. */
+static uint64_t **page_of(const struct index *x, uint64_t number)
+{
+    const uint32_t piece = piece_of(number);
+
+    return (uint64_t **)x->piece[piece] + (number - piece_start(piece)) / PAGE_SETS;
+}
+
 static uint64_t *set_at(const struct index *x, uint64_t number)
 {
-    if (number == 0) return first_set(x->piece[0]);
-    const uint32_t piece = 64 - (uint32_t)__builtin_clzll(number);
-    return first_set(x->piece[piece]) + (number - (UINT64_C(1) << (piece - 1))) * WAYS;
+    if (number >= PAGE_SETS) return *page_of(x, number) + number % PAGE_SETS * WAYS;
+    const uint32_t piece = piece_of(number);
+    return first_set(x->piece[piece]) + (number - piece_start(piece)) * WAYS;
 }
 
 /* Returns the number of the bucket (set) for a hash. As usual in linear hashing, the
@@ -100,7 +123,14 @@ static uint64_t *set_of(const struct index *x, uint64_t hash)
 
 static size_t piece_size(uint32_t piece)
 {
-    return SET + (piece == 0 ? SET : SET << (piece - 1));
+    const uint64_t sets = piece == 0 ? 1 : piece_start(piece);
+
+    return sets >= PAGE_SETS ? sets / PAGE_SETS * sizeof(uint64_t *) : SET + sets * SET;
+}
+
+static bool starts_page(uint64_t number)
+{
+    return number > 0 && number % PAGE_SETS == 0;
 }
 
 static void set_free(struct index *x, uint64_t *set)
@@ -113,11 +143,12 @@ static void set_free(struct index *x, uint64_t *set)
 
 uint64_t index_free_some(struct index *x, uint64_t most)
 {
-    for (; most > 0 && x->sets > 0; most--)
+    for (; most > 0 && x->sets > 0; most--) {
         set_free(x, set_at(x, --x->sets));
+        if (starts_page(x->sets)) mem_free(x->mem, *page_of(x, x->sets), MEM_HUGE);
+    }
     for (uint32_t i = 0; i < INDEX_PIECES; i++) {
-        const uint64_t first = i == 0 ? 0 : UINT64_C(1) << (i - 1);
-        if (x->piece[i] == NULL || first < x->sets) continue;
+        if (x->piece[i] == NULL || piece_start(i) < x->sets) continue;
         mem_free(x->mem, x->piece[i], piece_size(i));
         x->piece[i] = NULL;
     }
@@ -173,6 +204,7 @@ static void grow(struct index *x)
     check(bit < INDEX_PIECES);
 
     if ((number & (number - 1)) == 0) piece_new(x, bit + 1);
+    if (starts_page(number)) *page_of(x, number) = mem_alloc(x->mem, MEM_HUGE);
     x->sets++;
     uint64_t *elder = set_at(x, number - (UINT64_C(1) << bit));
     uint64_t *set = set_at(x, number);
@@ -199,11 +231,24 @@ static void grow(struct index *x)
  * `tag`. The loop has no early exit, because the CPU could not predict that branch. */
 static uint32_t ways_with(const uint64_t *set, uint64_t tag)
 {
+#ifdef __SSE2__
+    __m128i pairs[WAYS / 2];
+
+    for (size_t i = 0; i < WAYS / 2; i++)
+        pairs[i] = _mm_srai_epi32(_mm_loadu_si128((const void *)(set + 2 * i)), TAG_BITS);
+    /* Each round of packing halves the width of an entry, and keeps the tag on top. */
+    const __m128i low = _mm_srai_epi32(_mm_packs_epi32(pairs[0], pairs[1]), TAG_BITS);
+    const __m128i high = _mm_srai_epi32(_mm_packs_epi32(pairs[2], pairs[3]), TAG_BITS);
+    const __m128i equal = _mm_cmpeq_epi16(_mm_packs_epi32(low, high),
+                                          _mm_set1_epi16((short)(tag >> TAG_SHIFT)));
+    return (uint32_t)_mm_movemask_epi8(_mm_packs_epi16(equal, _mm_setzero_si128()));
+#else
     uint32_t ways = 0;
 
     for (uint32_t i = 0; i < WAYS; i++)
         ways |= (uint32_t)((set[i] ^ tag) >> TAG_SHIFT == 0) << i;
     return ways;
+#endif
 }
 
 uint64_t *index_find(const struct index *x, uint64_t place, struct bytes key)
@@ -301,14 +346,21 @@ void index_prefetch_page(const struct index *x, uint64_t place)
     }
 }
 
+/* A prefetch holds up later instructions until its address is translated. The CPU translates
+ * several addresses concurrently only if their prefetches follow each other closely, so each
+ * step has its own short loop. */
 void index_prefetch_nodes(const struct index *x, const uint64_t *places, uint32_t n)
 {
-    const uint64_t *further[INDEX_EXPECTED];
+    const uint64_t *sets[INDEX_EXPECTED];
 
     check(n <= INDEX_EXPECTED);
     if (x->sets == 0) return;
     for (uint32_t i = 0; i < n; i++)
-        further[i] = expect_in(set_of(x, mix(places[i])), tag_of(mix(places[i])));
+        sets[i] = set_of(x, mix(places[i]));
     for (uint32_t i = 0; i < n; i++)
-        if (further[i] != NULL) (void)expect_in(further[i], tag_of(mix(places[i])));
+        mem_prefetch(sets[i]);
+    for (uint32_t i = 0; i < n; i++)
+        sets[i] = expect_in(sets[i], tag_of(mix(places[i])));
+    for (uint32_t i = 0; i < n; i++)
+        if (sets[i] != NULL) (void)expect_in(sets[i], tag_of(mix(places[i])));
 }

@@ -16,7 +16,8 @@ enum { INDEX_PIECES = 32 };
 struct index {
     struct mem *mem;
     /* Arrays of hash buckets (sets). piece[0] has one bucket, and each further array
-     * doubles the total. */
+     * doubles the total. An array of at least MEM_HUGE bytes is divided into huge pages,
+     * and piece[i] then points to the list of those pages. */
     void *piece[INDEX_PIECES];
     uint64_t sets, used;
 };
@@ -48,6 +49,5 @@ void index_prefetch(const struct index *x, uint64_t place);
  * index_prefetch() for that position first. */
 void index_prefetch_page(const struct index *x, uint64_t place);
 enum { INDEX_EXPECTED = 16 }; /* Maximum `n` for index_prefetch_nodes(). */
-/* Prefetches the data of the `n` keys whose sort positions are in `places`. Call
- * index_prefetch() for each position first. */
+/* Prefetches the data of the `n` keys whose sort positions are in `places`. */
 void index_prefetch_nodes(const struct index *x, const uint64_t *places, uint32_t n);

@@ -19,7 +19,6 @@ struct ahead {
 static void expect_place(struct store *s, uint64_t place)
 {
     if (s->n_expected == STORE_EXPECTED) store_expected(s);
-    index_prefetch(&s->index, place);
     s->expected[s->n_expected++] = place;
 }
 

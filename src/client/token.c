@@ -143,7 +143,7 @@ static enum token_result token_read(struct bytes token, struct cluster_id cluste
     if (n > TOKEN_SHARDS_MAX) return TOKEN_MALFORMED;
     for (uint64_t i = 0; i < n; i++) {
         if (!position_get(&in, &p)) return TOKEN_MALFORMED;
-        if (c != NULL) client_ctx_note(&c->client_ctx, p.group, p.seen, false);
+        if (c != NULL) client_ctx_note(&c->client_ctx, p.group, &p.seen, false);
     }
     return cursor_left(&in) == 0 ? TOKEN_GOOD : TOKEN_MALFORMED;
 }

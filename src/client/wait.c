@@ -133,7 +133,7 @@ static void take_position(struct server *s, struct wait *w)
     const struct task_result *last = &w->task.last;
     const struct meta_shard *shard = meta_shard(&s->meta, last->group);
 
-    client_ctx_note(w->task.answer->client_ctx, last->group, last->seen, true);
+    client_ctx_note(w->task.answer->client_ctx, last->group, &last->seen, true);
     if (shard != NULL) w->slot = shard->slot_last + 1u;
 }
 

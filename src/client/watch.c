@@ -111,7 +111,7 @@ static bool watch_step(struct server *s, struct task *t)
         if (t->last.outcome != ERROR_NONE || is_error(t->last.bytes)) return task_pass(t);
         if (t->last.bytes.len != part->n_watches * sizeof(uint64_t))
             return task_fail(t, ERROR_NOLEADER);
-        client_ctx_note(&c->client_ctx, t->last.group, t->last.seen, false);
+        client_ctx_note(&c->client_ctx, t->last.group, &t->last.seen, false);
         watches_keep(c, &t->last, part);
     }
     if (w->n_asked < w->plan->n_parts) {

@@ -870,7 +870,7 @@ static bool fanout_step(struct server *s, struct task *t)
         return false;
     }
     if (t->answer->client_ctx != NULL && t->last.outcome == ERROR_NONE)
-        client_ctx_note(t->answer->client_ctx, t->last.group, t->last.seen,
+        client_ctx_note(t->answer->client_ctx, t->last.group, &t->last.seen,
                         f->kind == FAN_FLUSH);
     if (failed(f)) return true;
     switch (f->kind) {

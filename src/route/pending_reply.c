@@ -402,8 +402,8 @@ static void note(struct pending_reply *a, const struct group_state *gs,
                  const struct shard_reply_condition *condition)
 {
     if (a->client_ctx == NULL || condition->saw.v == 0 || gs->shard == NULL) return;
-    client_ctx_note(a->client_ctx, gs->group,
-                    shard_position_at(gs->shard, condition->saw), condition->wrote);
+    const struct shard_position seen = shard_position_at(gs->shard, condition->saw);
+    client_ctx_note(a->client_ctx, gs->group, &seen, condition->wrote);
 }
 
 static void condition_begin(struct server *s, struct pending_reply *a,

@@ -366,7 +366,7 @@ void client_ctx_resume(struct server *s, struct client_ctx *c);
 /* Records that the client has observed the log position `seen` in `group`. `wrote` says
  * whether the command may have written. */
 void client_ctx_note(struct client_ctx *c, struct group_id group,
-                     struct shard_position seen, bool wrote);
+                     const struct shard_position *seen, bool wrote);
 /* Sets client_ctx_seen.lost_in_source for `group`. */
 void client_ctx_note_lost_in_source(struct client_ctx *c, struct group_id group);
 /* Records that a write ended UNCERTAIN. WAIT replies 0 until a later write is

@@ -348,9 +348,10 @@ void request_finish(struct server *s, struct request *r,
             pending_reply_error(s, r->answer, o);
             break;
         }
+        const struct shard_position seen = position_in(&reply->position);
         if (r->answer->client_ctx != NULL)
-            client_ctx_note(r->answer->client_ctx, r->group,
-                            position_in(&reply->position), may_have_written(s, r, reply));
+            client_ctx_note(r->answer->client_ctx, r->group, &seen,
+                            may_have_written(s, r, reply));
         else if (r->waits)
             undo_request(s, r, reply->bytes);
         buf_put(&r->answer->bytes, reply->bytes.at, reply->bytes.len);

@@ -70,22 +70,22 @@ static void note_write_acknowledged(struct client_ctx *c)
 }
 
 void client_ctx_note(struct client_ctx *c, struct group_id group,
-                     struct shard_position seen, bool wrote)
+                     const struct shard_position *seen, bool wrote)
 {
-    if (seen.index.v == 0) return;
+    if (seen->index.v == 0) return;
 
     struct client_ctx_seen *p = position_get(c, group);
-    const bool other = seen.term.v != p->seen.term.v;
+    const bool other = seen->term.v != p->seen.term.v;
     if (UNLIKELY(other) && is_paxos(c, group)) {
         /* In MODE paxos only writes have a log position, and positions in different hash
          * slots cannot be compared. So store the position of the most recently
          * acknowledged write. */
-        p->wrote = seen;
+        p->wrote = *seen;
         note_write_acknowledged(c);
         return;
     }
-    if (is_later(&seen, &p->seen) || (other && is_sites(c, group))) p->seen = seen;
-    if (wrote && is_further(&seen, &p->wrote)) p->wrote = seen;
+    if (is_later(seen, &p->seen) || (other && is_sites(c, group))) p->seen = *seen;
+    if (wrote && is_further(seen, &p->wrote)) p->wrote = *seen;
     if (wrote) note_write_acknowledged(c);
 }
 

@@ -148,12 +148,15 @@ static void on_confirmed(struct server *s, struct request *r,
     struct client_ctx *c = r->ctx;
 
     c->confirmation = NULL;
-    if (o == ERROR_LOST || (o == ERROR_NONE && error_is_reply(ERROR_LOST, reply->bytes)))
+    if (o == ERROR_LOST ||
+        (o == ERROR_NONE && error_is_reply(ERROR_LOST, reply->bytes))) {
         client_ctx_note_lost_in_source(c, r->group);
-    else if (o == ERROR_NONE && reply->bytes.len == 0 && reply->position.index.v != 0)
-        client_ctx_note(c, r->group, position_in(&reply->position), false);
-    else
+    } else if (o == ERROR_NONE && reply->bytes.len == 0 && reply->position.index.v != 0) {
+        const struct shard_position seen = position_in(&reply->position);
+        client_ctx_note(c, r->group, &seen, false);
+    } else {
         return; /* The next periodic retry of the waiting request asks again. */
+    }
     /* This retries the waiting requests of all groups, which includes those of tasks. */
     s->route->ask_at = s->now;
 }

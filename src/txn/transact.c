@@ -500,7 +500,7 @@ static void note_positions(const struct transaction *x)
     const struct round *c = x->round;
 
     for (uint32_t i = 0; client_ctx != NULL && i < c->n; i++)
-        client_ctx_note(client_ctx, c->of[i].group, c->of[i].position, x->plan->writes);
+        client_ctx_note(client_ctx, c->of[i].group, &c->of[i].position, x->plan->writes);
 }
 
 /* Returns the size of the header in shard i's reply to the first read of a read-only

@@ -278,7 +278,8 @@ static void on_tried(struct server *s, struct request *r,
         refuse(b, o);
         return;
     }
-    if (c != NULL) client_ctx_note(c, r->group, position_in(&reply->position), r->writes);
+    const struct shard_position seen = position_in(&reply->position);
+    if (c != NULL) client_ctx_note(c, r->group, &seen, r->writes);
     /* A reply that is not an error means that the leader has executed the blocking
      * command and removed it from its queues. */
     if (reply->bytes.len > 0 && reply->bytes.at[0] != '-') leg->leader.v = 0;

@@ -101,7 +101,7 @@ static void note(struct client *c, uint32_t group, uint64_t index, uint64_t term
 {
     const struct shard_position p = {{index}, {term}, settled};
 
-    client_ctx_note(&c->client_ctx, (struct group_id){group}, p, true);
+    client_ctx_note(&c->client_ctx, (struct group_id){group}, &p, true);
 }
 
 static struct bytes digits_kept(struct bytes token, uint8_t room[TEXT_MAX])

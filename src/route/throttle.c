@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Decides when writes wait for this server's memory, and retries them. throttle.h defines
- * the terms and the rules T1 to T7. */
+ * the terms and the rules T1 to T8. */
 #include "route/throttle.h"
 
 #include "route/route.h"
@@ -15,6 +15,10 @@ enum {
     CHECKPOINT_STARTS = 2,
     CHECKPOINT_HOLDS = 3,
     CHECKPOINT_PAUSES = 4,
+    /* The length of the log, in multiples of log-bytes-checkpoint, at which growing writes
+     * wait, and at which all writes and replication wait (T8). */
+    LOG_HOLDS = 16,
+    LOG_PAUSES = 18,
     /* Reads and deletes of this size are accepted under any limit. */
     INPUT_LEAST_BYTES = 64 << 20,
     SWEEP_MS = 100,
@@ -46,6 +50,12 @@ static uint64_t draining_bytes(const struct server *s)
 static bool is_crowded(const struct server *s, uint64_t more_bytes)
 {
     return throttle_needed(s) + more_bytes > 3 * throttle_share(s, 4);
+}
+
+static bool log_exceeds(const struct server *s, uint32_t times)
+{
+    return s->route->throttle.log_bytes > times * s->config.limits.log_bytes_checkpoint &&
+           disk_has_space(s);
 }
 
 /* ---- admission ---- */
@@ -163,6 +173,8 @@ void throttle_count(struct server *s, struct group_state *gs)
 
     t->memtable_bytes += use.memtable_bytes - g->memtable_bytes;
     t->uncommitted_bytes += use.uncommitted_bytes - g->uncommitted_bytes;
+    t->log_bytes += use.log_bytes - g->log_bytes;
+    g->log_bytes = use.log_bytes;
     g->memtable_bytes = use.memtable_bytes;
     g->uncommitted_bytes = use.uncommitted_bytes;
     if (gs->shard != NULL && throttle_needed(s) > throttle_share(s, 2))
@@ -239,10 +251,11 @@ static void assess(struct server *s, bool drains)
 
     if (!drains) t->drains_all = false;
     t->is_short = (drains && (t->drains_all || is_crowded(s, t->wanted_bytes))) ||
-                  checkpoint > CHECKPOINT_HOLDS * sixteenth;
+                  checkpoint > CHECKPOINT_HOLDS * sixteenth || log_exceeds(s, LOG_HOLDS);
     t->is_over = !disk_has_space(s)
                      ? is_crowded(s, 0)
                      : checkpoint > CHECKPOINT_PAUSES * sixteenth ||
+                           log_exceeds(s, LOG_PAUSES) ||
                            (t->memtable_bytes > throttle_share(s, DRAINING_PART) &&
                             throttle_needed(s) > throttle_share(s, 1));
     if (t->is_short && !was_short) throttle_job_done(s);
@@ -257,7 +270,8 @@ static uint8_t pressure_now(const struct server *s, bool drains)
                       (holds && s->config.mutant == MUTANT_throttle_refuses);
 
     return (full ? PRESSURE_FULL : 0) | (holds ? PRESSURE_HOLDS_GROWTH : 0) |
-           (t->is_over ? PRESSURE_HOLDS_ALL : 0) | (drains ? PRESSURE_DRAINS : 0);
+           (t->is_over ? PRESSURE_HOLDS_ALL : 0) | (drains ? PRESSURE_DRAINS : 0) |
+           (log_exceeds(s, LOG_PAUSES) ? PRESSURE_HOLDS_LOG : 0);
 }
 
 static uint8_t signal_now(const struct server *s)

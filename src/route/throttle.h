@@ -22,6 +22,9 @@
  *      growing writes wait for a replica that is short of memory, and stops sending log
  *      entries to a replica that is above its limit.
  *  T7  The time that a request waits for the throttle does not count toward its timeout.
+ *  T8  Overwrites lengthen the log without using memory. A server therefore also counts as
+ *      short of memory while its checkpoints are far behind the log. If the log still
+ *      grows, the server counts as above its limit, and all writes wait.
  *
  * client/input_turn.h limits the input that has not become a request yet. */
 #pragma once
@@ -34,7 +37,7 @@ enum { THROTTLE_STUCK_MS = 30000 };
 
 /* The bits of MESSAGE_THROTTLE, which describe the sender. */
 enum throttle_signal {
-    SIGNAL_SHORT = 1 << 0,    /* The sender is short of memory (T1, T4). */
+    SIGNAL_SHORT = 1 << 0,    /* The sender is short of memory (T1, T4, T8). */
     SIGNAL_DRAINING = 1 << 1, /* The sender is short, and its disk makes progress. */
     SIGNAL_OVER = 1 << 2,     /* The sender has no memory for more log entries. */
     SIGNAL_WAITERS = 1 << 3,  /* Writes are waiting at the sender. */
@@ -55,7 +58,8 @@ struct throttle_peer {
 
 /* The throttle's state for one Raft group. */
 struct throttle_group {
-    uint64_t memtable_bytes, uncommitted_bytes; /* The group's part of the totals. */
+    /* The group's part of the totals. */
+    uint64_t memtable_bytes, uncommitted_bytes, log_bytes;
     bool waits;  /* A request was throttled since the last retry. */
     bool paused; /* This server sends fewer log entries to some follower. */
     /* When a request was last throttled, and since when no throttled request has run. */
@@ -68,6 +72,7 @@ struct throttle {
     uint8_t pressure;       /* Bits of enum shard_pressure. */
     uint64_t iteration_max; /* Growing writes wait above this needed memory (T3). */
     uint64_t memtable_bytes, uncommitted_bytes, queued_bytes;
+    uint64_t log_bytes; /* The log that running checkpoints have yet to replace (T8). */
     /* Memory that the large input whose turn it is (client/input_turn.h) waits for. */
     uint64_t wanted_bytes;
     uint64_t base_bytes;     /* The least memory that the running server has needed. */

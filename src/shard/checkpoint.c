@@ -148,6 +148,7 @@ void checkpoint_freeze(struct shard *s)
     const struct store_base base = {s->applied, s->applied_term, buf_bytes(&s->extra)};
     store_freeze(s->store, &base);
     s->frozen_at = s->appended;
+    s->logged_frozen = s->logged;
     s->logged = 0;
     s->hold.frozen = s->hold.wanted.v != 0 && s->applied.v >= s->hold.wanted.v;
 }

@@ -82,6 +82,7 @@ static enum shard_refusal may_write_scarce(const struct shard *s,
     if (grows && (q->pressure & PRESSURE_FULL)) return SHARD_NO_MEMORY;
     if (q->claims) return SHARD_TAKEN;
     if (q->log_behind) return q->log_full ? SHARD_FULL : SHARD_THROTTLED;
+    if (q->pressure & PRESSURE_HOLDS_LOG) return SHARD_THROTTLED;
     if (grows && (q->pressure & PRESSURE_HOLDS_GROWTH)) return SHARD_THROTTLED;
     const bool commits = s->open || raft_uncommitted_bytes(s->raft) > 0;
     return commits && (q->pressure & PRESSURE_HOLDS_ALL) ? SHARD_THROTTLED : SHARD_TAKEN;

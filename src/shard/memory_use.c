@@ -15,6 +15,8 @@ struct shard_memory_use shard_memory_use(const struct shard *s)
     if (s->install.active || s->applied.v == store_base(s->store).index.v) return use;
     use.memtable_bytes = store_memtable_bytes(s->store);
     use.checkpoint_bytes = store_checkpoint_bytes(s->store);
+    if (s->job != NULL)
+        use.log_bytes = s->logged + (store_is_frozen(s->store) ? s->logged_frozen : 0);
     return use;
 }
 

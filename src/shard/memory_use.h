@@ -10,6 +10,9 @@ struct shard_memory_use {
     uint64_t uncommitted_bytes;
     /* The memory that the storage engine will need for the next checkpoint. */
     uint64_t checkpoint_bytes;
+    /* The log entries since the last finished checkpoint, or 0 if the replica has no
+     * storage job that writers could wait for. */
+    uint64_t log_bytes;
 };
 
 /* Returns the replica's memory that commits and checkpoints will release. */

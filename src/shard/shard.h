@@ -96,6 +96,7 @@ enum shard_pressure {
     PRESSURE_HOLDS_GROWTH = 1 << 1, /* The commands that may add data wait. */
     PRESSURE_HOLDS_ALL = 1 << 2,    /* Every write waits for the previous commit. */
     PRESSURE_DRAINS = 1 << 3,       /* More memory will become free. */
+    PRESSURE_HOLDS_LOG = 1 << 4,    /* Every write waits for a checkpoint. */
 };
 
 /* The reason why a shard does not execute a request now. A refused request changes

@@ -368,7 +368,8 @@ struct shard {
     /* WAL position after this shard's last record at the time when the memtable was
      * frozen for a checkpoint. */
     struct lsn frozen_at;
-    uint64_t logged; /* Bytes of entries applied since the memtable was frozen. */
+    uint64_t logged;        /* Bytes of entries applied since the memtable was frozen. */
+    uint64_t logged_frozen; /* Bytes of the entries in the frozen memtable. */
     bool disk_full;
     /* Data that the checkpoint being written stores beside the keys, such as the Raft
      * membership (see shard_save()). */

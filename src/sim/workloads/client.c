@@ -70,8 +70,9 @@ static void check_latency(const struct client *c, const struct pending *p)
 
     if (ns > w->report.longest_ns) w->report.longest_ns = ns;
     /* Across regions, a request may wait four round trips for each client that shares its
-     * hash slot. */
-    if (ms != 0 && ns > ms * MS_NS + distance_rtt_ns(w) * 4 * WORLD_CLIENTS_MAX)
+     * hash slot. A sealing round of a resharding may take 16 more. */
+    const uint64_t trips = 4 * WORLD_CLIENTS_MAX + (plan_reshards(w->plan) ? 16 : 0);
+    if (ms != 0 && ns > ms * MS_NS + distance_rtt_ns(w) * trips)
         world_fail(w, "client %u waited %" PRIu64 " ms for a reply from s%u about %s",
                    c->index, ns / MS_NS, c->target + 1,
                    p->object == NULL ? "" : p->object->key);

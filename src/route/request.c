@@ -573,7 +573,8 @@ bool request_read_local(struct server *s, struct group_state *gs, struct request
     if (decode(s, f, &d)) {
         struct shard_request q = shard_request_of(s, &d, r);
         if (r->origin == FROM_CLIENT || r->origin == FROM_PEER) q.far = &far;
-        open = shard_read_here(gs->shard, &q, &reply);
+        open = !request_misses_adoption(&s->meta, r->group, &d) &&
+               shard_read_here(gs->shard, &q, &reply);
         /* The read may need a large value from disk, so schedule the shard to do its
          * pending work at the end of this event loop iteration. */
         group_state_touch(s, gs);

@@ -77,12 +77,15 @@ static uint32_t decoded_next_key(const struct decoded *d, uint32_t i, uint32_t a
     return command_next_key(d->commands[i], after, d->args[i], d->n_args[i]);
 }
 
-/* Returns whether `group` has given keys to a keyspace that the sender does not know. */
-static bool misses_adoption(const struct meta *m, struct group_id group,
-                            const struct decoded *d)
+bool request_misses_adoption(const struct meta *m, struct group_id group,
+                             const struct decoded *d)
 {
-    const struct meta_shard *shard = meta_shard(m, group);
+    bool visits_shards = false;
 
+    for (uint32_t i = 0; i < d->n; i++)
+        visits_shards |= (d->commands[i]->flags & CF_FANOUT) != 0;
+    if (LIKELY(!visits_shards)) return false;
+    const struct meta_shard *shard = meta_shard(m, group);
     return shard != NULL && shard->keyspace == KEYSPACE_DEFAULT &&
            d->adoption_round < cutover_adoption_round(m);
 }
@@ -96,13 +99,10 @@ bool request_belongs_here(struct server *s, struct group_id group,
         if (!meta_group_has(&s->meta, group, d->watches[i].key)) return false;
     for (uint32_t i = 0; i < d->n; i++) {
         uint32_t at = 0;
-        if (UNLIKELY(d->commands[i]->flags & CF_FANOUT) &&
-            misses_adoption(&s->meta, group, d))
-            return false;
         while ((at = decoded_next_key(d, i, at)) != 0)
             if (!meta_group_has(&s->meta, group, d->args[i][at])) return false;
     }
-    return true;
+    return !request_misses_adoption(&s->meta, group, d);
 }
 
 /* Sets `group` to the shard of `key` and sets `*any`. Returns false instead if `*any` was

@@ -28,6 +28,10 @@ struct decoded {
 bool decode(struct server *s, struct forward f, struct decoded *d);
 /* Frees the arrays that decode() allocated. */
 void decoded_free(struct server *s, struct decoded *d);
+/* Returns whether `d` visits every shard, and `group` has given keys to a keyspace that the
+ * sender of `d` did not know. */
+bool request_misses_adoption(const struct meta *m, struct group_id group,
+                             const struct decoded *d);
 /* Returns whether `group` serves all keys in `d`, according to this server's cluster
  * metadata. */
 bool request_belongs_here(struct server *s, struct group_id group,

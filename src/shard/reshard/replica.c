@@ -13,7 +13,7 @@ void reshard_rebuild(struct shard *s)
     reshard_free(s);
     s->reshard = (struct shard_reshard){.may_be_sealed = true,
                                         .hidden_prefix = buf_new(s->config.mem)};
-    s->reshard.may_be_sealed = shard_reshard_seal(s, &seal);
+    s->reshard.may_be_sealed = shard_reshard_seal(s, &seal) || seal_awaits_metadata(s);
     destination_update(s);
 }
 
@@ -41,7 +41,7 @@ void reshard_after_apply(struct shard *s, struct shard_out *out)
     }
     /* An uncommitted removal of the seal may still be undone. */
     if (r->may_be_sealed && r->unsealed.v <= s->applied.v && !shard_is_applying(s))
-        r->may_be_sealed = shard_reshard_seal(s, &seal);
+        r->may_be_sealed = shard_reshard_seal(s, &seal) || seal_awaits_metadata(s);
 }
 
 void reshard_before_output(struct shard *s, struct shard_out *out)

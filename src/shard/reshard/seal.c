@@ -7,7 +7,8 @@
  *
  * The source of an ADOPT keeps its request ids, and must recognize the ids from before the
  * cutover (txn/dedup.c). The entry with the seal therefore also writes a "mark", which is a
- * stream record (batch.h) that names the shard itself as the source. */
+ * stream record (batch.h) that names the shard itself as the source. The mark has the seal's
+ * round, and stays after the seal is removed. */
 #include "meta/reshard.h"
 #include "shard/reshard/hooks.h"
 #include "shard/shard_internal.h"
@@ -60,6 +61,7 @@ static void put_mark(struct shard *s, struct buf *effects)
 
     (void)destination_find_stream(s, mark.source, &mark, &change);
     mark.sequence++;
+    mark.round = s->config.meta->reshard.round;
     stream_record_put(effects, &mark);
 }
 
@@ -127,40 +129,54 @@ static bool is_adopted(const struct shard *s, const struct shard_seal *seal)
                                     seal->prefix) == RESHARD_ROUND_CUT_OVER;
 }
 
-/* After the cutover of an ADOPT, scans skip the adopted keys, and scripts find that those
- * keys belong to other shards. */
-static bool blocks_command(const struct shard *s, const struct shard_seal *seal,
-                           const struct shard_request *q, uint32_t i)
+bool seal_awaits_metadata(struct shard *s)
 {
-    const struct command *c = q->commands[i];
-    uint32_t at = 0;
+    const uint64_t round = shard_reshard_ended(s, s->config.group);
 
-    if (s->config.reshard_bugs.flush_after_end && (c->flags & CF_FANOUT) != 0 &&
-        (c->flags & CF_WRITE) != 0)
-        return false;
-    if (seal->prefix.len == 0) return true;
-    if (((c->flags & CF_FANOUT) != 0 || command_reaches_keys(c) ||
-         c->id == COMMAND_LOCK_LIST) &&
-        !is_adopted(s, seal))
-        return true;
-    while ((at = command_next_key(c, at, q->args[i], q->n_args[i])) != 0)
-        if (covers(seal, q->args[i][at])) return true;
+    return round != 0 && s->config.meta != NULL &&
+           meta_reshard_round_state(s->config.meta, s->config.group, round,
+                                    BYTES_OF("")) == RESHARD_ROUND_OPEN;
+}
+
+/* Returns whether the request may use keys that it does not name. A backup begins with a
+ * request that has neither commands nor keys. */
+static bool visits_any_key(const struct shard_request *q)
+{
+    for (uint32_t i = 0; i < q->n_commands; i++) {
+        const struct command *c = q->commands[i];
+        if ((c->flags & CF_FANOUT) != 0 || command_reaches_keys(c) ||
+            c->id == COMMAND_LOCK_LIST)
+            return true;
+    }
+    return q->n_commands == 0 && q->n_watches == 0;
+}
+
+static bool names_covered_key(const struct shard_seal *seal,
+                              const struct shard_request *q)
+{
+    for (uint32_t i = 0; i < q->n_watches; i++)
+        if (covers(seal, q->watches[i].key)) return true;
+    for (uint32_t i = 0; i < q->n_commands; i++)
+        for (uint32_t at = 0;
+             (at = command_next_key(q->commands[i], at, q->args[i], q->n_args[i])) != 0;)
+            if (covers(seal, q->args[i][at])) return true;
     return false;
 }
 
+/* After the cutover of an ADOPT, scans and backups skip the adopted keys, and scripts find
+ * that those keys belong to other shards. */
 bool seal_blocks_request(struct shard *s, const struct shard_request *q)
 {
     struct shard_seal seal;
 
-    if (!shard_reshard_seal(s, &seal)) return false;
-    for (uint32_t i = 0; i < q->n_watches; i++)
-        if (covers(&seal, q->watches[i].key)) return true;
-    for (uint32_t i = 0; i < q->n_commands; i++)
-        if (blocks_command(s, &seal, q, i)) return true;
-    if (q->n_commands > 0) return false;
-    /* A backup begins with a request without keys, and must know whether to omit the keys of
-     * an ADOPT. */
-    return seal.prefix.len == 0 || (q->n_watches == 0 && !is_adopted(s, &seal));
+    if (!shard_reshard_seal(s, &seal))
+        return s->reshard.may_be_sealed && visits_any_key(q) && seal_awaits_metadata(s);
+    if (s->config.reshard_bugs.flush_after_end && q->n_commands == 1 &&
+        (q->commands[0]->flags & CF_FANOUT) != 0 &&
+        (q->commands[0]->flags & CF_WRITE) != 0)
+        return false;
+    return seal.prefix.len == 0 || (visits_any_key(q) && !is_adopted(s, &seal)) ||
+           names_covered_key(&seal, q);
 }
 
 bool reshard_is_frozen(struct shard *s, struct bytes key)

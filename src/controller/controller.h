@@ -117,6 +117,7 @@ struct controller {
     /* The last cluster metadata version at which a check found that no local replica has
      * to be removed. */
     uint64_t retire_seen;
+    uint64_t n_retired; /* The number of replicas that this process has removed. */
     /* Ring buffer of the most recently refused keyspace creations. */
     struct keyspace_refused refused[KEYSPACES_REFUSED_KEPT];
     uint32_t n_refused;

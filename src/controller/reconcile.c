@@ -129,7 +129,9 @@ struct log_index reconcile_known(const struct server *s)
 static struct causal_config causal_config_of(const struct server *s)
 {
     return (struct causal_config){
-        .start = s->incarnation.v,
+        /* A replica that is created again has lost its predecessor's data. Its id must
+         * differ, or it would give new writes the dots of old ones. */
+        .start = s->incarnation.v + s->controller->n_retired,
         .beat_ns = SEC_NS,
         .ask_ns = 100 * MS_NS,
         .seen_ns = 5 * MS_NS,

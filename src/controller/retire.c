@@ -87,6 +87,7 @@ static void end(struct server *s, struct group_state *gs)
     heap_remove(&s->due, &gs->due);
     shard_free(gs->shard);
     gs->shard = NULL;
+    s->controller->n_retired++;
     gs->controller->retiring = RETIRE_NOT;
     gs->withheld = gs->is_site_learner = false;
     gs->controller->keep_from.v = gs->controller->keep_upto.v =

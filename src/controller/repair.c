@@ -193,6 +193,22 @@ static void send_command(struct server *s, const struct meta_shard *record,
     if (may_change_metadata(s)) (void)reconcile_tell(s, &command);
 }
 
+/* Returns whether the local replica is a new MODE multi replica that has not caught up. */
+static bool is_joining(const struct server *s, const struct group_state *gs)
+{
+    return !shard_sites_ready(gs->shard, &s->identity.server, 1);
+}
+
+/* Deletes a joining replica, which this server then creates again. A withdrawal is not
+ * possible, because it must wait for the membership change that waits for this replica. A
+ * withdrawal is also not needed, because the replica has accepted no write from a client. */
+static void restart_join(struct server *s, struct group_state *gs)
+{
+    gs->controller->integrity->is_rebuilding = true;
+    retire_begin(s, gs);
+    group_state_touch(s, gs);
+}
+
 /* Withdraws this server once a scrub has confirmed that another replica is healthy. Cancels
  * the withdrawal if the other replicas fail before they have this replica's data. Returns
  * whether the repair can proceed. */
@@ -210,6 +226,8 @@ static bool repair_site(struct server *s, struct group_state *gs)
         if (!has_quorum || !in->probe.has_ended) return has_quorum;
         if (s->config.mutant == MUTANT_acceptor_wiped)
             retire_begin(s, gs);
+        else if (is_joining(s, gs))
+            restart_join(s, gs);
         else
             send_command(s, record, META_COMMAND_WITHDRAW);
     } else if (!record->settled && meta_server_may_have(record, s->identity.server) &&

@@ -23,6 +23,17 @@ static bool may_come(const struct causal *c, const struct stamp *s)
     return true;
 }
 
+/* Handles a delivered or repeated entry that came from server `from`. If that server is the
+ * usual source of the entry, then that source works, and another peer's help only doubles
+ * the traffic. */
+static void note_source(struct causal *c, struct server_id from, struct dot dot)
+{
+    struct causal_peer *writer = causal_peer_find(c, causal_server_of(dot.writer));
+
+    if (writer != NULL && causal_source(writer).v == from.v)
+        writer->delivers_until.ns = c->now.ns + causal_resend_ns(c);
+}
+
 static bool take(struct causal *c, const struct causal_entry *e)
 {
     if (!may_come(c, &e->stamp)) return false;
@@ -127,6 +138,7 @@ static bool deliver_next(struct causal *c, uint64_t writer)
     const bool is_whole = causal_read_stamp(a->payload, &c->read, &e.stamp);
     check(is_whole);
     if (!take(c, &e)) return false;
+    note_source(c, a->from, a->dot);
     drop(c, a);
     return true;
 }
@@ -184,15 +196,11 @@ static void on_help(struct causal *c, const struct causal_peer *p,
     if (c->ask_at.ns > again) c->ask_at.ns = again;
 }
 
-/* Handles an entry that was received before. If peer `p` is the usual source of the
- * entry, then that source works, and another peer's help only doubles the traffic. */
-static void on_repeat(struct causal *c, struct causal_peer *p, struct dot dot)
+/* Handles an entry that was received before. */
+static void on_repeat(struct causal *c, const struct causal_peer *p, struct dot dot)
 {
-    struct causal_peer *writer = causal_peer_find(c, causal_server_of(dot.writer));
-
     c->repeated++;
-    if (p != NULL && writer != NULL && causal_source(writer).v == p->id.v)
-        writer->delivers_until.ns = c->now.ns + causal_resend_ns(c);
+    if (p != NULL) note_source(c, p->id, dot);
 }
 
 static void on_entry(struct causal *c, struct causal_peer *p,
@@ -230,7 +238,10 @@ static void on_entry(struct causal *c, struct causal_peer *p,
     if (p == NULL) return;
     if (p == &c->peers[c->asked] && server != p->id.v)
         on_help(c, p, (struct server_id){server});
-    if (taken) return;
+    if (taken) {
+        note_source(c, p->id, dot);
+        return;
+    }
     put_aside(c, p, e);
     /* The sender also has the entry's dependencies, and can be asked for them. */
     for (uint32_t i = 0; i < e->stamp.n_grew; i++)

@@ -132,22 +132,22 @@ static void a_restart_discards_only_the_entries_of_that_peer(void **state)
     rig_free(r);
 }
 
-static void relaying_ends_when_the_direct_link_works(void **state)
+/* Breaks and restores the link from site 1 to site 3, and expects site 2 to stop relaying.
+ * After the link is restored, site 3 gets every `period`th entry from site 2 first. */
+static void expect_relaying_to_end(uint32_t period)
 {
     struct rig *r = rig_new();
     uint64_t relayed = 0;
 
-    (void)state;
     r->deaf[1][3] = true;
     for (uint32_t i = 0; i < 80; i++) {
         if (i == 60) relayed = bytes_sent(r, 2, 3);
         rig_write(r, 1, 10);
         rig_turn(r, 1);
-        /* Site 3 gets each entry from site 2 first. */
-        const bool is_direct = !r->deaf[1][3];
-        const struct rig_packet late = is_direct ? r->wire[--r->n_wire] : r->wire[0];
+        const bool is_late = !r->deaf[1][3] && i % period == 0;
+        const struct rig_packet late = is_late ? r->wire[--r->n_wire] : r->wire[0];
         rig_carry(r);
-        if (is_direct) r->wire[r->n_wire++] = late;
+        if (is_late) r->wire[r->n_wire++] = late;
         rig_pass(r, 100 * MS_NS);
         if (i == 10) r->deaf[1][3] = false;
     }
@@ -155,6 +155,18 @@ static void relaying_ends_when_the_direct_link_works(void **state)
     assert_int_equal(bytes_sent(r, 2, 3), relayed);
     assert_int_equal(r->sites[3].taken, 80);
     rig_free(r);
+}
+
+static void relaying_ends_when_the_direct_link_works(void **state)
+{
+    (void)state;
+    expect_relaying_to_end(1);
+}
+
+static void relaying_ends_although_the_helper_is_sometimes_first(void **state)
+{
+    (void)state;
+    expect_relaying_to_end(15);
 }
 
 static void writers_take_turns(void **state)
@@ -219,6 +231,7 @@ int main(void)
         cmocka_unit_test(a_buffered_entry_gives_way_to_its_dependency),
         cmocka_unit_test(a_restart_discards_only_the_entries_of_that_peer),
         cmocka_unit_test(relaying_ends_when_the_direct_link_works),
+        cmocka_unit_test(relaying_ends_although_the_helper_is_sometimes_first),
         cmocka_unit_test(writers_take_turns),
         cmocka_unit_test(an_entry_that_is_refused_is_tried_again),
         cmocka_unit_test(a_write_from_the_future_is_not_taken_and_told),

@@ -7,7 +7,8 @@
  *    SL1  No replica starts an election during the burst, except for a leadership transfer.
  *    SL2  A small write takes at most two round trips, for forwarding and for the commit,
  *         plus QUEUES_MS and the time that the link needs for QUEUES_BYTES. That is 0.6 s at
- *         80 ms and 10 Mbit/s.
+ *         80 ms and 10 Mbit/s. A write during a leadership transfer may take twice as
+ *         long, because it waits for the transfer and is then sent to the new leader.
  *    SL3  Every write gets OK.
  *    SL4  The links carry at most COPIES_MAX copies of the burst, plus a margin. So data
  *         that waits is not sent again.
@@ -36,6 +37,7 @@ struct writer {
     struct buf out; /* The unsent part of the burst. */
     uint32_t replies_left;
     uint64_t asked_ns;
+    uint64_t elections; /* The number of elections before the last small write. */
 };
 
 struct burst {
@@ -133,6 +135,7 @@ static void ask(struct workload_client *m)
     } else if (m->number >= BULK_CLIENTS && b->began_ns != 0 && !m->waits &&
                now_ns > w->asked_ns + SMALL_PAUSE_MS * MS_NS) {
         w->asked_ns = now_ns;
+        w->elections = b->elections;
         workload_send(m, "SET small%u %" PRIu64, m->number, now_ns);
     }
 }
@@ -155,8 +158,9 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
         return;
     }
     if (took_ns > b->slowest_ns) b->slowest_ns = took_ns;
-    if (took_ns >
-        2 * distance_rtt_ns(world) + QUEUES_MS * MS_NS + transfer_ns(world, QUEUES_BYTES))
+    const uint64_t attempts = world->report.marks[MARK_elections] > w->elections ? 2 : 1;
+    if (took_ns > attempts * (2 * distance_rtt_ns(world) + QUEUES_MS * MS_NS +
+                              transfer_ns(world, QUEUES_BYTES)))
         world_fail(world, "a small write took %" PRIu64 " ms (SL2)", took_ns / MS_NS);
 }
 

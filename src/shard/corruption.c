@@ -240,7 +240,5 @@ static void step_site_state(const void *arg)
 
 bool corruption_site_state_step(struct shard *s)
 {
-    if (corruption_run_or_halt(s, step_site_state, &s)) return true;
-    s->site->n_letters = 0; /* A queued part of the state may lack the corrupt key. */
-    return false;
+    return corruption_run_or_halt(s, step_site_state, &s);
 }

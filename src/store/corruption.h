@@ -46,6 +46,9 @@ void store_set_owner(struct store *s, struct store *owner);
 void store_halt(struct store *s);
 /* Returns false if a lookup of `key` fails because of a corrupt record. */
 bool store_is_readable(struct store *s, struct bytes key);
+/* Returns true if the last checkpoint has a known corrupt record, even a replaced one, or
+ * if the store is halted. */
+bool store_checkpoint_is_tainted(const struct store *s);
 /* Returns true if the quarantine list has changed since the last checkpoint. */
 bool store_quarantine_is_unsaved(const struct store *s);
 

@@ -257,7 +257,7 @@ struct kv_job *store_digest(struct store *s, struct cells *cells, bool agreed)
     s->job.source = mem_alloc(s->config.mem, sizeof *s->job.source);
     *s->job.source = (struct checkpoint_reader){
         .ops = s->config.kv.ops, .reader = reader, .gen = s->root.gen};
-    if (quarantine_taints_checkpoint(s))
+    if (store_checkpoint_is_tainted(s))
         ekey_kind(&s->job.source->corrupt, 'Q', s->root.gen);
     s->job.cells = cells;
     s->job.agreed = agreed;

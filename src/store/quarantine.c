@@ -355,7 +355,7 @@ bool store_quarantine_is_unsaved(const struct store *s)
     return UNLIKELY(s->quarantine != NULL) && s->quarantine->is_unsaved;
 }
 
-bool quarantine_taints_checkpoint(const struct store *s)
+bool store_checkpoint_is_tainted(const struct store *s)
 {
     return s->quarantine != NULL && (s->quarantine->n > 0 || s->is_halted);
 }

@@ -27,8 +27,6 @@ uint32_t item_tree_ids(struct store *s, const struct item *item,
                        struct tree_id ids[ITEM_TREES_MAX]);
 /* Ends the quarantines that the newly committed `n` makes unnecessary. */
 void quarantine_commit(struct store *s, const struct node *n);
-/* Returns true if the last checkpoint contains data that is or was in quarantine. */
-bool quarantine_taints_checkpoint(const struct store *s);
 
 /* Reads the quarantine list of the store's checkpoint. */
 void quarantine_load(struct store *s);

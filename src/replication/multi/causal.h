@@ -105,7 +105,9 @@ enum causal_at {
 struct causal_config {
     struct mem *mem;
     struct server_id self;
-    uint64_t start; /* A random, nonzero id of this run of the server process. */
+    /* A random, nonzero id, whose low 32 bits change when the server restarts and when the
+     * replica is removed and created again. */
+    uint64_t start;
     /* The interval at which a request for a status message (BEAT) is repeated to a peer,
      * as long as the peer's status is needed. 1 s in production. */
     uint64_t beat_ns;
@@ -239,6 +241,9 @@ void causal_peer_up(struct causal *c, struct server_id peer, struct instant now)
 /* Reports that the connection to a replica broke. If this server merely dropped outgoing
  * messages, call this function and then causal_peer_up(). */
 void causal_peer_lost(struct causal *c, struct server_id peer, struct instant now);
+/* Reports that a state transfer from `source` has failed, for example because that replica
+ * is corrupt. causal_out.cut then prefers any other replica. */
+void causal_transfer_failed(struct causal *c, struct server_id source);
 /* Reports the result of a read requested by causal_out.load_wanted. If `there` is true,
  * entry_at() can return the entries until the next such read. Otherwise the entries could
  * not be read. */

@@ -278,6 +278,7 @@ struct causal {
     /* True if the peer that was last asked for missing entries, peers[asked], has since
      * sent an entry that a third replica wrote. */
     bool helps;
+    struct server_id failed_source; /* The source of the last failed state transfer. */
     struct instant ask_at; /* The earliest time to ask for missing entries again. */
     uint64_t ask_wait_ns;
     bool progressed;

@@ -252,6 +252,18 @@ static struct causal_peer *find_nearby_helper(struct causal *c)
     return NULL;
 }
 
+void causal_transfer_failed(struct causal *c, struct server_id source)
+{
+    c->failed_source = source;
+}
+
+/* Returns how suitable peer `p` is as the source of a state transfer. Higher is better. */
+static int source_rank(const struct causal *c, const struct causal_peer *p)
+{
+    if (p->id.v == c->failed_source.v) return 0;
+    return p->is_distant ? 1 : 2;
+}
+
 /* Returns the peer to ask for missing entries (ASK), or NULL if no request is due. The
  * peer that is already sending such entries is preferred, and then a nearby peer. Otherwise
  * peers are tried round-robin. If a peer that is due has replied that its log no longer has
@@ -259,7 +271,8 @@ static struct causal_peer *find_nearby_helper(struct causal *c)
  * fetched. */
 static struct causal_peer *find_helper(struct causal *c, struct server_id *cut)
 {
-    bool lacks = false, is_cut_nearby = false;
+    bool lacks = false;
+    int best_rank = 0;
 
     if (c->helps && c->now.ns >= c->ask_at.ns && c->peers[c->asked].up)
         return &c->peers[c->asked];
@@ -270,8 +283,9 @@ static struct causal_peer *find_helper(struct causal *c, struct server_id *cut)
         lacks = lacks || (p->up && p->brings.dot.n > 0);
         if (!may_ask(c, p)) continue;
         if (!p->cut) return p;
-        if (!p->is_distant || !is_cut_nearby) *cut = p->id;
-        is_cut_nearby = is_cut_nearby || !p->is_distant;
+        if (source_rank(c, p) < best_rank) continue;
+        best_rank = source_rank(c, p);
+        *cut = p->id;
     }
     if (!lacks) c->ask_wait_ns = causal_resend_ns(c);
     return NULL;

@@ -25,9 +25,7 @@ struct store *site_state_open_store(const struct shard *s, uint32_t bits, bool *
     const struct store_config config = {
         .group = {s->config.group.v | bits}, .kv = s->config.kv, .mem = s->config.mem};
 
-    struct store *store = store_open(&config, found);
-    store_set_owner(store, s->store);
-    return store;
+    return store_open(&config, found);
 }
 
 /* ---- sessions ---- */
@@ -96,7 +94,8 @@ void site_state_want(struct shard *s, struct server_id from)
     struct site_receiver *t;
     bool found;
 
-    if (s->site->receiver != NULL) return;
+    /* The merge would meet the corrupt records, and that would halt the replica. */
+    if (s->site->receiver != NULL || shard_is_corrupt(s)) return;
     t = s->site->receiver = mem_zero(s->config.mem, sizeof *t);
     site_note_lacked_deletes(s);
     t->from = from;
@@ -108,6 +107,7 @@ void site_state_want(struct shard *s, struct server_id from)
     t->whole = buf_new(s->config.mem);
     t->writers = writers_new(s->config.mem);
     t->next = site_state_open_store(s, SHARD_GROUP_NEXT, &found);
+    store_set_owner(t->next, s->store);
     t->step = found ? STATE_CLEARS : STATE_MARKS;
     s->want_checkpoint = true;
 }
@@ -363,6 +363,7 @@ static void mark(struct shard *s, struct site_receiver *t)
         return;
     t->own = site_state_open_store(s, 0, &found);
     check(found);
+    store_set_owner(t->own, s->store);
     const struct store_base base = store_base(t->own);
     t->ours = site_core(s, site_saved(base.extra), base.index);
     t->applied = base.index;
@@ -557,10 +558,12 @@ void site_state_on_iteration(struct shard *s, struct shard_out *out)
         if (s->now.ns >= ask_again_at(s, t).ns) ask(s, t);
     }
     if (t->job != NULL) return;
-    if (t->failed)
-        receiver_end(s);
-    else
+    if (!t->failed) {
         start_io(s, t, out);
+        return;
+    }
+    causal_transfer_failed(s->site->causal, t->from);
+    receiver_end(s);
 }
 
 /* Returns whether the incoming state transfer waits for an event that will wake the shard

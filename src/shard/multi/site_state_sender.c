@@ -72,13 +72,13 @@ static void fill_part(struct shard *s, struct site_sender *g)
         g->given++;
         g->fills = g->part.len < PART_BYTES && g->elements < PART_ELEMENTS;
     }
-    if (g->fills) return;
+    if (g->fills || store_failures(g->store) > 0) return;
     site_send(s, g->to, buf_bytes(&g->part));
     if (s->config.counts != NULL) s->config.counts->snapshot_bytes_sent += g->part.len;
 }
 
-/* Starts sending the checkpoint. Returns NULL while the checkpoint is only partly written;
- * the receiver will ask again. */
+/* Starts sending the checkpoint. Returns NULL while the checkpoint is only partly written
+ * or still has a corrupt record that was overwritten since. The receiver will ask again. */
 static struct site_sender *sender_new(struct shard *s, struct server_id to,
                                       uint64_t number)
 {
@@ -86,11 +86,21 @@ static struct site_sender *sender_new(struct shard *s, struct server_id to,
     bool found;
 
     if (store_mixed(s->store, &term).v != 0) return NULL;
+    if (store_checkpoint_is_tainted(s->store)) {
+        s->want_checkpoint = true;
+        return NULL;
+    }
+    struct store *store = site_state_open_store(s, 0, &found);
+    if (store_corruption(store).halted) {
+        store_halt(s->store);
+        store_free(store);
+        return NULL;
+    }
     struct site_sender *g = s->site->sender = mem_zero(s->config.mem, sizeof *g);
     g->to = to;
     g->number = number;
     g->part = buf_new(s->config.mem);
-    g->store = site_state_open_store(s, 0, &found);
+    g->store = store;
     const struct store_base base = store_base(g->store);
     g->cells = site_cells(s, &base);
     g->records = site_records_new(s->config.mem, g->store,
@@ -179,9 +189,7 @@ void site_sender_on_iteration(struct shard *s, struct site_sender *g)
     if (g->session == NULL) {
         if (s->now.ns > g->asked.ns + catch_up_patience_ns(s, g->to))
             site_sender_end(s, g);
-    } else if (catch_up_state(g->session) != CATCH_UP_RUNNING ||
-               store_failures(g->store) > 0) {
-        /* The scan skips a corrupt key, which the receiver would take for a delete. */
+    } else if (catch_up_state(g->session) != CATCH_UP_RUNNING) {
         site_sender_end(s, g);
     } else {
         site_state_put_head(&g->part, STATE_EDITS, g->number, 0);
@@ -189,12 +197,25 @@ void site_sender_on_iteration(struct shard *s, struct site_sender *g)
     }
 }
 
-void site_sender_step(struct shard *s, struct site_sender *g)
+static void run_step(const void *arg)
 {
+    struct shard *s = *(struct shard *const *)arg;
+    struct site_sender *g = s->site->sender;
+
     if (g->session != NULL)
         site_state_step_session(s, g->session);
     else
         fill_part(s, g);
+}
+
+void site_sender_step(struct shard *s, struct site_sender *g)
+{
+    if (store_try(g->store, run_step, &s) && store_failures(g->store) == 0) return;
+    /* The scan has skipped a corrupt key, which the receiver would take for a delete. The
+     * scan changes nothing, so the replica need not halt. A scrub finds the record if it
+     * has not been overwritten since the transfer began. */
+    site_sender_end(s, g);
+    if (!store_is_scrubbing(s->store)) store_scrub_start(s->store);
 }
 
 struct instant site_sender_wake(const struct site_sender *g)

@@ -34,7 +34,7 @@ struct item_reader *item_reader_open(struct store *s)
     struct ekey key;
     struct bytes value;
 
-    if (quarantine_taints_checkpoint(s)) return NULL;
+    if (store_checkpoint_is_tainted(s)) return NULL;
     struct kv_reader *reader = kv.ops->reader_open(kv.engine);
     if (reader == NULL) return NULL;
 

@@ -68,7 +68,7 @@ struct store_snapshot *store_snapshot_open_old(struct store *s)
 
 struct store_snapshot *store_snapshot_open(struct store *s)
 {
-    if (quarantine_taints_checkpoint(s)) return NULL;
+    if (store_checkpoint_is_tainted(s)) return NULL;
 
     struct store_snapshot *snap = store_snapshot_open_old(s);
     if (snap != NULL) snap->omits_corrupt = false;

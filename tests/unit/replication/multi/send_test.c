@@ -114,21 +114,50 @@ static void a_third_site_helps_where_the_log_is_cut(void **state)
     rig_free(r);
 }
 
-static void a_state_is_needed_when_all_logs_are_cut(void **state)
+/* Returns a fixture in which site 2 lacks entries that no log has any more. */
+static struct rig *rig_with_cut_logs(void)
 {
     struct rig *r = rig_new();
-    struct server_id cut = {0};
 
-    (void)state;
     write_without(r, 100);
     for (uint32_t i = 1; i <= RIG_SITES; i += 2)
         causal_log_begins(r->sites[i].core, (struct log_index){50});
     come_back(r);
-    for (uint32_t i = 0; i < 3000 && cut.v == 0; i++) {
+    return r;
+}
+
+/* Waits until site 2 requests a state transfer, and returns the source. */
+static struct server_id next_source(struct rig *r)
+{
+    struct server_id cut = {0};
+
+    for (uint32_t i = 0; i < 20000 && cut.v == 0; i++) {
         rig_pass(r, MS_NS);
         cut = r->sites[2].out.cut;
     }
     assert_int_not_equal(cut.v, 0);
+    return cut;
+}
+
+static void a_state_is_needed_when_all_logs_are_cut(void **state)
+{
+    struct rig *r = rig_with_cut_logs();
+    const uint64_t began_ns = r->now.ns;
+
+    (void)state;
+    next_source(r);
+    assert_true(r->now.ns <= began_ns + 3 * SEC_NS);
+    rig_free(r);
+}
+
+static void a_failed_state_transfer_changes_the_source(void **state)
+{
+    struct rig *r = rig_with_cut_logs();
+    const struct server_id first = next_source(r);
+
+    (void)state;
+    causal_transfer_failed(r->sites[2].core, first);
+    assert_int_not_equal(next_source(r).v, first.v);
     rig_free(r);
 }
 
@@ -141,6 +170,7 @@ int main(void)
         cmocka_unit_test(entries_that_left_memory_are_read_back),
         cmocka_unit_test(a_third_site_helps_where_the_log_is_cut),
         cmocka_unit_test(a_state_is_needed_when_all_logs_are_cut),
+        cmocka_unit_test(a_failed_state_transfer_changes_the_source),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

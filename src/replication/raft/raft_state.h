@@ -59,8 +59,10 @@ enum {
      * heartbeat interval. */
     RAFT_NOTIFY_PARTS = 10,
     /* In MODE primary, the leader announces each commit without waiting for further
-     * entries, unless its last two appends were less than this time apart. */
+     * entries, unless each of its last RAFT_STREAM_APPENDS appends followed the previous
+     * one within RAFT_STREAM_GAP_NS. */
     RAFT_STREAM_GAP_NS = 1000000,
+    RAFT_STREAM_APPENDS = 8,
     /* How long the leader then waits for further entries: normally, and after
      * raft_hurry(). */
     RAFT_STREAM_WAIT_NS = 2 * RAFT_STREAM_GAP_NS,
@@ -128,10 +130,10 @@ struct raft_progress {
     enum raft_flow flow;
     struct log_index match, next;
     struct log_index told; /* The highest commit index sent to the peer. */
-    /* When the last append with entries was sent, and whether it followed the previous one
-     * within RAFT_STREAM_GAP_NS. */
+    /* When the last append with entries was sent, and how many appends in a row, at most
+     * RAFT_STREAM_APPENDS, followed the previous one within RAFT_STREAM_GAP_NS. */
     struct instant appended;
-    bool streams;
+    uint8_t n_streamed;
     enum raft_pause pause;
     bool probe_sent;
     bool send_now; /* Send an append in this iteration even if there are no entries. */

@@ -419,7 +419,10 @@ static void emit_append(struct raft *raft, struct raft_progress *peer,
     peer->told.v = max_u64(peer->told.v, min_u64(raft->commit.v, prev.v + n));
     peer->send_now = false;
     if (n == 0) return;
-    peer->streams = raft->now.ns < peer->appended.ns + RAFT_STREAM_GAP_NS;
+    if (raft->now.ns >= peer->appended.ns + RAFT_STREAM_GAP_NS)
+        peer->n_streamed = 0;
+    else if (peer->n_streamed < RAFT_STREAM_APPENDS)
+        peer->n_streamed++;
     peer->appended = raft->now;
 }
 
@@ -535,7 +538,7 @@ static uint64_t notify_due(const struct raft *raft, const struct raft_progress *
     const bool is_async = raft_answers_at_once(raft);
     if (!raft_member_rules(raft)->early || (is_async && peer->told.v >= raft->hurried.v))
         return peer->sent.ns + raft->settings.heartbeat_ns / RAFT_NOTIFY_PARTS;
-    if (!peer->streams) return peer->sent.ns;
+    if (peer->n_streamed < RAFT_STREAM_APPENDS) return peer->sent.ns;
     return peer->sent.ns + (is_async ? RAFT_HURRIED_WAIT_NS : RAFT_STREAM_WAIT_NS);
 }
 

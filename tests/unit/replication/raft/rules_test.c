@@ -227,21 +227,6 @@ static void followers_hear_of_a_commit_at_once(void **state)
     const struct raft_msg *m = rig_sent(&rig, RAFT_APPEND, 2);
     assert_non_null(m);
     assert_int_equal(m->commit.v, at.v);
-
-    /* The next commit index is delayed briefly, so that it can travel with new
-     * entries. */
-    at = rig_propose(&rig, "y");
-    rig_turn(&rig);
-    rig_durable(&rig);
-    rig_ack(&rig, 2, at.v);
-    assert_null(rig_sent(&rig, RAFT_APPEND, 2));
-    assert_in_range(rig.out.wake.ns, rig.now.ns, rig.now.ns + 2 * MS_NS);
-    rig.now = rig.out.wake;
-    rig_turn(&rig);
-    m = rig_sent(&rig, RAFT_APPEND, 2);
-    assert_non_null(m);
-    assert_int_equal(m->n_entries, 0);
-    assert_int_equal(m->commit.v, at.v);
     rig_close(&rig);
 }
 
@@ -286,6 +271,8 @@ static void commits_of_a_write_loop_travel_with_the_next_entries(void **state)
     (void)state;
     open_leader(&rig, 3, ack_one);
     assert_true(announces_after(&rig, 5 * MS_NS));
+    for (uint32_t i = 0; i < 7; i++) /* A short burst is not a loop. */
+        assert_true(announces_after(&rig, MS_NS / 2));
     for (uint32_t i = 0; i < 10; i++)
         assert_false(announces_after(&rig, MS_NS / 2));
     assert_in_range(rig.out.wake.ns - rig.now.ns, 1, 2 * MS_NS);

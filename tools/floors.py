@@ -22,7 +22,7 @@ PURE_SYSTEM = {
     "assert.h", "errno.h", "inttypes.h", "limits.h", "math.h", "float.h", "stdalign.h",
     "stdarg.h", "stdbool.h", "stddef.h", "stdint.h", "stdio.h", "stdlib.h", "string.h",
     "xxhash.h", "openssl/sha.h", "lua.h", "lauxlib.h", "lualib.h", "lua-bitop.h",
-    "http_parser.h", "openssl/evp.h", "zstd.h", "zstd_errors.h", "setjmp.h",
+    "http_parser.h", "openssl/evp.h", "zstd.h", "zstd_errors.h", "setjmp.h", "emmintrin.h",
 }
 
 

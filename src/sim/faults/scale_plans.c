@@ -18,7 +18,6 @@ static const struct plan plans[] = {
     SCALE("scale-16", 16, 8, 256),
     SCALE("scale-32", 32, 8, 1024),
     SCALE("scale-128", 128, 8, 4096),
-    SCALE("scale-wide", 512, 8, 4096),
     SCALE("scale-512", 512, 8, 16384),
 };
 /* clang-format on */

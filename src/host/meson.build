@@ -22,6 +22,7 @@ host_sources = files(
     'disk/lmdb_cursor.c',
     'disk/lmdb_file.c',
     'disk/lmdb_lock.c',
+    'disk/lmdb_readahead.c',
     'disk/rollback.c',
     'disk/wal_file.c',
     'disk/wal_thread.c',

@@ -33,12 +33,19 @@ static bool has_changed(struct raw r)
     return checksum_key_has_changed(r.key, r.stored);
 }
 
+/* Verifies the checksums of `r`, which reads the whole value, and sets c->value. */
+static void verify(struct lmdb_cursor *c, struct raw r)
+{
+    if (UNLIKELY(r.stored.len >= READAHEAD_VALUE_BYTES)) lmdb_readahead_value(r.stored);
+    c->check = checksum_decode(r.key, r.stored, &c->value);
+}
+
 /* Sets the cursor's result to `r`. If that is KV_KEY_LOST, the caller sets c->key. */
 static void show(struct lmdb_cursor *c, struct raw r)
 {
     uint8_t original[KV_KEY_MAX];
 
-    c->check = checksum_decode(r.key, r.stored, &c->value);
+    verify(c, r);
     if (LIKELY(c->check == KV_VALID) || !has_changed(r)) {
         c->key = r.key;
     } else if (checksum_restore_key(r.key, r.stored, original)) {
@@ -111,7 +118,7 @@ bool lmdb_cursor_get(struct lmdb_cursor *c, struct bytes key)
     bool any, has_before;
 
     switch (search(c, key, &at, &any, &has_before)) {
-    case EXACT: c->check = checksum_decode(key, at.stored, &c->value); return true;
+    case EXACT: verify(c, at); return true;
     case MISSED: return false;
     case MISLED: break;
     }
@@ -128,7 +135,7 @@ bool lmdb_cursor_seek(struct lmdb_cursor *c, struct bytes from)
     if (result == MISSED && !(any && move(c, has_before ? MDB_NEXT : MDB_FIRST, &at)))
         return false;
     c->key = at.key;
-    c->check = checksum_decode(at.key, at.stored, &c->value);
+    verify(c, at);
     return true;
 }
 
@@ -137,6 +144,7 @@ bool lmdb_cursor_next(struct lmdb_cursor *c)
     struct raw r = {0};
 
     if (!move(c, MDB_NEXT, &r)) return false;
+    lmdb_readahead_scan(&c->readahead, r.stored.at);
     show(c, r);
     if (UNLIKELY(c->check == KV_KEY_LOST)) show_lost(c, c->key, 1);
     return true;
@@ -250,6 +258,6 @@ int lmdb_cursor_seek_to_write(struct lmdb_cursor *c, struct bytes from, bool exa
     }
     if (!*any) return 0;
     c->key = at.key;
-    c->check = checksum_decode(at.key, at.stored, &c->value);
+    verify(c, at);
     return 0;
 }

@@ -11,6 +11,7 @@
 
 #include <lmdb.h>
 
+#include "host/disk/lmdb_readahead.h"
 #include "store/disk/kv.h"
 
 struct lmdb_cursor {
@@ -19,6 +20,7 @@ struct lmdb_cursor {
      * changed. */
     struct bytes key, value;
     enum kv_check check;
+    struct lmdb_readahead readahead;
     uint8_t room[KV_KEY_MAX];
 };
 

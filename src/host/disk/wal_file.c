@@ -21,7 +21,8 @@
 #define ZFS_MAGIC 0x2fc12fc1
 #define BCACHEFS_MAGIC 0xca451a4e
 
-enum { RESERVE_BYTES = 16 << 20 };
+enum { RESERVE_BYTES = 16 << 20, WRITE_BACK_BYTES = 1 << 20 };
+static_assert(WRITE_BACK_BYTES % WAL_ZEROS_BYTES == 0, "fill() must reach each multiple");
 enum { NAME_MAX_BYTES = WAL_DIR_MAX + 16, OPEN_TRIES = 500, OPEN_PAUSE_MS = 20 };
 
 void wal_dir_init(struct wal_dir *d, const char *path)
@@ -164,6 +165,18 @@ static void write_in_place(int fd)
     (void)ioctl(fd, FS_IOC_SETFLAGS, &flags);
 }
 
+/* Waits for the write-back that the previous call has started, and starts writing the other
+ * changed pages before offset `upto`. One sync of a whole new file would occupy the disk for
+ * so long that the syncs of the current segment stall. Returns 0 or an errno. */
+static int write_back(int fd, uint64_t upto)
+{
+    if (sync_file_range(fd, 0, (off_t)upto,
+                        SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE) == 0)
+        return 0;
+    /* A write error is reported only once, so it must not be ignored. */
+    return errno == ENOSYS || errno == EINVAL || errno == EPERM ? 0 : errno;
+}
+
 /* Allocates a new file and fills it with zeros. Returns 0 or an errno.
  *
  * fallocate() comes first, so that a full disk fails immediately. Writing the zeros makes
@@ -181,6 +194,8 @@ static int fill(struct wal_dir *d, int fd, const struct wal_op *op)
         const uint64_t left = op->length - at;
         error = write_all(fd, d->zeros, left < WAL_ZEROS_BYTES ? left : WAL_ZEROS_BYTES,
                           at);
+        if (error == 0 && at > 0 && at % WRITE_BACK_BYTES == 0)
+            error = write_back(fd, at);
     }
     return error;
 }

@@ -15,6 +15,10 @@ enum { ENGINE_PAGE_BYTES = 4096, ENGINE_PAGES_MAX = 1 << 17 };
 /* The page copies of one part of a checkpoint take at most 1/PART_MEMORY_PART of the
  * memory limit, but a part has at least PART_KEYS_LEAST keys. */
 enum { PART_MEMORY_PART = 8, PART_KEYS_LEAST = 256 };
+/* A checkpoint is "sparse" if it changes less than 1/SPARSE_PART of the keys. Nearly every
+ * key then changes another page. Syncs of the write-ahead log wait for the disk while those
+ * pages are synced, so the parts of a sparse checkpoint are SPARSE_TIMES smaller. */
+enum { SPARSE_PART = 8, SPARSE_TIMES = 8 };
 
 bool store_busy(const struct store *s)
 {
@@ -146,10 +150,14 @@ uint64_t store_checkpoint_bytes(const struct store *s)
 static uint32_t part_keys(const struct store *s)
 {
     uint64_t fit = s->config.mem->limit / PART_MEMORY_PART / ENGINE_PAGE_BYTES;
+    uint32_t most = s->config.part_keys;
 
-    if (s->config.mem->limit == 0) return s->config.part_keys;
+    if (s->frozen->n < s->root.keys / SPARSE_PART &&
+        most / SPARSE_TIMES >= PART_KEYS_LEAST)
+        most /= SPARSE_TIMES;
+    if (s->config.mem->limit == 0) return most;
     if (fit < PART_KEYS_LEAST) fit = PART_KEYS_LEAST;
-    return fit < s->config.part_keys ? (uint32_t)fit : s->config.part_keys;
+    return fit < most ? (uint32_t)fit : most;
 }
 
 bool store_is_frozen(const struct store *s)

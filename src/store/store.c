@@ -449,7 +449,8 @@ static struct node *make_node(struct store *s, struct log_index index,
     switch (e->kind) {
     case EFFECT_PUT:
     case EFFECT_ADD: check(e->type > ITEM_NONE && e->type < ITEM_TYPE_END); break;
-    case EFFECT_IMPORT: break;
+    /* A checkpoint writes the records and pages of collections in its last transaction. */
+    case EFFECT_IMPORT: of.late = true; break;
     case EFFECT_DEADLINE:
         if (!find_at(s, place, e->key, &item)) return NULL;
         if (item.value.at == NULL && item.value.len > 0)
@@ -726,9 +727,10 @@ void store_stage_final(struct store *s, struct log_index index, const struct eff
 /* Prefetches the hash index entry and the old key version that committing the uncommitted
  * change `n` will access, and returns the next uncommitted change. The prefetch helps
  * because that data has usually left the CPU cache by the time of the commit. */
-static const struct node *expect_commit(const struct node *n)
+static const struct node *expect_commit(const struct store *s, const struct node *n)
 {
     if (n == NULL) return NULL;
+    if (node_links(n)->entry == NULL) index_prefetch(&s->index, n->place);
     mem_prefetch(node_links(n)->entry);
     node_prefetch(node_links(n)->before);
     return node_links(n)->later;
@@ -751,11 +753,11 @@ bool store_commit_some(struct store *s, struct log_index upto, uint64_t most)
 
     if (!page_undo_is_empty(s)) page_undo_commit(s, upto);
     for (uint32_t i = 0; i < COMMIT_AHEAD; i++)
-        ahead = expect_commit(ahead);
+        ahead = expect_commit(s, ahead);
     for (; most > 0 && has_staged_upto(s, upto); most--) {
         struct node *n = s->first_staged;
 
-        ahead = expect_commit(ahead);
+        ahead = expect_commit(s, ahead);
         s->first_staged = node_links(n)->later;
         if (s->first_staged == NULL) s->last_staged = NULL;
         s->draft.whole = false;

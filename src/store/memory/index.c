@@ -196,6 +196,13 @@ static bool goes(uint64_t entry, uint32_t bit)
     return (mix(index_node(&entry)->place) >> bit & 1) != 0;
 }
 
+/* Prefetches the nodes that goes() reads when the bucket `set` is split. */
+static void prefetch_split(const uint64_t *set)
+{
+    for (uint32_t i = 0; i < WAYS; i++)
+        if (set[i] != 0) mem_prefetch(pointer_of(set[i]));
+}
+
 /* Adds one hash bucket (set) by splitting an existing bucket, `elder`. */
 static void grow(struct index *x)
 {
@@ -222,7 +229,9 @@ static void grow(struct index *x)
             if (entries[i] != 0 && (entries[i] & FURTHER) == 0)
                 set_put(x, goes(entries[i], bit) ? set : elder, entries[i]);
     }
-    mem_prefetch(elder + WAYS);
+    const uint64_t next = number + 1 - (UINT64_C(1) << bit);
+    if (bit < TAG_FROM) prefetch_split(set_at(x, next));
+    mem_prefetch(set_at(x, next) + WAYS);
 }
 
 /* ---- entries ---- */

@@ -58,11 +58,18 @@ static bool sort_digit(const struct runs_item *from, struct runs_item *to, uint3
     return true;
 }
 
+static bool are_keys_ascending(const struct runs_item *items, uint32_t n)
+{
+    for (uint32_t i = 1; i < n; i++)
+        if (items[i].key < items[i - 1].key) return false;
+    return true;
+}
+
 /* Sorts the items with a radix sort by key. An insertion sort then orders items with
  * equal keys; it also handles small batches alone. */
 static void sort(const struct runs *r, struct runs_item *items, uint32_t n)
 {
-    if (n > FEW) {
+    if (n > FEW && !are_keys_ascending(items, n)) {
         struct runs_item *other = mem_alloc(r->mem, n * sizeof *other);
         struct runs_item *from = items, *to = other;
 
@@ -82,14 +89,16 @@ static void sort(const struct runs *r, struct runs_item *items, uint32_t n)
 static void merge(struct runs *r)
 {
     const struct run a = r->run[r->n - 2], b = r->run[r->n - 1];
-    struct run out = {mem_alloc(r->mem, (a.n + b.n) * sizeof *out.at), a.n + b.n};
-    uint32_t i = 0, j = 0;
+    const struct run out = {
+        mem_resize(r->mem, a.at, a.n * sizeof *a.at, (a.n + b.n) * sizeof *a.at),
+        a.n + b.n};
 
-    for (uint32_t to = 0; to < out.n; to++) {
-        const bool from_b = i == a.n || (j < b.n && is_before(r, &b.at[j], &a.at[i]));
-        out.at[to] = from_b ? b.at[j++] : a.at[i++];
+    /* Merging from the end leaves the items that precede all of `b` in place. */
+    for (uint32_t i = a.n, j = b.n; j > 0;) {
+        struct runs_item *to = &out.at[i + j - 1];
+        const bool from_a = i > 0 && is_before(r, &b.at[j - 1], &out.at[i - 1]);
+        *to = from_a ? out.at[--i] : b.at[--j];
     }
-    mem_free(r->mem, a.at, a.n * sizeof *a.at);
     mem_free(r->mem, b.at, b.n * sizeof *b.at);
     r->run[--r->n - 1] = out;
 }

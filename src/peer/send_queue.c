@@ -77,7 +77,9 @@ static enum message_kind queue_kind(enum message_kind kind)
     if (kind == MESSAGE_FORWARD || kind == MESSAGE_FORWARD_REPLY ||
         kind == MESSAGE_WAITER)
         return MESSAGE_FORWARD;
-    return kind == MESSAGE_CHANNEL || kind == MESSAGE_REPORT ? kind : MESSAGE_KIND_END;
+    if (kind == MESSAGE_CHANNEL || kind == MESSAGE_REPORT || kind == MESSAGE_RESHARD)
+        return kind;
+    return MESSAGE_KIND_END;
 }
 
 static uint64_t key_of(struct group_id group, enum message_kind kind)

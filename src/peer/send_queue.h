@@ -4,7 +4,8 @@
  * A connection takes only as much as its link carries in a short time (transmit.h). The
  * other messages wait in send queues, where later messages can still overtake them. Each
  * group has one queue for replication and one for forwarded requests and their replies.
- * Pub/sub and reports have one each. A queue exists only while it is needed.
+ * The destination of a resharding has one for its batches. Pub/sub and reports have one each.
+ * A queue exists only while it is needed.
  *
  *  - An urgent message, such as a heartbeat, bypasses the queues.
  *  - A small message bypasses them too, unless its own queue has messages.

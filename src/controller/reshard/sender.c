@@ -12,11 +12,15 @@ enum {
     /* The sources together route this many bytes per iteration for each unit of the budget
      * for applying entries. With the default budget, that takes about a millisecond. */
     BYTES_PER_UNIT = 8,
-    /* The uncommitted bytes of all sources are limited to WINDOW_BYTES, plus as much again
+    /* The uncommitted bytes of all tails are limited to WINDOW_BYTES, plus as much again
      * for each WINDOW_RTT_MS of the round-trip time, up to WINDOW_TIMES_MAX times. */
     WINDOW_BYTES = 1 << 20,
     WINDOW_RTT_MS = 10,
     WINDOW_TIMES_MAX = 16,
+    /* On a LAN, the copies keep about this many bytes uncommitted on each server that has
+     * destinations. See copy_window_bytes(). */
+    COPY_WINDOW_BYTES = 256 << 10,
+    LAN_RTT_MS = 3,
     LOAD_BYTES = 1 << 20, /* The size of one read from the write-ahead log. */
     TIMEOUT_MS = 200,
     TIMEOUT_ROUND_TRIPS = 4,
@@ -189,11 +193,51 @@ static void report(struct server *s, const struct group_state *gs,
                            });
 }
 
-static void run_source(struct server *s, struct group_state *gs, struct source_turn *turn)
+/* Returns the window for the copy of `source`, if this server leads `n_led` sources.
+ *
+ * A client's write shares its sync and its event loop iterations with the uncommitted batches,
+ * so a small window keeps the write's latency low. The window also makes the copy yield: the
+ * busier the servers are, the longer a commit takes, and the fewer batches are sent. The
+ * sending servers divide the window, unless the cluster has enough servers for each to send to
+ * different ones. */
+static uint64_t copy_window_bytes(const struct server *s, struct group_id source,
+                                  uint32_t n_led)
 {
+    const uint64_t rtt_ms = peers_rtt_max_ns(s) / MS_NS;
+    const uint64_t n_replicas = (uint64_t)s->meta.reshard.sources.n *
+                                meta_shard(&s->meta, source)->n_voters;
+    const uint64_t n_parts = (uint64_t)n_led * s->meta.n_servers;
+    uint64_t bytes = n_parts < n_replicas ? COPY_WINDOW_BYTES * n_parts / n_replicas
+                                          : COPY_WINDOW_BYTES;
+
+    if (bytes < BATCH_BYTES) bytes = BATCH_BYTES;
+    if (rtt_ms > LAN_RTT_MS)
+        bytes += (rtt_ms - LAN_RTT_MS) * WINDOW_BYTES / WINDOW_RTT_MS;
+    return bytes < WINDOW_TIMES_MAX * WINDOW_BYTES ? bytes
+                                                   : WINDOW_TIMES_MAX * WINDOW_BYTES;
+}
+
+/* Lets another source copy its checkpoint, if `source` was the one that could. */
+static void end_copy(struct server *s, struct group_id source)
+{
+    struct reshard_senders *senders = s->controller->reshard_senders;
+
+    if (senders->copier.v != source.v) return;
+    senders->copier.v = 0;
+    wake_by(s, s->now);
+}
+
+static void run_source(struct server *s, struct group_state *gs, uint32_t n_led,
+                       struct source_turn *turn)
+{
+    struct reshard_senders *senders = s->controller->reshard_senders;
     struct source_status status;
 
+    const bool may_copy = senders->copier.v == 0 || senders->copier.v == gs->group.v;
+    turn->copy_window_bytes = may_copy ? copy_window_bytes(s, gs->group, n_led) : 0;
     shard_source_step(gs->shard, turn, &status);
+    if (may_copy && status.has_checkpoint) senders->copier = gs->group;
+    if (!status.has_checkpoint) end_copy(s, gs->group);
     if (status.must_step) group_state_retry(s, gs);
     if (status.load_from.v != 0)
         wal_read(s->wal, RESHARD_READ_TAG | gs->group.v, gs->group, status.load_from,
@@ -203,7 +247,7 @@ static void run_source(struct server *s, struct group_state *gs, struct source_t
     report(s, gs, &status);
 }
 
-static uint64_t window_bytes(const struct server *s, uint32_t n_sources)
+static uint64_t tail_window_bytes(const struct server *s, uint32_t n_sources)
 {
     const uint64_t times = 1 + peers_rtt_max_ns(s) / (WINDOW_RTT_MS * MS_NS);
     const uint64_t all = WINDOW_BYTES *
@@ -220,18 +264,25 @@ void reshard_senders_on_iteration(struct server *s)
     if (UNLIKELY(senders->confirmations.len > 0)) reshard_confirm_batches(s);
     senders->wake.ns = 0;
     if (LIKELY(!meta_reshard_is_copying(&s->meta))) return;
+    if (meta_reshard_role(&s->meta, senders->copier) != RESHARD_ROLE_SOURCE)
+        senders->copier.v = 0;
 
     const struct group_list sources = s->meta.reshard.sources;
-    const uint32_t first = senders->first;
-    struct source_turn turn = {s->now, (int64_t)s->work.apply_max * BYTES_PER_UNIT,
-                               window_bytes(s, senders->n_led)};
+    const uint32_t first = senders->first, n_led = senders->n_led;
+    struct source_turn turn = {.now = s->now,
+                               .budget_bytes = (int64_t)s->work.apply_max *
+                                               BYTES_PER_UNIT,
+                               .tail_window_bytes = tail_window_bytes(s, n_led)};
     senders->n_led = 0;
     for (uint32_t i = 0; i < sources.n; i++) {
         const uint32_t at = (first + i) % sources.n;
         struct group_state *gs = server_group_state_find(s, sources.at[at]);
-        if (!group_state_leads(gs)) continue;
+        if (!group_state_leads(gs)) {
+            end_copy(s, sources.at[at]);
+            continue;
+        }
         if (turn.budget_bytes > 0) senders->first = at + 1;
         senders->n_led++;
-        run_source(s, gs, &turn);
+        run_source(s, gs, n_led, &turn);
     }
 }

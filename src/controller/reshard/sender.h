@@ -15,6 +15,8 @@ struct reshard_senders {
     uint32_t first; /* The index of the source that works first in the next iteration. */
     uint32_t
         n_led; /* The number of sources that this server led in the last iteration. */
+    /* The only source that may copy its checkpoint now, or 0 if any source may begin. */
+    struct group_id copier;
     struct instant wake;
     struct buf confirmations; /* The replies that wait for a commit (receiver.c). */
 };

@@ -4,7 +4,7 @@
 #include "shard/corruption.h"
 #include "shard/reshard/hooks.h"
 
-enum { UNSEAL_RETRY_MS = 10 };
+enum { UNSEAL_RETRY_MS = 10, IMPORTED_PAGES_BYTES = 4 << 20 };
 
 void reshard_rebuild(struct shard *s)
 {
@@ -29,6 +29,16 @@ void reshard_term_ends(struct shard *s)
     s->reshard.is_complete = false;
 }
 
+/* A checkpoint writes all pages of collections in one transaction. Syncing a large transaction
+ * would delay the write-ahead log, so a destination writes its pages as they arrive. */
+static bool has_many_pages(const struct shard *s)
+{
+    const uint64_t bytes = store_memtable_bytes(s->store);
+
+    return !store_is_frozen(s->store) && bytes >= IMPORTED_PAGES_BYTES &&
+           store_checkpoint_bytes(s->store) >= bytes + IMPORTED_PAGES_BYTES;
+}
+
 void reshard_after_apply(struct shard *s, struct shard_out *out)
 {
     struct shard_reshard *r = &s->reshard;
@@ -39,6 +49,7 @@ void reshard_after_apply(struct shard *s, struct shard_out *out)
         destination_update(s);
         out->progressed |= r->importing != was_importing;
     }
+    if (r->importing && has_many_pages(s)) shard_want_checkpoint(s);
     /* An uncommitted removal of the seal may still be undone. */
     if (r->may_be_sealed && r->unsealed.v <= s->applied.v && !shard_is_applying(s))
         r->may_be_sealed = shard_reshard_seal(s, &seal) || seal_awaits_metadata(s);

@@ -215,12 +215,14 @@ static enum source_pause tail_log(struct shard *s, int64_t *budget_bytes)
 static enum source_pause work(struct shard *s, struct source_turn *turn,
                               struct source_status *status)
 {
-    const struct reshard_source *src = s->reshard.source;
+    struct reshard_source *src = s->reshard.source;
     enum source_pause pause = PAUSE_DONE;
 
+    src->window_bytes = turn->copy_window_bytes;
     if (src->step < STEP_COPIES) pause = open_checkpoint(s, status);
     if (src->step == STEP_COPIES) pause = copy_checkpoint(s, &turn->budget_bytes);
     if (src->step != STEP_TAILS) return pause;
+    src->window_bytes = turn->tail_window_bytes;
     const bool could_seal = follow_round(s, status);
     pause = tail_log(s, &turn->budget_bytes);
     return could_seal || pause == PAUSE_BUDGET ? pause : PAUSE_TIMER;
@@ -275,7 +277,6 @@ void shard_source_step(struct shard *s, struct source_turn *turn,
     if (s->reshard.source == NULL) begin(s);
 
     struct reshard_source *src = s->reshard.source;
-    src->window_bytes = turn->window_bytes;
     if (shard_is_corrupt(s)) src->failure = RESHARD_FAILURE_CORRUPT;
     if (src->failure == RESHARD_FAILURE_NONE) pause = work(s, turn, status);
     if (src->failure != RESHARD_FAILURE_NONE) release(s, src);
@@ -291,6 +292,7 @@ void shard_source_step(struct shard *s, struct source_turn *turn,
     if (pause == PAUSE_TIMER) status->wake.ns = s->now.ns + POLL_MS * MS_NS;
     status->progress = progress_of(s, pause);
     status->failure = src->failure;
+    status->has_checkpoint = src->copy.reader != NULL;
     status->round = src->round;
     status->keys_sent = src->copy.keys_read;
     status->keys_total = src->step < STEP_COPIES ? store_count(s->store)

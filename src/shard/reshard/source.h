@@ -30,7 +30,8 @@ struct source_turn {
     struct instant now;
     /* The work that the source may do, in bytes. The call subtracts what it has used. */
     int64_t budget_bytes;
-    uint64_t window_bytes; /* The source pauses while this many bytes are uncommitted. */
+    /* The copy and the tail each pause while this many bytes are uncommitted. */
+    uint64_t copy_window_bytes, tail_window_bytes;
 };
 
 enum source_progress {
@@ -46,7 +47,9 @@ struct source_status {
     enum reshard_failure failure;
     uint64_t round;
     uint64_t keys_sent, keys_total, bytes_sent, lag_bytes;
-    bool must_step; /* The caller must call shard_end_iteration(). */
+    bool
+        has_checkpoint; /* The source has opened its checkpoint and not read all of it. */
+    bool must_step;     /* The caller must call shard_end_iteration(). */
     /* If not 0, the caller must read the entries from this one up to the applied index
      * with wal_read(), and pass the result to shard_source_on_load(). */
     struct log_index load_from;

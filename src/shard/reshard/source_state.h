@@ -37,7 +37,7 @@ struct reshard_source {
     struct reshard_stream *streams; /* One for each destination, in the order of ids. */
     uint32_t n_streams;
     struct stream_totals totals;
-    uint64_t window_bytes; /* See struct source_turn. */
+    uint64_t window_bytes; /* The current step's window in struct source_turn. */
     struct source_copy copy;
 
     struct log_reader log;

@@ -46,12 +46,15 @@ def measure_threads(run: Run) -> None:
 # ---- resharding ----
 
 MIXED = Load("", "get=1,set=1", 50)
-PROBE_DEPTH = 16
+PROBE_DEPTH, PROBE_REST_S = 16, 0.01
+PROBE_RATE = int(PROBE_DEPTH / PROBE_REST_S)
+# The servers remove the old shards within two seconds after a resharding has finished.
+REMOVAL_S = 2.5
 PAUSE_TARGET_MS, THROUGHPUT_TARGET_PERCENT = 100, 70
 
 
 class Probe(threading.Thread):
-    """Sends a pipeline of writes every 2 ms, and records the longest wait and the errors."""
+    """Sends pipelines of writes, and records the errors and the longest time without a reply."""
 
     def __init__(self, server: Server):
         super().__init__(daemon=True)
@@ -62,11 +65,12 @@ class Probe(threading.Thread):
     def run(self) -> None:
         pipeline = b"".join(resp(b"SET", b"probe:%d" % i, VALUE) for i in range(PROBE_DEPTH))
         with self.socket, self.socket.makefile("rb") as replies:
-            while not self.stopping.wait(0.002):
-                began = time.monotonic()
+            replied = time.monotonic()
+            while not self.stopping.wait(PROBE_REST_S):
                 self.socket.sendall(pipeline)
                 self.errors += sum(replies.readline() != b"+OK\r\n" for _ in range(PROBE_DEPTH))
-                self.longest_ms = max(self.longest_ms, (time.monotonic() - began) * 1e3)
+                before, replied = replied, time.monotonic()
+                self.longest_ms = max(self.longest_ms, (replied - before) * 1e3)
 
 
 def run_cli(cluster: Cluster, *words: str) -> float:
@@ -84,21 +88,32 @@ def reshard(cluster: Cluster, shards: int) -> float:
     return run_cli(cluster, "keyspace", "alter", "default", "SHARDS", str(shards))
 
 
+def count_commands(server: Server) -> int:
+    with redis_client(server) as c:
+        return int(c.info("stats")["total_commands_processed"])
+
+
 def reshard_under_load(cluster: Cluster, shards: int, keys: int, rate: int) -> Figures:
+    """The probe's writes are a part of `rate`. The pause includes the removal of the old shards.
+    The throughput does not, because the load catches up on its delayed requests by then."""
     leader = cluster.wait_leader()
-    words = sennit_bench_words([leader], MIXED, keys, 10**10) + ["--rate", str(rate)]
+    words = sennit_bench_words([leader], MIXED, keys, 10**10)
+    words += ["--rate", str(max(rate - PROBE_RATE, 1))]
     probe = Probe(leader)
     with subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as load:
         try:
             probe.start()
+            before = count_commands(leader)
             seconds = reshard(cluster, shards)
+            reached = (count_commands(leader) - before) / seconds
+            time.sleep(REMOVAL_S)
         finally:
             probe.stopping.set()
             load.send_signal(signal.SIGINT)
         result = json.loads(load.communicate()[0])[0]
     probe.join()
     cluster.wait_idle()
-    return {"seconds": seconds, "pause": probe.longest_ms, "rate": 100 * result["rate"] / rate,
+    return {"seconds": seconds, "pause": probe.longest_ms, "rate": 100 * reached / rate,
             "errors": result["errors"] + probe.errors}
 
 

@@ -79,9 +79,10 @@ void reshard_receive_batch(struct server *s, struct server_id from,
     const struct reshard_batch *batch = &message->batch;
     struct group_state *gs = server_group_state_find(s, destination);
     struct shard *replica = group_state_replica(gs);
-    struct confirmation c = {
-        from, destination,
-        .reply = {message->reply.pass, batch->record.source, batch->record.id}};
+    struct confirmation c = {from, destination,
+                             .reply = {.pass = message->reply.pass,
+                                       .source = batch->record.source,
+                                       .id = batch->record.id}};
 
     if (!group_state_leads(gs) ||
         meta_reshard_role(&s->meta, destination) != RESHARD_ROLE_DESTINATION) {

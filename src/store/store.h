@@ -80,7 +80,7 @@ struct store_read_cache {
 /* Deliberate bugs in the handling of collections, which the simulator enables to prove
  * that its checks catch them (context/mutant.def). All are false in the server. */
 struct tree_bugs {
-    bool early, born, unburied;
+    bool early, born, unburied, edit_kept;
 };
 
 struct store_config {

@@ -124,12 +124,23 @@ void page_undo_commit(struct store *s, struct log_index upto)
     u->first = 0;
 }
 
+/* Skipping such an inverse, as the mutant trees_edit_kept does, leaves a valid tree. */
+static bool is_overwrite_of_leaf(const struct store *s, const struct inverse *i)
+{
+    const struct page_edit edit = edit_of(i);
+
+    return page_edit_overwrites(&edit) && page_open(node_page(page_of(s, i))).level == 0;
+}
+
 void page_undo_discard(struct store *s, struct log_index from)
 {
     struct page_undo *u = s->undo;
 
     for (const struct inverse *i; (i = newest(s)) != NULL && i->index.v >= from.v;) {
-        restore(page_of(s, i), i);
+        if (s->config.bugs.edit_kept && is_overwrite_of_leaf(s, i))
+            node_set_change(page_of(s, i), i->before);
+        else
+            restore(page_of(s, i), i);
         if (u->last == u->first) {
             u->log.len = u->first = u->last = 0;
         } else {

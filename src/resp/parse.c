@@ -464,7 +464,8 @@ size_t resp_peek(struct bytes in, struct resp_peeked *out)
         struct bytes argument;
 
         if ((at = short_bulk(at, end, &argument)) == NULL) return 0;
-        if (i == 1) *out = (struct resp_peeked){.key = argument};
+        if (i == 0) *out = (struct resp_peeked){.name = argument};
+        if (i == 1) out->key = argument;
         if (i == 2) out->next = argument;
         if (i >= 2) out->last = argument;
     }

@@ -67,7 +67,7 @@ struct resp_parsed {
 };
 
 struct resp_peeked {
-    struct bytes key; /* The first argument after the command name. */
+    struct bytes name, key; /* The command name and the first argument after it. */
     /* The first and the last of the arguments after `key`. Either may be a hash field or
      * member that is worth prefetching. Both are empty if `key` is the last argument. */
     struct bytes next, last;

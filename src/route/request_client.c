@@ -231,7 +231,6 @@ void request_expect(const struct server *s, const struct resp_peeked *keys, uint
 
     if (gs == NULL || gs->shard == NULL || s->route->served.v == 0) return;
     for (uint32_t i = 0; i < n; i++)
-        store_prefetch_command(shard_store(gs->shard), keys[i].key, keys[i].next,
-                               keys[i].last);
+        store_prefetch_command(shard_store(gs->shard), &keys[i]);
     store_expected(shard_store(gs->shard));
 }

@@ -31,6 +31,7 @@ core_sources += files(
     'memory/overlay.c',
     'memory/page_undo.c',
     'memory/prefetch.c',
+    'memory/page_probe.c',
     'memory/read_cache.c',
     'memory/runs.c',
     'memory/spare.c',

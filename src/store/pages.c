@@ -106,10 +106,7 @@ struct bytes store_page(struct store *s, struct tree_id id, uint64_t number)
 
 struct tree_finger *store_finger(struct store *s)
 {
-    struct hand *hand = hand_open(s);
-
-    if (hand->next_leaf < hand->n_leaves) prefetch_leaf(s);
-    return &hand->finger;
+    return &hand_open(s)->finger;
 }
 
 void store_read_page(struct store *s, struct tree_id id, uint64_t number, struct buf *out)
@@ -132,6 +129,13 @@ static struct bytes shelf_find(void *ctx, uint64_t number)
     const struct shelf *shelf = ctx;
 
     return store_page(shelf->s, shelf->id, number);
+}
+
+static struct bytes shelf_peek(void *ctx, uint64_t number)
+{
+    const struct shelf *shelf = ctx;
+
+    return store_peek_page(shelf->s, shelf->id, number);
 }
 
 static struct node *shelf_stage(const struct shelf *shelf, uint64_t number,
@@ -315,7 +319,8 @@ void elements_stage(struct store *s, struct log_index index, const struct effect
                                      .drop = shelf_drop,
                                      .ctx = &shelf,
                                      .edit = shelf_edit,
-                                     .finger = store_finger(s)};
+                                     .finger = store_finger(s),
+                                     .peek = shelf_peek};
     struct collection c;
     struct item item;
 

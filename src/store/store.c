@@ -9,6 +9,7 @@
 #include "base/temporary.h"
 #include "data/multi/crdt_collection.h"
 #include "store/last_place.h"
+#include "store/memory/page_probe.h"
 #include "store/memory/page_undo.h"
 #include "store/quarantine.h"
 
@@ -90,6 +91,7 @@ void hand_close(struct store *s)
 
     hand_forget(h);
     if (h->hand == NULL) return;
+    page_probes_free(s);
     buf_free(&h->hand->encoded);
     mem_free(s->config.mem, h->hand, sizeof *h->hand);
     h->hand = NULL;
@@ -525,6 +527,8 @@ static void memtable_wipe(struct store *s)
  * memory. */
 static void take_down(struct store *s, const struct node *n)
 {
+    const bool is_at_hand = hand_at(&s->at_hand, n->place) == n;
+
     s->committed++;
     hand_forget_place(&s->at_hand, n->place);
     counts_add(&s->count, n);
@@ -551,6 +555,7 @@ static void take_down(struct store *s, const struct node *n)
         if (old != NULL) read_cache_die(s, old);
     }
     if (!changed) memtable_put(s->memtable, now);
+    if (is_at_hand) hand_put(s, now, false);
     s->memtable->late |= now->late;
     if (due_ms <= 0) return;
     memtable_put_due(s->memtable, now);

@@ -155,12 +155,12 @@ bool store_find(struct store *s, struct bytes key, struct item *out);
  * the CPU cache, so that the cache misses of several keys overlap. Batches of about
  * STORE_EXPECTED keys work best. Call store_expected() after each batch. */
 void store_prefetch_effect(struct store *s, const struct effect *e);
-/* Like store_prefetch_effect(), for a command. `next` is the argument after the key and
- * `last` is the last argument; either may name a collection element. */
-void store_prefetch_command(struct store *s, struct bytes key, struct bytes next,
-                            struct bytes last);
-/* Ends a batch of store_prefetch_*() calls. Those calls prefetch only the keys' hash
- * index entries into the CPU cache; this call prefetches the keys' data. */
+struct resp_peeked;
+/* Like store_prefetch_effect(), for a command. */
+void store_prefetch_command(struct store *s, const struct resp_peeked *command);
+/* Ends a batch of store_prefetch_*() calls. Those calls prefetch only hash index entries
+ * into the CPU cache; this call prefetches the data. The store and the bytes of the batch's
+ * commands and effects must not change before this call. */
 void store_expected(struct store *s);
 /* Appends `len` bytes of a key's value to `out`, starting at offset `from`. Use this for
  * a value above 1 MB that is not in memory: the storage engine holds such a value in

@@ -198,16 +198,13 @@ struct draft {
  * records and B+tree pages, indexed by their sort position (place). The cache exists
  * because a command looks up the same few records and pages many times. The cache is
  * cleared whenever one of them may move in memory or be freed. */
-enum { AT_HAND_BITS = 8 };
+enum { AT_HAND_BITS = 9 };
 struct hand {
     struct node *node[1 << AT_HAND_BITS];
     bool staged[1 << AT_HAND_BITS];
     struct tree_finger finger;
-    /* The sort positions of the leaves that the next commands will use. The leaves from
-     * `next_leaf` on have not been prefetched yet. */
-    uint64_t leaves[STORE_EXPECTED];
-    uint32_t n_leaves, next_leaf;
-    struct buf encoded; /* A buffer for encoding the record of a collection. */
+    struct page_probes *probes; /* The queue of memory/page_probe.h, or NULL. */
+    struct buf encoded;         /* A buffer for encoding the record of a collection. */
 };
 struct at_hand {
     /* The cache of recently used collection records and B+tree pages, or NULL if no
@@ -454,9 +451,6 @@ struct node *stage_node(struct store *s, const struct node_content *of);
 /* ---- collections: pages.c ---- */
 /* Returns the sort position (place) of page `number` of the collection `id`. */
 uint64_t place_of_page(struct store *s, struct tree_id id, uint64_t number);
-/* Prefetches the next leaf that store_prefetch_command() or store_prefetch_effect() has
- * found. One leaf per command lets the CPU load it while the previous command runs. */
-void prefetch_leaf(struct store *s);
 /* Returns the id for a new collection that log entry `index` creates. */
 struct tree_id elements_new_id(struct store *s, struct log_index index);
 /* Applies the effect (logged state change) `e` to one element of a collection. The

@@ -227,7 +227,8 @@ static NOT_INLINED uint32_t search_slowly(const struct page *p, struct bytes key
 }
 
 /* Returns the number of entries before `key`. If `too` is true, an entry equal to the key
- * is counted as well. */
+ * is counted as well, and the result may be 1 instead of 0, because both select the first
+ * child of an interior page. */
 static inline uint32_t search(const struct page *p, struct bytes key, bool too,
                               uint32_t guess)
 {
@@ -238,7 +239,8 @@ static inline uint32_t search(const struct page *p, struct bytes key, bool too,
     if (guess != PAGE_NO_GUESS) {
         const uint32_t at = guess < n ? guess : n;
         const uint32_t here = at < n && is_before(entry_begin(p, at), &s);
-        const uint32_t before = at == 0 || is_before(entry_begin(p, at - 1), &s);
+        const uint32_t before = at <= (uint32_t)too ||
+                                is_before(entry_begin(p, at - 1), &s);
         if (before > here) return at;
     }
     for (; n > 1; n -= n / 2)
@@ -306,13 +308,18 @@ struct bytes page_count_at(const struct page *p, uint32_t at)
     return (struct bytes){p->body + end_of(p, at) - count_bytes(p), count_bytes(p)};
 }
 
-uint64_t page_count(const struct page *p, uint32_t upto)
+uint64_t page_count(const struct page *p, uint32_t from, uint32_t to)
 {
     uint64_t count = 0;
 
-    if (p->level == 0) return upto;
-    for (uint32_t i = 0; i < upto; i++)
-        count += count_at(p, i);
+    if (p->level == 0) return to - from;
+    /* One loop for each width of the counts keeps that test out of the loops. */
+    if (p->level == 1)
+        for (size_t i = from; i < to; i++)
+            count += load_u16le(p->body + end_of(p, i) - sizeof(uint16_t));
+    else
+        for (size_t i = from; i < to; i++)
+            count += load_u64le(p->body + end_of(p, i) - sizeof(uint64_t));
     return count;
 }
 

@@ -85,9 +85,9 @@ bool page_is_at(const struct page *p, const struct entry *e, struct bytes key);
 bool page_has_prefix(const struct page *p, struct bytes key);
 /* Appends the entry's full key (prefix and suffix) to `out`. */
 void page_put_key(const struct page *p, const struct entry *e, struct buf *out);
-/* Returns the number of tree elements under the page's first `upto` entries. In a leaf,
+/* Returns the number of tree elements under the entries [from, to). In a leaf,
  * each entry is one element; in an interior page, each entry is a whole subtree. */
-uint64_t page_count(const struct page *p, uint32_t upto);
+uint64_t page_count(const struct page *p, uint32_t from, uint32_t to);
 
 /* ---- interior pages ---- */
 /* A child page: its page number and the number of elements in its subtree. */

@@ -141,21 +141,17 @@ static inline struct tree_way *way_expected(struct tree_finger *f, uint64_t head
                         (sizeof f->expected / sizeof *f->expected)];
 }
 
-uint64_t tree_prefetch(const struct tree *t, struct bytes key)
+uint32_t tree_finger_expect(struct tree_finger *f, const struct page *page,
+                            uint64_t number, struct bytes key)
 {
-    struct tree_way *way = way_expected(t->pages->finger, head_of(key));
+    struct tree_way *way = way_expected(f, head_of(key));
+    const uint32_t at = page->level > 0 ? page_find_below(page, key, PAGE_NO_GUESS)
+                                        : page_seek(page, key, PAGE_NO_GUESS);
 
-    *way = (struct tree_way){head_of(key), 0, {PAGE_NO_GUESS}};
-    for (struct page p = page_open(t->root); p.level > 0;) {
-        const uint32_t below = page_find_below(&p, key, PAGE_NO_GUESS);
-        *way_at(way, p.level) = (uint16_t)below;
-        if (p.level == 1) return way->number = page_below_number(&p, below);
-        const struct bytes next = t->pages->peek(t->pages->ctx,
-                                                 page_below_number(&p, below));
-        if (next.len == 0) break;
-        p = page_open(next);
-    }
-    return 0;
+    way->head = head_of(key);
+    way->number = page->level > 0 ? 0 : number;
+    *way_at(way, page->level) = (uint16_t)at;
+    return at;
 }
 
 /* Positions `w` at `key`, or where the key would be inserted. Returns the leaf. */
@@ -191,18 +187,21 @@ static void count_work(const struct tree *t)
     if (UNLIKELY(t->work != NULL)) *t->work += TREE_WORK;
 }
 
-/* Tries the leaf that tree_prefetch() predicted for `key`. Returns true only if the key's
+/* Tries the leaf that tree_finger_expect() predicted for `key`. Returns true only if the key's
  * position is strictly inside that leaf. A leaf holds all keys between its first and last
  * key, so an outdated prediction cannot give a wrong result. */
-static bool expected_page(const struct tree *t, struct bytes key, struct page *leaf,
+static bool expected_page(const struct tree *t, struct bytes key, struct tree_step *step,
                           uint32_t *at)
 {
+    struct page *leaf = &step->page;
+
     if (t->pages->finger == NULL || t->pages->peek == NULL) return false;
     struct tree_way *way = way_expected(t->pages->finger, head_of(key));
     if (way->head != head_of(key) || way->number == 0) return false;
     const struct bytes content = t->pages->peek(t->pages->ctx, way->number);
     if (content.len == 0) return false;
     *leaf = page_open(content);
+    step->number = way->number;
     if (leaf->level > 0) return false;
     *at = page_seek(leaf, key, way->at[0]);
     way->at[0] = (uint16_t)*at;
@@ -216,19 +215,24 @@ bool tree_find(const struct tree *t, struct bytes key, struct element *out)
     const struct page *leaf = &w.step->page;
 
     count_work(t);
-    if (!expected_page(t, key, &w.step->page, &w.at)) leaf = descend(&w, t, key);
+    if (!expected_page(t, key, w.step, &w.at)) leaf = descend(&w, t, key);
     if (!entry_of(leaf, key, w.at, &e)) return false;
     *out = element_of(t, &e);
     return true;
 }
 
 /* Returns the number of elements before the iterator's position. */
-static uint64_t rank_of(const struct tree_walk *w)
+static uint64_t rank_of(const struct tree *t, const struct tree_walk *w)
 {
-    uint64_t rank = w->at;
+    uint64_t rank = w->at, count = t->count;
 
-    for (uint32_t i = 0; i < w->depth; i++)
-        rank += page_count(&w->step[i].page, w->step[i].below);
+    /* Sum the counts from the nearer end of each page. */
+    for (const struct tree_step *s = w->step; s < w->step + w->depth; s++) {
+        const struct page *p = &s->page;
+        rank += s->below <= p->n / 2 ? page_count(p, 0, s->below)
+                                     : count - page_count(p, s->below, p->n);
+        count = page_below_count(p, s->below);
+    }
     return rank;
 }
 
@@ -237,7 +241,7 @@ uint64_t tree_rank(const struct tree *t, struct bytes key)
     struct tree_walk w;
 
     descend(&w, t, key);
-    return rank_of(&w);
+    return rank_of(t, &w);
 }
 
 /* ---- changing ---- */
@@ -349,8 +353,8 @@ static void split(struct change *c, uint64_t number, const struct page *up,
 {
     const struct page whole = page_open(buf_bytes(&c->page));
     const uint32_t at = middle(&whole, c->at);
-    const struct below first = {number, page_count(&whole, at)};
-    const struct below second = {++c->t->last, page_count(&whole, whole.n) - first.count};
+    const struct below first = {number, page_count(&whole, 0, at)};
+    const struct below second = {++c->t->last, page_count(&whole, at, whole.n)};
     struct buf border = buf_new(c->page.mem);
 
     page_part(&c->part, &whole, 0, at);
@@ -608,8 +612,32 @@ static void change_end_cut(struct change *c, uint32_t end)
     change_end(c);
 }
 
+/* Returns true if `value` can replace the value of `e` without moving other bytes. */
+static bool can_overwrite(const struct entry *e, struct bytes value)
+{
+    return value.len == e->value.len && value.len < TREE_APART_MIN && !e->apart;
+}
+
+/* Overwrites the value of `key` if the predicted leaf has that key with a value of the same
+ * length. No count changes then, so the interior pages are not needed. Returns false, with
+ * nothing changed, in all other cases. */
+static bool overwrite_expected(struct tree *t, struct bytes key, struct bytes value)
+{
+    struct tree_step leaf;
+    struct entry e;
+    uint32_t at;
+
+    if (t->pages->edit == NULL || !expected_page(t, key, &leaf, &at)) return false;
+    if (!entry_of(&leaf.page, key, at, &e) || !can_overwrite(&e, value)) return false;
+    const struct bytes page = page_bytes(&leaf.page);
+    const struct page_edit edit = page_edit_overwrite(page, e.value, value.at);
+    return t->pages->edit(t->pages->ctx, leaf.number, page, &edit);
+}
+
 bool tree_put_ranked(struct tree *t, struct bytes key, struct bytes value, uint64_t *rank)
 {
+    if (value.len > 0 && overwrite_expected(t, key, value)) return true;
+
     struct change c;
     const struct page *leaf = change_begin(&c, t, key);
     const bool apart = value.len >= TREE_APART_MIN;
@@ -617,13 +645,13 @@ bool tree_put_ranked(struct tree *t, struct bytes key, struct bytes value, uint6
     struct entry e;
     const bool found = entry_of(leaf, key, c.at, &e);
 
-    if (found && !apart && !e.apart && value.len == e.value.len) {
+    if (found && can_overwrite(&e, value)) {
         overwrite(&c, c.path.depth, e.value, value.at);
         change_free(&c);
         return true;
     }
     if (found) drop_apart(t, &e);
-    if (!found && rank != NULL) *rank = rank_of(&c.path);
+    if (!found && rank != NULL) *rank = rank_of(t, &c.path);
     if (apart) value = put_apart(t, value, room);
     c.more = !found;
     if (!found && t->pages->finger != NULL)

@@ -51,18 +51,18 @@ enum {
 /* A cache of search positions, which several trees can share. `last` has the position on
  * each level at which the latest search ended, and the next search tries those positions
  * first. This pays off because a command finds an element and then changes it, and queues
- * keep accessing their ends. `expected` has the paths found by tree_prefetch(). Each
+ * keep accessing their ends. `expected` has the paths found by tree_finger_expect(). Each
  * search verifies a cached position, so the cache never affects results. */
 struct tree_finger {
     struct tree_way {
         /* The first 8 bytes of the key whose search path is cached here. */
         uint64_t head;
-        /* Set only by tree_prefetch(): the number of the leaf page that holds the key.
+        /* Set only by tree_finger_expect(): the number of the leaf page that holds the key.
          * Several trees share this cache, so the number may be left over from another
          * tree. */
         uint64_t number;
-        uint16_t at[4];
-    } last, expected[64];
+        uint16_t at[8];
+    } last, expected[256];
 };
 
 struct tree_pages {
@@ -122,11 +122,11 @@ MUST_USE bool tree_is_sound(struct bytes stored);
 
 /* Looks up `key` and returns true if it exists. Leaves out->key empty. */
 bool tree_find(const struct tree *t, struct bytes key, struct element *out);
-/* Prepares for a lookup of `key` by searching the interior pages and caching the path.
- * The first 8 bytes of the key suffice. Returns the page number of the key's leaf without
- * reading that leaf, or 0 if the root is the leaf or an interior page is not in memory
- * (tree_pages.peek). */
-uint64_t tree_prefetch(const struct tree *t, struct bytes key);
+/* Searches `page`, which has the given page number, for `key` and caches the position for a
+ * later search. Returns the position of the child or, in a leaf, of the key. Call this for
+ * each page from the root down. The start of the key suffices, if it has at least 8 bytes. */
+uint32_t tree_finger_expect(struct tree_finger *f, const struct page *page,
+                            uint64_t number, struct bytes key);
 /* Returns the number of elements whose keys are less than `key`. */
 uint64_t tree_rank(const struct tree *t, struct bytes key);
 

@@ -47,7 +47,7 @@ static void walk(struct bytes content)
         if (page.level > 0) (void)page_below_number(&page, e.at);
     }
     check(e.end == page.n);
-    (void)page_count(&page, e.end);
+    (void)page_count(&page, 0, e.end);
     const uint32_t at = page_seek(&page, content, 0);
     check(at <= e.end && page_seek(&page, content, content.at[content.len / 2]) == at);
 }

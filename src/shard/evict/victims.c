@@ -196,7 +196,7 @@ static void find_candidates(struct shard *s, struct victims *v)
         const struct bytes key = key_sample_key(&x.keys, best[i]);
         buf_put_u64(&v->candidates, x.ranks[best[i]]);
         buf_put_blob(&v->candidates, key);
-        store_prefetch_command(s->store, key, BYTES_OF(""), BYTES_OF(""));
+        store_prefetch_effect(s->store, &(struct effect){.key = key});
     }
     store_expected(s->store);
     buf_free(&x.keys.copies);

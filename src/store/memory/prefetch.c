@@ -1,104 +1,117 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Prefetches the data for upcoming commands and logged changes (effects) into the CPU
- * cache. Normally that is the key's hash index entry and its in-memory version. For the
- * collection that was looked up last, the key's record is already cached, so the B+tree
- * page that contains the element is prefetched instead. */
+ * cache. Normally that is the key's hash index entry and its in-memory version. For a large
+ * collection that was used recently, the key's record is already cached, so the pages that
+ * contain the element are prefetched instead (page_probe.h). */
 #include "data/collection/collection.h"
-#include "store/store_state.h"
+#include "data/command.h"
+#include "data/number.h"
+#include "resp/parse.h"
+#include "store/memory/page_probe.h"
 
 /* A collection with fewer elements than this stays in the CPU cache, so its pages are not
  * prefetched. */
 enum { LARGE = 20000 };
 static_assert((int)STORE_EXPECTED <= (int)INDEX_EXPECTED, "the index takes them at once");
 
-struct ahead {
-    struct store *s;
-    struct collection c;
-};
-
-static void expect_place(struct store *s, uint64_t place)
-{
-    if (s->n_expected == STORE_EXPECTED) store_expected(s);
-    s->expected[s->n_expected++] = place;
-}
-
-/* Returns the key's record if the key is the collection that was looked up last.
- * Otherwise prefetches the key and returns NULL. */
+/* Returns the key's record if the key is a collection that was used recently. Otherwise
+ * prefetches the key and returns NULL. */
 static const struct node *expect_key(struct store *s, struct bytes key)
 {
     const struct node *n = hand_record(&s->at_hand, key);
     bool hidden;
 
-    if (n == NULL) {
-        const uint64_t place = key_place_of(key).v;
-        if (UNLIKELY(place == s->at_hand.record)) n = newest_find(s, place, key, &hidden);
-        if (n == NULL) expect_place(s, place);
-    }
-    return n != NULL && node_is_of_tree(n) && n->meta_len == 0 ? n : NULL;
+    if (n != NULL) return n;
+    const uint64_t place = key_place_of(key).v;
+    /* Memory compaction clears the cache of recently used records. */
+    n = UNLIKELY(place == s->at_hand.record) ? newest_find(s, place, key, &hidden)
+                                             : hand_find(&s->at_hand, place, key);
+    if (n != NULL) return n;
+    if (s->n_expected == STORE_EXPECTED) store_expected(s);
+    s->expected[s->n_expected++] = place;
+    return NULL;
 }
 
-static struct bytes peek_page(void *ctx, uint64_t number)
+/* Sets *tree to the tree of `record`. Returns false unless the record is a large hash, set
+ * or sorted set. */
+static bool open_large(const struct store *s, const struct node *record,
+                       struct probed_tree *tree)
 {
-    const struct ahead *a = ctx;
+    const enum item_type type = node_type(record);
+    struct collection c;
 
-    return store_peek_page(a->s, a->c.id, number);
-}
-
-/* Prefetches the B+tree page that contains one element of the collection `record`.
- * `field` is the element's encoded key in the tree. If `field` is empty, that tree key is
- * derived from `name`, the element's name in the command. */
-static void expect_element(struct store *s, const struct node *record, struct bytes field,
-                           struct bytes name)
-{
-    struct hand *hand = hand_open(s);
-    struct ahead a;
-    const struct tree_pages pages = {
-        .peek = peek_page, .ctx = &a, .finger = &hand->finger};
-    uint8_t room[sizeof(uint64_t)];
-
-    a.s = s;
-    collection_open(&a.c, node_value(record), &pages, s->config.mem);
-    if (a.c.tree.count < LARGE || UNLIKELY(s->quarantine != NULL)) return;
-    if (field.len == 0) field = part_field_begin(room, sizeof room, name);
-    const uint64_t place = place_of_page(s, a.c.id, tree_prefetch(&a.c.tree, field));
-    expect_place(s, place);
-    if (hand->next_leaf > 0 || hand->n_leaves == STORE_EXPECTED)
-        hand->n_leaves = hand->next_leaf = 0;
-    hand->leaves[hand->n_leaves++] = place;
-}
-
-void prefetch_leaf(struct store *s)
-{
-    struct hand *hand = s->at_hand.hand;
-
-    /* The first leaf is needed immediately, so stay one leaf ahead. */
-    if (hand->next_leaf == 0) hand->next_leaf++;
-    if (hand->next_leaf < hand->n_leaves)
-        index_prefetch_page(&s->index, hand->leaves[hand->next_leaf++]);
+    if (type != ITEM_HASH && type != ITEM_SET && type != ITEM_ZSET) return false;
+    if (record->meta_len > 0 || UNLIKELY(s->quarantine != NULL)) return false;
+    collection_open(&c, node_value(record), NULL, NULL);
+    *tree = (struct probed_tree){c.id, c.tree.root};
+    return c.tree.count >= LARGE;
 }
 
 void store_prefetch_effect(struct store *s, const struct effect *e)
 {
     const struct node *n = expect_key(s, e->key);
+    struct probed_tree tree;
 
-    if (n != NULL && e->field.len > 0 && e->field.at[0] == PART_FIELDS)
-        expect_element(s, n, e->field, e->field);
+    if (n == NULL || e->field.len < PART_NAME_AT || e->field.at[0] != PART_FIELDS) return;
+    if (!open_large(s, n, &tree)) return;
+    const bool is_sorted = node_type(n) == ITEM_ZSET;
+    page_probe_name(s, &tree, part_member(e->field), is_sorted);
+    if (is_sorted && e->kind == EFFECT_PUT && e->value.len == SCORE_BYTES)
+        page_probe_score(s, &tree, score_load(e->value.at), part_member(e->field));
 }
 
-/* Most hash and set commands name the element directly after the key. Most sorted set
- * commands name it last. */
-void store_prefetch_command(struct store *s, struct bytes key, struct bytes next,
-                            struct bytes last)
+static void expect_score(struct store *s, const struct probed_tree *tree,
+                         struct bytes text, struct bytes member)
 {
-    const struct node *n = expect_key(s, key);
-    const enum item_type type = n != NULL ? node_type(n) : ITEM_NONE;
+    double score;
 
-    if (next.len > 0 && (type == ITEM_HASH || type == ITEM_SET || type == ITEM_ZSET))
-        expect_element(s, n, (struct bytes){NULL, 0}, type == ITEM_ZSET ? last : next);
+    if (number_parse_double(text, NUMBER_ANY_SIZE, &score))
+        page_probe_score(s, tree, score, member);
+}
+
+/* A sorted set has an index by name and an index by score, and the command determines which
+ * of them it needs. */
+static void expect_sorted(struct store *s, const struct probed_tree *tree,
+                          const struct resp_peeked *c)
+{
+    const struct command *container, *command = command_find(&c->name, 1, &container);
+
+    if (command == NULL) return;
+    switch ((int)command->id) {
+    case COMMAND_ZADD:
+        page_probe_name(s, tree, c->last, true);
+        expect_score(s, tree, c->next, c->last);
+        break;
+    case COMMAND_ZINCRBY:
+    case COMMAND_GEOADD: page_probe_name(s, tree, c->last, true); break;
+    case COMMAND_ZREM:
+    case COMMAND_ZRANK:
+    case COMMAND_ZREVRANK: page_probe_name(s, tree, c->next, true); break;
+    case COMMAND_ZSCORE:
+    case COMMAND_ZMSCORE:
+    case COMMAND_GEOPOS: page_probe_name(s, tree, c->next, false); break;
+    case COMMAND_ZCOUNT:
+    case COMMAND_ZRANGEBYSCORE:
+    case COMMAND_ZREVRANGEBYSCORE: expect_score(s, tree, c->next, BYTES_OF("")); break;
+    }
+}
+
+/* Most hash and set commands name the element directly after the key. */
+void store_prefetch_command(struct store *s, const struct resp_peeked *command)
+{
+    const struct node *n = expect_key(s, command->key);
+    struct probed_tree tree;
+
+    if (n == NULL || command->next.len == 0 || !open_large(s, n, &tree)) return;
+    if (node_type(n) == ITEM_ZSET)
+        expect_sorted(s, &tree, command);
+    else
+        page_probe_name(s, &tree, command->next, false);
 }
 
 void store_expected(struct store *s)
 {
     index_prefetch_nodes(&s->index, s->expected, s->n_expected);
     s->n_expected = 0;
+    if (s->at_hand.hand != NULL) page_probes_finish(s);
 }

@@ -252,6 +252,9 @@ static void peek_behind(const char *in, const char *next, const char *last)
     struct resp_peeked got;
 
     assert_int_equal(resp_peek(bytes_of_str(in), &got), strlen(in));
+    assert_memory_equal(got.name.at, strchr(in + strlen("*1\r\n"), '\n') + 1,
+                        got.name.len);
+    assert_true(got.name.len > 0);
     assert_true(bytes_equal(got.next, bytes_of_str(next)));
     assert_true(bytes_equal(got.last, bytes_of_str(last)));
 }

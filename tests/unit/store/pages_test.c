@@ -12,6 +12,7 @@
 #include "base/check.h"
 #include "data/command.h"
 #include "mem_test_alloc.h"
+#include "resp/parse.h"
 #include "store/data_size.h"
 #include "store/disk/kv_memory.h"
 #include "store/memory/page_undo.h"
@@ -603,6 +604,93 @@ static void a_sweep_that_is_lost_is_due_again(void **state)
     world_free(w);
 }
 
+/* ---- prefetching ---- */
+
+static struct bytes on_peek_page(void *ctx, struct tree_id id, uint64_t number)
+{
+    return store_peek_page(((struct world *)ctx)->store, id, number);
+}
+
+static struct tree_finger *on_finger(void *ctx)
+{
+    return store_finger(((struct world *)ctx)->store);
+}
+
+struct drawn {
+    char name[100], number[40];
+    struct bytes args[4];
+    uint32_t n;
+};
+
+/* Draws a command on the hash "h" or the sorted set "z". Some names are longer than the
+ * key of a probe. With `fills`, the command adds the element `nth`. */
+static void draw_command(struct prng *prng, struct drawn *d, uint32_t nth, bool fills)
+{
+    static const char *const names[] = {"HSET", "ZADD", "ZINCRBY", "HGET",
+                                        "HDEL", "ZREM", "ZRANK",   "ZSCORE"};
+    const uint64_t kind = fills ? nth % 2 : prng_below(prng, 8);
+    const int len = snprintf(d->name, sizeof d->name, "%0*u", nth % 7 == 0 ? 60 : 1, nth);
+    const struct bytes name = {(uint8_t *)d->name, (size_t)len};
+    const struct bytes number = words(d->number, "%d", prng_below(prng, 2000));
+
+    d->args[0] = bytes_of_str(names[kind]);
+    d->args[1] = names[kind][0] == 'H' ? BYTES_OF("h") : BYTES_OF("z");
+    d->args[2] = kind == 1 || kind == 2 ? number : name;
+    d->args[3] = kind == 0 ? number : name;
+    d->n = kind < 3 ? 4 : 3;
+}
+
+static void run_batch(struct world *w, const struct drawn *batch, uint32_t n,
+                      struct buf *out)
+{
+    for (uint32_t i = 0; w->view.finger != NULL && i < n; i++) {
+        const struct bytes *args = batch[i].args;
+        store_prefetch_command(w->store, &(struct resp_peeked){args[0], args[1], args[2],
+                                                               args[batch[i].n - 1]});
+    }
+    store_expected(w->store);
+    w->index++;
+    w->made.len = out->len = 0;
+    for (uint32_t i = 0; i < n; i++)
+        run(w, batch[i].n, batch[i].args, out);
+    /* The newest entry stays uncommitted, so that probes also meet staged pages. */
+    store_commit(w->store, (struct log_index){w->index - 1});
+}
+
+static void prefetching_changes_no_result(void **state)
+{
+    enum { BATCH = 40, FILLED = 44000, ALL = FILLED + 8000 };
+    struct world *w = world_new(1), *plain = world_new(1);
+    struct buf got = buf_new(&w->mem), wanted = buf_new(&w->mem);
+    struct prng prng = prng_seed(2);
+    struct drawn batch[BATCH];
+    uint32_t predicted = 0;
+    (void)state;
+
+    w->view.finger = on_finger;
+    w->view.peek_page = on_peek_page;
+    for (uint32_t done = 0; done < ALL;) {
+        for (uint32_t i = 0; i < BATCH; i++, done++)
+            draw_command(&prng, &batch[i],
+                         done < FILLED ? done : (uint32_t)prng_below(&prng, FILLED),
+                         done < FILLED);
+        run_batch(w, batch, BATCH, &got);
+        run_batch(plain, batch, BATCH, &wanted);
+        assert_true(bytes_equal(buf_bytes(&got), buf_bytes(&wanted)));
+    }
+    for (uint32_t i = 0; i < BATCH; i++)
+        predicted += store_finger(w->store)->expected[i].number != 0;
+    assert_int_equal(predicted, BATCH);
+    store_commit(w->store, (struct log_index){w->index});
+    store_commit(plain->store, (struct log_index){plain->index});
+    store_verify(w->store);
+    assert_same_digest(w, plain);
+    buf_free(&got);
+    buf_free(&wanted);
+    world_free(w);
+    world_free(plain);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -610,6 +698,7 @@ int main(void)
         cmocka_unit_test(collections_outlive_crashes),
         cmocka_unit_test(checkpoints_omit_uncommitted_edits),
         cmocka_unit_test(one_entry_takes_room_by_its_elements),
+        cmocka_unit_test(prefetching_changes_no_result),
         cmocka_unit_test(a_sweep_that_is_lost_is_due_again),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

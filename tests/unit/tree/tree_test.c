@@ -339,6 +339,19 @@ static struct pair draw(struct pack *p, uint32_t kind, uint64_t range)
     return pair;
 }
 
+/* Caches the path to `key` in the finger. */
+static void expect_path(const struct pack *p, const struct tree *t, struct bytes key)
+{
+    struct page page = page_open(t->root);
+
+    for (uint64_t number = 0;;) {
+        const uint32_t at = tree_finger_expect(p->pages.finger, &page, number, key);
+        if (page.level == 0) return;
+        number = page_below_number(&page, at);
+        page = page_open(shelf_find(p->pages.ctx, number));
+    }
+}
+
 /* Looks up the key `due` and prefetches `next` in its place. A key is prefetched several
  * changes before its lookup, so the key's page may have been split or removed by then. */
 static void look_ahead(struct pack *p, struct pair *due, struct pair next)
@@ -347,7 +360,7 @@ static void look_ahead(struct pack *p, struct pair *due, struct pair next)
 
     assert_finds(p, key_of(due));
     *due = next;
-    if (p->pages.finger != NULL) (void)tree_prefetch(&t, key_of(due));
+    if (p->pages.finger != NULL) expect_path(p, &t, key_of(due));
     tree_close(&t);
 }
 

@@ -150,8 +150,9 @@ def test_init_names_a_misconfigured_server(make_cluster, tmp_path, mistake, erro
         b.args += ["--cluster-secret-file", str(tmp_path / "secret")]
     start(cluster, b, a)
     wait_log(a, error)
-    refused = init(a, "--timeout", "0")
-    assert refused.returncode == 1 and error in refused.stderr
+    # The first server may still report a connection attempt from before the other one listened.
+    wait_until(lambda: (refused := init(a, "--timeout", "0")).returncode == 1 and
+               error in refused.stderr, 10, "init names the mistake")
     assert cluster_id(cluster, a) == cluster_id(cluster, b) == 0
 
 

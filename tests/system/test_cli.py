@@ -48,7 +48,7 @@ def test_every_subcommand_has_help_with_an_example(name):
     (["up", "--http", "x"], ["--http must be off, or a port"]),
     (["up", "--port", "x"], ["--port must be"]),
     (["status", "--server", "nowhere"], ["--server must be HOST:PORT"]),
-    (["keyspace"], ["one of create, alter, drop, flush, list, info, check, conflicts;", "--help"]),
+    (["keyspace"], ["one of create, alter, cancel, drop, flush, list, info, check, conflicts;", "--help"]),
     (["keyspace", "nosuch"], ["unknown argument 'nosuch'"]),
     (["keyspace", "create", "x"], ["wrong number of arguments", "create NAME MODE"]),
     (["keyspace", "info"], ["wrong number of arguments"]),

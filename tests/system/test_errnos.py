@@ -65,7 +65,7 @@ def write_some(server):
     try:
         with Conn(server.port, timeout=10) as c:
             for i in range(150):
-                if c("SET", f"k{i}", bytes(1000000)) != "OK":
+                if c("MSET", f"k{i}", i, f"large{i % 10}", bytes(1000000)) != "OK":
                     break
                 acked.append(f"k{i}")
     except (Closed, OSError):

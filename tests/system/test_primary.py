@@ -371,6 +371,8 @@ def test_an_emptied_primary_that_is_quick_does_not_win(make_cluster):
         load.check(s)
     assert rest[0].ask("SERVER", "REPLACE", primary.name) == "OK"
     wait_until(lambda: primary.ask("GET", "p:after") == b"1", 20)
+    # That GET may have been forwarded. The new replica serves stale reads while it catches up.
+    cluster.wait_equal_digests("p")
     load.check(primary)
 
 

@@ -17,12 +17,14 @@ struct checks *checks_new(struct world *w)
     return mem_zero(&w->mem, sizeof(struct checks));
 }
 
-static uint32_t group_of(struct world *w, struct group_id group)
+static uint32_t group_of(struct world *w, uint32_t machine, struct group_id group)
 {
     struct checks *c = w->checks;
 
     for (uint32_t i = 0; i < c->n_groups; i++)
-        if (c->groups[i].group.v == group.v) return i;
+        if (c->groups[i].group.v == group.v &&
+            (!c->groups[i].is_lost || w->machines[machine].outcast))
+            return i;
     check(c->n_groups < GROUPS_MAX);
     c->groups[c->n_groups] = (struct group_check){.group = group,
                                                   .leaders = hmap_new(&w->mem)};
@@ -52,6 +54,14 @@ void checks_wiped(struct world *w, uint32_t machine)
 {
     w->checks->ids[machine].v = 0;
     memset(w->checks->replicas[machine], 0, sizeof w->checks->replicas[machine]);
+}
+
+void checks_recovery_begins(struct world *w, uint32_t machine)
+{
+    for (uint32_t i = 0; i < w->checks->n_groups; i++) {
+        struct group_check *g = &w->checks->groups[i];
+        g->is_lost = world_replica(&w->machines[machine], g->group) == NULL;
+    }
 }
 
 void checks_incarnation_ends(struct world *w, uint32_t machine)
@@ -118,7 +128,7 @@ static void check_identity(struct world *w, uint32_t machine)
 
 static void check_replica(struct world *w, uint32_t machine, struct shard *s)
 {
-    const uint32_t at = group_of(w, shard_group(s));
+    const uint32_t at = group_of(w, machine, shard_group(s));
     struct group_check *g = &w->checks->groups[at];
     struct replica_check *r = &w->checks->replicas[machine][at];
     const struct raft *raft = shard_raft(s);

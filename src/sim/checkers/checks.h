@@ -45,6 +45,9 @@ struct checks *checks_new(struct world *w);
 void checks_after_iteration(struct world *w, uint32_t machine);
 /* Forgets the machine's server id and replicas, because the disk was replaced. */
 void checks_wiped(struct world *w, uint32_t machine);
+/* Notes that `sennit recover` will run on the machine, which ends all groups of which the
+ * machine has no replica. */
+void checks_recovery_begins(struct world *w, uint32_t machine);
 /* Resets the checker's per-process state for the machine, because a new server process
  * starts there. */
 void checks_incarnation_begins(struct world *w, uint32_t machine);

@@ -55,6 +55,8 @@ struct history {
 
 struct group_check {
     struct group_id group;
+    /* The group did not survive `sennit recover`. The new cluster may reuse its id. */
+    bool is_lost;
     struct hmap leaders; /* Maps each term to the leader's machine index + 1. */
     struct history epochs[EPOCHS_MAX]; /* The epochs that had a leader, oldest first. */
     uint32_t n_epochs;

@@ -123,7 +123,7 @@ uint32_t checks_epoch(const struct world *w, struct group_id group)
 
     for (uint32_t i = 0; i < c->n_groups; i++) {
         const struct group_check *g = &c->groups[i];
-        if (g->group.v == group.v && g->n_epochs > 0)
+        if (g->group.v == group.v && !g->is_lost && g->n_epochs > 0)
             return g->epochs[g->n_epochs - 1].epoch;
     }
     return 0;

@@ -3,6 +3,8 @@
  * surviving server. See disaster.h. */
 #include "sim/faults/disaster.h"
 
+#include "context/context.h"
+#include "meta/reshard.h"
 #include "sim/checkers/checks.h"
 
 /* ---- losing the majority ---- */
@@ -91,14 +93,26 @@ static void note_shard(struct world *w, struct shard *s)
             buf_put(&w->survived, e.payload.at, e.payload.len);
 }
 
-static bool note_survived(struct world *w, const struct process *l)
+/* Records the data that the recovery must keep. That excludes dropped shards, and the
+ * destinations of a resharding that has not cut over. If the survivor lacks a replica,
+ * `sennit recover` reports that the whole shard is lost, including its old writes. */
+static bool note_survived(struct world *w, const struct machine *m)
 {
+    const struct meta *meta = &m->process->server->meta;
     struct shard *s;
 
-    for (uint32_t i = 0; (s = server_shard(l->server, &i)) != NULL;)
+    for (uint32_t i = 0; (s = server_shard(m->process->server, &i)) != NULL;)
         if (!may_be_told(s)) return false;
-    for (uint32_t i = 0; (s = server_shard(l->server, &i)) != NULL;)
-        if (shard_group(s).v != 0) note_shard(w, s);
+    for (uint32_t i = 0; i < meta->n_shards; i++) {
+        const struct meta_shard *record = meta->shards[i];
+        if (record->group.v == META_GROUP || meta_reshard_is_staged(meta, record))
+            continue;
+        s = world_replica(m, record->group);
+        if (s != NULL && shard_status(s).last.v > 0)
+            note_shard(w, s);
+        else
+            w->cut_ns = 0;
+    }
     return true;
 }
 
@@ -148,10 +162,11 @@ void disaster_recovers(struct world *w)
 {
     struct machine *m = &w->machines[w->survivor];
 
-    if (m->process == NULL || !m->process->ready || !note_survived(w, m->process)) {
+    if (m->process == NULL || !m->process->ready || !note_survived(w, m)) {
         timeline_at(&w->time, w->time.now_ns + 200 * MS_NS, on_recovery, w, 0, 0);
         return;
     }
+    checks_recovery_begins(w, m->index);
     world_kill(w, m->index, false);
     m->recovering = true;
     world_start(w, m->index);

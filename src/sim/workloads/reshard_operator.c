@@ -137,8 +137,7 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
     (void)caller_tick(&o->second.caller, o->second.waits);
     if (!caller_tick(&o->main.caller, o->main.waits) || o->main.waits || meta == NULL ||
         meta->reshard.phase != RESHARD_IDLE)
-        o->next_ns = w->time.now_ns + prng_below(&o->prng, 500 * MS_NS) +
-                     (w->calm ? SEC_NS / 2 : 0);
+        o->next_ns = w->time.now_ns + prng_below(&o->prng, 500 * MS_NS);
     else if (wants_more(w, meta))
         start_resharding(w, meta);
     reshard_writer_tick(o->writer);

@@ -32,7 +32,7 @@ struct cluster_backup_client {
     struct one list[PLAN_MACHINES_MAX];
     enum { RESTS = 0, HOLDS, FIXES, TAKES } phase;
     uint32_t n_waiting;
-    uint32_t n_groups; /* The number of shards that the attempt needs. */
+    uint32_t n_groups;       /* The number of shards that the attempt needs. */
     uint64_t adoption_round; /* The last ADOPT when those shards were listed. */
     /* While the backups are downloaded (phase TAKES): the current server, and the index
      * of that server's next Raft group. */

@@ -26,8 +26,9 @@ bool cutover_has_moved(struct server *s, const struct request *r, struct forward
 /* Handles a request that its shard has refused with SHARD_CLOSED or SHARD_SEALED. Returns
  * SHARD_SEALED if the request is held (K1), and otherwise SHARD_CLOSED. */
 enum shard_refusal cutover_refusal(struct server *s, struct request *r, struct forward f);
-/* Returns whether another server's request has been held for so long that it must fail.
- * The sender thus learns before its own timeout that nothing was applied. */
+/* Returns whether another server's request has exceeded the time limit for holding.
+ * The request then fails, so the sender learns before its own timeout that nothing was
+ * applied. */
 bool cutover_is_overdue(const struct server *s, const struct request *r);
 /* Returns another server's request to its sender (K2), and frees the request. */
 void cutover_return(struct server *s, struct group_state *gs, struct request *r);

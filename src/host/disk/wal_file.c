@@ -166,8 +166,8 @@ static void write_in_place(int fd)
 }
 
 /* Waits for the write-back that the previous call has started, and starts writing the other
- * changed pages before offset `upto`. One sync of a whole new file would occupy the disk for
- * so long that the syncs of the current segment stall. Returns 0 or an errno. */
+ * changed pages before offset `upto`. One sync of a whole new file would occupy the disk and
+ * delay the syncs of the current segment. Returns 0 or an errno. */
 static int write_back(int fd, uint64_t upto)
 {
     if (sync_file_range(fd, 0, (off_t)upto,

@@ -121,23 +121,28 @@ def test_a_thousand_transactions_are_open(shops):
 
 
 def test_who_waits_too_long_for_keys_of_others_has_done_nothing(shops):
-    """The leader of b is silent, so nobody can say yet how the first one ends."""
+    """The only replica of solo is paused, so the first transaction stays in doubt."""
+    assert shops[0].ask("KEYSPACE", "CREATE", "solo", "MODE", "raft", "SHARDS", 1,
+                        "REPLICAS", 1) == "OK"
+    silent = shops.wait_leader("solo")
+
     def placed():
-        leaders = [shops.leader(name) for name in ("default", "a", "b")]
-        return None not in leaders and len(set(leaders)) == 3 and leaders
-    one, other, silent = wait_until(placed)
-    assert one.ask("MSET", "a:t", "old", "b:t", "old", "t", "old") == "OK"
+        leaders = [(shops.leader(name), f"{name}:t") for name in ("default", "a", "b")]
+        leaders = [pair for pair in leaders if pair[0] not in (None, silent)]
+        return len(leaders) >= 2 and leaders[:2]
+    (one, free), (other, locked) = wait_until(placed)
+    assert one.ask("MSET", locked, "old", "solo:t", "old", free, "old") == "OK"
     wait_until(lambda: other.info()["transactions_prepared"] == "0")
     for server in shops:
         assert server.ask("CONFIG", "SET", "request-timeout", "300") == "OK"
     with one.conn() as first, other.conn() as second:
         silent.pause()
-        first.send("MSET", "a:t", "new", "b:t", "new")
+        first.send("MSET", locked, "new", "solo:t", "new")
         wait_until(lambda: other.info()["transactions_prepared"] == "1")
-        assert second("MSET", "a:t", "late", "t", "late").code == "TXNABORT"
-        assert second("SET", "a:t", "late").code == "TRYAGAIN"
+        assert second("MSET", locked, "late", free, "late").code == "TXNABORT"
+        assert second("SET", locked, "late").code == "TRYAGAIN"
         assert first.read().code == "UNCERTAIN"
         silent.resume()
-        after = wait_until(lambda: (found := second("MGET", "a:t", "b:t", "t")) and
+        after = wait_until(lambda: (found := second("MGET", locked, "solo:t", free)) and
                            isinstance(found, list) and found)
         assert after in ([b"old"] * 3, [b"new", b"new", b"old"])

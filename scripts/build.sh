@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# Usage: build.sh [release|asan|tsan|clang] [TARGET...]
+# Usage: build.sh [release|asan|tsan|tsan-fast|clang] [TARGET...]
 #
 # Builds one of the configurations below, and sets up its build directory on first use. If targets
 # are given, only those are built.
 #
-#   release  build/        the default; uses link-time and profile-guided optimization
-#   asan     build-asan/   AddressSanitizer, UndefinedBehaviorSanitizer and slow checks
-#   tsan     build-tsan/   ThreadSanitizer; builds only the server
-#   clang    build-clang/  like asan, but uses clang; builds only the unit tests and fuzz targets
+#   release    build/            the default; uses link-time and profile-guided optimization
+#   asan       build-asan/       AddressSanitizer, UndefinedBehaviorSanitizer and slow checks
+#   tsan       build-tsan/       ThreadSanitizer; builds only the server
+#   tsan-fast  build-tsan-fast/  like tsan, but optimized, for tests with much data
+#   clang      build-clang/      like asan, but uses clang; builds only the unit tests and fuzz targets
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -29,6 +30,10 @@ tsan)
     options=(-Db_sanitize=thread -Doptimization=0 -Ddebug=false -Dc_args=-g1)
     targets=(sennit)
     ;;
+tsan-fast)
+    options=(-Db_sanitize=thread -Doptimization=1 -Ddebug=false -Dc_args=-g1)
+    targets=(sennit)
+    ;;
 clang)
     cc=clang
     # The two sanitizer flags save a third of the compile time. The tests stop at the first error
@@ -40,7 +45,7 @@ clang)
     targets=(meson-test-prereq fuzzers)
     ;;
 *)
-    echo "usage: $0 [release|asan|tsan|clang] [TARGET...]" >&2
+    echo "usage: $0 [release|asan|tsan|tsan-fast|clang] [TARGET...]" >&2
     exit 2
     ;;
 esac

@@ -342,15 +342,16 @@ run_threads() {
     fi
     expect "no data race in three servers under load" load_under_tsan
     system_suites=(tests/system/test_io_threads.py)
-    run_pytest_under_tsan
+    run_pytest_under_tsan build-tsan
 }
 
-# Reports go to files, because a test may not notice that a server has stopped.
+# run_pytest_under_tsan BUILD OPTION... sends the reports to files, because a test may not notice
+# that a server has stopped.
 run_pytest_under_tsan() {
     mkdir -p "$work/races"
-    SENNIT=$PWD/build-tsan/sennit \
+    SENNIT=$PWD/$1/sennit \
         TSAN_OPTIONS=halt_on_error=1:second_deadlock_stack=1:log_path=$work/races/report \
-        run_pytest "$@"
+        run_pytest "${@:2}"
     expect "the thread sanitizer has reported nothing" has_no_races
 }
 
@@ -383,7 +384,7 @@ run_pytest() {
         bad=1
     elif [ "$bad" -gt 0 ]; then
         # Real processes can fail on a busy machine. Failed tests are reported and then run once more.
-        tail -n 300 "$log"
+        print_failures
         grep -E '^(FAILED|ERROR) ' "$log" | sed 's/^/again: /'
         system_tests --last-failed
         status=$?
@@ -393,8 +394,14 @@ run_pytest() {
         if [ "$bad" -eq 0 ] && [ $status -ne 0 ]; then bad=1; fi
         good=$((good + again))
     fi
-    if [ "$bad" -eq 0 ]; then tail -n 15 "$log"; else tail -n 300 "$log"; fi
+    if [ "$bad" -eq 0 ]; then tail -n 15 "$log"; else print_failures; fi
     count "$good" "$bad"
+}
+
+# Prints the first lines of each failure's report, so that one long report cannot hide the others.
+print_failures() {
+    awk '/^_+ .* _+$/ { n = 0 } ++n <= 80' "$log" | cut -c 1-500 | tail -n 1000
+    tail -n 30 "$log"
 }
 
 system_tests() {
@@ -470,9 +477,10 @@ run_phase() {
     io-tsan)
         # The sanitizer makes the server too slow for the large data of the long tests.
         phase "system tests with four I/O threads and the thread sanitizer"
+        build tsan-fast
         system_suites=(tests/system)
         system_seconds=14400 SENNIT_LONG=0 SENNIT_IO_THREADS=4 \
-            run_pytest_under_tsan -n 2 --dist loadfile
+            run_pytest_under_tsan build-tsan-fast -n 2 --dist loadfile
         ;;
     esac
 }

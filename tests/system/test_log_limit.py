@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The write-ahead log stays limited while a checkpoint makes no progress."""
+import contextlib
 import pathlib
 
 import pytest
@@ -29,3 +30,26 @@ def test_writes_wait_for_a_stalled_checkpoint(make_cluster, tmp_path_factory):
     with server.conn() as writer:
         for _ in range(8 * LIMIT_MB):
             assert writer("SET", "key", VALUE) == "OK"
+
+
+def test_a_follower_with_a_stalled_checkpoint_stops_taking_entries(make_cluster, tmp_path_factory):
+    cluster = make_cluster(2, args=["--log-bytes-checkpoint", "1mb"])
+    follower = cluster.new_server()
+    blocked = pathlib.Path(follower.log + ".blocked")
+    follower.env.update(LD_PRELOAD=build_preload(tmp_path_factory, "slow_disk"),
+                        SLOW_DISK_FILE=str(blocked), SLOW_DISK_ONLY="data.mdb")
+    follower.start(join=cluster[0].advertised)
+    cluster.wait_ready()
+    leader = cluster.wait_leader()
+    assert leader is not follower
+    blocked.touch()
+    with leader.conn(timeout=2) as writer, contextlib.suppress(TimeoutError):
+        for _ in range(16 * LIMIT_MB):
+            assert writer("INCR", "writes") > 0 and writer("SET", "key", VALUE) == "OK"
+    with follower.conn() as reader:
+        assert reader("READONLY") == "OK"
+        taken_mb = int(reader("GET", "writes")) * len(VALUE) >> 20
+    assert LIMIT_MB // 2 < taken_mb < 2 * LIMIT_MB
+    blocked.unlink()
+    cluster.wait_writes()
+    cluster.wait_equal_digests()

@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# Usage: build.sh [release|asan|tsan|tsan-fast|clang] [TARGET...]
+# Usage: build.sh [release|quick|asan|tsan|tsan-fast|clang] [TARGET...]
 #
 # Builds one of the configurations below, and sets up its build directory on first use. If targets
 # are given, only those are built.
 #
 #   release    build/            the default; uses link-time and profile-guided optimization
+#   quick      build/            omits those two, unless build/ is already a release build
 #   asan       build-asan/       AddressSanitizer, UndefinedBehaviorSanitizer and slow checks
 #   tsan       build-tsan/       ThreadSanitizer; builds only the server
 #   tsan-fast  build-tsan-fast/  like tsan, but optimized, for tests with much data
@@ -22,6 +23,13 @@ targets=()
 case "$kind" in
 release)
     dir=build
+    if grep -qs '^whole = [Ff]alse' build/meson-private/cmd_line.txt; then
+        meson configure build -Dwhole=true
+    fi
+    ;;
+quick)
+    dir=build
+    options=(-Dwhole=false)
     ;;
 asan)
     options=('-Db_sanitize=address,undefined' -Dslow_checks=true -Doptimization=1)
@@ -45,7 +53,7 @@ clang)
     targets=(meson-test-prereq fuzzers)
     ;;
 *)
-    echo "usage: $0 [release|asan|tsan|tsan-fast|clang] [TARGET...]" >&2
+    echo "usage: $0 [release|quick|asan|tsan|tsan-fast|clang] [TARGET...]" >&2
     exit 2
     ;;
 esac

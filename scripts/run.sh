@@ -6,5 +6,5 @@ set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 
 "$root/scripts/deps.sh" build
-"$root/scripts/build.sh" release sennit >&2
+"$root/scripts/build.sh" quick sennit >&2
 exec "$root/build/sennit" up "$@"

@@ -4,14 +4,14 @@
 # the later phases. A phase that finds nothing to check counts as failed. The last line of the output
 # is "N passed, N failed" for all phases together.
 #
-#   --long   Takes hours: 10,000 simulator seeds, 600 s for each fuzz target, exhaustive searches in
-#            the models, clang-tidy's path analysis, the system tests that are marked long, and the
-#            phases io-threads and io-tsan. Those two run the system tests with four I/O threads,
-#            without and with the thread sanitizer.
+#   --long   Takes hours: the release build instead of the quick one, 10,000 simulator seeds, 600 s for
+#            each fuzz target, exhaustive searches in the models, clang-tidy's path analysis, the
+#            system tests that are marked long, and the phases io-threads and io-tsan. Those two run
+#            the system tests with four I/O threads, without and with the thread sanitizer.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 
-every_phase=(deps release clang tsan format rules unit sanitized fuzz threads simulator model
+every_phase=(deps release quick clang tsan format rules unit sanitized fuzz threads simulator model
     system tidy io-threads io-tsan)
 
 usage() {
@@ -35,7 +35,7 @@ phases=("$@")
 background_phases=(clang tsan format tidy)
 background=
 if [ $# -eq 0 ] && [ $long = no ]; then
-    phases=(deps start release rules unit simulator model system background sanitized fuzz threads)
+    phases=(deps start quick rules unit simulator model system background sanitized fuzz threads)
 fi
 
 package_groups=(build test)
@@ -421,7 +421,7 @@ run_phase() {
         phase "phases that ran in the background: ${background_phases[*]}"
         finish_background
         ;;
-    release | clang | tsan)
+    release | quick | clang | tsan)
         phase "build: $1"
         build "$1"
         ;;

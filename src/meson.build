@@ -34,9 +34,9 @@ core = {
     'dependencies': [xxhash, lua, libcrypto, libm, http_parser, zstd],
     'pic': false,
 }
-# In an optimized build, only test programs link this library. Line numbers are enough for them, and
-# take less time to compile and link than full debug information.
-test_args = is_whole ? ['-g1'] : []
+# The release build's server does not link this library. Line numbers are enough for the tests and the
+# quick build, and take less time to compile and link than full debug information.
+test_args = get_option('b_sanitize') == 'none' and get_option('optimization') != '0' ? ['-g1'] : []
 # Only the code under test gets the fuzzer's coverage counters, because they slow everything down.
 fuzzer_args = get_option('fuzzers') ? ['-fsanitize=fuzzer-no-link'] : []
 sennit_core = static_library('sennit_core', core_sources,

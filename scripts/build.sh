@@ -6,7 +6,7 @@
 # are given, only those are built.
 #
 #   release    build/            the default; uses link-time and profile-guided optimization
-#   quick      build/            omits those two, unless build/ is already a release build
+#   quick      build/            omits both optimizations, unless build/ is already a release build
 #   asan       build-asan/       AddressSanitizer, UndefinedBehaviorSanitizer and slow checks
 #   tsan       build-tsan/       ThreadSanitizer; builds only the server
 #   tsan-fast  build-tsan-fast/  like tsan, but optimized, for tests with much data

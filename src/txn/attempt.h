@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The coordinator's state of one transaction, and the requests that each attempt sends. */
+/* Defines the coordinator's state of one transaction, and sends each attempt's requests. */
 #pragma once
 
 #include "txn/reserve.h"

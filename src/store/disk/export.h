@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Exports the keys of a shard's last checkpoint as a backup stream
- * (data/backup_format.h).
+ * (data/backup_format.h), or as effects for the change feed.
  *
  *      struct store_export *x = store_export_open(mem, kv, group);
  *      while (store_export_read(x, bytes_max, &out)) ...
@@ -43,6 +43,24 @@ uint64_t store_export_keys(const struct store_export *x);
  * left to append. */
 MUST_USE bool store_export_read(struct store_export *x, size_t bytes_max,
                                 struct buf *out);
-/* Returns true if store_export_read() has returned false because of a corrupt record. Sets
- * *ekey to that record's key in the storage engine. */
+
+enum export_effects {
+    EXPORT_EFFECTS_MORE = 1, /* The budget is used up, and the chunk is incomplete. */
+    EXPORT_EFFECTS_CHUNK,    /* The chunk is complete, and more chunks follow. */
+    EXPORT_EFFECTS_END,      /* The last chunk is complete. It may be empty. */
+    EXPORT_EFFECTS_CORRUPT,  /* See store_export_failed(). The chunk is unusable. */
+};
+/* Reads the checkpoint of a MODE raft or primary shard as effects instead of a backup
+ * stream, for a snapshot of the change feed. Applied to an empty shard, the effects rebuild
+ * all users' keys, including those that have expired but are still stored.
+ *
+ * Appends to `chunk`, and subtracts the bytes read from *budget. The chunk is complete when
+ * it holds only whole effects and has at least `chunk_bytes`; a large value makes it longer.
+ * The caller then empties the buffer. */
+MUST_USE enum export_effects store_export_effects(struct store_export *x,
+                                                  size_t chunk_bytes, size_t *budget,
+                                                  struct buf *chunk);
+
+/* Returns true if a read has failed because of a corrupt record. Sets *ekey to that record's
+ * key in the storage engine. */
 bool store_export_failed(const struct store_export *x, struct bytes *ekey);

@@ -1,0 +1,76 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Defines one change of the change feed, and writes it as a JSON object.
+ * docs/reference/feed-changes.md describes the format for readers.
+ *
+ *     buf_put_u8(out, '[');
+ *     feed_change_put(out, &(struct feed_change){.op = FEED_DELETE, .key = key});
+ *     buf_put_u8(out, ']');
+ *
+ * A change is preceded by a comma unless the buffer is empty or ends with '['. */
+#pragma once
+
+#include "data/stream/stream_tree.h"
+
+enum feed_op {
+    FEED_PUT = 1,
+    FEED_REMOVE,
+    FEED_REMOVE_RANGE,
+    FEED_EXPIRE,
+    FEED_DELETE,
+    FEED_RENAME,
+    FEED_FLUSH,
+    FEED_SNAPSHOT_END,
+};
+
+/* The meaning of `field` in struct feed_change. */
+enum feed_field {
+    FEED_FIELD_NONE = 0,
+    FEED_FIELD_NAME,     /* The name of a hash field, or a member of a (sorted) set. */
+    FEED_FIELD_POSITION, /* Bytes that sort in list order. Written in hexadecimal. */
+    FEED_FIELD_ID,       /* The tree key of a stream entry. Written as the entry's ID. */
+};
+
+struct feed_change {
+    enum feed_op op;
+    struct bytes key;
+    /* For PUT and REMOVE_RANGE. ITEM_CHUNKS means that `value` overwrites a string at
+     * `offset`. */
+    enum item_type type;
+    enum feed_field field_kind;
+    struct bytes field;
+    /* For PUT: the value, which is ignored for a set or sorted set. For a stream, the
+     * encoded fields of an entry, or without a field the encoded head (stream_tree.h). For
+     * RENAME: the new key. */
+    struct bytes value;
+    double score;
+    uint64_t offset;
+    /* For PUT and EXPIRE: the expiry time of the field if there is one, otherwise of the
+     * key. 0 means no TTL. */
+    int64_t expire_at_ms;
+    /* For REMOVE_RANGE: tree keys (collection.h). `to` is exclusive. */
+    struct bytes from, to;
+    bool expired, evicted; /* For DELETE and REMOVE: the cause, if not a command. */
+};
+
+/* Appends the whole change to `out`. */
+void feed_change_put(struct buf *out, const struct feed_change *c);
+
+/* Writes a change in steps, because its value can have 512 MB. The bytes that the change
+ * points to must stay valid until the last step. The fields are private. */
+struct feed_change_writer {
+    enum { CHANGE_WRITTEN = 0, CHANGE_CHECKING, CHANGE_WRITING } phase;
+    struct bytes value;
+    struct bytes rest; /* The unprocessed bytes of the current string. */
+    bool is_binary;
+    /* The value of a stream entry is an array of names and values. */
+    bool is_array, has_next;
+    struct stream_fields fields;
+    struct bytes next;
+};
+
+/* Appends everything that precedes the change's value. */
+void feed_change_begin(struct feed_change_writer *w, struct buf *out,
+                       const struct feed_change *c);
+/* Continues the change, and subtracts the bytes processed from *budget. Returns true if the
+ * change is complete, or false if the budget is used up. */
+bool feed_change_step(struct feed_change_writer *w, struct buf *out, size_t *budget);

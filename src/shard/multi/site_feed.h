@@ -1,0 +1,71 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The change feed of a MODE multi shard. A site is one server's replica of the shard.
+ *
+ * A logged effect is not a final result: it may lose to another write, or be an increment.
+ * The log therefore only names the keys and elements that have changed, and the feed
+ * reports their current state. Each read produces one feed entry, within one event loop
+ * iteration and with a limited amount of work.
+ *
+ * A site keeps no state for a reader. The entry's id holds all progress, even within a
+ * snapshot or a large collection, and is valid at every site (site_feed_cursor.h).
+ *
+ *      if (site_feed_read(s, &request, &entry) == SITE_FEED_ENTRY)
+ *          send the entry once site_feed_is_durable(s, &entry.hold, wal_durable(wal))
+ *
+ * tests/model/multi/feed.py is the model. */
+#pragma once
+
+#include "data/feed/encoder.h"
+#include "shard/shard.h"
+
+struct site_feed_request {
+    struct bytes id; /* "0", "$" or the id of an earlier entry. */
+    struct feed_filter filter;
+    /* The number of log effects, keys and elements after which the entry ends, or 0 for
+     * the default. */
+    uint64_t units;
+    struct wall now;
+};
+
+/* The part of the log that must be on disk before an entry is sent. */
+struct site_feed_hold {
+    struct log_index index;
+    struct lsn end; /* 0 until the log entry `index` is in the write-ahead log. */
+};
+
+struct site_feed_entry {
+    struct buf id, changes; /* The caller initializes and frees both. */
+    bool begins_snapshot, ends_snapshot;
+    bool is_current; /* After this entry, the reader has the site's state. */
+    struct site_feed_hold hold;
+};
+
+enum site_feed_result {
+    SITE_FEED_ENTRY = 1,
+    /* The reader has everything. Read again when the shard has progressed. */
+    SITE_FEED_IDLE,
+    /* The site is starting, applying a large entry or reading its log from disk. Give the
+     * shard an iteration, and read again when the shard has progressed. */
+    SITE_FEED_BUSY,
+    /* The site lacks writes that the reader has seen. Read again when the shard has
+     * progressed, and reply STALE after a timeout. */
+    SITE_FEED_BEHIND,
+    SITE_FEED_MALFORMED,
+    SITE_FEED_FUTURE, /* The id includes writes that this site has not made yet. */
+    SITE_FEED_GONE,   /* The site's log lacks writes that the reader needs. */
+    SITE_FEED_LOST,   /* The reader has seen writes that no site has any more. */
+    SITE_FEED_CORRUPT, /* A key that the reader needs is corrupt at this site. */
+};
+
+/* Builds the feed entry that follows request->id. `out` is valid only if the result is
+ * SITE_FEED_ENTRY. */
+MUST_USE enum site_feed_result site_feed_read(struct shard *s,
+                                              const struct site_feed_request *request,
+                                              struct site_feed_entry *out);
+/* Returns whether an entry with this hold may be sent, because its data is on the site's
+ * disk. The write-ahead log is synced up to `synced`. */
+bool site_feed_is_durable(const struct shard *s, struct site_feed_hold *hold,
+                          struct lsn synced);
+/* Appends the oldest id that the site is known to serve to `first`, and the id of the
+ * site's durable writes to `last`. */
+void site_feed_put_range(struct shard *s, struct buf *first, struct buf *last);

@@ -116,6 +116,21 @@ enum reshard_round_state meta_reshard_round_state(const struct meta *m,
                                          : RESHARD_ROUND_ABANDONED;
 }
 
+const struct meta_cutover *
+meta_reshard_next_adoption(const struct meta *m, struct group_id source, uint64_t after)
+{
+    const struct meta_cutover *oldest = NULL;
+
+    for (uint32_t i = m->n_cutovers; i > 0 && m->cutovers[i - 1].round > after; i--) {
+        const struct meta_cutover *c = &m->cutovers[i - 1];
+        if (c->destinations.first.v <= source.v) break;
+        if (c->kind == RESHARD_ADOPT && meta_keyspace(m, c->keyspace) != NULL &&
+            index_in(c->sources, source) < c->sources.n)
+            oldest = c;
+    }
+    return oldest;
+}
+
 /* Returns the cutover whose destinations include `group`, or NULL. */
 static const struct meta_cutover *cutover_into(const struct meta *m,
                                                struct group_id group)

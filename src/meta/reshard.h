@@ -55,6 +55,11 @@ enum reshard_round_state meta_reshard_round_state(const struct meta *m,
                                                   struct group_id source, uint64_t round,
                                                   struct bytes prefix);
 
+/* Returns the oldest ADOPT after the round `after` that took keys from the shard `source`
+ * and whose keyspace still exists. Returns NULL if there is none. */
+const struct meta_cutover *
+meta_reshard_next_adoption(const struct meta *m, struct group_id source, uint64_t after);
+
 /* The resharding that filled, or is filling, one destination. */
 struct reshard_origin {
     enum reshard_kind kind;

@@ -83,6 +83,7 @@ static bool step(struct server *s, struct group_id group)
     if (meta_reshard_is_staged(&s->meta, record)) {
         if (shard_n_open(gs->shard, &prepared) > 0) return false;
     } else {
+        if (shard_reshard_restore_seal(gs->shard)) group_state_touch(s, gs);
         const struct bytes prefix = adopted_prefix(s, gs);
         bool has_advanced = false;
         if (prefix.len == 0) return true;

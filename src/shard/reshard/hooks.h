@@ -41,6 +41,8 @@ void seal_note(struct shard *s, const struct effect *e);
 /* Logs the seal for the metadata's current round. Returns the entry's index, or 0 if the
  * leader cannot log now. */
 struct log_index seal_log(struct shard *s);
+/* Returns whether the shard may still have old copies of the keys of a finished ADOPT. */
+bool seal_awaits_cleanup(struct shard *s);
 /* Returns whether this server's metadata does not show yet how the round of the shard's last
  * ADOPT has ended. The shard may already lack the adopted keys, although its seal is gone. */
 bool seal_awaits_metadata(struct shard *s);

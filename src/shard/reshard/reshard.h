@@ -38,6 +38,11 @@ struct shard_seal {
 
 /* Fills `out` and returns true if the replica's newest state has a seal. */
 bool shard_reshard_seal(struct shard *s, struct shard_seal *out);
+/* Logs the seal of a finished ADOPT that the shard has missed, so that the usual cleanup
+ * deletes the adopted keys. `sennit recover` or a forced failover can continue from a log
+ * that ends before the seal. Returns true if the leader has logged a seal. The caller must
+ * then call shard_end_iteration(). */
+bool shard_reshard_restore_seal(struct shard *s);
 /* Logs the deletion of some of the keys and locks that an ADOPT has moved away, without
  * keyspace events. Returns true once none is left. Call this on the leader in each event
  * loop iteration after the cutover. Sets `*has_advanced` unless the deletion had to wait. The

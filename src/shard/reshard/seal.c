@@ -54,38 +54,39 @@ void seal_note(struct shard *s, const struct effect *e)
 
 /* ---- logging ---- */
 
-static void put_mark(struct shard *s, struct buf *effects)
+static void put_mark(struct shard *s, uint64_t round, struct buf *effects)
 {
     struct stream_record mark = {.source = s->config.group};
     struct log_index change;
 
     (void)destination_find_stream(s, mark.source, &mark, &change);
     mark.sequence++;
-    mark.round = s->config.meta->reshard.round;
+    mark.round = round;
     stream_record_put(effects, &mark);
 }
 
-static struct log_index log_effect(struct shard *s, const struct effect *e, bool has_mark)
+/* Logs `e`, followed by a mark unless `mark_round` is 0. */
+static struct log_index log_effect(struct shard *s, const struct effect *e,
+                                   uint64_t mark_round)
 {
     struct buf effects = buf_new(s->config.mem);
     struct shard_reply_condition condition;
 
     effect_encode(&effects, e);
-    if (has_mark) put_mark(s, &effects);
+    if (mark_round != 0) put_mark(s, mark_round, &effects);
     const enum shard_refusal refusal = shard_propose_effects(s, buf_bytes(&effects),
                                                              &condition);
     buf_free(&effects);
     return refusal == SHARD_TAKEN ? condition.index : (struct log_index){0};
 }
 
-struct log_index seal_log(struct shard *s)
+static struct log_index log_seal(struct shard *s, uint64_t round, struct bytes prefix)
 {
-    const struct bytes prefix = meta_reshard_prefix(s->config.meta);
     struct buf value = buf_new(s->config.mem);
     struct shard_seal old;
 
     buf_put_u8(&value, SEAL_FORMAT);
-    buf_put_u64(&value, s->config.meta->reshard.round);
+    buf_put_u64(&value, round);
     buf_put(&value, prefix.at, prefix.len);
     const struct effect e = {
         .kind = EFFECT_PUT,
@@ -94,9 +95,34 @@ struct log_index seal_log(struct shard *s)
         .key = seal_key(),
         .value = buf_bytes(&value),
     };
-    const struct log_index index = log_effect(s, &e, prefix.len > 0);
+    const struct log_index index = log_effect(s, &e, prefix.len > 0 ? round : 0);
     buf_free(&value);
     return index;
+}
+
+struct log_index seal_log(struct shard *s)
+{
+    const struct meta *m = s->config.meta;
+
+    return log_seal(s, m->reshard.round, meta_reshard_prefix(m));
+}
+
+/* Returns a finished ADOPT whose seal never reached this log, or NULL. */
+static const struct meta_cutover *missed_adoption(struct shard *s)
+{
+    return meta_reshard_next_adoption(s->config.meta, s->config.group,
+                                      shard_reshard_ended(s, s->config.group));
+}
+
+bool shard_reshard_restore_seal(struct shard *s)
+{
+    struct shard_seal seal;
+
+    if (!s->ready || shard_reshard_seal(s, &seal)) return false;
+    const struct meta_cutover *c = missed_adoption(s);
+    if (c == NULL) return false;
+    const struct meta_keyspace *k = meta_keyspace(s->config.meta, c->keyspace);
+    return log_seal(s, c->round, bytes_of_str(k->name.at)).v != 0;
 }
 
 bool shard_reshard_unseal(struct shard *s)
@@ -106,7 +132,7 @@ bool shard_reshard_unseal(struct shard *s)
     struct shard_seal seal;
 
     if (!shard_reshard_seal(s, &seal)) return s->reshard.unsealed.v <= s->applied.v;
-    const struct log_index index = log_effect(s, &e, false);
+    const struct log_index index = log_effect(s, &e, 0);
     if (index.v != 0) s->reshard.unsealed = index;
     return false;
 }
@@ -127,6 +153,14 @@ static bool is_adopted(const struct shard *s, const struct shard_seal *seal)
     return seal->prefix.len > 0 && s->config.meta != NULL &&
            meta_reshard_round_state(s->config.meta, s->config.group, seal->round,
                                     seal->prefix) == RESHARD_ROUND_CUT_OVER;
+}
+
+bool seal_awaits_cleanup(struct shard *s)
+{
+    struct shard_seal seal;
+
+    return (shard_reshard_seal(s, &seal) && is_adopted(s, &seal)) ||
+           missed_adoption(s) != NULL;
 }
 
 bool seal_awaits_metadata(struct shard *s)

@@ -103,6 +103,7 @@ static enum source_pause open_checkpoint(struct shard *s, struct source_status *
 
     if (src->step == STEP_AWAITS_TRANSACTIONS) {
         if (!shard_settled(s, src->awaited)) return PAUSE_EVENT;
+        if (seal_awaits_cleanup(s)) return PAUSE_TIMER;
         src->awaited = last_index(s);
         src->step = STEP_AWAITS_CHECKPOINT;
         raft_hurry(s->raft);

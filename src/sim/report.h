@@ -173,6 +173,15 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(heard, "pub/sub messages received")                                             \
     MARK(copies, "backups completed")                                                    \
     MARK(copies_ended, "backups interrupted")                                            \
+    MARK(feed_changes, "feed entries with changes that matched the log")                 \
+    MARK(feed_snapshots, "feed snapshots that matched the log")                          \
+    MARK(feed_restarts, "feed snapshots that began again")                               \
+    MARK(feed_rewinds, "feed readers that returned to an older cursor")                  \
+    MARK(feed_failovers, "feed cursors that continued in a newer term")                  \
+    MARK(feed_transactions, "feed entries of cross-shard transactions")                  \
+    MARK(feed_gone, "feed cursors rejected with GONE")                                   \
+    MARK(feed_lost, "feed cursors rejected with LOST")                                   \
+    MARK(feed_successors, "feed streams continued after a resharding")                   \
     MARK(backlog, "times a server had buffered more than one window of entries")         \
     MARK(split, "checks that found an entry applied in several steps")                   \
     MARK(stale, "reads rejected with STALE")                                             \

@@ -63,6 +63,15 @@ bool plan_reserves_keyspace(const struct plan *plan)
             (plan->workload->open_loop || plan->workload->owns_keyspace));
 }
 
+bool plan_has_feed_reader(const struct plan *plan, uint64_t seed)
+{
+    const uint64_t base = seed % DISTANT_SEEDS;
+
+    if (plan_is_scale(plan) || plan->no_feed_reader != NULL) return false;
+    return plan->feed_reader ||
+           (base >= FEED_SEEDS_FIRST && base < FEED_SEEDS_FIRST + FEED_SEEDS);
+}
+
 const struct plan *plan_named(const char *name)
 {
     for (uint32_t i = 0; i < plan_count(); i++)

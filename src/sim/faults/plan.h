@@ -397,6 +397,9 @@ struct plan {
     bool endless_commands;
     uint32_t client_memory_bytes; /* maxmemory-clients, or 0 for the default. */
     struct plan_reshard reshard;
+    bool feed_reader; /* All seeds have a reader of the change feed. */
+    /* The reason why no seed has a reader of the change feed, or NULL. */
+    const char *no_feed_reader;
     bool is_long; /* Only --long and --plan run the plan. */
     /* If `zones` is not 0, this is a scale plan (scale/scale.h). The machines take turns
      * among the zones, and the cluster has `shards` shards in total. */
@@ -433,6 +436,12 @@ static inline bool plan_is_scale(const struct plan *plan)
 {
     return plan->scale.zones != 0;
 }
+
+/* The seeds that add a reader of the change feed to a plan, with and without the offset for
+ * distance (world/distance.h). A reader changes a run, so the other seeds have none. */
+enum { FEED_SEEDS_FIRST = 500000, FEED_SEEDS = 100000 };
+/* Returns whether the run has a reader of the change feed. */
+bool plan_has_feed_reader(const struct plan *plan, uint64_t seed);
 
 /* Returns the number of all plans. */
 uint32_t plan_count(void);

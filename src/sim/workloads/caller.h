@@ -28,6 +28,12 @@ struct caller {
     void *ctx;
 };
 
+/* Initializes `c` as a connection that receives its network events without further code. A
+ * run may have any number of them. `c` must never move or be freed. The client must then set
+ * the callbacks. */
+void caller_attach(struct caller *c, struct world *w);
+/* Passes a network event to the connection that caller_attach() has initialized. */
+void caller_attached_stream(struct world *w, struct net_stream *s, enum input_kind kind);
 /* Handles a network event on the stream `s`. */
 void caller_stream(struct caller *c, struct net_stream *s, enum input_kind kind);
 /* Reconnects if the connection is closed or has timed out. The workload must call this

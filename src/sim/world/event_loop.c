@@ -12,6 +12,7 @@
 #include "sim/checkers/checks.h"
 #include "sim/checkers/stalls.h"
 #include "sim/faults/bootstrap.h"
+#include "sim/workloads/caller.h"
 #include "sim/workloads/client.h"
 #include "sim/workloads/client_caching.h"
 #include "sim/workloads/cluster_backup.h"
@@ -442,7 +443,9 @@ static void stream_input(struct world *w, struct net_stream *s, int side,
                          enum input_kind kind, const char *why)
 {
     if (s->ends[side].node >= CLIENT_NODE) {
-        if (s->ends[side].node == RESHARD_NODE)
+        if (s->ends[side].node == ATTACHED_NODE)
+            caller_attached_stream(w, s, kind);
+        else if (s->ends[side].node == RESHARD_NODE)
             reshard_operator_stream(w, s, kind);
         else if (s->ends[side].node == EXPIRY_NODE && w->crdt_clients != NULL)
             crdt_clients_stream(w, s, kind);

@@ -23,7 +23,7 @@
 #include "sim/report.h"
 #include "sim/world/timeline.h"
 
-enum { NET_NODES_MAX = 527, NET_REGIONS_MAX = 4 };
+enum { NET_NODES_MAX = 528, NET_REGIONS_MAX = 4 };
 
 struct net_chunk;
 struct net_pipe;

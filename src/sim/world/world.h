@@ -31,8 +31,9 @@ enum {
     PROBE_NODE,
     EXPIRY_NODE,
     RESHARD_NODE,
+    ATTACHED_NODE, /* All connections that caller_attach() has registered. */
 };
-static_assert(RESHARD_NODE + 1 == NET_NODES_MAX, "nodes");
+static_assert(ATTACHED_NODE + 1 == NET_NODES_MAX, "nodes");
 
 struct bootstrap_run;
 struct clients;
@@ -44,6 +45,7 @@ struct workload_run;
 struct outage_probes;
 struct expiry_client;
 struct queue_clients;
+struct feed_readers;
 struct lock_clients;
 struct caching_clients;
 struct pubsub_clients;
@@ -270,6 +272,7 @@ struct world {
      * event (enum moment), this is 1 + the index in the fault schedule of the waiting
      * fault, or 0. */
     uint64_t waiting[MOMENT_END];
+    struct hmap attached_callers; /* The connections of caller_attach(), by number. */
     struct clients *clients;
     /* Each pointer from here to `workload_run` is NULL if the test plan does not use that
      * workload or checker. */
@@ -289,6 +292,7 @@ struct world {
     struct reshard_check *reshard_check;
     struct reshard_faults *reshard_faults;
     struct reshard_operator *reshard_operator;
+    struct feed_readers *feed_readers;
 
     struct collection_clients *collection_clients;
     /* The running workload (workload.h). NULL until the clients start. */

@@ -37,6 +37,7 @@ static const struct command commands[] = {
     {"restore", "restore a backup into a running cluster", command_restore},
     {"import", "import an RDB file, or migrate from a running Redis", command_import},
     {"export", "write the data to an RDB file for Redis or Valkey", command_export},
+    {"feed", "print the changes of a keyspace as JSON lines", command_feed},
     {"bench", "measure the throughput and latency of sennit or Redis", command_bench},
 };
 enum { COMMANDS = sizeof commands / sizeof commands[0] };

@@ -41,6 +41,8 @@ int command_restore(int n, const char *const *args);
 int command_import(int n, const char *const *args);
 /* Runs `sennit export`, which writes an RDB file. */
 int command_export(int n, const char *const *args);
+/* Runs `sennit feed`, which prints the change feed of a keyspace. */
+int command_feed(int n, const char *const *args);
 /* Runs `sennit bench`, the load generator. */
 int command_bench(int n, const char *const *args);
 

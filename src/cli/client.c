@@ -233,6 +233,11 @@ enum parse_result {
     PARSE_BROKEN,
 };
 
+static size_t reply_max(const struct client *c)
+{
+    return c->reply_max != 0 ? c->reply_max : CLIENT_REPLY_MAX;
+}
+
 static struct value *add_value(struct client *c)
 {
     if (c->n_values == c->values_cap) {
@@ -271,7 +276,7 @@ static enum parse_result parse_one(struct client *c, size_t *at, uint32_t *eleme
         v->kind = VALUE_NULL;
         v->text.len = 0;
     } else if (line[0] == '$') {
-        if (v->integer < 0 || v->integer > CLIENT_REPLY_MAX) return PARSE_BROKEN;
+        if (v->integer < 0 || (size_t)v->integer > reply_max(c)) return PARSE_BROKEN;
         if (c->len - next < (size_t)v->integer + 2) return PARSE_MORE;
         v->kind = VALUE_BULK;
         v->text = (struct bytes){c->in + next, (size_t)v->integer};
@@ -396,14 +401,23 @@ bool client_receive_failed(struct client *c, ssize_t result)
                 may_lack_tls(c) ? "; if the server requires TLS, add --tls" : "");
 }
 
+/* Discards the returned replies, and makes space in the input buffer for more bytes. */
+static bool prepare_input(struct client *c)
+{
+    c->len -= c->used;
+    if (c->used > 0 && c->len > 0) memmove(c->in, c->in + c->used, c->len);
+    c->used = 0;
+    if (c->cap - c->len >= 16384) return true;
+    if (c->cap >= reply_max(c)) return fail(c, "the reply is too long", "");
+    c->cap = c->cap == 0 ? 65536 : c->cap * 2;
+    c->in = realloc(c->in, c->cap);
+    check(c->in != NULL);
+    return true;
+}
+
 static bool receive_more(struct client *c)
 {
-    if (c->cap - c->len < 16384) {
-        if (c->cap >= CLIENT_REPLY_MAX) return fail(c, "the reply is too long", "");
-        c->cap = c->cap == 0 ? 65536 : c->cap * 2;
-        c->in = realloc(c->in, c->cap);
-        check(c->in != NULL);
-    }
+    if (!prepare_input(c)) return false;
     for (;;) {
         const ssize_t n = transport_receive(&c->transport, c->in + c->len,
                                             c->cap - c->len);
@@ -427,17 +441,9 @@ static bool asks_for_tls(const struct client *c)
            memmem(v->text.at, v->text.len, "requires TLS", 12) != NULL;
 }
 
-bool client_receive(struct client *c, const struct value **reply)
+static bool accept_reply(struct client *c, enum parse_result result,
+                         const struct value **reply)
 {
-    enum parse_result result = c->len > c->used ? parse_reply(c) : PARSE_MORE;
-
-    while (result == PARSE_MORE) {
-        c->len -= c->used;
-        if (c->used > 0 && c->len > 0) memmove(c->in, c->in + c->used, c->len);
-        c->used = 0;
-        if (!receive_more(c)) return false;
-        result = parse_reply(c);
-    }
     if (result == PARSE_BROKEN)
         return fail(c, "the reply is not valid RESP; check the address", "");
     if (asks_for_tls(c))
@@ -446,6 +452,50 @@ bool client_receive(struct client *c, const struct value **reply)
     c->has_received = true;
     *reply = c->values;
     return true;
+}
+
+bool client_receive(struct client *c, const struct value **reply)
+{
+    enum parse_result result = c->len > c->used ? parse_reply(c) : PARSE_MORE;
+
+    while (result == PARSE_MORE) {
+        if (!receive_more(c)) return false;
+        result = parse_reply(c);
+    }
+    return accept_reply(c, result, reply);
+}
+
+void client_set_blocking(struct client *c, bool blocks)
+{
+    const int flags = fcntl(c->transport.fd, F_GETFL);
+
+    fcntl(c->transport.fd, F_SETFL, blocks ? flags & ~O_NONBLOCK : flags | O_NONBLOCK);
+}
+
+bool client_try_receive(struct client *c, const struct value **reply)
+{
+    enum parse_result result = c->len > c->used ? parse_reply(c) : PARSE_MORE;
+
+    *reply = NULL;
+    while (result == PARSE_MORE) {
+        size_t received = 0;
+        ssize_t n;
+        if (!prepare_input(c)) return false;
+        /* TLS returns small records, and parsing starts over each time. So parse only
+         * when the socket is empty or the buffer is full. */
+        do {
+            n = transport_receive(&c->transport, c->in + c->len, c->cap - c->len);
+            if (n <= 0) break;
+            c->len += (size_t)n;
+            received += (size_t)n;
+        } while (c->len < c->cap && c->transport.tls != NULL);
+        const int error = errno;
+        if (received > 0) result = parse_reply(c);
+        if (result != PARSE_MORE || n > 0 || (n < 0 && error == EINTR)) continue;
+        errno = error;
+        return (n < 0 && error == EAGAIN) || client_receive_failed(c, n);
+    }
+    return accept_reply(c, result, reply);
 }
 
 bool client_call(struct client *c, int n, const char *const *args,

@@ -64,6 +64,7 @@ struct client {
     unsigned timeout_ms;
     /* Fail at the timeout, even if the server still replies to PING. */
     bool strict_timeout;
+    size_t reply_max;  /* Replaces CLIENT_REPLY_MAX for the size of a reply, unless 0. */
     bool is_logged_in; /* The server has accepted AUTH. */
     bool has_received; /* The server has sent a complete reply. */
     /* The failure is caused by the credentials, so another attempt would fail too. */
@@ -109,6 +110,12 @@ MUST_USE bool client_send_command(struct client *c, int n, const char *const *ar
 bool client_receive_failed(struct client *c, ssize_t result);
 /* Waits for the next reply of a pipeline. Returns false on failure. */
 MUST_USE bool client_receive(struct client *c, const struct value **reply);
+/* Makes the socket non-blocking, for a caller that waits with poll(), or blocking again. */
+void client_set_blocking(struct client *c, bool blocks);
+/* Works like client_receive() on a non-blocking socket: sets *reply to NULL if the next
+ * reply is not complete yet. Wait with poll() only after that result, because the client
+ * or TLS may have buffered further replies. */
+MUST_USE bool client_try_receive(struct client *c, const struct value **reply);
 
 /* Returns element i of an array. */
 const struct value *value_at(const struct value *array, uint32_t i);

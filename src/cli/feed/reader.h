@@ -37,7 +37,12 @@ struct feed_options {
     unsigned count; /* The COUNT of each XREAD, such as FEED_COUNT. */
 };
 
-enum feed_request { FEED_REQUEST_NONE, FEED_REQUEST_READ, FEED_REQUEST_INFO, FEED_REQUEST_NODES };
+enum feed_request {
+    FEED_REQUEST_NONE,
+    FEED_REQUEST_READ,
+    FEED_REQUEST_INFO,
+    FEED_REQUEST_NODES
+};
 
 struct feed_stream {
     /* The caller may read these fields. */
@@ -61,8 +66,10 @@ struct feed_stream {
     /* The reader's own fields. */
     struct client client;
     bool has_started, is_connected, is_readable;
+    bool is_outdated;          /* The outstanding request precedes a rewind. */
     enum feed_request request; /* The request whose reply is outstanding. */
     uint32_t server;           /* The index in link.servers of the connection. */
+    uint32_t timeouts;         /* Attempts since the last reply that met a hung server. */
     uint32_t failures;         /* Failed attempts since the last reply. */
     uint64_t due_ms;           /* When to reconnect, or when the server counts as hung. */
 };
@@ -84,8 +91,9 @@ enum feed_event_kind {
      * event of every stream, and for a successor it follows the ends of all sources. */
     FEED_STARTING,
     FEED_ENTRIES, /* The stream has returned at least one entry. */
-    FEED_IDLE,    /* XREAD has returned no entry, so the stream is at its end. */
-    FEED_INFO,    /* `reply` is the map from XINFO STREAM. */
+    /* XREAD has returned no entry. Outside a snapshot, the stream is at its end. */
+    FEED_IDLE,
+    FEED_INFO, /* `reply` is the map from XINFO STREAM. */
     /* An attempt has failed and will be repeated. `stream->failures` is 1 for the first
      * failure since the last reply. */
     FEED_RETRYING,
@@ -122,6 +130,7 @@ struct feed_reader {
     char *previous_id;
     struct value failure;
     struct pollfd *fds;
+    size_t fds_cap;
 };
 
 /* Connects to the target and learns the other servers. Returns false on failure, with the
@@ -134,7 +143,8 @@ void feed_reader_close(struct feed_reader *r);
 /* Sends a command to any server and waits for the reply. Tries each server once if
  * connections fail or errors are temporary. Returns NULL on failure or for an error reply,
  * with the reason in link.error. The reply is valid until the next call on the reader. */
-const struct value *feed_reader_ask(struct feed_reader *r, int n, const char *const *args);
+const struct value *feed_reader_ask(struct feed_reader *r, int n,
+                                    const char *const *args);
 /* Adds the current streams of a keyspace in slot order, starting after `id` ("0" or "$").
  * Returns false on failure, with the reason in link.error. */
 MUST_USE bool feed_reader_add_keyspace(struct feed_reader *r, const char *keyspace,
@@ -152,5 +162,5 @@ void feed_stream_rewind(struct feed_stream *s, struct bytes id);
 
 /* Waits for the next event, for at most `timeout_ms` (-1 for no limit). Also polls the
  * caller's `n_own` descriptors, and sets their `revents` whatever the event is. */
-struct feed_event feed_reader_wait(struct feed_reader *r, struct pollfd *own, size_t n_own,
-                                   int timeout_ms);
+struct feed_event feed_reader_wait(struct feed_reader *r, struct pollfd *own,
+                                   size_t n_own, int timeout_ms);

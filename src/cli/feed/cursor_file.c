@@ -1,0 +1,247 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Reads and replaces the cursor file of `sennit feed`. See cursor_file.h. */
+#include "cli/feed/cursor_file.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <libgen.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/file.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "base/buf.h"
+#include "base/hash.h"
+#include "cli/feed/names.h"
+#include "host/os/memory.h"
+
+#define MAGIC "sennit-feed-cursor"
+#define ADVICE "; use another file, or remove this file to start again"
+
+enum { FILE_BYTES_MAX = 64 << 20 };
+
+static bool fail(const struct cursor_file *f, const char *action, int error)
+{
+    problem("cannot %s the cursor file %s: %s", action, f->name, strerror(error));
+    return false;
+}
+
+static bool refuse(const struct cursor_file *f, const char *why)
+{
+    problem("the cursor file %s %s", f->name, why);
+    return false;
+}
+
+bool cursor_file_open(struct cursor_file *f, const char *name)
+{
+    struct stat opened, named;
+
+    *f = (struct cursor_file){.name = name, .fd = -1};
+    if (realpath(name, f->path) == NULL) {
+        if (errno != ENOENT) return fail(f, "open", errno);
+        if (lstat(name, &named) == 0) return refuse(f, "is a broken symbolic link");
+        return snprintf(f->path, sizeof f->path, "%s", name) < (int)sizeof f->path ||
+               fail(f, "open", ENAMETOOLONG);
+    }
+    f->fd = open(f->path, O_RDONLY | O_NONBLOCK | O_CLOEXEC);
+    if (f->fd < 0 || fstat(f->fd, &opened) != 0) return fail(f, "open", errno);
+    if (!S_ISREG(opened.st_mode)) return refuse(f, "is not a regular file");
+    /* If the name has another inode now, the owner of the lock has replaced the file. */
+    if ((flock(f->fd, LOCK_EX | LOCK_NB) != 0 && errno == EWOULDBLOCK) ||
+        (stat(f->path, &named) == 0 && named.st_ino != opened.st_ino))
+        return refuse(f, "is in use by another process; give each reader its own file");
+    return true;
+}
+
+void cursor_file_close(struct cursor_file *f)
+{
+    if (f->fd >= 0) close(f->fd);
+    f->fd = -1;
+}
+
+/* ---- reading ---- */
+
+static bool read_all(const struct cursor_file *f, struct buf *out)
+{
+    while (out->len <= FILE_BYTES_MAX) {
+        buf_reserve(out, 4096);
+        const ssize_t n = read(f->fd, out->at + out->len, out->cap - out->len);
+        if (n == 0) break;
+        if (n < 0 && errno != EINTR) return fail(f, "read", errno);
+        if (n > 0) out->len += (size_t)n;
+    }
+    return true;
+}
+
+/* Rewrites a text as cursor_file_save() would have written it: without a byte order mark
+ * or empty lines, with single spaces, and with '\n' after each line. */
+static void normalize(struct bytes text, struct buf *out)
+{
+    uint8_t separator = 0;
+
+    for (size_t i = text.len >= 3 && memcmp(text.at, "\xef\xbb\xbf", 3) == 0 ? 3 : 0;
+         i < text.len; i++) {
+        const uint8_t c = text.at[i];
+        if (c == '\r' || c == '\n') {
+            separator = '\n';
+        } else if (c == ' ' || c == '\t') {
+            if (separator == 0) separator = ' ';
+        } else {
+            if (separator != 0 && out->len > 0) buf_put_u8(out, separator);
+            buf_put_u8(out, c);
+            separator = 0;
+        }
+    }
+    buf_put_u8(out, '\n');
+}
+
+/* Removes and returns the first line of a text that ends with '\n'. */
+static struct bytes take_line(struct bytes *rest)
+{
+    const uint8_t *end = memchr(rest->at, '\n', rest->len);
+    check(end != NULL);
+    const struct bytes line = {rest->at, (size_t)(end - rest->at)};
+
+    *rest = (struct bytes){end + 1, rest->len - line.len - 1};
+    return line;
+}
+
+enum { END_BYTES = sizeof "end 12345678\n" - 1 };
+
+static void format_end(struct bytes lines, char end[END_BYTES + 1])
+{
+    snprintf(end, END_BYTES + 1, "end %08x\n", (unsigned)hash64(lines));
+}
+
+/* Checks the first and the last line of the normalized *text, and removes them. */
+static bool take_stream_lines(const struct cursor_file *f, struct bytes *text)
+{
+    struct bytes first = take_line(text);
+    char end[END_BYTES + 1];
+
+    if (!bytes_equal(feed_take_word(&first), BYTES_OF(MAGIC)))
+        return refuse(f, "was not written by `sennit feed`" ADVICE);
+    if (!bytes_equal(first, BYTES_OF(" 1")))
+        return refuse(f, "has a format that this version of sennit cannot read" ADVICE);
+    if (text->len > END_BYTES) {
+        text->len -= END_BYTES;
+        format_end(*text, end);
+        if (memcmp(text->at + text->len, end, END_BYTES) == 0 &&
+            text->at[text->len - 1] == '\n')
+            return true;
+    }
+    return refuse(f, "is corrupt: its checksum is wrong or missing" ADVICE);
+}
+
+static bool add_stream(const struct cursor_file *f, struct feed_reader *r,
+                       struct bytes line, const struct feed_name *current)
+{
+    const struct bytes name = feed_take_word(&line), id = feed_take_word(&line);
+    const struct bytes after = line.len > 0 ? (struct bytes){line.at + 1, line.len - 1}
+                                            : line;
+    struct feed_name saved;
+
+    if (!feed_name_parse(name, &saved) || saved.is_raw ||
+        feed_reader_add(r, name, id, after) == NULL)
+        return refuse(f, "is corrupt: a stream or an id is invalid" ADVICE);
+    const bool is_same_keyspace = bytes_equal(saved.keyspace, current->keyspace);
+    if (is_same_keyspace && bytes_equal(saved.cluster, current->cluster)) return true;
+    const struct bytes theirs = is_same_keyspace ? saved.cluster : saved.keyspace;
+    const struct bytes ours = is_same_keyspace ? current->cluster : current->keyspace;
+    problem("the cursor file %s belongs to %s '%.*s', not to '%.*s'" ADVICE, f->name,
+            is_same_keyspace ? "cluster" : "keyspace", (int)theirs.len,
+            (const char *)theirs.at, (int)ours.len, (const char *)ours.at);
+    return false;
+}
+
+bool cursor_file_load(const struct cursor_file *f, struct feed_reader *r)
+{
+    struct mem mem = memory_of_malloc();
+    struct buf raw = buf_new(&mem), text = buf_new(&mem), name = buf_new(&mem);
+    struct feed_name current;
+
+    buf_putf(&name, "%s", r->streams[0]->name);
+    bool good = feed_name_parse(buf_bytes(&name), &current) && read_all(f, &raw);
+    while (r->n_streams > 0)
+        feed_reader_remove(r, r->streams[0]);
+    normalize(buf_bytes(&raw), &text);
+    struct bytes lines = buf_bytes(&text);
+    good = good && take_stream_lines(f, &lines);
+    while (good && lines.len > 0)
+        good = add_stream(f, r, take_line(&lines), &current);
+    buf_free(&raw);
+    buf_free(&text);
+    buf_free(&name);
+    return good;
+}
+
+/* ---- writing ---- */
+
+static void format_file(const struct feed_reader *r, struct buf *out)
+{
+    char end[END_BYTES + 1];
+
+    buf_putf(out, MAGIC " 1\n");
+    const size_t start = out->len;
+    for (uint32_t i = 0; i < r->n_streams; i++) {
+        const struct feed_stream *s = r->streams[i];
+        if (s->is_finished) continue;
+        buf_putf(out, "%s %s%s%s\n", s->name, s->id, s->after[0] != 0 ? " " : "",
+                 s->after);
+    }
+    format_end((struct bytes){out->at + start, out->len - start}, end);
+    buf_put(out, end, END_BYTES);
+}
+
+static bool write_all(int fd, struct bytes text)
+{
+    while (text.len > 0) {
+        const ssize_t n = write(fd, text.at, text.len);
+        if (n < 0 && errno != EINTR) return false;
+        if (n > 0) text = (struct bytes){text.at + n, text.len - (size_t)n};
+    }
+    return fsync(fd) == 0;
+}
+
+/* Makes a new file durable. A replaced file needs no such sync, because the older cursor
+ * only repeats lines. */
+static bool sync_directory(const struct cursor_file *f)
+{
+    char path[PATH_MAX];
+
+    memcpy(path, f->path, sizeof path);
+    const int fd = open(dirname(path), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    const bool good = (fd >= 0 && fsync(fd) == 0) || fail(f, "sync", errno);
+    if (fd >= 0) close(fd);
+    return good;
+}
+
+bool cursor_file_save(struct cursor_file *f, const struct feed_reader *r)
+{
+    struct mem mem = memory_of_malloc();
+    struct buf text = buf_new(&mem);
+    char temporary[PATH_MAX + 16];
+    const bool is_new = f->fd < 0;
+    struct stat old;
+
+    snprintf(temporary, sizeof temporary, "%s.partial", f->path);
+    const int fd = open(temporary, O_WRONLY | O_CREAT | O_TRUNC | O_NOFOLLOW | O_CLOEXEC,
+                        0666);
+    if (fd < 0) return fail(f, "write", errno);
+    flock(fd, LOCK_EX | LOCK_NB);
+    if (!is_new && fstat(f->fd, &old) == 0) fchmod(fd, old.st_mode & 0777);
+    format_file(r, &text);
+    const bool good = (write_all(fd, buf_bytes(&text)) &&
+                       rename(temporary, f->path) == 0) ||
+                      fail(f, "write", errno);
+    buf_free(&text);
+    if (!good) {
+        unlink(temporary);
+        close(fd);
+        return false;
+    }
+    cursor_file_close(f);
+    f->fd = fd;
+    return !is_new || sync_directory(f);
+}

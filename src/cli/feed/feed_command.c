@@ -1,0 +1,306 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements `sennit feed`, which prints the change feed of a keyspace as JSON lines.
+ *
+ * The lines of an event are written before the next event is read, and the cursor file is
+ * saved only between events. The file therefore never covers an unwritten line. */
+#include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#include "cli/feed/cursor_file.h"
+#include "cli/feed/lines.h"
+#include "cli/feed/names.h"
+#include "cli/feed/streams.h"
+#include "host/os/memory.h"
+
+static const char help[] =
+    "usage: sennit feed [options] KEYSPACE\n"
+    "\n"
+    "  Prints a snapshot of a keyspace and then every change, as one JSON line for each\n"
+    "  entry of the change feed. Reads all shards, follows reshardings, and reconnects\n"
+    "  after failures. SIGINT and SIGTERM save the position and exit with code 0. A gap\n"
+    "  in the feed is an error with exit code 1.\n"
+    "\n"
+    "  --cursor-file FILE       resume from the position in FILE, and save the position\n"
+    "                           there; a crash may repeat lines, but skips none\n"
+    "  --from START             snapshot or now: where to start if there is no cursor\n"
+    "                           file yet (default snapshot)\n"
+    "  --once                   exit after the changes that were made before the start\n"
+    "  --resnapshot             after a gap (GONE or LOST), print a new "
+    "snapshot\n" HELP_SERVER "\n"
+    "example: append all changes to a file, and continue after a restart\n"
+    "  sennit feed orders --cursor-file orders.pos >> orders.jsonl\n";
+
+enum {
+    SAVE_INTERVAL_MS = 200,
+    WARNING_INTERVAL_MS = 10000,
+    ONCE_BLOCK_MS = 100,
+    ONCE_FAILURES_MAX = 40, /* The pauses between these attempts add up to 20 seconds. */
+    STOP_WAIT_S = 2,        /* How long a stalled consumer may delay the exit. */
+};
+
+struct feed_job {
+    const char *keyspace;
+    bool is_once, may_resnapshot;
+    /* With --from now, no change is printed before the file has an id for each stream. */
+    bool is_starting;
+    struct feed_reader reader;
+    struct cursor_file file; /* `name` is NULL without --cursor-file. */
+    struct buf lines;
+    bool is_unsaved;
+    uint64_t save_due_ms, warning_due_ms;
+};
+
+/* ---- signals ---- */
+
+static volatile sig_atomic_t is_stopping, is_overdue;
+
+/* Requests the exit. The alarm interrupts a system call that blocks after the signal. */
+static void on_signal(int number)
+{
+    if (number == SIGALRM) is_overdue = 1;
+    is_stopping = 1;
+    alarm(STOP_WAIT_S);
+}
+
+static void handle_signals(void)
+{
+    const struct sigaction action = {.sa_handler = on_signal};
+
+    sigaction(SIGINT, &action, NULL);
+    sigaction(SIGTERM, &action, NULL);
+    sigaction(SIGALRM, &action, NULL);
+    signal(SIGXFSZ, SIG_IGN); /* A write beyond the file size limit then fails. */
+}
+
+/* ---- streams ---- */
+
+/* With --once, the context of a stream is the id at which to stop. */
+static void remove_stream(struct feed_job *job, struct feed_stream *s)
+{
+    free(s->context);
+    feed_reader_remove(&job->reader, s);
+}
+
+static void remove_all_streams(struct feed_job *job)
+{
+    while (job->reader.n_streams > 0)
+        remove_stream(job, job->reader.streams[0]);
+}
+
+static bool add_streams(struct feed_job *job, const char *id)
+{
+    return feed_reader_add_keyspace(&job->reader, job->keyspace, id) ||
+           problem("%s", job->reader.link.error) == 0;
+}
+
+static bool save(struct feed_job *job)
+{
+    job->is_unsaved = false;
+    const bool good = job->file.name == NULL ||
+                      (feed_lines_sync() && cursor_file_save(&job->file, &job->reader));
+    job->save_due_ms = clock_ms() + SAVE_INTERVAL_MS;
+    return good;
+}
+
+/* Ends the start of --from now if every stream has an id. */
+static bool finish_start(struct feed_job *job)
+{
+    const struct feed_reader *r = &job->reader;
+
+    for (uint32_t i = 0; i < r->n_streams; i++)
+        if (strcmp(r->streams[i]->id, "$") == 0) return true;
+    for (uint32_t i = 0; i < r->n_streams; i++)
+        r->streams[i]->is_paused = false;
+    job->is_starting = false;
+    return save(job);
+}
+
+/* Starts a new snapshot of a stream, or of all current streams if a resharding has
+ * replaced the stream. */
+static bool resnapshot(struct feed_job *job, struct feed_stream *s)
+{
+    const char *const args[] = {"KEYSPACE", "FEED", job->keyspace};
+    const struct value *names = feed_reader_ask(&job->reader, 3, args);
+
+    if (names == NULL) return problem("%s", job->reader.link.error) == 0;
+    for (uint32_t i = 0; i < names->n; i++) {
+        if (!bytes_equal(value_text(value_at(names, i)), bytes_of_str(s->name))) continue;
+        feed_stream_rewind(s, BYTES_OF("0"));
+        return true;
+    }
+    remove_all_streams(job);
+    return add_streams(job, "0");
+}
+
+/* ---- events ---- */
+
+static bool is_in_snapshot(const struct feed_stream *s)
+{
+    return strcmp(s->id, "0") == 0 || strncmp(s->id, "0-", 2) == 0;
+}
+
+static bool print_entries(struct feed_job *job, const struct feed_event *e)
+{
+    struct feed_stream *s = e->stream;
+    const struct feed_entry *last = &e->entries[e->n_entries - 1];
+
+    job->lines.len = 0;
+    for (uint32_t i = 0; i < e->n_entries; i++)
+        feed_lines_format(&job->lines, s->shard, &e->entries[i]);
+    if (!feed_lines_write(buf_bytes(&job->lines), &is_overdue)) return false;
+    job->is_unsaved = true;
+    s->is_paused = job->is_starting ||
+                   (job->is_once && value_of(last->fields, "current") != NULL) ||
+                   (s->context != NULL && !is_in_snapshot(s) &&
+                    feed_id_compare(last->id, bytes_of_str(s->context)) >= 0);
+    if (s->is_finished) remove_stream(job, s);
+    return true;
+}
+
+/* Records where --once stops. A MODE multi stream, whose XINFO has no field `prepared`,
+ * stops at an entry with `current` instead. */
+static void note_end(struct feed_stream *s, const struct value *info)
+{
+    if (value_of(info, "prepared") != NULL)
+        s->context = feed_copy_text(value_text(value_of(info, "last-generated-id")));
+}
+
+static bool handle_retry(struct feed_job *job, const struct feed_event *e)
+{
+    if (job->is_once && e->stream->failures >= ONCE_FAILURES_MAX)
+        return problem("cannot read shard %u: %s", e->stream->shard, e->error) == 0;
+    if (clock_ms() < job->warning_due_ms) return true;
+    job->warning_due_ms = clock_ms() + WARNING_INTERVAL_MS;
+    problem("warning: cannot read shard %u, retrying: %s", e->stream->shard, e->error);
+    return true;
+}
+
+/* Starts a new snapshot, or saves the position and returns false. */
+static bool handle_failure(struct feed_job *job, const struct feed_event *e)
+{
+    const bool is_gap = is_code(e->reply, "GONE") || is_code(e->reply, "LOST");
+
+    if (is_gap && job->may_resnapshot) {
+        problem("warning: starting a new snapshot after a gap in shard %u: %s",
+                e->stream->shard, e->error);
+        return resnapshot(job, e->stream);
+    }
+    problem("cannot read shard %u: %s", e->stream->shard, e->error);
+    if (is_gap)
+        fputs("        add --resnapshot to continue with a new snapshot\n", stderr);
+    else if (is_code(e->reply, "NOKEYSPACE") && job->file.name != NULL)
+        fprintf(stderr, "        if the keyspace was created again, remove %s\n",
+                job->file.name);
+    if (job->is_unsaved && !job->is_starting) save(job);
+    return false;
+}
+
+static bool handle_event(struct feed_job *job, const struct feed_event *e)
+{
+    switch (e->kind) {
+    case FEED_STARTING: e->stream->wants_info = job->is_once; break;
+    case FEED_INFO: note_end(e->stream, e->reply); break;
+    case FEED_IDLE:
+        e->stream->is_paused = job->is_once && !is_in_snapshot(e->stream);
+        break;
+    case FEED_ENTRIES: return print_entries(job, e);
+    case FEED_RETRYING: return handle_retry(job, e);
+    case FEED_FAILED: return handle_failure(job, e);
+    case FEED_WOKEN: break;
+    }
+    return true;
+}
+
+/* Returns whether --once has paused every stream that does not wait for a source. */
+static bool is_done(const struct feed_job *job)
+{
+    for (uint32_t i = 0; i < job->reader.n_streams; i++) {
+        const struct feed_stream *s = job->reader.streams[i];
+        if (!s->is_paused && s->after[0] == 0) return false;
+    }
+    return true;
+}
+
+static bool follow(struct feed_job *job)
+{
+    /* Without events, poll() still reports that the consumer has closed the pipe. */
+    struct pollfd output = {.fd = STDOUT_FILENO};
+
+    while (is_stopping == 0 && !is_done(job)) {
+        const bool must_save = job->is_unsaved && !job->is_starting;
+        const uint64_t now = clock_ms();
+        if (must_save && now >= job->save_due_ms) {
+            if (!save(job)) return false;
+            continue;
+        }
+        const struct feed_event e = feed_reader_wait(
+            &job->reader, &output, 1, must_save ? (int)(job->save_due_ms - now) : -1);
+        if (output.revents != 0) {
+            raise(SIGPIPE);
+            return feed_lines_fail(EPIPE);
+        }
+        if (!handle_event(job, &e) || (job->is_starting && !finish_start(job)))
+            return false;
+    }
+    return !job->is_unsaved || job->is_starting || save(job);
+}
+
+/* ---- the command line ---- */
+
+static bool start(struct feed_job *job, const struct target *target, bool is_from_now)
+{
+    const struct feed_options options = {
+        .block_ms = job->is_once ? ONCE_BLOCK_MS : FEED_BLOCK_MS, .count = FEED_COUNT};
+
+    if (fcntl(STDOUT_FILENO, F_GETFD) < 0) return feed_lines_fail(errno);
+    if (job->file.name != NULL && !cursor_file_open(&job->file, job->file.name))
+        return false;
+    if (!feed_reader_open(&job->reader, target, &options))
+        return problem("%s", job->reader.link.error) == 0;
+    if (!add_streams(job, is_from_now ? "$" : "0")) return false;
+    handle_signals();
+    if (job->file.fd >= 0) return cursor_file_load(&job->file, &job->reader);
+    job->is_starting = is_from_now;
+    /* A file that cannot be written is reported before the first line. */
+    return is_from_now || save(job);
+}
+
+int command_feed(int n, const char *const *args)
+{
+    static struct feed_job job = {.file.fd = -1};
+    static struct mem mem;
+    struct target target = target_default();
+    const char *from = "snapshot";
+    struct words words;
+    const struct option options[] = {
+        {"--cursor-file", .value = &job.file.name, .wants = "a file"},
+        {"--from", .value = &from, .wants = "snapshot or now"},
+        {"--once", .set = &job.is_once},
+        {"--resnapshot", .set = &job.may_resnapshot}};
+    const struct grammar grammar = {"feed", options, sizeof options / sizeof *options,
+                                    &target};
+
+    if (wants_help(n, args)) {
+        fputs(help, stdout);
+        return 0;
+    }
+    const int wrong = read_words(&grammar, n, args, &words);
+    if (wrong != 0) return wrong;
+    if (words.n != 1)
+        return usage_error("feed: expected one keyspace; see `sennit feed --help`");
+    if (strcmp(from, "now") != 0 && strcmp(from, "snapshot") != 0)
+        return usage_error("feed: --from must be snapshot or now");
+
+    mem = memory_of_malloc();
+    job.keyspace = words.all[0];
+    job.lines = buf_new(&mem);
+    const bool good = start(&job, &target, strcmp(from, "now") == 0) && follow(&job);
+    remove_all_streams(&job);
+    feed_reader_close(&job.reader);
+    cursor_file_close(&job.file);
+    buf_free(&job.lines);
+    return good ? 0 : 1;
+}

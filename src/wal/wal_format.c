@@ -199,6 +199,16 @@ enum wal_verdict wal_record_get(struct bytes in, uint64_t room, uint64_t seq,
     return WAL_RECORD_OK;
 }
 
+uint64_t wal_record_skip(struct bytes in, uint64_t lsn)
+{
+    uint64_t skipped = 0;
+
+    while (skipped + 8 + WAL_RECORD_HEAD <= in.len &&
+           load_u64le(in.at + skipped + 16) != lsn + skipped)
+        skipped += 8;
+    return skipped;
+}
+
 bool wal_record_probe(struct bytes in, uint64_t room, uint64_t seq_max,
                       struct wal_stand *out, uint64_t *size_out)
 {

@@ -84,6 +84,11 @@ struct wal_seen {
 MUST_USE enum wal_verdict wal_record_get(struct bytes in, uint64_t room, uint64_t seq,
                                          uint64_t lsn, struct wal_seen *out);
 
+/* Returns how many bytes at the start of `in` certainly begin no record. `lsn` is the LSN
+ * of the first byte. The result is a multiple of 8, and leaves room for a record header.
+ * `in` must be at least WAL_RECORD_HEAD bytes long. */
+uint64_t wal_record_skip(struct bytes in, uint64_t lsn);
+
 /* Returns true if `in` starts with a valid record header of any segment up to `seq_max`.
  * Recovery uses this for files whose segment header is lost. */
 MUST_USE bool wal_record_probe(struct bytes in, uint64_t room, uint64_t seq_max,

@@ -852,6 +852,12 @@ static void scan_window(struct wal *wal, const struct wal_op *op, uint64_t got)
         if (in + WAL_RECORD_HEAD > got) return;
 
         const struct bytes bytes = {op->into + in, got - in};
+        /* Most startups search the unused rest of the last segment, so this must be fast. */
+        if (rec->surveying && !wal->config.bug_any_life) {
+            const uint64_t skipped = wal_record_skip(bytes, lsn_at(wal, rec->pos));
+            rec->pos += skipped;
+            if (skipped > 0) continue;
+        }
         struct wal_seen seen;
         const enum wal_verdict verdict = record_at(wal, bytes, &seen);
         if (verdict == WAL_RECORD_SHORT && !rec->surveying) {

@@ -4,6 +4,7 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <inttypes.h>
 #include <linux/limits.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -11,6 +12,8 @@
 #include <sys/file.h>
 #include <sys/xattr.h>
 #include <unistd.h>
+
+#include "host/os/entropy.h"
 
 #include "base/file_error.h"
 
@@ -132,12 +135,15 @@ static bool check_unchanged(struct replace_file *f)
 
 bool replace_file_commit(struct replace_file *f, struct bytes content)
 {
-    char temporary[PATH_MAX + 32];
+    char temporary[PATH_MAX + 64];
 
     /* A rename would succeed even for a file that the operator has made read-only. */
     if (access(f->path, W_OK) != 0) return fail(f, "write", f->path);
-    snprintf(temporary, sizeof temporary, "%s/.sennit-rewrite-XXXXXX", f->directory);
-    const int fd = mkostemp(temporary, O_CLOEXEC);
+    /* ThreadSanitizer does not know mkostemp(), and would mistake its descriptor for the
+     * closed socket that had the same number. */
+    snprintf(temporary, sizeof temporary, "%s/.sennit-rewrite-%016" PRIx64, f->directory,
+             entropy_u64());
+    const int fd = open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
     if (fd < 0) return fail(f, "create a file in", f->directory);
 
     const bool renamed = write_temporary(f, fd, content) && check_unchanged(f) &&

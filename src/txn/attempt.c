@@ -17,7 +17,7 @@ enum { FETCHES_MAX = 3 };
 static uint64_t claim_wait_ms(const struct server *s, const struct transaction *x,
                               uint32_t group)
 {
-    if (!x->in_turn || x->reserver != NULL) return 0;
+    if (!x->is_sequential || x->reserver != NULL) return 0;
     if (group >= x->round->first.v) return ms_until(s, x->ends.ns);
     return server_timeout_ns(s, OUT_OF_ORDER_MS, 2) / MS_NS;
 }
@@ -180,7 +180,7 @@ static struct group_id first_group(const struct transaction *x)
     const struct plan *p = x->plan;
 
     for (uint32_t i = 0; p->n_parts > 1 && i < p->n_parts; i++)
-        if (p->unknown ? p->parts[i].unknown : p->parts[i].group.v == x->restless.v)
+        if (p->unknown ? p->parts[i].unknown : p->parts[i].group.v == x->mismatched.v)
             return p->parts[i].group;
     return (struct group_id){0};
 }
@@ -212,7 +212,7 @@ void attempt_note_conflict(struct transaction *x)
 {
     x->reserves = x->plan->level_4 &&
                   x->plan->server->config.mutant != MUTANT_txn_unreserved;
-    x->in_turn |= !x->reserves;
+    x->is_sequential |= !x->reserves;
     x->renews |= x->reserves && !x->conflicted;
     x->conflicted = true;
 }
@@ -239,8 +239,8 @@ void attempt_begin(struct server *s, struct transaction *x)
     x->round = c;
     c->task = &x->task;
     c->begun = s->now;
-    if (!reads && x->in_turn) c->first = first_group(x);
-    for (uint32_t i = 0; i < c->n && !x->in_turn; i++)
+    if (!reads && x->is_sequential) c->first = first_group(x);
+    for (uint32_t i = 0; i < c->n && !x->is_sequential; i++)
         if (x->plan->parts[i].unknown == x->plan->unknown) attempt_ask(s, x, i);
-    if (x->in_turn) attempt_ask_next(s, x);
+    if (x->is_sequential) attempt_ask_next(s, x);
 }

@@ -14,14 +14,14 @@ struct transaction {
     struct round *round; /* The current attempt; NULL between attempts. */
     /* The reservations of the current attempt, or NULL. */
     struct reserver *reserver;
-    bool reserves; /* The next attempt starts by reserving the keys. */
-    bool in_turn;  /* Ask the shards one at a time, and wait for locked keys. */
+    bool reserves;      /* The next attempt starts by reserving the keys. */
+    bool is_sequential; /* Ask the shards one at a time, and wait for locked keys. */
     /* The shard that first refused because another transaction had locked a key, or
      * NULL. */
     struct group_state *busy;
     /* The last shard whose reply differed from the reply that the plan expected, or 0.
      * The next attempt prepares this shard first. */
-    struct group_id restless;
+    struct group_id mismatched;
     uint32_t reads;   /* Number of failed attempts to read without locking keys. */
     uint32_t fetches; /* Number of attempts that only learned replies for the plan. */
     bool conflicted;  /* An attempt has met a conflict. */

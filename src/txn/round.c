@@ -80,7 +80,7 @@ void round_call_done(struct server *s, struct request *r,
         call->position = position_in(&reply->position);
     }
     c->n_out--;
-    if (!c->left) {
+    if (!c->is_detached) {
         task_wake(s, c->task);
         return;
     }
@@ -90,7 +90,7 @@ void round_call_done(struct server *s, struct request *r,
 
 void round_leave(struct server *s, struct round *c, enum txn_end end)
 {
-    c->left = true;
+    c->is_detached = true;
     c->end = c->kind == FORWARD_PREPARE ? end : TXN_COMMITS;
     for (uint32_t i = 0; i < c->n; i++)
         send_decision(s, c, &c->of[i]);

@@ -24,9 +24,9 @@ struct round {
     enum forward_kind kind;
     /* The transaction no longer waits for this attempt. round_call_done() frees this struct
      * after the last shard has replied. */
-    bool left;
+    bool is_detached;
     /* The decision to send to shards whose yes vote arrives after the transaction has
-     * stopped waiting for this attempt (`left`). If the value is TXN_COMMITS, nothing is
+     * stopped waiting for this attempt (`is_detached`). If the value is TXN_COMMITS, nothing is
      * sent, because no decision is needed or it was already sent. */
     enum txn_end end;
     uint32_t n_out;

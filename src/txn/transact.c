@@ -214,7 +214,7 @@ static bool is_transient(const struct call *no)
  * they would probably be refused too. */
 static bool claimed(struct server *s, struct transaction *x, struct group_id group)
 {
-    const bool waited = x->in_turn || x->reserves;
+    const bool waited = x->is_sequential || x->reserves;
 
     if (x->busy == NULL) {
         x->busy = server_group_state(s, group);
@@ -253,12 +253,12 @@ static bool refused(struct server *s, struct transaction *x, const struct call *
     if (votes && reply.at[0] == TXN_OTHER) {
         x->unstable |= !x->plan->unknown;
         /* Reserved keys do not change, so the reply is probably random. */
-        x->in_turn |= x->reserver != NULL && x->unstable;
+        x->is_sequential |= x->reserver != NULL && x->unstable;
         if (x->plan->unknown)
             attempt_note_fetch(x);
         else
             attempt_note_conflict(x);
-        x->restless = no->group;
+        x->mismatched = no->group;
         learn_others(x);
         return replan(s, x);
     }

@@ -63,6 +63,7 @@ def free_port():
 
 def wait_until(condition, within_s=20.0, what="", every_s=0.02):
     """The first true answer of condition(), which may fail meanwhile."""
+    within_s *= slowdown()
     deadline = time.monotonic() + within_s
     last = None
     while time.monotonic() < deadline:
@@ -79,13 +80,18 @@ def wait_until(condition, within_s=20.0, what="", every_s=0.02):
 def run(*args, timeout=30, **kwargs):
     """The binary with these arguments, to its end."""
     return subprocess.run([SENNIT, *map(str, args)], capture_output=True, text=True,
-                          timeout=timeout, check=False, **kwargs)
+                          timeout=timeout * slowdown(), check=False, **kwargs)
 
 
 @functools.cache
 def uses_thread_sanitizer():
     with open(SENNIT, "rb") as f:
         return b"__tsan_init" in f.read()
+
+
+def slowdown():
+    """Returns the factor by which time limits grow for a server with the thread sanitizer."""
+    return 8 if uses_thread_sanitizer() else 1
 
 
 def copy_data(source, target):
@@ -213,6 +219,7 @@ class Server:
 
     def conn(self, resp=2, **kwargs):
         kwargs.setdefault("ssl_context", self.ssl_context)
+        kwargs.setdefault("timeout", 15.0 * slowdown())
         return Conn(self.port, resp, host=self.host, **kwargs)
 
     def redis(self, **kwargs):

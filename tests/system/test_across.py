@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import test_collections as plain
-from cluster import Cluster, wait_until
+from cluster import Cluster, uses_thread_sanitizer, wait_until
 from wire import Closed, Conn, Error
 
 KEYS = ["a:1", "a:2", "b:1", "b:2", "c"]
@@ -220,7 +220,8 @@ def test_transactions_in_opposite_directions_all_succeed(cluster, commands):
         return errors
     with cluster[0].conn() as c:
         c.pipeline([("FLUSHALL",), *(("RPUSH", key, *range(100)) for key in lists)])
-        with ThreadPoolExecutor(12) as pool:
+        # With the sanitizer, a queue of 12 transactions can take longer than request-timeout.
+        with ThreadPoolExecutor(4 if uses_thread_sanitizer() else 12) as pool:
             assert sum(pool.map(work, range(12)), []) == []
         left = sum(c.transaction(*(("LRANGE", key, 0, -1) for key in lists)), [])
         assert sorted(map(int, left)) == sorted([*range(100)] * 3)

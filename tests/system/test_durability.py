@@ -6,6 +6,7 @@ import time
 
 import pytest
 
+from cluster import slowdown
 from load import Load, fill
 from wire import Conn
 
@@ -130,7 +131,7 @@ def restart_with(cluster, n, how):
 @pytest.mark.parametrize("how", ["term", "kill"])
 def test_a_server_with_100000_keys_is_back_soon(make_cluster, how):
     # 1 s is the aim; 4 s leaves room for a busy machine.
-    assert restart_with(make_cluster(1), 100000, how) < 4
+    assert restart_with(make_cluster(1), 100000, how) < 4 * slowdown()
 
 
 @pytest.mark.long

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from cluster import wait_until
+from cluster import slowdown, wait_until
 from load import Load, seconds_until_write
 from wire import Closed, Conn, Error
 
@@ -73,7 +73,7 @@ def test_an_idle_leader_hands_over(make_cluster):
     leader = cluster.leader()
     began = time.monotonic()
     assert leader.terminate() == 0
-    assert time.monotonic() - began < ELECTION_S
+    assert time.monotonic() - began < ELECTION_S * slowdown()
     assert "stopped" in leader.log_text()
 
 

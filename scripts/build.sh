@@ -45,10 +45,11 @@ tsan-fast)
 clang)
     cc=clang
     # The two sanitizer flags save a third of the compile time. The tests stop at the first error
-    # anyway, and AddressSanitizer also finds accesses beyond the size of an object.
+    # anyway, and AddressSanitizer also finds accesses beyond the size of an object. The simple
+    # instruction selector (fast-isel) shortens the build further.
     options=('-Db_sanitize=address,undefined' -Db_lundef=false -Dslow_checks=true
         -Doptimization=1 -Dfuzzers=true -Ddebug=false
-        '-Dc_args=-g1 -fno-sanitize-recover=all -fno-sanitize=object-size'
+        '-Dc_args=-g1 -fno-sanitize-recover=all -fno-sanitize=object-size -mllvm -fast-isel'
         -Dc_link_args=-fuse-ld=lld) # lld is faster, and about 140 programs are linked.
     targets=(meson-test-prereq fuzzers)
     ;;

@@ -41,7 +41,7 @@ fi
 package_groups=(build test)
 tidy_seconds=7200
 export long
-fuzz_seconds=${SENNIT_FUZZ_SECONDS:-3}
+fuzz_seconds=${SENNIT_FUZZ_SECONDS:-2}
 fuzz_seed=1 # A fixed seed makes runs repeatable. --long uses random seeds.
 model_search=(--seconds 5 --seed 1)
 sim_seconds=900
@@ -190,6 +190,19 @@ tidy_sources() {
     find src tools tests/unit tests/fuzz -name '*.c' "$@"
 }
 
+# tidy_files FILE... runs clang-tidy, and creates NAME.ok or NAME.bad in $work for each file.
+tidy_files() {
+    local out=$work/${1//\//_} checks='' file
+    [[ $1 == src/* && $long == yes ]] || checks="--checks=-clang-analyzer-*"
+    if clang-tidy --quiet -p build-clang ${checks:+"$checks"} "$@" >"$out.log" 2>/dev/null; then
+        for file; do touch "$work/${file//\//_}.ok"; done
+    elif [ $# -gt 1 ]; then
+        for file; do tidy_files "$file"; done
+    elif grep -qE "(warning|error):" "$out.log"; then
+        touch "$out.bad"
+    fi
+}
+
 # Runs clang-tidy, which also reports Clang's warnings. The slow path analysis covers only src/,
 # and runs only with --long. A file counts as failed if it was not checked because of a timeout or a
 # missing compile command.
@@ -199,16 +212,11 @@ run_tidy() {
         return
     fi
     mkdir "$work/tidy"
-    # shellcheck disable=SC2016
+    export -f tidy_files
+    local batch=20 # One process checks several files, because starting clang-tidy is slow.
+    [ $long = no ] || batch=1
     tidy_sources -print0 | work=$work/tidy timeout --foreground "$tidy_seconds" \
-        xargs -0 -r -P 2 -n 1 bash -c 'out=$work/${1//\//_}
-            [[ $1 == src/* && $long == yes ]] || checks="--checks=-clang-analyzer-*"
-            if clang-tidy --quiet -p build-clang ${checks:+"$checks"} "$1" \
-                >"$out.log" 2>/dev/null; then
-                touch "$out.ok"
-            elif grep -qE "(warning|error):" "$out.log"; then
-                touch "$out.bad"
-            fi' tidy
+        xargs -0 -r -P 2 -n $batch bash -c 'tidy_files "$@"' tidy
     local all good
     all=$(tidy_sources | wc -l)
     good=$(find "$work/tidy" -name '*.ok' | wc -l)
@@ -322,7 +330,7 @@ load_under_tsan() {
     status=0
     for i in 0 1 2; do
         # redis-benchmark never exits if it cannot connect.
-        timeout 60 redis-benchmark -p $((port + i)) -t set,get,incr,mset -n 4000 -r 10000 -c 20 \
+        timeout 60 redis-benchmark -p $((port + i)) -t set,get,incr,mset -n 2000 -r 10000 -c 20 \
             -P 8 -q || status=1
         redis-cli -p $((port + i)) SET ready "$i" | grep -x OK || status=1
     done

@@ -111,6 +111,7 @@ enum {
     META_FEATURE_SLOW_LINK = 4,
     /* The INTEGRITY message, and the meta commands WITHDRAW and READMIT. */
     META_FEATURE_REPAIR = 4,
+    META_FEATURE_ENTRY_TIME = 4, /* Log entries have times (shard/entry_time.h). */
     META_FEATURE_CHECKSUMS = 4, /* Stored records have checksums. */
     META_FEATURE_USERS = 4,     /* The record of the ACL users. */
     /* The region of a server, the REGIONS option, and more than

@@ -17,6 +17,7 @@
  *      checkpoints are possible even if more large entries follow. */
 #include "data/collection/collection.h"
 #include "shard/corruption.h"
+#include "shard/entry_time.h"
 #include "shard/evict/access.h"
 #include "shard/multi/site.h"
 #include "shard/reshard/hooks.h"
@@ -177,6 +178,7 @@ static void expect_entries(struct shard *s, uint64_t from)
 static void note_applied(struct shard *s, const struct raft_entry *e)
 {
     if (e->kind == RAFT_COMMAND) {
+        entry_time_note(s, e->payload);
         s->logged += e->payload.len;
         s->entry_bytes_mean += (e->payload.len + 64) / 16;
         s->entry_bytes_mean -= s->entry_bytes_mean / 16;

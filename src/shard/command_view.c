@@ -6,6 +6,7 @@
 #include "meta/meta.h"
 #include "shard/absent_keys.h"
 #include "shard/corruption.h"
+#include "shard/entry_time.h"
 #include "shard/evict/admit.h"
 #include "shard/keyspace_error.h"
 #include "shard/mirror.h"
@@ -227,6 +228,7 @@ void shard_put(struct shard *s, const struct effect *e, const struct effect *sta
 void shard_emit(struct shard *s, const struct effect *e)
 {
     if (s->config.work != NULL) s->config.work->emitted++;
+    if (s->entry.len == 0 && s->entry_block == NULL) entry_time_put(s, &s->entry, NULL);
     if (s->acceptor != NULL)
         acceptor_emit(s, e);
     else if (s->site == NULL)

@@ -133,7 +133,7 @@ void corruption_cut_entry(struct shard *s, size_t len)
     s->entry.len = len;
     store_unstage(s->store, s->next_index);
     if (len == 0) return;
-    for (struct cursor in = cursor_of(buf_bytes(&s->entry));
+    for (struct cursor in = entry_effects(buf_bytes(&s->entry), NULL);
          effect_decode(&in, &e) == EFFECT_OK;)
         store_stage(s->store, s->next_index, &e);
 }

@@ -6,6 +6,7 @@
 #include "script/cache.h"
 #include "shard/absent_keys.h"
 #include "shard/corruption.h"
+#include "shard/entry_time.h"
 #include "shard/evict/access.h"
 #include "shard/evict/admit.h"
 #include "shard/evict/size.h"
@@ -397,6 +398,7 @@ static void propose(struct shard *s)
     if (s->entry_block != NULL && s->entry_lent.len == 0) block_trim(s->entry_block);
     const struct bytes payload = entry_payload(s);
     if (s->site != NULL) site_count(s, payload);
+    entry_time_update(s, payload);
     const struct log_index at = raft_propose(s->raft, payload, s->entry_block);
     check(at.v == s->next_index.v);
     if (s->site != NULL) site_logged(s, at);
@@ -420,6 +422,7 @@ void evaluation_begin(struct shard *s, struct wall now)
     s->failures_before = store_failures(s->store);
     notifications_begin(s);
     s->entry.len = 0;
+    entry_time_advance(s, now);
     evaluation_refresh_view(s);
     if (s->site != NULL) site_begin(s, now);
     if (UNLIKELY(s->acceptor != NULL)) acceptor_begin(s);
@@ -551,6 +554,7 @@ static void run_shared(struct shard *s, const struct shard_request *q,
         evaluation_begin(s, q->now);
 
     const size_t before = s->entry.len;
+    entry_time_advance(s, q->now);
     s->failures_before = store_failures(s->store);
     notifications_begin(s);
     if (s->site != NULL) s->site->stands = true;
@@ -680,8 +684,8 @@ enum txn_vote evaluation_try(struct shard *s, const struct shard_request *q,
     enum txn_vote vote = q->dedup.len > 0 ? try_deduplicated(s, q, reply) : TXN_YES;
     if (vote == TXN_YES) vote = try_run(s, q, reply);
     if (vote != TXN_YES || !has_effects(s)) return vote;
-    const struct bytes payload = entry_payload(s);
-    buf_put(effects, payload.at, payload.len);
+    const struct cursor in = entry_effects(entry_payload(s), NULL);
+    buf_put(effects, in.at, cursor_left(&in));
     store_unstage(s->store, s->next_index);
     absent_keys_undone(s);
     entry_end(s);

@@ -7,6 +7,7 @@ core_sources += files(
     'corruption.c',
     'counts.c',
     'durable_commit.c',
+    'entry_time.c',
     'evaluate.c',
     'expiry.c',
     'follower_read.c',

@@ -64,6 +64,16 @@ bool txn_meets_any_write(struct shard *s);
 bool txn_has_decided(const struct shard *s, struct log_index index);
 /* Returns whether any prepared transaction has locked the key. */
 bool txn_has_claimed(const struct shard *s, struct bytes key);
+/* Returns the time at which this shard prepared the transaction, which must be PREPARED.
+ * Returns 0 if that happened below feature level 4. */
+int64_t txn_prepared_ms(struct shard *s, const struct txn_id *id);
+
+/* ---- entry_time.c ---- */
+/* Keeps later log entries from getting a time before `now`. */
+static inline void entry_time_advance(struct shard *s, struct wall now)
+{
+    if (now.ms > s->entry_time.ms) s->entry_time = now;
+}
 
 /* ---- expiry.c ---- */
 /* Logs the removal of the B+tree pages that deleted collections (hashes, lists, ...) have

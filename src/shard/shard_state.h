@@ -216,6 +216,7 @@ struct shard {
     struct acceptor *acceptor; /* Non-NULL only in MODE paxos (paxos/acceptor.h). */
     struct instant now;
     struct wall wall;
+    struct wall entry_time; /* The time for the next log entry (entry_time.h). */
 
     struct log_index applied;
     struct term applied_term; /* Term of the entry at `applied`. */

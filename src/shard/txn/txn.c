@@ -8,6 +8,7 @@
 #include <string.h>
 
 #include "meta/meta.h"
+#include "shard/entry_time.h"
 #include "shard/shard_internal.h"
 #include "shard/txn/backup_hold.h"
 #include "shard/txn/claims.h"
@@ -15,6 +16,7 @@
 
 enum { FORMAT_NARROW = 1, FORMAT_WIDE = 2 };
 enum { ID_BYTES = 4 + 8 + 8, KEY_BYTES = 1 + ID_BYTES + 4 };
+enum { TIME_BYTES_MAX = 16 }; /* The time in a PREPARED record, with its header. */
 
 /* A request that waits for keys that transactions have locked. The request has a place in
  * each key's queue, in arrival order. shard_freed() returns its `ticket` once none of the
@@ -671,11 +673,13 @@ static void emit_prepared(struct shard *s, const struct txn *txn, struct bytes c
     struct buf whole = buf_new(s->config.mem);
 
     put_head(&whole, txn, TXN_PREPARED);
-    buf_reserve(&whole, 2 * sizeof(uint32_t) + claims.len + events.len + effects.len);
+    buf_reserve(&whole, 2 * sizeof(uint32_t) + claims.len + events.len + TIME_BYTES_MAX +
+                            effects.len);
     buf_put_u32(&whole, (uint32_t)(claims.len / sizeof(uint64_t)));
     buf_put(&whole, claims.at, claims.len);
     buf_put_u32(&whole, (uint32_t)events.len);
     buf_put(&whole, events.at, events.len);
+    entry_time_put(s, &whole, NULL);
     buf_put(&whole, effects.at, effects.len);
     evaluation_begin(s, now);
     emit_record(s, &txn->id, &whole, 0);
@@ -757,6 +761,20 @@ static enum shard_refusal may_log(const struct shard *s)
     return shard_may_write(s, &none);
 }
 
+int64_t txn_prepared_ms(struct shard *s, const struct txn_id *id)
+{
+    struct record r;
+
+    (void)record_open(&r, s, id);
+    (void)record_skip(&r, record_number(&r, 4));
+    record_load(&r, r.at + TIME_BYTES_MAX);
+    const struct bytes effects = {r.bytes.at + r.at, r.bytes.len - r.at};
+    const int64_t time_ms = entry_time_of(effects).time_ms;
+    buf_free(&r.bytes);
+    return time_ms;
+}
+
+/* Begins the resolving entry with the effects of a PREPARED record. */
 static void emit_effects(struct shard *s, const struct txn_id *id)
 {
     struct record r;
@@ -772,6 +790,11 @@ static void emit_effects(struct shard *s, const struct txn_id *id)
     in.at += r.at;
     check(get_u32(&in, &n) && get_bytes(&in, n, &events));
     if (s->events != NULL) buf_put(&s->events->out, events.at, events.len);
+    const struct bytes effects = {in.at, cursor_left(&in)};
+    entry_time_put(s, &s->entry,
+                   &(struct entry_time){.prepared_ms = entry_time_of(effects).time_ms,
+                                        .prepared_index = shard_open(s, id)->change});
+    in = entry_effects(effects, NULL);
     while ((got = effect_decode(&in, &e)) == EFFECT_OK)
         shard_emit(s, &e);
     check(got == EFFECT_END);

@@ -31,7 +31,7 @@
  *
  *      u8 format 1, u8 state, u32 parts, u8 n, n * u32 group
  *      if PREPARED: u32 n, n * u64 claim, u32 n, n bytes of events (data/event.h),
- *                   effects
+ *                   effects, from level 4 with the metadata of an entry (entry_time.h)
  *
  * Format 2 is for more than TXN_LEVEL_3_GROUPS groups. There the first n is a u32.
  *

@@ -1,0 +1,94 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Writes and reads the times of log entries. See entry_time.h. */
+#include "shard/entry_time.h"
+
+#include "meta/meta.h"
+#include "shard/shard_internal.h"
+
+enum { TIME_BYTES = 6, RESOLVING_BYTES = 2 * TIME_BYTES + 8 };
+
+static void store_time(uint8_t *at, int64_t time_ms)
+{
+    uint8_t all[8];
+
+    store_u64le(all, (uint64_t)time_ms);
+    memcpy(at, all, TIME_BYTES);
+}
+
+static int64_t load_time(const uint8_t *at)
+{
+    uint8_t all[8] = {0};
+
+    memcpy(all, at, TIME_BYTES);
+    return (int64_t)load_u64le(all);
+}
+
+struct entry_time entry_time_of(struct bytes payload)
+{
+    struct entry_time t = {0};
+    struct bytes meta;
+
+    (void)entry_effects(payload, &meta);
+    if (meta.len >= TIME_BYTES) t.time_ms = load_time(meta.at);
+    if (meta.len >= RESOLVING_BYTES) {
+        t.prepared_ms = load_time(meta.at + TIME_BYTES);
+        t.prepared_index.v = load_u64le(meta.at + RESOLVING_BYTES - 8);
+    }
+    return t;
+}
+
+/* MODE multi and MODE paxos have their own entry metadata. */
+static bool has_one_log(const struct shard *s)
+{
+    return s->site == NULL && s->acceptor == NULL;
+}
+
+void entry_time_put(const struct shard *s, struct buf *out, const struct entry_time *prepare)
+{
+    const struct meta *m = s->config.meta;
+    uint8_t meta[RESOLVING_BYTES];
+
+    if (m == NULL || m->cluster.feature < META_FEATURE_ENTRY_TIME ||
+        s->config.group.v == META_GROUP || !has_one_log(s))
+        return;
+    store_time(meta, s->entry_time.ms);
+    if (prepare != NULL) {
+        store_time(meta + TIME_BYTES, prepare->prepared_ms);
+        store_u64le(meta + RESOLVING_BYTES - 8, prepare->prepared_index.v);
+    }
+    entry_put_meta(out, (struct bytes){meta, prepare != NULL ? sizeof meta : TIME_BYTES});
+}
+
+void entry_time_update(const struct shard *s, struct bytes payload)
+{
+    struct bytes meta;
+
+    if (!has_one_log(s)) return;
+    (void)entry_effects(payload, &meta);
+    if (meta.len >= TIME_BYTES) store_time((uint8_t *)(uintptr_t)meta.at, s->entry_time.ms);
+}
+
+void entry_time_note(struct shard *s, struct bytes payload)
+{
+    if (has_one_log(s)) entry_time_advance(s, (struct wall){entry_time_of(payload).time_ms});
+}
+
+struct shard_watermark shard_watermark(struct shard *s, struct wall now)
+{
+    const struct txn_open *o, *oldest = NULL;
+    uint64_t at = 0;
+
+    evaluation_close(s);
+    entry_time_advance(s, now);
+    struct shard_watermark w = {.time_ms = s->entry_time.ms, .last = raft_last(s->raft)};
+    (void)shard_n_open(s, &w.n_prepared);
+    while (w.n_prepared > 0 && (o = shard_open_next(s, &at)) != NULL)
+        if (o->state == TXN_PREPARED && (oldest == NULL || o->change.v < oldest->change.v))
+            oldest = o;
+    if (oldest != NULL) {
+        w.prepared_index = oldest->change;
+        w.time_ms = txn_prepared_ms(s, &oldest->txn.id);
+    }
+    if (s->reshard.may_be_sealed) w.time_ms = 0;
+    return w;
+}

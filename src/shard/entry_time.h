@@ -1,0 +1,57 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Records in each log entry of a MODE raft or primary shard when the entry was written. The
+ * change feed reports these times, and a point-in-time restore selects entries by them.
+ *
+ * The time is the leader's cluster time (peer/clock.h) after the entry's last command has
+ * arrived. Times do not decrease within a shard: a leader never uses a time before that of
+ * an entry that it has applied since the start of its process.
+ *
+ * A cross-shard transaction is acknowledged when all its shards have prepared it, which is
+ * before the entries with its effects exist. Such a "resolving" entry therefore also says
+ * when and where this shard prepared the transaction.
+ *
+ * From feature level 4, the entry's metadata (data/effect.h) is:
+ *
+ *      u48 time; in a resolving entry also u48 time and u64 index of the PREPARE entry
+ *
+ * The times are short, so that the entry of a large SET still fits into the buffer of its
+ * request. The batches of a resharding have no time. */
+#pragma once
+
+#include "shard/shard.h"
+
+/* All times are Unix times in milliseconds. A value that the entry lacks is 0. */
+struct entry_time {
+    int64_t time_ms;
+    int64_t prepared_ms;
+    struct log_index prepared_index; /* Not 0 exactly in a resolving entry. */
+};
+
+/* Returns the times in the payload of a log entry of a MODE raft or primary shard. */
+struct entry_time entry_time_of(struct bytes payload);
+
+/* Describes how complete a shard's log is. */
+struct shard_watermark {
+    /* Every write and every committed transaction with an earlier time (for a transaction,
+     * prepared_ms) has its effects in the log up to `last`. 0 if no such time is known, for
+     * example because a resharding may have moved the shard's keys. */
+    int64_t time_ms;
+    struct log_index last;
+    uint32_t n_prepared;             /* Transactions that are prepared but not resolved. */
+    struct log_index prepared_index; /* The oldest of their PREPARE entries, or 0. */
+};
+
+/* Returns the watermark of a ready leader, and keeps later entries from getting an earlier
+ * time. The result is valid once `last` is committed and a majority has confirmed the
+ * leader. */
+struct shard_watermark shard_watermark(struct shard *s, struct wall now);
+
+/* ---- for src/shard ---- */
+
+/* Appends the metadata of an entry to `out`, if this shard's entries have times. `prepare`
+ * is NULL, or has the prepared_ms and prepared_index of a resolving entry. */
+void entry_time_put(const struct shard *s, struct buf *out, const struct entry_time *prepare);
+/* Overwrites the time in the payload of the entry that is about to be proposed. */
+void entry_time_update(const struct shard *s, struct bytes payload);
+/* Advances the shard's time to that of an applied entry. */
+void entry_time_note(struct shard *s, struct bytes payload);

@@ -177,6 +177,9 @@ struct server_config {
     /* Disables the health checks and event messages of admin/status.h. The simulator sets
      * this field in most plans, so that their recorded seeds keep their meaning. */
     bool without_timeline;
+    /* Log entries get no times (shard/entry_time.h). The simulator sets this field, for the
+     * same reason, in runs that do not read the change feed. */
+    bool without_entry_times;
     struct bytes config_file; /* Path of the config file for INFO; may be empty. */
     uint32_t process_id;
     uint16_t client_port;

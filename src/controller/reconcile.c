@@ -172,6 +172,7 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
         .notifications = meta ? NULL : &s->notifications,
         .scripts = s->scripts,
         .meta = &s->meta,
+        .without_entry_times = s->config.without_entry_times,
         .group = group,
         .self = s->identity.server,
         .kv = s->config.kv,

@@ -226,6 +226,7 @@ struct shard_config {
     struct scripts *scripts; /* The server's script cache. */
     /* Cluster metadata, which maps keys to shards. If NULL, this shard owns every key. */
     const struct meta *meta;
+    bool without_entry_times; /* Only the simulator sets this (context/config.h). */
     struct group_id group;
     struct server_id self;
     struct raft_settings raft;

@@ -398,6 +398,7 @@ struct plan {
     uint32_t client_memory_bytes; /* maxmemory-clients, or 0 for the default. */
     struct plan_reshard reshard;
     bool feed_reader; /* All seeds have a reader of the change feed. */
+    bool entry_times; /* Log entries have times even in runs without such a reader. */
     /* The reason why no seed has a reader of the change feed, or NULL. */
     const char *no_feed_reader;
     bool is_long; /* Only --long and --plan run the plan. */

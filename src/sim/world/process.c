@@ -101,6 +101,8 @@ void world_start(struct world *w, uint32_t index)
         .zone = bytes_of_str(m->zone),
         .without_relay = !relays(w),
         .without_timeline = !keeps_timeline(w),
+        .without_entry_times = !w->plan->entry_times &&
+                               !plan_has_feed_reader(w->plan, w->seed),
         .process_id = (uint32_t)(1000 + l->number),
         .client_port = 6379,
         .seed = prng_next(&w->servers),

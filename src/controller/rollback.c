@@ -76,26 +76,25 @@ static const char *change_name(const struct effect *e)
 static void put_field(struct buf *out, const struct effect *e)
 {
     const bool has_value = e->kind == EFFECT_PUT && e->type != ITEM_SET;
-    const bool is_deadline = e->field.at[0] == PART_TIMES;
+    const uint8_t part = e->field.at[0];
+    const bool is_deadline = part == PART_TIMES;
 
     if (e->type == ITEM_CHUNKS) {
         buf_putf(out, ",\"offset\":%llu", (unsigned long long)chunks_offset(e->field));
         put_text(out, "value", e->value);
         return;
     }
-    if (e->field.at[0] == PART_MARKS) {
-        buf_putf(out, ",\"rank\":%llu", (unsigned long long)load_u64be(e->field.at + 1));
-        put_text(out, "marks", e->value);
-        return;
-    }
     if (e->kind == EFFECT_CUT) {
         put_text(out, "from", e->field);
-        put_text(out, "to", e->value);
+        put_text(out, "to",
+                 part == PART_DUE ? (struct bytes){e->value.at, FIELD_TTL_BOUND_BYTES}
+                                  : e->value);
         return;
     }
     put_text(out, "field",
-             e->field.at[0] == PART_FIELDS || is_deadline ? part_member(e->field)
-                                                          : e->field);
+             part == PART_FIELDS || part == PART_SCORES || is_deadline
+                 ? part_member(e->field)
+                 : e->field);
     if (is_deadline)
         buf_putf(out, ",\"deadline_ms\":%lld",
                  has_value ? (long long)load_u64be(e->value.at) : 0);
@@ -134,17 +133,12 @@ static void put_effect(struct buf *out, uint32_t shard, uint64_t term, uint64_t 
 static uint64_t put_lines(struct buf *out, uint32_t shard, uint64_t term, uint64_t index,
                           const struct effect *e)
 {
-    struct cursor in = cursor_of(e->value);
-    struct effect one = {0};
+    struct batch_walk walk;
+    struct effect one;
     uint64_t n = 0;
 
     if ((e->flags & EFFECT_SYSTEM) != 0) return 0;
-    if (e->field.len == 0 || e->field.at[0] != PART_BATCH) {
-        if (out != NULL) put_effect(out, shard, term, index, e);
-        return 1;
-    }
-    /* Each member of a sorted set occurs twice, by score and by name. */
-    for (; batch_next(e, &in, &one) && one.field.at[0] != PART_SCORES; n++)
+    for (batch_walk_begin(&walk, e); batch_walk_next(&walk, &one); n++)
         if (out != NULL) put_effect(out, shard, term, index, &one);
     return n;
 }

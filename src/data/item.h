@@ -279,7 +279,8 @@ struct view {
     /* The shard is in MODE paxos, which limits the size of collections, and has no
      * streams and no strings in chunks. */
     bool in_paxos;
-    bool orders_hashes; /* New hashes store the order of their fields (hash_order.h). */
-    bool batches;       /* Commands may emit batch effects (collection/batch.h). */
+    bool orders_hashes;  /* New hashes store the order of their fields (hash_order.h). */
+    bool batches;        /* Commands may emit batch effects (collection/batch.h). */
+    struct mem *scratch; /* A temporary allocator. Required if `batches` is set. */
     struct data_bugs bugs;
 };

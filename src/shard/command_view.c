@@ -457,6 +457,7 @@ void evaluation_refresh_view(struct shard *s)
     s->view.in_paxos = s->acceptor != NULL;
     s->view.orders_hashes = orders_hashes(s);
     s->view.batches = has_batches(s);
+    s->view.scratch = mem_temporary(s->config.mem);
     s->view.has_left = NULL;
     if (UNLIKELY(s->reshard.may_be_sealed)) seal_refresh_view(s);
 }

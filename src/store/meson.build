@@ -17,6 +17,7 @@ core_sources += files(
     'disk/checksum.c',
     'disk/export.c',
     'disk/export_dump.c',
+    'disk/export_effects.c',
     'disk/fill.c',
     'disk/install.c',
     'disk/item_reader.c',

@@ -110,6 +110,7 @@ void workbench_run(struct workbench *w, const struct command *command,
         .read_page = view_read_page,
         .touch = view_touch,
         .batches = true,
+        .scratch = mem_temporary(reply->out->mem),
     };
     struct prng prng = prng_seed((uint64_t)w->now.ms);
     bool stopped = false;

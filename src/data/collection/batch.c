@@ -12,6 +12,35 @@ bool batch_next(const struct effect *batch, struct cursor *in, struct effect *ou
     return get_blob(in, &out->field) && get_blob(in, &out->value);
 }
 
+void batch_walk_begin(struct batch_walk *w, const struct effect *e)
+{
+    *w = (struct batch_walk){.effect = *e};
+    if (e->field.len == 0 || !batch_is(e)) {
+        w->is_single = true;
+    } else if (e->field.at[0] == PART_RANGE) {
+        w->is_single = true;
+        w->effect.field = (struct bytes){e->field.at + 1, e->field.len - 1};
+    } else if (e->field.at[0] != PART_MARKS) {
+        w->elements = cursor_of(e->value);
+    }
+}
+
+bool batch_walk_next(struct batch_walk *w, struct effect *out)
+{
+    if (w->is_single) {
+        w->is_single = false;
+        *out = w->effect;
+        return true;
+    }
+    if (w->elements.at == w->elements.end) return false;
+    *out = (struct effect){.kind = EFFECT_REMOVE, .key = w->effect.key};
+    if (w->effect.kind == EFFECT_CUT) return get_blob(&w->elements, &out->field);
+    if (batch_next(&w->effect, &w->elements, out) && out->field.at[0] != PART_SCORES)
+        return true;
+    w->elements.at = w->elements.end;
+    return false;
+}
+
 static bool takes_element(const struct effect *e)
 {
     if (e->field.len == 0 || e->field.len > KEY_MAX) return false;
@@ -33,12 +62,37 @@ static bool takes_elements(const struct effect *e)
     return true;
 }
 
+static bool is_score_key(struct bytes key)
+{
+    return key.len > SCORE_BYTES && key.at[0] == PART_SCORES;
+}
+
+static bool takes_names(struct bytes names)
+{
+    struct cursor in = cursor_of(names);
+    struct bytes key;
+
+    do {
+        if (!get_blob(&in, &key) || key.len == 0 || key.len > KEY_MAX) return false;
+        if (!is_score_key(key) && key.at[0] != PART_LIST &&
+            (key.at[0] != PART_FIELDS || key.len < PART_NAME_AT))
+            return false;
+    } while (cursor_left(&in) > 0);
+    return true;
+}
+
 bool batch_takes(const struct effect *e)
 {
-    if (e->field.at[0] == PART_MARKS)
-        return e->kind == EFFECT_CUT && e->field.len == BATCH_MARKS_FIELD_BYTES;
-    return e->field.at[0] == PART_BATCH && e->field.len == 1 && e->kind == EFFECT_PUT &&
-           takes_elements(e);
+    const struct bytes rest = {e->field.at + 1, e->field.len - 1};
+
+    if (e->kind != (e->field.at[0] == PART_BATCH ? EFFECT_PUT : EFFECT_CUT)) return false;
+    switch (e->field.at[0]) {
+    case PART_BATCH: return rest.len == 0 && takes_elements(e);
+    case PART_MARKS: return e->field.len == BATCH_MARKS_FIELD_BYTES;
+    case PART_NAMED: return rest.len == 0 && takes_names(e->value);
+    case PART_RANGE: return is_score_key(rest) && bytes_compare(rest, e->value) < 0;
+    default: return false;
+    }
 }
 
 /* Returns whether storing the element `e` changes more than that element of the tree,
@@ -66,10 +120,54 @@ static void put_elements(struct collection *c, const struct effect *e)
     } while (batch_next(e, &in, &one));
 }
 
+/* Removes *key and the following keys of `in` that are near it in the tree, and writes each
+ * page once. Returns true if keys remain, and then sets *key to the next key. */
+static bool remove_near(struct tree *t, struct cursor *in, struct bytes *key)
+{
+    enum { SPAN = 4096, STEPS_PER_SEEK = 32 };
+    const uint64_t first = tree_rank(t, *key);
+    uint8_t marks[SPAN / 8] = {0};
+    struct tree_walk w;
+    struct element element;
+    bool more = true;
+    uint32_t at = 0;
+
+    tree_seek_rank(&w, t, first);
+    for (uint32_t marked = 0; more && at < SPAN && at - marked < STEPS_PER_SEEK; at++) {
+        int order = -1;
+
+        more = tree_next(&w, &element);
+        while (more && (order = bytes_compare(*key, element.key)) < 0)
+            more = get_blob(in, key);
+        if (order != 0) continue;
+        marks[at / 8] |= (uint8_t)(1U << at % 8);
+        marked = at;
+        more = get_blob(in, key);
+    }
+    tree_walk_end(&w);
+    tree_remove_marked(t, first, (struct bytes){marks, (at + 7) / 8});
+    return more;
+}
+
+static void remove_elements(struct tree *t, const struct effect *e)
+{
+    const struct bytes rest = {e->field.at + 1, e->field.len - 1};
+    struct cursor in = cursor_of(e->value);
+    struct bytes key;
+
+    if (e->field.at[0] == PART_MARKS)
+        tree_remove_marked(t, load_u64be(rest.at), e->value);
+    else if (e->field.at[0] == PART_RANGE)
+        tree_cut(t, rest, e->value, UINT64_MAX);
+    else
+        for (bool more = get_blob(&in, &key); more;)
+            more = remove_near(t, &in, &key);
+}
+
 void batch_apply(struct collection *c, enum item_type type, const struct effect *e)
 {
     if (e->kind == EFFECT_PUT && e->type == type) put_elements(c, e);
     if (e->kind == EFFECT_CUT &&
         (type == ITEM_LIST || type == ITEM_SET || type == ITEM_ZSET))
-        tree_remove_marked(&c->tree, load_u64be(e->field.at + 1), e->value);
+        remove_elements(&c->tree, e);
 }

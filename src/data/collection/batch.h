@@ -5,13 +5,19 @@
  *
  *    kind  field                  value
  *    PUT   PART_BATCH             for each element: blob tree key, blob value
+ *    CUT   PART_NAMED             for each element, in ascending order: blob tree key
+ *    CUT   PART_RANGE, tree key   a tree key, the exclusive end of a range in SCORES
  *    CUT   PART_MARKS, u64be rank a bitmap; bit i % 8 of byte i / 8 removes the element
  *                                 at rank + i, counted before the effect
  *
- * Except in a stream, the elements of one PUT belong to one part of the tree. For a
- * sorted set, batch effects name the elements of SCORES and FIELDS separately, so the set
- * is consistent only after all effects of the command. CUT applies only to lists, sets
- * and sorted sets.
+ * Except in a stream, the elements of one effect belong to one part of the tree. For a
+ * sorted set, batch effects change SCORES and FIELDS separately, so the set is consistent
+ * only after all effects of the command. CUT applies only to lists, sets and sorted sets.
+ *
+ * A reader of the change feed has no tree, so the log must name what a command removes.
+ * PART_MARKS therefore only removes members from FIELDS that earlier effects have removed
+ * from SCORES. If a mirror's sorted set has no FIELDS, those ranks are past the last
+ * element and are ignored.
  *
  * Batch effects exist from feature level 4, in MODE raft and primary. bulk.h emits
  * them. */
@@ -31,6 +37,20 @@ static inline bool batch_is(const struct effect *e)
  * Sets *out to a PUT of that element alone. Returns false if there is no further
  * element. */
 bool batch_next(const struct effect *batch, struct cursor *in, struct effect *out);
+
+/* Iterates over an effect as if each element had its own effect, for output to users. The
+ * walk omits changes that only update the second index of a sorted set. A REMOVE from a
+ * sorted set may have a tree key in SCORES. A zeroed walk is at its end. */
+struct batch_walk {
+    struct effect effect;
+    bool is_single;         /* `effect` itself comes next. */
+    struct cursor elements; /* The remaining elements of a batch effect. */
+};
+/* Starts a walk over a valid effect, which need not be a batch effect. */
+void batch_walk_begin(struct batch_walk *w, const struct effect *e);
+/* Reads the next effect. Returns false at the end. */
+bool batch_walk_next(struct batch_walk *w, struct effect *out);
+
 /* Returns whether a batch effect is well-formed. */
 MUST_USE bool batch_takes(const struct effect *e);
 /* Applies a batch effect to a collection of the type `type`. */

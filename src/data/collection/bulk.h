@@ -114,13 +114,11 @@ void bulk_remove(struct elements *e, const struct marks *m);
 /* Returns whether bulk_remove_members() is possible for `n` members of the sorted set
  * `e`, and is faster than removing them one by one. */
 bool bulk_scans_members(const struct elements *e, uint64_t n);
+typedef bool bulk_member_test(const void *ctx, struct bytes member, const uint8_t *score);
 /* Removes members from a sorted set by scanning its whole index by name (FIELDS). `m`
- * marks their ranks, and receives further marks. `is_removed` must return true for
- * exactly these members. */
-void bulk_remove_members(struct elements *e, struct marks *m,
-                         bool (*is_removed)(const void *ctx, struct bytes member,
-                                            const uint8_t *score),
-                         const void *ctx);
+ * marks their ranks. `is_removed` must return true for exactly these members. */
+void bulk_remove_members(struct elements *e, const struct marks *m,
+                         bulk_member_test *is_removed, const void *ctx);
 /* Removes the elements with ranks in [from, to), which must not be all elements of a list
  * or sorted set. */
 void bulk_cut(struct elements *e, uint64_t from, uint64_t to);

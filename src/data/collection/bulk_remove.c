@@ -8,8 +8,9 @@
 #include "data/collection/bulk.h"
 
 enum {
-    STEP_ELEMENTS = 4096, /* Number of elements that one effect covers. */
-    BATCHED_MIN = 16,     /* Fewer elements are removed one by one. */
+    STEP_ELEMENTS = 4096,  /* Number of elements that one effect covers. */
+    STEP_BYTES = 32 << 10, /* Size of the tree keys that one effect names. */
+    BATCHED_MIN = 16,      /* Fewer elements are removed one by one. */
     /* Removing one member of a sorted set by searching costs as much as scanning this
      * many members. */
     SCANNED_PER_SEARCH = 16,
@@ -42,6 +43,11 @@ static uint64_t step_elements(const struct elements *e)
     return STEP_ELEMENTS + 16 * e->key.len;
 }
 
+static uint64_t step_bytes(const struct elements *e)
+{
+    return STEP_BYTES + 4 * e->key.len;
+}
+
 /* Emits one of several effects of a command. The next effect needs the changed tree. */
 static void emit_step(struct elements *e, const struct effect *effect)
 {
@@ -66,9 +72,62 @@ static bool may_batch(const struct elements *e, uint64_t n)
 
 enum error_code bulk_removal_refusal(const struct elements *e, uint64_t n, uint64_t bytes)
 {
-    const struct bulk_size size = {.effects = n, .bytes = bytes, .frees = true};
+    enum { LENGTH_BYTES = 3 }; /* The length of a tree key, as a varint. */
+    struct bulk_size size = {.effects = n, .bytes = bytes, .frees = true};
 
-    return e->call->view->batches ? ERROR_NONE : bulk_refusal(e->call, e->key, size);
+    if (may_batch(e, n)) {
+        size.bytes += n * LENGTH_BYTES;
+        size.effects = e->c.tree.count / step_elements(e) + size.bytes / step_bytes(e) +
+                       2;
+        if (size.effects > n) size.effects = n;
+    }
+    return bulk_refusal(e->call, e->key, size);
+}
+
+/* Appends the tree keys of the marked elements for one effect, starting at the marked offset
+ * *offset, and advances *offset. Earlier effects have removed `removed` elements. Returns the
+ * number of keys. */
+static uint64_t put_names(const struct elements *e, const struct marks *m,
+                          uint64_t *offset, uint64_t removed, struct buf *out)
+{
+    enum { STEPS_PER_SEEK = 16 };
+    const uint64_t end = *offset + step_elements(e);
+    uint64_t at = *offset, n = 0;
+    struct tree_walk w;
+    struct element element;
+
+    tree_seek_rank(&w, &e->c.tree, m->first + at - removed);
+    for (; out->len < step_bytes(e) && marks_next(m, offset) && *offset < end;
+         ++*offset, n++) {
+        if (*offset - at > STEPS_PER_SEEK) {
+            tree_walk_end(&w);
+            at = *offset;
+            tree_seek_rank(&w, &e->c.tree, m->first + at - removed);
+        }
+        do {
+            check(tree_next(&w, &element));
+        } while (at++ < *offset);
+        buf_put_blob(out, element.key);
+    }
+    tree_walk_end(&w);
+    return n;
+}
+
+static void emit_names(struct elements *e, const struct marks *m)
+{
+    static const uint8_t field[] = {PART_NAMED};
+    struct buf names = scratch_new(e->call);
+
+    for (uint64_t offset = 0, removed = 0; marks_next(m, &offset); names.len = 0) {
+        /* A script has already paid for finding the elements. */
+        e->c.tree.work = NULL;
+        removed += put_names(e, m, &offset, removed, &names);
+        emit_step(e, &(struct effect){.kind = EFFECT_CUT,
+                                      .key = e->key,
+                                      .field = {field, sizeof field},
+                                      .value = buf_bytes(&names)});
+    }
+    buf_free(&names);
 }
 
 static void emit_marks(struct elements *e, const struct marks *m)
@@ -101,7 +160,7 @@ void bulk_remove(struct elements *e, const struct marks *m)
 
     note_removed(e, m->n);
     if (may_batch(e, m->n)) {
-        emit_marks(e, m);
+        emit_names(e, m);
         return;
     }
     for (uint64_t offset = 0, removed = 0; marks_next(m, &offset); offset++, removed++) {
@@ -121,26 +180,36 @@ bool bulk_scans_members(const struct elements *e, uint64_t n)
            n < elements_count(e) && n >= elements_count(e) / SCANNED_PER_SEARCH;
 }
 
-void bulk_remove_members(struct elements *e, struct marks *m,
-                         bool (*is_removed)(const void *ctx, struct bytes member,
-                                            const uint8_t *score),
-                         const void *ctx)
+/* Marks the `n` members that `is_removed` selects in the index by name (FIELDS). The ranks
+ * are those after the members have left the index by score. */
+static struct marks mark_members(struct elements *e, uint64_t n,
+                                 bulk_member_test *is_removed, const void *ctx)
 {
-    const uint64_t n = m->n, count = elements_count(e);
-    const uint64_t end = 2 * n - e->call->view->bugs.member_kept;
+    const uint64_t count = elements_count(e), end = n - e->call->view->bugs.member_kept;
+    struct marks m = {.first = count - n, .bits = scratch_new(e->call)};
     struct tree_walk w;
     struct element element;
 
     /* A script pays for the removed members, however many members the scan visits. */
     e->c.tree.work = NULL;
     tree_seek_rank(&w, &e->c.tree, count);
-    for (uint64_t rank = count; m->n < end && tree_next(&w, &element); rank++)
+    for (uint64_t offset = 0; m.n < end && tree_next(&w, &element); offset++)
         if (is_removed(ctx, part_member(element.key), element.value.at))
-            marks_add(m, rank - m->first);
+            marks_add(&m, offset);
     tree_walk_end(&w);
-    check(m->n == end);
+    check(m.n == end);
     note_removed(e, n);
-    emit_marks(e, m);
+    return m;
+}
+
+void bulk_remove_members(struct elements *e, const struct marks *m,
+                         bulk_member_test *is_removed, const void *ctx)
+{
+    struct marks by_name = mark_members(e, m->n, is_removed, ctx);
+
+    emit_names(e, m);
+    emit_marks(e, &by_name);
+    buf_free(&by_name.bits);
 }
 
 /* ---- Ranges ---- */
@@ -153,11 +222,12 @@ static void put_key_at(const struct elements *e, uint64_t rank, struct buf *out)
     struct element element;
 
     tree_seek_rank(&w, &e->c.tree, rank);
-    if (rank == elements_count(e)) {
+    if (!tree_next(&w, &element)) {
         check(tree_before(&w, &element));
         buf_put_u8(out, element.key.at[0] + 1);
+    } else if (e->type == ITEM_ZSET && element.key.at[0] != PART_SCORES) {
+        buf_put_u8(out, PART_SCORES + 1);
     } else {
-        check(tree_next(&w, &element));
         buf_put(out, element.key.at, element.key.len);
     }
     tree_walk_end(&w);
@@ -194,13 +264,28 @@ static bool is_in_range(const void *ctx, struct bytes member, const uint8_t *sco
 
 static void cut_by_scan(struct elements *e, struct range *r, uint64_t from, uint64_t to)
 {
-    struct marks m = {.first = from, .bits = scratch_new(e->call)};
-
     range_find(r, e, from, to);
-    for (uint64_t offset = 0; offset < to - from; offset++)
-        marks_add(&m, offset);
-    bulk_remove_members(e, &m, is_in_range, r);
-    buf_free(&m.bits);
+    struct marks by_name = mark_members(e, to - from, is_in_range, r);
+    struct buf field = scratch_new(e->call), end = scratch_new(e->call);
+
+    /* The steps run from the end of the range, so each step ends where the last began. */
+    buf_put(&end, r->end.at, r->end.len);
+    while (from < to) {
+        to -= to - from < step_elements(e) ? to - from : step_elements(e);
+        field.len = 0;
+        buf_put_u8(&field, PART_RANGE);
+        put_key_at(e, to, &field);
+        emit_step(e, &(struct effect){.kind = EFFECT_CUT,
+                                      .key = e->key,
+                                      .field = buf_bytes(&field),
+                                      .value = buf_bytes(&end)});
+        end.len = 0;
+        buf_put(&end, field.at + 1, field.len - 1);
+    }
+    emit_marks(e, &by_name);
+    buf_free(&by_name.bits);
+    buf_free(&field);
+    buf_free(&end);
 }
 
 /* MODE multi turns a range into one write per element, and so gains nothing from several

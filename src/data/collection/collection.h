@@ -60,6 +60,8 @@ enum part {
     /* Not parts of a tree: these bytes start the field of a batch effect (batch.h). */
     PART_BATCH = 48,
     PART_MARKS,
+    PART_NAMED,
+    PART_RANGE,
 };
 enum { PART_HASH_BYTES = 4, PART_NAME_AT = 1 + PART_HASH_BYTES, SCORE_BYTES = 8 };
 

@@ -30,17 +30,17 @@ void field_ttl_put_key(struct buf *out, struct bytes field)
     buf_put(out, field.at + 1, field.len - 1);
 }
 
-static struct bytes due_bound(uint8_t room[1 + FIELD_TTL_BYTES], int64_t ms)
+static struct bytes due_bound(uint8_t room[FIELD_TTL_BOUND_BYTES], int64_t ms)
 {
     room[0] = PART_DUE;
     store_u64be(room + 1, (uint64_t)ms);
-    return (struct bytes){room, 1 + FIELD_TTL_BYTES};
+    return (struct bytes){room, FIELD_TTL_BOUND_BYTES};
 }
 
 static struct bytes due_key(struct buf *room, struct bytes field, int64_t ms)
 {
     room->len = 0;
-    due_bound(buf_extend(room, 1 + FIELD_TTL_BYTES), ms);
+    due_bound(buf_extend(room, FIELD_TTL_BOUND_BYTES), ms);
     buf_put(room, field.at + 1, field.len - 1);
     return buf_bytes(room);
 }
@@ -61,7 +61,7 @@ int64_t field_ttl_deadline_ms(const struct collection *c, struct bytes field)
 
 uint64_t field_ttl_count_past(const struct collection *c, struct wall now)
 {
-    uint8_t room[1 + FIELD_TTL_BYTES];
+    uint8_t room[FIELD_TTL_BOUND_BYTES];
 
     if (c->timed.count == 0 || now.ms <= c->timed.first_ms) return 0;
     return tree_rank(&c->tree, due_bound(room, now.ms)) -
@@ -90,21 +90,78 @@ int64_t field_ttl_end_ms(struct bytes value, int64_t deadline_ms)
 
 /* ---- Effects ---- */
 
+struct page_source {
+    const struct view *view;
+    struct collection c;
+};
+
+static struct bytes find_page(void *ctx, uint64_t number)
+{
+    const struct page_source *source = ctx;
+
+    return source->view->page(source->view->ctx, source->c.id, number);
+}
+
+/* Appends the names of the fields that cut_due() will delete for the bound `to`. */
+static void put_due_names(const struct view *view, struct bytes key, struct bytes to,
+                          struct buf *out)
+{
+    enum { NAME_AT = FIELD_TTL_BYTES + PART_NAME_AT };
+    struct page_source source = {.view = view};
+    const struct tree_pages pages = {.find = find_page, .ctx = &source};
+    struct tree_walk w;
+    struct element e;
+    struct item hash;
+
+    if (!view->find(view->ctx, key, &hash)) return;
+    collection_open(&source.c, hash.value, &pages, out->mem);
+    tree_seek(&w, &source.c.tree, DUE_BEGIN);
+    for (uint32_t n = 0;
+         n < FIELD_TTL_CUT_MAX && tree_next(&w, &e) && bytes_compare(e.key, to) < 0; n++)
+        buf_put_blob(out, (struct bytes){e.key.at + NAME_AT, e.key.len - NAME_AT});
+    tree_walk_end(&w);
+    collection_close(&source.c);
+}
+
 void field_ttl_emit_cut(const struct view *view, struct bytes key, struct wall now)
 {
-    uint8_t room[1 + FIELD_TTL_BYTES];
+    uint8_t room[FIELD_TTL_BOUND_BYTES];
+    struct buf named = buf_new(view->scratch);
+    struct bytes value = due_bound(room, now.ms);
 
+    if (view->batches) {
+        buf_put(&named, value.at, value.len);
+        put_due_names(view, key, value, &named);
+        value = buf_bytes(&named);
+    }
     view->emit(view->ctx, &(struct effect){.kind = EFFECT_CUT,
                                            .key = key,
                                            .by_fields = true,
                                            .field = DUE_BEGIN,
-                                           .value = due_bound(room, now.ms)});
+                                           .value = value});
+    buf_free(&named);
+}
+
+struct cursor field_ttl_cut_names(const struct effect *cut)
+{
+    return cursor_of((struct bytes){cut->value.at + FIELD_TTL_BOUND_BYTES,
+                                    cut->value.len - FIELD_TTL_BOUND_BYTES});
+}
+
+static bool takes_cut(const struct effect *e)
+{
+    struct bytes name;
+
+    if (!bytes_equal(e->field, DUE_BEGIN) || e->value.len < FIELD_TTL_BOUND_BYTES)
+        return false;
+    for (struct cursor in = field_ttl_cut_names(e); cursor_left(&in) > 0;)
+        if (!get_blob(&in, &name) || name.len > KEY_MAX) return false;
+    return true;
 }
 
 bool field_ttl_takes(const struct effect *e)
 {
-    if (e->kind == EFFECT_CUT)
-        return bytes_equal(e->field, DUE_BEGIN) && e->value.len == 1 + FIELD_TTL_BYTES;
+    if (e->kind == EFFECT_CUT) return takes_cut(e);
     if (e->field.at[0] != PART_TIMES || e->field.len < PART_NAME_AT) return false;
     if (e->kind == EFFECT_REMOVE) return true;
     return e->kind == EFFECT_PUT && e->type == ITEM_HASH && e->flags == 0 &&
@@ -183,7 +240,9 @@ void field_ttl_apply(struct collection *c, const struct effect *e)
     struct timed *t = &c->timed;
 
     if (e->kind == EFFECT_CUT) {
-        cut_due(c, e->value);
+        /* A CUT of another part is invalid for a hash, and may have a shorter value. */
+        if (e->field.at[0] == PART_DUE)
+            cut_due(c, (struct bytes){e->value.at, FIELD_TTL_BOUND_BYTES});
     } else if (e->field.at[0] == PART_TIMES) {
         set_deadline(c, e->field, puts ? (int64_t)load_u64be(e->value.at) : 0);
     } else {

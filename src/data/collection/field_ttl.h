@@ -17,6 +17,9 @@
  *    PUT, REMOVE in FIELDS   Set or remove a field, and also remove the field's TTL.
  *    CUT in DUE              Delete the first FIELD_TTL_CUT_MAX fields in the range.
  *
+ * The value of that CUT is the end of the range: PART_DUE and a time. From feature level 4,
+ * the names of the deleted fields follow as blobs. Only the change feed reads the names.
+ *
  * A million fields can expire at the same moment, and removing them takes time. Readers
  * therefore skip expired fields that are still stored. */
 #pragma once
@@ -27,6 +30,7 @@
  * removal (EFFECT_CUT) deletes. All replicas must delete the same fields, so the number
  * must never change. */
 enum { FIELD_TTL_BYTES = 8, FIELD_TTL_CUT_MAX = 128 };
+enum { FIELD_TTL_BOUND_BYTES = 1 + FIELD_TTL_BYTES }; /* PART_DUE and a time. */
 /* The latest allowed expiry time, as in Redis. */
 #define FIELD_TTL_MS_MAX ((INT64_C(1) << 46) - 1)
 
@@ -51,6 +55,8 @@ int64_t field_ttl_deadline_ms(const struct collection *c, struct bytes field);
 uint64_t field_ttl_count_past(const struct collection *c, struct wall now);
 /* Emits an effect that deletes up to FIELD_TTL_CUT_MAX expired fields of `key`. */
 void field_ttl_emit_cut(const struct view *view, struct bytes key, struct wall now);
+/* Returns a cursor over the field names in such an effect. */
+struct cursor field_ttl_cut_names(const struct effect *cut);
 
 /* Returns whether an effect is a valid change to a hash's indexes of field TTLs, by field
  * name (TIMES) or by expiry time (DUE). Used by collection_takes(). */

@@ -416,16 +416,28 @@ static bool is_in_lex_range(const void *ctx, struct bytes member, const uint8_t 
     return zset_lex_contains(call->args[2], call->args[3], member);
 }
 
-/* Removes the members that ZREMRANGEBYLEX has selected in several spans. */
-static void remove_by_scan(struct elements *e, struct spans spans)
+/* Removes the members that ZREMRANGEBYLEX has selected in several spans. Returns false, with
+ * nothing removed, if their names do not fit into a log entry. */
+static bool remove_by_scan(struct elements *e, struct spans spans)
 {
     struct marks m = {.bits = scratch_new(e->call)};
+    struct tree_walk w;
+    struct element element;
+    uint64_t bytes = 0;
 
-    for (size_t i = 0; i < spans.n; i++)
-        for (uint64_t rank = spans.at[i].from; rank < spans.at[i].to; rank++)
+    for (size_t i = 0; i < spans.n; i++) {
+        tree_seek_rank(&w, &e->c.tree, spans.at[i].from);
+        for (uint64_t rank = spans.at[i].from; rank < spans.at[i].to; rank++) {
+            check(tree_next(&w, &element));
+            bytes += element.key.len;
             marks_add(&m, rank);
-    bulk_remove_members(e, &m, is_in_lex_range, e->call);
+        }
+        tree_walk_end(&w);
+    }
+    const bool fits = bulk_removal_refusal(e, m.n, bytes) == ERROR_NONE;
+    if (fits) bulk_remove_members(e, &m, is_in_lex_range, e->call);
     buf_free(&m.bits);
+    return fits;
 }
 
 static size_t key_len_at(const struct elements *e, uint64_t rank)
@@ -443,10 +455,8 @@ static size_t key_len_at(const struct elements *e, uint64_t rank)
  * entry would be too large. */
 static enum error_code remove_spans(struct elements *e, struct spans spans, uint64_t n)
 {
-    if (spans.n > 1 && bulk_scans_members(e, n)) {
-        remove_by_scan(e, spans);
+    if (spans.n > 1 && bulk_scans_members(e, n) && remove_by_scan(e, spans))
         return ERROR_NONE;
-    }
     struct bulk_size size = {.effects = spans.n, .frees = true};
     /* The effect for a span holds the tree keys at both ends of the span. */
     for (size_t i = 0; spans.n > 1 && i < spans.n; i++)

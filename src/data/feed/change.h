@@ -49,6 +49,7 @@ struct feed_change {
     int64_t expire_at_ms;
     /* For REMOVE_RANGE: tree keys (collection.h). `to` is exclusive. */
     struct bytes from, to;
+    uint32_t first_slot, last_slot; /* For FLUSH: the hash slots of the shard. */
     bool expired, evicted; /* For DELETE and REMOVE: the cause, if not a command. */
 };
 

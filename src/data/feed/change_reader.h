@@ -8,13 +8,13 @@
  * system items, consumer groups and internal indexes give none. */
 #pragma once
 
+#include "data/collection/batch.h"
 #include "data/feed/change.h"
 
 /* The fields are private. A zeroed reader has no changes. */
 struct feed_change_reader {
-    struct effect effect;
-    bool is_single;         /* `effect` itself is the next change. */
-    struct cursor elements; /* The remaining elements of a batch effect. */
+    struct batch_walk walk;
+    struct cursor expired; /* The remaining names of expired hash fields. */
 };
 
 /* Returns whether an effect changes users' data, including consumer groups. */

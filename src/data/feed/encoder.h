@@ -39,6 +39,9 @@ enum feed_result {
 struct feed_encoder {
     /* The caller may replace the filter between two steps. */
     struct feed_filter filter;
+    /* The hash slots of the shard, which a `flush` reports. feed_encoder_begin() selects all
+     * slots, and the caller may then narrow the range. */
+    uint32_t first_slot, last_slot;
     uint64_t n_changes; /* The number of changes, or raw effects, begun so far. */
 
     /* The remaining fields are private. */

@@ -106,7 +106,7 @@ struct bytes stream_key_encode(struct buf *out, const struct stream_key *key)
     return buf_bytes(out);
 }
 
-static bool key_decode(struct bytes bytes, struct stream_key *key)
+bool stream_key_decode(struct bytes bytes, struct stream_key *key)
 {
     struct cursor in = cursor_of(bytes);
     uint8_t part;
@@ -305,7 +305,7 @@ static bool is_in_scope(struct stream_walk *w)
     const struct bytes key = w->element.key;
 
     return key.len >= w->scope.len && memcmp(key.at, w->scope.at, w->scope.len) == 0 &&
-           key_decode(key, &w->at);
+           stream_key_decode(key, &w->at);
 }
 
 bool stream_next(struct stream_walk *w)
@@ -390,7 +390,7 @@ int64_t stream_added_upto(const struct stream_head *head, struct stream_id first
 
 static bool effect_key(const struct effect *e, struct stream_key *key)
 {
-    if (!key_decode(e->field, key) || key->part == PART_OWNED) return false;
+    if (!stream_key_decode(e->field, key) || key->part == PART_OWNED) return false;
     if (e->kind == EFFECT_CUT)
         return key->part == PART_ENTRIES && bytes_compare(e->field, e->value) < 0;
     if (e->kind == EFFECT_REMOVE) return key->part != PART_HEAD;

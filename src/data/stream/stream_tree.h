@@ -116,6 +116,8 @@ struct bytes stream_consumer_encode(struct buf *out,
                                     const struct stream_consumer *consumer);
 struct bytes stream_pending_encode(struct buf *out, const struct stream_pending *pending);
 
+/* Decodes a tree key. Returns false if the key is malformed or not a stream's. */
+MUST_USE bool stream_key_decode(struct bytes bytes, struct stream_key *key);
 /* Each of these functions decodes a stored value. Missing data reads as zeros. */
 struct stream_head stream_head_decode(struct bytes value);
 struct stream_group stream_group_decode(struct bytes value);

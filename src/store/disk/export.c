@@ -8,6 +8,7 @@
 #include "data/multi/merged.h"
 #include "data/string/chunks.h"
 #include "store/disk/export_dump.h"
+#include "store/disk/export_effects.h"
 #include "store/multi/cells.h"
 
 struct store_export {
@@ -33,6 +34,10 @@ struct store_export {
     /* The current value is a long string that is stored in chunks in a B+tree. `dump` has
      * that tree open. */
     bool chunks;
+    /* For store_export_effects(): the reader of the current key, and the number of keys so
+     * far. The reader and its buffers belong to `temporary`. */
+    struct key_effects *effects;
+    uint64_t keys_read;
 
     /* The arguments of store_export_omit(), and the number of keys omitted so far. */
     bool (*prefix_of)(struct bytes key, struct bytes *prefix);
@@ -338,6 +343,15 @@ static void put_chunks(struct store_export *x, struct buf *out, const struct rec
     buf_free(&whole);
 }
 
+/* Fails unless the export has found all keys. Damage to the engine's own structure can hide
+ * records that are intact. */
+static void verify_key_count(struct store_export *x, uint64_t exported)
+{
+    if (x->cells != NULL || exported + x->omitted >= x->root.keys) return;
+    ekey_kind(&x->from.corrupt, 'D', x->root.gen);
+    unwind_now(&x->from.unwind);
+}
+
 static void put_next(struct store_export *x, struct buf *out)
 {
     struct data_key at;
@@ -348,11 +362,7 @@ static void put_next(struct store_export *x, struct buf *out)
         read_record(x, &at, &r);
         put_key(x, out, &r);
     } else if (!find_next(x, &r)) {
-        /* Damage to the engine's own structure can hide records that are intact. */
-        if (x->cells == NULL && x->writer.keys + x->omitted < x->root.keys) {
-            ekey_kind(&x->from.corrupt, 'D', x->root.gen);
-            unwind_now(&x->from.unwind);
-        }
+        verify_key_count(x, x->writer.keys);
         backup_put_end(&x->writer, out);
         x->at = AT_DONE;
     } else if (r.type == ITEM_CHUNKS) {
@@ -420,6 +430,63 @@ bool store_export_read(struct store_export *x, size_t bytes_max, struct buf *out
                     &(struct reading){x, out, begin + bytes_max}))
         out->len = begin;
     return out->len > begin;
+}
+
+/* ---- effects ---- */
+
+struct chunk_reading {
+    struct store_export *x;
+    size_t chunk_bytes, *budget;
+    struct buf *chunk;
+};
+
+/* Starts reading the next key as effects. Returns false after the last key. */
+static bool open_next_key(struct store_export *x)
+{
+    struct data_key at;
+    struct record r;
+
+    if (!find_next(x, &r)) {
+        verify_key_count(x, x->keys_read);
+        return false;
+    }
+    x->keys_read++;
+    check(data_key_decode(ekey_bytes(&x->key), &at));
+    key_effects_open(x->effects, &at, &r);
+    return true;
+}
+
+static bool is_chunk_full(const struct chunk_reading *r)
+{
+    return r->chunk->len >= r->chunk_bytes && !key_effects_is_partial(r->x->effects);
+}
+
+static void put_effects(const void *arg)
+{
+    enum { EFFECT_WORK = 64 }; /* The cost of finding an effect, in bytes. */
+    const struct chunk_reading *r = arg;
+    struct store_export *x = r->x;
+
+    while (*r->budget > 0 && x->at != AT_DONE && !is_chunk_full(r)) {
+        const size_t before = r->chunk->len;
+        if (!key_effects_next(x->effects, r->chunk) && !open_next_key(x)) x->at = AT_DONE;
+        const size_t work = EFFECT_WORK + r->chunk->len - before;
+        *r->budget -= work < *r->budget ? work : *r->budget;
+    }
+}
+
+enum export_effects store_export_effects(struct store_export *x, size_t chunk_bytes,
+                                         size_t *budget, struct buf *chunk)
+{
+    const struct chunk_reading r = {x, chunk_bytes, budget, chunk};
+
+    check(x->cells == NULL && chunk_bytes > 0);
+    x->prefix_of = NULL;
+    if (x->effects == NULL) x->effects = key_effects_new(&x->from, x->temporary);
+    if (x->from.corrupt.len > 0 || !unwind_try(&x->from.unwind, put_effects, &r))
+        return EXPORT_EFFECTS_CORRUPT;
+    if (x->at == AT_DONE) return EXPORT_EFFECTS_END;
+    return is_chunk_full(&r) ? EXPORT_EFFECTS_CHUNK : EXPORT_EFFECTS_MORE;
 }
 
 bool store_export_failed(const struct store_export *x, struct bytes *ekey)

@@ -53,6 +53,8 @@ enum export_effects {
 /* Reads the checkpoint of a MODE raft or primary shard as effects instead of a backup
  * stream, for a snapshot of the change feed. Applied to an empty shard, the effects rebuild
  * all users' keys, including those that have expired but are still stored.
+ * store_export_omit() does not apply, because the log after the checkpoint still deletes the
+ * keys that have moved to another keyspace.
  *
  * Appends to `chunk`, and subtracts the bytes read from *budget. The chunk is complete when
  * it holds only whole effects and has at least `chunk_bytes`; a large value makes it longer.

@@ -1,0 +1,349 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Writes a change of the change feed as JSON. See change.h.
+ *
+ * The writers of base/json.h do not fit here: they cannot pause within a string, and they
+ * write invalid UTF-8 in a form that a reader cannot decode unambiguously. */
+#include "data/feed/change.h"
+
+#include <math.h>
+
+#include "base/hex.h"
+#include "base/utf8.h"
+#include "data/eval.h"
+
+enum { STRING_WORK = 8 }; /* The cost of starting a string, in bytes. */
+
+static void put_literal(struct buf *out, const char *text)
+{
+    buf_put(out, text, strlen(text));
+}
+
+static void put_integer(struct buf *out, const char *prefix, int64_t v)
+{
+    char text[I64_TEXT_MAX];
+
+    put_literal(out, prefix);
+    buf_put(out, text, format_i64(text, v));
+}
+
+/* ---- Strings ----
+ *
+ * The functions with a parameter `most` process the start of *in and remove it. They stop
+ * after `most` bytes, or at the next character boundary. */
+
+static void skip(struct bytes *in, size_t len)
+{
+    if (len > 0) *in = (struct bytes){in->at + len, in->len - len};
+}
+
+#define EACH_BYTE(byte) (UINT64_C(0x0101010101010101) * (byte))
+
+/* Returns the number of bytes at the start of `at` that a JSON string contains unchanged. */
+static size_t count_plain(const uint8_t *at, size_t len)
+{
+    size_t n = 0;
+
+    for (; n + sizeof(uint64_t) <= len; n += sizeof(uint64_t)) {
+        const uint64_t w = load_u64le(at + n);
+        /* A high bit is set if any byte is above 0x7e, below ' ', or '"' or '\\'. */
+        const uint64_t special = w | (w + EACH_BYTE(1)) | (w - EACH_BYTE(' ')) |
+                                 ((w ^ EACH_BYTE('"')) - EACH_BYTE(1)) |
+                                 ((w ^ EACH_BYTE('\\')) - EACH_BYTE(1));
+        if ((special & EACH_BYTE(0x80)) != 0) break;
+    }
+    while (n < len && at[n] >= ' ' && at[n] < 0x7f && at[n] != '"' && at[n] != '\\')
+        n++;
+    return n;
+}
+
+/* Returns false if the processed bytes are not valid UTF-8. */
+static bool check_utf8(struct bytes *in, size_t most)
+{
+    const size_t end = most < in->len ? most : in->len;
+    size_t at = 0;
+    uint32_t code;
+
+    while ((at += count_plain(in->at + at, end - at)) < end) {
+        const size_t len = utf8_decode((struct bytes){in->at + at, in->len - at}, &code);
+        if (len == 0) return false;
+        at += len;
+        if (at >= end) break;
+    }
+    skip(in, at);
+    return true;
+}
+
+static void put_escape(struct buf *out, uint32_t code)
+{
+    buf_put_u8(out, '\\');
+    if (code == '"' || code == '\\' || code == '\n') {
+        buf_put_u8(out, code == '\n' ? 'n' : (uint8_t)code);
+        return;
+    }
+    buf_put_u8(out, 'u');
+    hex_put(out,
+            (struct bytes){(const uint8_t[]){(uint8_t)(code >> 8), (uint8_t)code}, 2});
+}
+
+/* Appends valid UTF-8 as the content of a JSON string. All control characters are escaped, so
+ * that the output is safe to print on a terminal. */
+static void put_escaped(struct buf *out, struct bytes *in, size_t most)
+{
+    const size_t end = most < in->len ? most : in->len;
+    size_t at = 0, copied = 0;
+    uint32_t code = 0;
+
+    while (at < end && (at += count_plain(in->at + at, end - at)) < end) {
+        const size_t len = utf8_decode((struct bytes){in->at + at, in->len - at}, &code);
+        if (len == 1 || utf8_is_control(code)) {
+            buf_put(out, in->at + copied, at - copied);
+            put_escape(out, code);
+            copied = at + len;
+        }
+        at += len;
+    }
+    buf_put(out, in->at + copied, at - copied);
+    skip(in, at);
+}
+
+static void put_base64(struct buf *out, struct bytes *in, size_t most)
+{
+    static const char digits[] =
+        "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+    const size_t groups = ((most < in->len ? most : in->len) + 2) / 3;
+    const size_t len = 3 * groups < in->len ? 3 * groups : in->len;
+    uint8_t *to = buf_extend(out, 4 * groups);
+
+    for (size_t i = 0; i < len; i += 3, to += 4) {
+        const uint32_t v = (uint32_t)in->at[i] << 16 |
+                           (i + 1 < len ? (uint32_t)in->at[i + 1] << 8 : 0) |
+                           (i + 2 < len ? in->at[i + 2] : 0U);
+        to[0] = (uint8_t)digits[v >> 18];
+        to[1] = (uint8_t)digits[v >> 12 & 63];
+        to[2] = (uint8_t)(i + 1 < len ? digits[v >> 6 & 63] : '=');
+        to[3] = (uint8_t)(i + 2 < len ? digits[v & 63] : '=');
+    }
+    skip(in, len);
+}
+
+/* Appends a member whose value has at most KEY_MAX bytes. `name` lacks its closing quote. */
+static void put_short(struct buf *out, const char *name, struct bytes text)
+{
+    struct bytes unchecked = text;
+    const bool is_binary = text.len > 0 && !check_utf8(&unchecked, SIZE_MAX);
+
+    put_literal(out, name);
+    put_literal(out, is_binary ? "_base64\":\"" : "\":\"");
+    if (text.len > 0) (is_binary ? put_base64 : put_escaped)(out, &text, SIZE_MAX);
+    buf_put_u8(out, '"');
+}
+
+/* ---- The members before the value ---- */
+
+/* JSON has no number for infinity, so an infinite score is a string. */
+static void put_score(struct buf *out, double score)
+{
+    char text[DOUBLE_TEXT_MAX];
+
+    double_format(text, score);
+    put_literal(out, "\"score\":");
+    if (!isfinite(score)) buf_put_u8(out, '"');
+    put_literal(out, text);
+    if (!isfinite(score)) buf_put_u8(out, '"');
+}
+
+static void put_id(struct buf *out, struct stream_id id)
+{
+    buf_putf(out, "\"%llu-%llu\"", (unsigned long long)id.ms, (unsigned long long)id.seq);
+}
+
+static void put_position(struct buf *out, struct bytes position)
+{
+    buf_put_u8(out, '"');
+    hex_put(out, position);
+    buf_put_u8(out, '"');
+}
+
+/* Appends a tree key as a bound of a range. A key after the last possible element is null. */
+static void put_bound(struct buf *out, enum item_type type, struct bytes key)
+{
+    const uint8_t part = key.len > 0 ? key.at[0] : 0;
+    struct stream_key entry;
+
+    if (type == ITEM_LIST && part == PART_LIST) {
+        put_position(out, (struct bytes){key.at + 1, key.len - 1});
+    } else if (type == ITEM_STREAM && stream_key_decode(key, &entry)) {
+        put_id(out, entry.id);
+    } else if (type == ITEM_ZSET && part == PART_SCORES && key.len > SCORE_BYTES) {
+        buf_put_u8(out, '{');
+        put_score(out, part_score(key));
+        put_short(out, ",\"member", part_member(key));
+        buf_put_u8(out, '}');
+    } else {
+        put_literal(out, "null");
+    }
+}
+
+static void put_field(struct buf *out, const struct feed_change *c)
+{
+    if (c->field_kind == FEED_FIELD_NAME) {
+        put_short(out, ",\"field", c->field);
+    } else if (c->field_kind != FEED_FIELD_NONE) {
+        put_literal(out, ",\"field\":");
+        if (c->field_kind == FEED_FIELD_ID)
+            put_bound(out, ITEM_STREAM, c->field);
+        else
+            put_position(out, c->field);
+    }
+}
+
+/* Appends the remaining members of a `put`, except the value. Returns whether a value
+ * follows. */
+static bool put_details(struct buf *out, const struct feed_change *c)
+{
+    if (c->expire_at_ms != 0) put_integer(out, ",\"expire_at_ms\":", c->expire_at_ms);
+    if (c->type == ITEM_CHUNKS) put_integer(out, ",\"offset\":", (int64_t)c->offset);
+    if (c->type == ITEM_ZSET) {
+        buf_put_u8(out, ',');
+        put_score(out, c->score);
+    } else if (c->type == ITEM_STREAM && c->field_kind == FEED_FIELD_NONE) {
+        put_literal(out, ",\"last_id\":");
+        put_id(out, stream_head_decode(c->value).last);
+        return false;
+    }
+    return c->type != ITEM_ZSET && c->type != ITEM_SET;
+}
+
+/* Appends all members except the value. Returns whether a value follows. */
+static bool put_members(struct buf *out, const struct feed_change *c)
+{
+    if (c->op != FEED_FLUSH && c->op != FEED_SNAPSHOT_END)
+        put_short(out, ",\"key", c->key);
+    if (c->op == FEED_PUT || c->op == FEED_REMOVE_RANGE) {
+        put_literal(out, ",\"type\":\"");
+        put_literal(out, eval_type_name(c->type));
+        buf_put_u8(out, '"');
+    }
+    put_field(out, c);
+    if (c->expired) put_literal(out, ",\"expired\":true");
+    if (c->evicted) put_literal(out, ",\"evicted\":true");
+    switch (c->op) {
+    case FEED_PUT: return put_details(out, c);
+    case FEED_REMOVE_RANGE:
+        put_literal(out, ",\"from\":");
+        put_bound(out, c->type, c->from);
+        put_literal(out, ",\"to\":");
+        put_bound(out, c->type, c->to);
+        break;
+    case FEED_EXPIRE: put_integer(out, ",\"expire_at_ms\":", c->expire_at_ms); break;
+    case FEED_RENAME: put_short(out, ",\"to", c->value); break;
+    case FEED_FLUSH:
+        put_integer(out, ",\"first_slot\":", c->first_slot);
+        put_integer(out, ",\"last_slot\":", c->last_slot);
+        break;
+    case FEED_REMOVE:
+    case FEED_DELETE:
+    case FEED_SNAPSHOT_END: break;
+    }
+    return false;
+}
+
+/* ---- The value ----
+ *
+ * The value is read twice, because the name of its member depends on whether all of its
+ * strings are UTF-8. */
+
+/* Moves to the next string of a stream entry. Returns false if there is none. */
+static bool next_string(struct feed_change_writer *w)
+{
+    if (!w->is_array) return false;
+    w->has_next = !w->has_next;
+    if (w->has_next) return stream_fields_next(&w->fields, &w->rest, &w->next);
+    w->rest = w->next;
+    return true;
+}
+
+/* Moves to the first string of the value. Returns false if there is none. */
+static bool first_string(struct feed_change_writer *w)
+{
+    w->rest = w->value;
+    if (!w->is_array) return true;
+    w->rest.len = 0;
+    w->has_next = false;
+    stream_fields_open(&w->fields, BYTES_OF(""), w->value);
+    return next_string(w);
+}
+
+static void begin_writing(struct feed_change_writer *w, struct buf *out)
+{
+    const bool has_strings = first_string(w);
+
+    put_literal(out, w->is_binary ? ",\"value_base64\":" : ",\"value\":");
+    put_literal(out, !has_strings ? "[]}" : w->is_array ? "[\"" : "\"");
+    w->phase = has_strings ? CHANGE_WRITING : CHANGE_WRITTEN;
+}
+
+/* Processes about `most` bytes of the current string, and returns the work done. */
+static size_t advance(struct feed_change_writer *w, struct buf *out, size_t most)
+{
+    const size_t before = w->rest.len;
+
+    if (w->phase == CHANGE_CHECKING) {
+        w->is_binary = before > 0 && !check_utf8(&w->rest, most);
+        if (w->is_binary || (w->rest.len == 0 && !next_string(w))) begin_writing(w, out);
+    } else {
+        if (before > 0) (w->is_binary ? put_base64 : put_escaped)(out, &w->rest, most);
+        if (w->rest.len > 0) return most;
+        if (!next_string(w)) w->phase = CHANGE_WRITTEN;
+        put_literal(out, w->phase == CHANGE_WRITING ? "\",\""
+                         : w->is_array              ? "\"]}"
+                                                    : "\"}");
+    }
+    return before + STRING_WORK;
+}
+
+void feed_change_begin(struct feed_change_writer *w, struct buf *out,
+                       const struct feed_change *c)
+{
+    static const char *const openings[] = {
+        [FEED_PUT] = "{\"op\":\"put\"",
+        [FEED_REMOVE] = "{\"op\":\"remove\"",
+        [FEED_REMOVE_RANGE] = "{\"op\":\"remove_range\"",
+        [FEED_EXPIRE] = "{\"op\":\"expire\"",
+        [FEED_DELETE] = "{\"op\":\"delete\"",
+        [FEED_RENAME] = "{\"op\":\"rename\"",
+        [FEED_FLUSH] = "{\"op\":\"flush\"",
+        [FEED_SNAPSHOT_END] = "{\"op\":\"snapshot_end\"",
+    };
+
+    if (out->len > 0 && out->at[out->len - 1] != '[') buf_put_u8(out, ',');
+    put_literal(out, openings[c->op]);
+    if (!put_members(out, c)) {
+        buf_put_u8(out, '}');
+        w->phase = CHANGE_WRITTEN;
+        return;
+    }
+    w->phase = CHANGE_CHECKING;
+    w->value = c->value;
+    w->is_array = c->type == ITEM_STREAM;
+    w->is_binary = false;
+    if (!first_string(w)) begin_writing(w, out);
+}
+
+bool feed_change_step(struct feed_change_writer *w, struct buf *out, size_t *budget)
+{
+    while (w->phase != CHANGE_WRITTEN && *budget > 0) {
+        const size_t work = advance(w, out, *budget);
+        *budget -= work < *budget ? work : *budget;
+    }
+    return w->phase == CHANGE_WRITTEN;
+}
+
+void feed_change_put(struct buf *out, const struct feed_change *c)
+{
+    struct feed_change_writer w;
+    size_t budget = SIZE_MAX;
+
+    feed_change_begin(&w, out, c);
+    (void)feed_change_step(&w, out, &budget);
+}

@@ -1,0 +1,122 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Encodes effects as the content of a change feed entry, in steps. See encoder.h. */
+#include "data/feed/encoder.h"
+
+#include "base/hash.h"
+
+enum { EFFECT_WORK = 32 }; /* The cost of decoding an effect, in bytes. */
+
+static void spend(size_t *budget, size_t work)
+{
+    *budget -= work < *budget ? work : *budget;
+}
+
+void feed_encoder_begin(struct feed_encoder *enc, enum feed_form form,
+                        struct feed_filter filter, struct buf *out)
+{
+    *enc = (struct feed_encoder){.filter = filter, .last_slot = SLOTS - 1, .form = form};
+    if (form == FEED_JSON) buf_put_u8(out, '[');
+}
+
+void feed_encoder_end(struct feed_encoder *enc, struct buf *out)
+{
+    if (enc->form == FEED_JSON) buf_put_u8(out, ']');
+}
+
+void feed_encoder_add(struct feed_encoder *enc, struct bytes payload)
+{
+    enc->effects = entry_effects(payload, NULL);
+}
+
+static void begin_change(struct feed_encoder *enc, struct feed_change *c, struct buf *out)
+{
+    c->first_slot = enc->first_slot;
+    c->last_slot = enc->last_slot;
+    feed_change_begin(&enc->writer, out, c);
+    enc->n_changes++;
+}
+
+void feed_encoder_put_flush(struct feed_encoder *enc, struct buf *out)
+{
+    if (enc->form == FEED_JSON) {
+        begin_change(enc, &(struct feed_change){.op = FEED_FLUSH}, out);
+    } else {
+        effect_encode(out, &(struct effect){.kind = EFFECT_WIPE});
+        enc->n_changes++;
+    }
+}
+
+void feed_encoder_put_snapshot_end(struct feed_encoder *enc, struct buf *out)
+{
+    if (enc->form == FEED_JSON)
+        begin_change(enc, &(struct feed_change){.op = FEED_SNAPSHOT_END}, out);
+}
+
+static bool shows(const struct feed_encoder *enc, struct bytes key)
+{
+    return enc->filter.shows == NULL || enc->filter.shows(enc->filter.ctx, key);
+}
+
+/* Starts encoding `e`, whose encoded form is `raw`, unless the reader must not see it. Returns
+ * false if the effect leaves a gap in the reader's data. */
+static bool begin_effect(struct feed_encoder *enc, struct effect *e, struct bytes raw,
+                         struct buf *out)
+{
+    if (!feed_effect_is_public(e)) return true;
+    const bool is_shown = e->kind == EFFECT_WIPE || shows(enc, e->key);
+
+    if (e->kind == EFFECT_RENAME && shows(enc, e->value) != is_shown) {
+        /* The log does not contain the elements of a renamed collection. */
+        if (!is_shown) return false;
+        *e = (struct effect){
+            .kind = EFFECT_CLEAR, .flags = EFFECT_ELEMENTS, .key = e->key};
+        raw.len = 0;
+        if (enc->form == FEED_RAW) effect_encode(out, e);
+    }
+    if (!is_shown) return true;
+    if (enc->form == FEED_JSON) return feed_changes_open(&enc->changes, e);
+    enc->raw = raw;
+    enc->n_changes++;
+    return true;
+}
+
+/* Continues the current effect. Returns false if the budget is used up before its end. */
+static bool continue_effect(struct feed_encoder *enc, size_t *budget, struct buf *out)
+{
+    struct feed_change c;
+
+    if (enc->raw.len > 0) {
+        const size_t len = enc->raw.len < *budget ? enc->raw.len : *budget;
+        buf_put(out, enc->raw.at, len);
+        enc->raw = (struct bytes){enc->raw.at + len, enc->raw.len - len};
+        *budget -= len;
+        return enc->raw.len == 0;
+    }
+    while (feed_change_step(&enc->writer, out, budget) && *budget > 0) {
+        const size_t before = out->len;
+        if (!feed_changes_next(&enc->changes, &c)) return true;
+        begin_change(enc, &c, out);
+        spend(budget, out->len - before);
+    }
+    return false;
+}
+
+enum feed_result feed_encoder_step(struct feed_encoder *enc, size_t *budget,
+                                   struct buf *out)
+{
+    struct effect e;
+
+    while (continue_effect(enc, budget, out)) {
+        const uint8_t *start = enc->effects.at;
+        if (start == enc->effects.end) return FEED_DONE;
+        if (effect_decode(&enc->effects, &e) != EFFECT_OK) return FEED_MALFORMED;
+        /* Decoding validates each element of a batch effect. */
+        const bool is_batch = e.field.len > 0 && batch_is(&e);
+        spend(budget,
+              EFFECT_WORK + e.key.len + e.field.len + (is_batch ? e.value.len : 0));
+        if (!begin_effect(enc, &e,
+                          (struct bytes){start, (size_t)(enc->effects.at - start)}, out))
+            return FEED_GAP;
+    }
+    return FEED_MORE;
+}

@@ -127,7 +127,7 @@ def test_libraries_outlive_servers(make_cluster):
     wait_until(lambda: stays.ask(*constant("2" + " " * 500_000)) == b"f")
     assert stays.ask("FUNCTION", "DELETE", "old") == "OK"
     cluster.restart(away)
-    assert away.ask("FCALL_RO", "f", 0) == 2
+    wait_until(lambda: away.ask("FCALL_RO", "f", 0) == 2)  # The server must catch up first.
     wait_until(lambda: names(away) == ["f"])
 
     assert stays.ask(*constant(3, "last")) == b"last"

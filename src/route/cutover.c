@@ -60,9 +60,13 @@ static uint64_t held_since_ns(const struct request *r)
 enum shard_refusal cutover_refusal(struct server *s, struct request *r, struct forward f)
 {
     const uint64_t end_ns = held_since_ns(r) + server_request_timeout_ns(s);
+    /* A wait for a lock or for locked keys has replaced the request's deadline. Another
+     * server's request keeps the shorter deadline for keys, as in cutover_is_overdue(). */
+    const bool has_waited = r->parked_until.ns != 0 ||
+                            (r->claimed && r->origin != FROM_PEER &&
+                             r->kind != FORWARD_PREPARE);
 
-    /* The deadline of a request that has waited for a lock is the end of that wait. */
-    if (r->parked_until.ns != 0 && r->deadline.ns < end_ns) {
+    if (has_waited && r->deadline.ns < end_ns) {
         r->deadline.ns = end_ns;
         heap_set(&s->route->timers, &r->timer, end_ns);
     }

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Moves waiting requests to their new shards. reroute.h has the rules M1 to M3. */
+/* Moves waiting requests to their new shards. reroute.h has the rules M1 to M4. */
 #include "route/reroute.h"
 
 #include "base/text.h"
@@ -80,10 +80,12 @@ static void restart_lock_wait(struct server *s, struct request *r)
     r->deadline.ns = s->now.ns + server_request_timeout_ns(s) + ms * MS_NS;
 }
 
-/* Takes `r` out of its queue, and resets everything that refers to the old shard. */
+/* Takes `r` out of its queue, and resets everything that refers to the old shard. That
+ * includes the timeout (M4). */
 static void retarget(struct server *s, struct request *r, struct group_id group)
 {
     const struct policy *policy = policy_of_group(s, group);
+    const uint64_t end_ns = s->now.ns + server_request_timeout_ns(s);
 
     request_queue_leave(s, r);
     r->group = group;
@@ -96,6 +98,7 @@ static void retarget(struct server *s, struct request *r, struct group_id group)
     r->nearby = NEARBY_UNUSED;
     r->target.v = 0;
     r->parked = r->parked_until.ns = r->hurried.ns = 0;
+    if (r->deadline.ns < end_ns) r->deadline.ns = end_ns;
     if (r->waits) restart_lock_wait(s, r);
 }
 

@@ -13,6 +13,9 @@
  *  M3  A request whose keys are now in several shards becomes a cross-shard transaction.
  *      That transaction starts after the client's earlier commands have finished, and the
  *      later requests stay outdated until the transaction has ended.
+ *  M4  A moved request gets the whole request timeout again. The new leader may make the
+ *      request wait for half of that time, and a write would otherwise time out with
+ *      UNCERTAIN before that leader replies.
  *
  * The requests of tasks, transactions and blocking commands are not moved. They fail with
  * ERROR_CLOSED, and their owners then choose the shards again. */

@@ -6,6 +6,7 @@
 #include "controller/settled.h"
 #include "controller/users.h"
 #include "meta/default_eviction.h"
+#include "meta/former.h"
 #include "meta/functions.h"
 #include "meta/region_option.h"
 #include "meta/users.h"
@@ -65,6 +66,7 @@ void meta_leader_plan(struct server *s)
         found_cluster(s, &change);
     else if (!closings_settle(s, &change) && !force_plan(s, &change) &&
              !reshard_leader_plan(s, &change) &&
+             !meta_former_prune(&s->meta, &judge, &change) &&
              !meta_finish_forming(&s->meta, &judge, &change) &&
              !meta_returned(&s->meta, &judge, &change) &&
              !meta_raise(&s->meta, feature_level_of, s, &change))

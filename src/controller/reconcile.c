@@ -11,6 +11,7 @@
 #include "controller/reshard/control.h"
 #include "controller/settled.h"
 #include "controller/users.h"
+#include "meta/former.h"
 #include "meta/functions.h"
 #include "meta/record.h"
 #include "meta/users.h"
@@ -368,6 +369,10 @@ static void follow_shards(struct server *s, uint64_t seen)
             if (others || target->changed > seen || target->group.v == META_GROUP)
                 follow_shard(s, target);
         }
+        const struct meta_shard *former;
+        for (uint32_t i = 0;
+             (former = meta_shard_of(&s->meta, KEYSPACE_FORMER, i)) != NULL; i++)
+            follow_shard(s, former);
     }
     buf_free(changed);
 }

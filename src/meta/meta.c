@@ -7,6 +7,7 @@
 #include <stdio.h>
 
 #include "base/hash.h"
+#include "meta/former.h"
 #include "meta/record.h"
 #include "meta/reshard.h"
 #include "meta/reshard_codec.h"
@@ -239,6 +240,26 @@ static bool put_keyspace(struct meta *m, struct bytes name, struct bytes value)
     return true;
 }
 
+/* Adds a shard to its keyspace and, unless it is a former shard, to m->shards. */
+static void list_shard(struct meta *m, struct meta_shard *s)
+{
+    range_add(m, s);
+    if (meta_is_former(s)) return;
+    const uint32_t at = place_of(m->shards, m->n_shards, s->group.v);
+    m->shards = gap_open(m->mem, m->shards, m->n_shards, at);
+    m->shards[at] = s;
+    m->n_shards++;
+}
+
+static void unlist_shard(struct meta *m, const struct meta_shard *s)
+{
+    range_remove(m, s);
+    if (meta_is_former(s)) return;
+    const uint32_t at = place_of(m->shards, m->n_shards, s->group.v);
+    m->shards = gap_close(m->mem, m->shards, m->n_shards, at);
+    m->n_shards--;
+}
+
 static bool put_shard(struct meta *m, uint32_t group, struct bytes value)
 {
     struct meta_shard record;
@@ -250,21 +271,17 @@ static bool put_shard(struct meta *m, uint32_t group, struct bytes value)
 
     struct meta_shard *s = hmap_find(&m->by_group, group);
     if (s == NULL) {
-        const uint32_t at = place_of(m->shards, m->n_shards, group);
         s = mem_alloc(m->mem, sizeof *s);
-        m->shards = gap_open(m->mem, m->shards, m->n_shards, at);
-        m->shards[at] = s;
-        m->n_shards++;
         hmap_put(&m->by_group, group, s);
         *s = record;
-        range_add(m, s);
+        list_shard(m, s);
         return true;
     }
     const bool moved = s->keyspace != record.keyspace ||
                        s->slot_first != record.slot_first;
-    if (moved) range_remove(m, s);
+    if (moved) unlist_shard(m, s);
     *s = record;
-    if (moved) range_add(m, s);
+    if (moved) list_shard(m, s);
     return true;
 }
 
@@ -273,10 +290,7 @@ static void remove_shard(struct meta *m, uint32_t group)
     struct meta_shard *s = hmap_remove(&m->by_group, group);
 
     if (s == NULL) return;
-    const uint32_t at = place_of(m->shards, m->n_shards, group);
-    range_remove(m, s);
-    m->shards = gap_close(m->mem, m->shards, m->n_shards, at);
-    m->n_shards--;
+    unlist_shard(m, s);
     mem_free(m->mem, s, sizeof *s);
 }
 
@@ -358,6 +372,7 @@ void meta_init(struct meta *m, struct mem *mem, uint32_t speaks)
     *m = (struct meta){
         .mem = mem,
         .speaks = speaks,
+        .former = meta_former_keyspace(),
         .by_name = hmap_new(mem),
         .by_group = hmap_new(mem),
         .by_keyspace = hmap_new(mem),
@@ -372,6 +387,8 @@ void meta_free(struct meta *m)
         remove_keyspace(m, m->keyspaces[m->n_keyspaces - 1]);
     while (m->n_shards > 0)
         remove_shard(m, m->shards[m->n_shards - 1]->group.v);
+    for (const struct meta_shard *s; (s = meta_shard_of(m, KEYSPACE_FORMER, 0)) != NULL;)
+        remove_shard(m, s->group.v);
     reshard_records_free(m);
     hmap_free(&m->by_name);
     hmap_free(&m->by_group);
@@ -456,6 +473,7 @@ const struct meta_keyspace *meta_keyspace(const struct meta *m, uint32_t id)
 
     if (k != NULL || id == 0) return k;
     if (id == m->staging.id) return &m->staging;
+    if (id == KEYSPACE_FORMER) return &m->former;
     return id == m->planned.id && meta_reshard_is_copying(m) ? &m->planned : NULL;
 }
 
@@ -523,7 +541,8 @@ const struct meta_shard *meta_route(const struct meta *m, uint8_t database,
 
 uint8_t meta_database_of(const struct meta *m, const struct meta_keyspace *k)
 {
-    if (k->state == KEYSPACE_STAGING) k = listed_keyspace(m, m->reshard.source);
+    if (k->state == KEYSPACE_STAGING && k->id != KEYSPACE_FORMER)
+        k = listed_keyspace(m, m->reshard.source);
     if (k == NULL || !k->policy.numbered) k = keyspace_default(m);
     return k == NULL ? 0 : k->policy.database;
 }

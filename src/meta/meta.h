@@ -112,8 +112,8 @@ enum {
     /* The INTEGRITY message, and the meta commands WITHDRAW and READMIT. */
     META_FEATURE_REPAIR = 4,
     META_FEATURE_ENTRY_TIME = 4, /* Log entries have times (shard/entry_time.h). */
-    META_FEATURE_CHECKSUMS = 4, /* Stored records have checksums. */
-    META_FEATURE_USERS = 4,     /* The record of the ACL users. */
+    META_FEATURE_CHECKSUMS = 4,  /* Stored records have checksums. */
+    META_FEATURE_USERS = 4,      /* The record of the ACL users. */
     /* The region of a server, the REGIONS option, and more than
      * META_REPLICAS_LEVEL_3_MAX servers in a list of a shard's record. */
     META_FEATURE_REGIONS = 4,
@@ -279,12 +279,13 @@ struct meta {
     uint32_t n_servers;
     struct meta_keyspace **keyspaces; /* Sorted by id. */
     uint32_t n_keyspaces;
-    struct meta_shard **shards; /* Sorted by group id. */
+    struct meta_shard **shards; /* Sorted by group id. Former shards are not listed. */
     uint32_t n_shards;
     struct meta_reshard reshard;
     /* Two keyspaces that are part of the resharding's record: the staging keyspace, and
      * the record that the cutover gives to reshard.keyspace. An unused one has id 0. */
     struct meta_keyspace staging, planned;
+    struct meta_keyspace former;   /* The hidden keyspace of former shards (former.h). */
     struct meta_cutover *cutovers; /* The history of reshardings, oldest first. */
     uint32_t n_cutovers;
     /* Incremented by every change. Routing caches compare this value. */

@@ -6,6 +6,7 @@
 #include "meta/reshard.h"
 
 #include "base/hash.h"
+#include "meta/former.h"
 
 /* Shard i begins at slot i * SLOTS / n. */
 uint32_t meta_reshard_index_of_slot(uint32_t slot, uint32_t n)
@@ -55,7 +56,8 @@ enum reshard_role meta_reshard_role(const struct meta *m, struct group_id group)
 
 bool meta_reshard_is_staged(const struct meta *m, const struct meta_shard *shard)
 {
-    return m->staging.id != 0 && shard->keyspace == m->staging.id;
+    return meta_is_former(shard) ||
+           (m->staging.id != 0 && shard->keyspace == m->staging.id);
 }
 
 struct bytes meta_reshard_prefix(const struct meta *m)
@@ -116,8 +118,9 @@ enum reshard_round_state meta_reshard_round_state(const struct meta *m,
                                          : RESHARD_ROUND_ABANDONED;
 }
 
-const struct meta_cutover *
-meta_reshard_next_adoption(const struct meta *m, struct group_id source, uint64_t after)
+const struct meta_cutover *meta_reshard_next_adoption(const struct meta *m,
+                                                      struct group_id source,
+                                                      uint64_t after)
 {
     const struct meta_cutover *oldest = NULL;
 

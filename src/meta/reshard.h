@@ -36,7 +36,7 @@ uint32_t meta_reshard_index_of_slot(uint32_t slot, uint32_t n);
 /* Returns the shard's role in the current attempt. From the cutover on, every shard has
  * RESHARD_ROLE_NONE. */
 enum reshard_role meta_reshard_role(const struct meta *m, struct group_id group);
-/* Returns whether the shard belongs to the staging keyspace, so that no key is routed to
+/* Returns whether the shard belongs to a hidden keyspace, so that no key is routed to
  * it. Such a shard is a destination before the cutover, or a source after it. */
 bool meta_reshard_is_staged(const struct meta *m, const struct meta_shard *shard);
 /* Returns the key prefix that the running ADOPT moves, also during the cleanup. The
@@ -57,8 +57,9 @@ enum reshard_round_state meta_reshard_round_state(const struct meta *m,
 
 /* Returns the oldest ADOPT after the round `after` that took keys from the shard `source`
  * and whose keyspace still exists. Returns NULL if there is none. */
-const struct meta_cutover *
-meta_reshard_next_adoption(const struct meta *m, struct group_id source, uint64_t after);
+const struct meta_cutover *meta_reshard_next_adoption(const struct meta *m,
+                                                      struct group_id source,
+                                                      uint64_t after);
 
 /* The resharding that filled, or is filling, one destination. */
 struct reshard_origin {

@@ -2,6 +2,7 @@
 /* Computes the metadata updates for each step of a resharding. See reshard_change.h. */
 #include "meta/reshard_change.h"
 
+#include "meta/former.h"
 #include "meta/keyspace_shards.h"
 #include "meta/place_region.h"
 #include "meta/record.h"
@@ -195,21 +196,25 @@ void meta_reshard_recover(const struct meta *m, struct meta_change *out)
         record = cancelled_record(m, RESHARD_FAILURE_RECOVER);
         drop_staged_shards(m, out);
     }
+    keyspace_shards_clear(m, KEYSPACE_FORMER, out);
     record.reshard.round += RECOVER_SKIPPED_ROUNDS;
     reshard_record_put(out->effects, m, &record);
 }
 
 /* ---- the cutover ---- */
 
-static bool has_destinations(const struct meta *m, const struct meta_cutover *c)
+/* Returns whether a destination or a former shard of the cutover still exists. */
+static bool is_in_use(const struct meta *m, const struct meta_cutover *c)
 {
+    for (uint32_t i = 0; c->kind == RESHARD_SHARDS && i < c->sources.n; i++)
+        if (meta_shard(m, c->sources.at[i]) != NULL) return true;
     for (uint32_t i = 0; i < c->destinations.n; i++)
         if (meta_shard(m, (struct group_id){c->destinations.first.v + i}) != NULL)
             return true;
     return false;
 }
 
-/* Adds the running resharding to the history. Of the cutovers whose destinations are gone,
+/* Adds the running resharding to the history. Of the cutovers whose shards are gone,
  * only the newest RESHARD_HISTORY_MAX stay. */
 static void extend_history(const struct meta *m, struct meta_change *out)
 {
@@ -217,7 +222,7 @@ static void extend_history(const struct meta *m, struct meta_change *out)
     uint32_t n_unused = 0;
 
     for (uint32_t i = m->n_cutovers; i > 0; i--)
-        if (!has_destinations(m, &m->cutovers[i - 1]) && ++n_unused > RESHARD_HISTORY_MAX)
+        if (!is_in_use(m, &m->cutovers[i - 1]) && ++n_unused > RESHARD_HISTORY_MAX)
             reshard_cutover_clear(out->effects, &m->cutovers[i - 1]);
     reshard_cutover_put(out->effects,
                         &(struct meta_cutover){r->kind, r->keyspace, r->sources,
@@ -261,9 +266,18 @@ void meta_reshard_cut_over(const struct meta *m, const struct meta_judge *judge,
 void meta_reshard_finish(const struct meta *m, struct meta_change *out)
 {
     struct reshard_record record = reshard_record_of(m);
+    const struct meta_shard *source;
 
     check(m->reshard.phase == RESHARD_CLEANING);
     record.reshard.phase = RESHARD_IDLE;
-    drop_staged_shards(m, out);
+    for (uint32_t i = 0;
+         m->staging.id != 0 && (source = meta_shard_of(m, m->staging.id, i)) != NULL;
+         i++) {
+        /* `sennit recover` replaces a lost source with a shard that has no history. */
+        if (meta_reshard_successor(m, source->group) == 0)
+            record_clear_shard(out->effects, source);
+        else
+            meta_former_add(source, out);
+    }
     reshard_record_put(out->effects, m, &record);
 }

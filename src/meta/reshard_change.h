@@ -9,7 +9,7 @@
 enum {
     /* A resharding that needs more attempts than this is cancelled. */
     RESHARD_ATTEMPTS_MAX = 32,
-    /* The number of cutovers that the history keeps although their destinations are gone. */
+    /* The number of cutovers that the history keeps although their shards are gone. */
     RESHARD_HISTORY_MAX = 256,
     /* The meta leader replies to a command that starts a resharding with the keyspace id
      * plus meta_reshard.id, shifted left by this number of bits. */
@@ -50,9 +50,9 @@ void meta_reshard_cut_over(const struct meta *m, const struct meta_judge *judge,
                            struct meta_change *out);
 
 /* ---- after the cutover ---- */
-/* Drops the former sources, if there are any, and ends the resharding. */
+/* Ends the resharding. The sources of ALTER ... SHARDS become former shards (former.h). */
 void meta_reshard_finish(const struct meta *m, struct meta_change *out);
 
 /* Appends the updates of `sennit recover`. These cancel a resharding that has not reached
- * its cutover, and end every round that the lost servers may have started. */
+ * its cutover, drop the former shards, and end every round that the lost servers may have started. */
 void meta_reshard_recover(const struct meta *m, struct meta_change *out);

@@ -18,6 +18,7 @@
  * An interrupted recovery can be run again. */
 #include "base/file_error.h"
 #include "context/out_of_space.h"
+#include "meta/former.h"
 #include "meta/region_option.h"
 #include "server/lifecycle.h"
 
@@ -157,13 +158,14 @@ static void apply_all(struct store *store, struct log_index at, struct bytes eff
     check(got == EFFECT_END);
 }
 
-/* Starts a new epoch in the replicas of dropped shards that this server has not removed yet.
- * The next start would otherwise miss their log, and treat the whole log as lost. */
+/* Starts a new epoch in the replicas of former shards, and of dropped shards that this server
+ * has not removed yet. The next start would otherwise miss their log, and treat the whole log as lost. */
 static void checkpoint_dropped(struct server *s)
 {
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];
-        if (!has_replica(gs) || meta_shard(&s->meta, gs->group) != NULL) continue;
+        const struct meta_shard *record = meta_shard(&s->meta, gs->group);
+        if (!has_replica(gs) || (record != NULL && !meta_is_former(record))) continue;
         const struct raft_info info = shard_status(gs->shard);
         checkpoint(s, gs, info.last, term_epoch(info.term) + 1, info.config.version + 1);
     }

@@ -49,6 +49,10 @@ bool shard_digest(const struct shard *s, struct digest *out)
 struct store_export *shard_export(struct shard *s)
 {
     const struct shard_config *c = &s->config;
+    const struct log_index final = shard_reshard_final(s);
+
+    /* A backup must not mistake a resharded shard for an empty one. */
+    if (final.v != 0 && final.v <= s->applied.v) return NULL;
     struct store_export *x = store_export_open(c->mem, c->kv, c->group);
 
     if (x != NULL) seal_filter_export(s, x);

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The work of a former source's leader after the cutover.
  *
- * After ALTER ... SHARDS, the source only waits until its transaction records are gone,
- * because other shards cannot query a dropped shard.
+ * After ALTER ... SHARDS, the source deletes its data and waits until its transaction
+ * records are gone, because other shards cannot query a dropped shard. The source then is a
+ * former shard (meta/former.h), and reports when its log has become useless.
  *
  * After ADOPT, the source is a shard of `default`. The source closes the prefix as for any
  * KEYSPACE CREATE, deletes its copies of the keys, and then removes the seal. The seal hides
@@ -10,18 +11,23 @@
  *
  * Every step can be repeated, so a new leader starts from the beginning. */
 #include "controller/reshard/control.h"
+#include "meta/former.h"
 #include "meta/record.h"
 #include "meta/reshard.h"
 #include "shard/reshard/reshard.h"
 #include "shard/txn/txn.h"
 
-enum { LOOK_MS = 100 };
+enum {
+    LOOK_MS = 100,
+    FORMER_LOOK_MS = 1000,
+    EXPIRED_REPORTS_MAX = 8, /* For each FORMER_LOOK_MS. */
+};
 
 /* The former sources that this server leads and that have not finished their cleanup. */
 struct reshard_cleanup {
     struct buf groups; /* An array of struct group_id. */
     uint64_t meta_version;
-    struct instant look_at;
+    struct instant look_at, former_look_at;
 };
 
 static bool is_cleaning(const struct meta *m, enum reshard_kind kind)
@@ -63,12 +69,26 @@ static bool step_adopted(struct server *s, struct group_state *gs, struct bytes 
             return false;
         *has_advanced = !is_closed;
     }
-    if (!keeps_copies && !shard_reshard_delete_adopted(gs->shard, has_advanced))
+    if (!keeps_copies && !shard_reshard_delete_moved(gs->shard, has_advanced))
         return false;
     const bool was_sealed = shard_reshard_seal(gs->shard, &seal);
     const bool is_done = shard_reshard_unseal(gs->shard);
     *has_advanced |= was_sealed && !shard_reshard_seal(gs->shard, &seal);
     return is_done;
+}
+
+/* Takes the next step of the cleanup after ALTER ... SHARDS. Returns true when all is done. */
+static bool step_replaced(struct server *s, struct group_state *gs)
+{
+    bool has_advanced = shard_reshard_log_final(gs->shard);
+    const struct log_index final = shard_reshard_final(gs->shard);
+    const bool is_empty = final.v != 0 && final.v <= shard_applied(gs->shard).v &&
+                          (shard_locks(gs->shard) == 0 ||
+                           shard_reshard_delete_moved(gs->shard, &has_advanced));
+    uint32_t prepared;
+
+    if (has_advanced) group_state_touch(s, gs);
+    return is_empty && shard_n_open(gs->shard, &prepared) == 0;
 }
 
 /* Advances the cleanup of one shard. Returns true if the shard needs no further steps. */
@@ -77,11 +97,10 @@ static bool step(struct server *s, struct group_id group)
     struct group_state *gs = server_group_state_find(s, group);
     const struct meta_shard *record = meta_shard(&s->meta, group);
     enum reshard_kind kind = RESHARD_SHARDS;
-    uint32_t prepared;
 
-    if (record == NULL || !group_state_leads(gs)) return true;
+    if (record == NULL || meta_is_former(record) || !group_state_leads(gs)) return true;
     if (meta_reshard_is_staged(&s->meta, record)) {
-        if (shard_n_open(gs->shard, &prepared) > 0) return false;
+        if (!step_replaced(s, gs)) return false;
     } else {
         if (shard_reshard_restore_seal(gs->shard)) group_state_touch(s, gs);
         const struct bytes prefix = adopted_prefix(s, gs);
@@ -110,6 +129,25 @@ static void list_led_shards(struct server *s, uint32_t keyspace, struct buf *gro
             buf_put(groups, &shard->group, sizeof shard->group);
 }
 
+/* Reports the former shards that no reader of the change feed can finish any more. Also
+ * completes a cleanup that the resharding did not wait for. */
+static void visit_former_shards(struct server *s)
+{
+    const struct meta_shard *shard;
+    uint32_t n_reports = 0;
+
+    for (uint32_t i = 0; n_reports < EXPIRED_REPORTS_MAX &&
+                         (shard = meta_shard_of(&s->meta, KEYSPACE_FORMER, i)) != NULL;
+         i++) {
+        struct group_state *gs = server_group_state_find(s, shard->group);
+        if (!group_state_leads(gs) || !step_replaced(s, gs) ||
+            wal_has_entry(s->wal, gs->group, shard_reshard_final(gs->shard)))
+            continue;
+        reshard_report_expired(s, gs->group);
+        n_reports++;
+    }
+}
+
 void reshard_cleanups_on_iteration(struct server *s)
 {
     struct reshard_cleanup *c = s->controller->reshard_cleanups;
@@ -119,6 +157,10 @@ void reshard_cleanups_on_iteration(struct server *s)
     if (c == NULL) {
         c = s->controller->reshard_cleanups = mem_zero(s->mem, sizeof *c);
         c->groups = buf_new(s->mem);
+    }
+    if (s->now.ns >= c->former_look_at.ns) {
+        c->former_look_at.ns = s->now.ns + FORMER_LOOK_MS * MS_NS;
+        visit_former_shards(s);
     }
     if (c->meta_version != s->meta.version || s->now.ns >= c->look_at.ns) {
         c->meta_version = s->meta.version;

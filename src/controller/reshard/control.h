@@ -9,6 +9,8 @@
 /* ---- report.c: on every server ---- */
 /* Sends the reports that are due, and asks the meta leader for the progress. */
 void reshard_reports_on_iteration(struct server *s);
+/* Asks the meta leader to drop a former shard. The caller must repeat the request. */
+void reshard_report_expired(struct server *s, struct group_id group);
 /* Reads the next report of a RESHARD_REPORT command. Returns false at the end of the
  * input, or if the report is malformed. */
 MUST_USE bool reshard_report_decode(struct cursor *in, struct reshard_report *out);

@@ -12,6 +12,7 @@
  *      shard's log, so a round is either abandoned or cut over, never both.
  *  L2  Timers only abandon, restart or cancel. A wrong clock cannot cause a cutover. */
 #include "controller/reshard/control.h"
+#include "meta/former.h"
 #include "meta/reshard.h"
 #include "meta/reshard_change.h"
 
@@ -301,8 +302,8 @@ static void step_sealing(struct server *s, struct reshard_leader *l,
     }
 }
 
-/* As in KEYSPACE DROP, a former source that cannot commit is dropped after LOST_MS. The
- * sources of an ADOPT stay, so each must delete its copies of the keys. */
+/* A source of ALTER ... SHARDS that cannot commit is not waited for after LOST_MS. The
+ * sources of an ADOPT keep serving, so each must delete its copies of the keys. */
 static void step_cleaning(struct server *s, const struct reshard_leader *l,
                           struct meta_change *change)
 {
@@ -334,10 +335,14 @@ void reshard_leader_receive(struct server *s, struct bytes reports,
                             struct meta_change *change, struct reply *reply)
 {
     struct reshard_leader *l = leader_of(s);
-    struct cursor in = cursor_of(reports);
+    struct cursor in = cursor_of(reports), first = in;
     struct reshard_report report;
+    /* Such a report is sent alone, and belongs to no running resharding. */
+    const bool has_expired = reshard_report_decode(&first, &report) &&
+                             report.state == RESHARD_STATE_EXPIRED;
 
-    if (l == NULL) {
+    if (has_expired) meta_former_drop(&s->meta, report.group, change);
+    if (l == NULL || has_expired) {
         reply_ok(reply);
         return;
     }

@@ -219,6 +219,19 @@ static void send_reports(struct server *s, struct reshard_reporter *reporter)
     request_submit(s, r);
 }
 
+void reshard_report_expired(struct server *s, struct group_id group)
+{
+    struct buf encoded = buf_new(s->mem);
+
+    report_encode(&encoded, &(struct reshard_report){.group = group,
+                                                     .state = RESHARD_STATE_EXPIRED});
+    request_submit(s, request_meta_command(
+                          s, 2,
+                          &(struct meta_command){.kind = META_COMMAND_RESHARD_REPORT,
+                                                 .reports = buf_bytes(&encoded)}));
+    buf_free(&encoded);
+}
+
 void reshard_reports_on_iteration(struct server *s)
 {
     if (s->meta.reshard.phase == RESHARD_IDLE || s->phase != PHASE_RUNNING) return;

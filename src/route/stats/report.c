@@ -3,6 +3,7 @@
  * See report.h. */
 #include "route/stats/report.h"
 
+#include "meta/former.h"
 #include <stdlib.h>
 
 #include "context/users.h"
@@ -43,7 +44,7 @@ struct digests {
 
 static bool is_of(const struct meta_shard *shard, uint32_t keyspace)
 {
-    return keyspace == REPORT_ALL || shard->keyspace == keyspace;
+    return keyspace == REPORT_ALL ? !meta_is_former(shard) : shard->keyspace == keyspace;
 }
 
 /* Returns whether the group has a local replica that is not being removed. */

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Deletes a source's copies of the keys and locks that an ADOPT has moved away.
+/* Deletes a source's copies of the keys and locks that a cutover has moved away. After
+ * ALTER ... SHARDS only the locks remain, because the final entry has deleted the keys.
  *
  * No request can create such a key or lock after the cutover, so one pass over the store
  * finds them all. A new leader starts the pass again. The deletions are logged without
@@ -26,7 +27,7 @@ static bool has_prefix(struct bytes name, struct bytes prefix)
 {
     struct bytes own;
 
-    return meta_key_prefix(name, &own) && bytes_equal(own, prefix);
+    return prefix.len == 0 || (meta_key_prefix(name, &own) && bytes_equal(own, prefix));
 }
 
 static bool visit_key(void *ctx, struct key_place place, struct bytes key,
@@ -85,7 +86,7 @@ static struct key_place delete_locks(struct shard *s, struct key_place from,
     return (struct key_place){PASS_DONE};
 }
 
-bool shard_reshard_delete_adopted(struct shard *s, bool *has_advanced)
+bool shard_reshard_delete_moved(struct shard *s, bool *has_advanced)
 {
     static const struct shard_request none = {.n_commands = 0};
     const struct meta *m = s->config.meta;
@@ -97,10 +98,11 @@ bool shard_reshard_delete_adopted(struct shard *s, bool *has_advanced)
     struct shard_reply_condition condition;
 
     (void)shard_reshard_seal(s, &seal);
-    if (!s->ready || seal.prefix.len == 0) return false;
+    if (!s->ready || (seal.prefix.len == 0 && shard_reshard_final(s).v == 0))
+        return false;
     check(seal.prefix.len <= sizeof name);
-    const struct bytes prefix = {memcpy(name, seal.prefix.at, seal.prefix.len),
-                                 seal.prefix.len};
+    const struct bytes prefix = {name, seal.prefix.len};
+    if (prefix.len > 0) memcpy(name, seal.prefix.at, prefix.len);
     if (r->delete_term.v != s->lead_term.v || r->delete_round != seal.round) {
         r->delete_term = s->lead_term;
         r->delete_round = seal.round;

@@ -43,7 +43,7 @@ static struct summary summarize(struct shard *s)
                             key.at[0] == SYSTEM_RESHARD;
          from = at) {
         skip = at.v == from.v ? skip + 1 : 1;
-        if (!stream_record_decode(key, item.value, &record)) continue; /* The seal. */
+        if (!stream_record_decode(key, item.value, &record)) continue;
         sum.n_streams++;
         sum.requests += record.requests;
         sum.flags |= record.flags;
@@ -101,7 +101,9 @@ void destination_update(struct shard *s)
      * restart, the metadata may also be older than the shard. */
     const struct meta_shard *record = meta_shard(m, s->config.group);
     const struct summary sum = summarize(s);
-    r->is_complete = has_origin || (record != NULL && !meta_reshard_is_staged(m, record));
+    r->is_complete = has_origin ||
+                     (record != NULL && !meta_reshard_is_staged(m, record)) ||
+                     meta_reshard_successor(m, s->config.group) != 0;
     r->importing = !r->is_complete && sum.n_streams > 0;
     r->n_streams = sum.n_streams;
     r->inherited_requests = sum.requests;
@@ -111,6 +113,25 @@ void destination_update(struct shard *s)
 bool shard_reshard_is_importing(const struct shard *s)
 {
     return s->reshard.importing;
+}
+
+enum shard_position_state shard_reshard_start(struct shard *s, struct log_index *out)
+{
+    struct reshard_origin origin;
+    struct stream_record end;
+    struct log_index change;
+
+    if (s->reshard.importing) return POSITION_AHEAD;
+    if (!meta_reshard_origin(s->config.meta, s->config.group, &origin))
+        return POSITION_LOST;
+    out->v = 0;
+    for (uint32_t i = 0; i < origin.sources.n; i++) {
+        if (!destination_find_stream(s, origin.sources.at[i], &end, &change) ||
+            end.round != origin.round || (end.flags & STREAM_IS_END) == 0)
+            return POSITION_LOST;
+        if (change.v > out->v) *out = change;
+    }
+    return POSITION_HERE;
 }
 
 static bool is_source_of(const struct shard *s, struct group_id source)

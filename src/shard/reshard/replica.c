@@ -39,6 +39,15 @@ static bool has_many_pages(const struct shard *s)
            store_checkpoint_bytes(s->store) >= bytes + IMPORTED_PAGES_BYTES;
 }
 
+/* Returns whether only a checkpoint is missing to free the disk space of a former source. */
+static bool stores_deleted_data(struct shard *s)
+{
+    const struct log_index final = shard_reshard_final(s);
+
+    return final.v > store_base(s->store).index.v && final.v <= s->applied.v &&
+           !store_is_frozen(s->store);
+}
+
 void reshard_after_apply(struct shard *s, struct shard_out *out)
 {
     struct shard_reshard *r = &s->reshard;
@@ -50,6 +59,7 @@ void reshard_after_apply(struct shard *s, struct shard_out *out)
         out->progressed |= r->importing != was_importing;
     }
     if (r->importing && has_many_pages(s)) shard_want_checkpoint(s);
+    if (r->may_be_sealed && stores_deleted_data(s)) shard_want_checkpoint(s);
     /* An uncommitted removal of the seal may still be undone. */
     if (r->may_be_sealed && r->unsealed.v <= s->applied.v && !shard_is_applying(s))
         r->may_be_sealed = shard_reshard_seal(s, &seal) || seal_awaits_metadata(s);

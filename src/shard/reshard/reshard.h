@@ -18,6 +18,8 @@
  *      of the cutover. An importing replica refuses requests with SHARD_BEHIND, and
  *      expires and evicts nothing.
  *  R6  A destination logs the batches of one stream for each source, once and in order.
+ *  R7  After the cutover of ALTER ... SHARDS, a source logs its "final entry", which deletes
+ *      all keys. Every change of a key precedes that entry, so the change feed ends there.
  *
  * The seal of ALTER ... SHARDS stays until the source is dropped. The seal of ADOPT covers
  * only one prefix. After the cutover, that seal hides the source's copies of the adopted
@@ -43,11 +45,17 @@ bool shard_reshard_seal(struct shard *s, struct shard_seal *out);
  * that ends before the seal. Returns true if the leader has logged a seal. The caller must
  * then call shard_end_iteration(). */
 bool shard_reshard_restore_seal(struct shard *s);
-/* Logs the deletion of some of the keys and locks that an ADOPT has moved away, without
+/* Returns the index of the final entry (R7) in the replica's newest state, or 0 if there is
+ * none. The entry may be uncommitted. */
+struct log_index shard_reshard_final(struct shard *s);
+/* Logs the final entry, unless the shard has one. Returns true if the leader has logged the
+ * entry. The caller must then call shard_end_iteration(). */
+bool shard_reshard_log_final(struct shard *s);
+/* Logs the deletion of some of the keys and locks that the cutover has moved away, without
  * keyspace events. Returns true once none is left. Call this on the leader in each event
  * loop iteration after the cutover. Sets `*has_advanced` unless the deletion had to wait. The
  * caller must then call shard_end_iteration(). */
-bool shard_reshard_delete_adopted(struct shard *s, bool *has_advanced);
+bool shard_reshard_delete_moved(struct shard *s, bool *has_advanced);
 /* Logs the removal of the seal, if the leader can log it now. Returns true once the
  * removal is committed. The caller must then call shard_end_iteration(). */
 bool shard_reshard_unseal(struct shard *s);
@@ -58,6 +66,10 @@ bool shard_reshard_unseal(struct shard *s);
 bool shard_reshard_is_importing(const struct shard *s);
 /* Returns the round of the last END that the replica has from `source`, or 0. */
 uint64_t shard_reshard_ended(struct shard *s, struct group_id source);
+/* Finds the last END of the cutover, after which the destination's own changes begin. The
+ * result is POSITION_AHEAD while the replica is importing. It is POSITION_LOST if the shard
+ * is no destination, or if a forced failover has lost an END. */
+enum shard_position_state shard_reshard_start(struct shard *s, struct log_index *out);
 /* Compares a client's position in the log of the former source `source` with the data of
  * the destination `s`. The result is POSITION_AHEAD while the replica is importing. If
  * `source` has sent nothing to this destination, the result is POSITION_HERE. */

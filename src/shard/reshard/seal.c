@@ -8,7 +8,12 @@
  * The source of an ADOPT keeps its request ids, and must recognize the ids from before the
  * cutover (txn/dedup.c). The entry with the seal therefore also writes a "mark", which is a
  * stream record (batch.h) that names the shard itself as the source. The mark has the seal's
- * round, and stays after the seal is removed. */
+ * round, and stays after the seal is removed.
+ *
+ * The final entry (R7) is a WIPE that follows a PUT of another system item:
+ *
+ *    key    u8 SYSTEM_RESHARD, u8 0
+ *    value  u8 format 1 */
 #include "meta/reshard.h"
 #include "shard/reshard/hooks.h"
 #include "shard/shard_internal.h"
@@ -17,6 +22,12 @@
 enum { SEAL_FORMAT = 1 };
 
 static const uint8_t seal_key_bytes[] = {SYSTEM_RESHARD};
+static const uint8_t final_key_bytes[] = {SYSTEM_RESHARD, 0};
+
+static struct bytes final_key(void)
+{
+    return (struct bytes){final_key_bytes, sizeof final_key_bytes};
+}
 
 static struct bytes seal_key(void)
 {
@@ -135,6 +146,41 @@ bool shard_reshard_unseal(struct shard *s)
     const struct log_index index = log_effect(s, &e, 0);
     if (index.v != 0) s->reshard.unsealed = index;
     return false;
+}
+
+/* ---- the final entry ---- */
+
+struct log_index shard_reshard_final(struct shard *s)
+{
+    struct item item;
+
+    return s->reshard.may_be_sealed && store_find_system(s->store, final_key(), &item)
+               ? item.change
+               : (struct log_index){0};
+}
+
+bool shard_reshard_log_final(struct shard *s)
+{
+    static const uint8_t format = SEAL_FORMAT;
+    struct shard_reply_condition condition;
+    struct shard_seal seal;
+
+    if (!s->ready || shard_reshard_final(s).v != 0) return false;
+    /* `sennit recover` may have continued from a log that ends before the seal. */
+    if (!shard_reshard_seal(s, &seal) || seal.prefix.len > 0)
+        return log_seal(s, s->config.meta->reshard.round, BYTES_OF("")).v != 0;
+
+    struct buf effects = buf_new(s->config.mem);
+    effect_encode(&effects, &(struct effect){.kind = EFFECT_PUT,
+                                             .flags = EFFECT_SYSTEM | EFFECT_CREATED,
+                                             .type = ITEM_STRING,
+                                             .key = final_key(),
+                                             .value = {&format, 1}});
+    effect_encode(&effects, &(struct effect){.kind = EFFECT_WIPE});
+    const enum shard_refusal refusal = shard_propose_effects(s, buf_bytes(&effects),
+                                                             &condition);
+    buf_free(&effects);
+    return refusal == SHARD_TAKEN;
 }
 
 /* ---- what the seal covers ---- */

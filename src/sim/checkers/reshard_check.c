@@ -7,6 +7,7 @@
 #include <stdio.h>
 
 #include "context/context.h"
+#include "meta/former.h"
 #include "meta/reshard.h"
 #include "shard/reshard/reshard.h"
 #include "shard/txn/txn.h"
@@ -383,8 +384,13 @@ void reshard_check_entry(struct world *w, struct group_id group,
     if (shard == NULL || e->kind != RAFT_COMMAND) return;
     for (size_t i = 0; (d = departure_at(shard, i)) != NULL; i++) {
         struct cursor in = entry_effects(e->payload, NULL);
+        bool is_final = false;
         while (!d->has_ended && effect_decode(&in, &effect) == EFFECT_OK) {
-            const bool is_cleanup = d->prefix.len > 0 && effect.kind == EFFECT_CLEAR;
+            const bool is_cleanup = d->prefix.len > 0
+                                        ? effect.kind == EFFECT_CLEAR
+                                        : is_final && effect.kind == EFFECT_WIPE;
+            is_final = (effect.flags & EFFECT_SYSTEM) != 0 &&
+                       effect.key.at[0] == SYSTEM_RESHARD;
             if ((effect.flags & EFFECT_SYSTEM) == 0 && !is_cleanup &&
                 reshard_key_moves(effect.key, text_bytes(&d->prefix)))
                 world_fail(w,
@@ -417,7 +423,8 @@ static bool is_clean(const struct machine *m, struct buf *why)
     for (uint32_t at = 0; (s = server_shard(m->process->server, &at)) != NULL;) {
         const struct meta_shard *record = meta_shard(meta, shard_group(s));
         if (shard_group(s).v == META_GROUP) continue;
-        if (record == NULL || meta_reshard_is_staged(meta, record))
+        if (record == NULL ||
+            (meta_reshard_is_staged(meta, record) && !meta_is_former(record)))
             buf_putf(why, "%s still has group %u", m->name, shard_group(s).v);
         else if (reshard_find_stray_key(s, meta, &key))
             buf_putf(why, "%s still has %.*s in group %u", m->name, (int)key.len,

@@ -7,6 +7,7 @@
 #include "meta_world.h"
 
 #include "base/hash.h"
+#include "meta/former.h"
 #include "meta/record.h"
 #include "meta/reshard.h"
 #include "meta/reshard_change.h"
@@ -57,6 +58,13 @@ static void cut_over(struct meta_world *w)
     meta_world_commit(w);
 }
 
+static void prune(struct meta_world *w)
+{
+    const struct meta_judge judge = meta_world_judge(w);
+
+    if (meta_former_prune(&w->meta, &judge, CHANGE(w))) meta_world_commit(w);
+}
+
 static void reshard(struct meta_world *w, const char *name, uint32_t shards)
 {
     char line[64];
@@ -65,6 +73,7 @@ static void reshard(struct meta_world *w, const char *name, uint32_t shards)
     assert_accepted(w, line);
     cut_over(w);
     step(w, meta_reshard_finish);
+    prune(w);
 }
 
 static const struct meta_shard *route(const struct meta_world *w, const char *key)
@@ -215,7 +224,7 @@ static void keys_and_options_switch_at_the_cutover(void **state)
     assert_int_equal(w.meta.staging.policy.mode, MODE_PRIMARY);
 
     step(&w, meta_reshard_finish);
-    assert_null(meta_shard(&w.meta, source));
+    assert_true(meta_is_former(meta_shard(&w.meta, source)));
     assert_int_equal(w.meta.n_shards, 2 + 5);
     assert_int_equal(meta_reshard_successor(&w.meta, source), named(&w, "a")->id);
     meta_world_free(&w);
@@ -393,11 +402,73 @@ static void the_history_is_limited_but_keeps_the_origin_of_every_shard(void **st
     reshard(&w, "a", 2);
     for (uint32_t i = 0; i < 2 * RESHARD_HISTORY_MAX; i++)
         reshard(&w, "default", 2 - i % 2);
-    assert_in_range(w.meta.n_cutovers, RESHARD_HISTORY_MAX, RESHARD_HISTORY_MAX + 3);
+    assert_in_range(w.meta.n_cutovers, RESHARD_HISTORY_MAX,
+                    RESHARD_HISTORY_MAX + FORMER_RESHARDINGS_MAX + 3);
     assert_true(meta_reshard_origin(&w.meta, route(&w, "a:1")->group, &origin));
     assert_int_equal(origin.round, 1);
     assert_int_equal(meta_reshard_successor(&w.meta, (struct group_id){GROUP_DEFAULT}),
                      0);
+    meta_world_free(&w);
+}
+
+/* ---- former shards ---- */
+
+static uint32_t count_former(const struct meta_world *w)
+{
+    uint32_t n = 0;
+
+    while (meta_shard_of(&w->meta, KEYSPACE_FORMER, n) != NULL)
+        n++;
+    return n;
+}
+
+static void only_the_newest_former_shards_are_kept(void **state)
+{
+    (void)state;
+    struct meta_world w;
+
+    found(&w);
+    for (uint32_t i = 0; i < FORMER_RESHARDINGS_MAX; i++)
+        reshard(&w, "default", 2 - i % 2);
+    assert_non_null(meta_shard(&w.meta, (struct group_id){GROUP_DEFAULT}));
+    assert_int_equal(w.meta.n_shards, 2);
+    reshard(&w, "default", FORMER_SHARDS_MAX - 1);
+    assert_null(meta_shard(&w.meta, (struct group_id){GROUP_DEFAULT}));
+    assert_int_equal(count_former(&w), FORMER_RESHARDINGS_MAX / 2 * 3);
+
+    const struct group_id newest = route(&w, "a")->group;
+    reshard(&w, "default", 1);
+    assert_int_equal(count_former(&w), FORMER_SHARDS_MAX);
+    assert_non_null(meta_shard(&w.meta, newest));
+    meta_world_free(&w);
+}
+
+static void former_shards_end_with_their_keyspace_or_their_servers(void **state)
+{
+    (void)state;
+    struct meta_world w;
+
+    found(&w);
+    assert_accepted(&w, "KEYSPACE CREATE a MODE raft SHARDS 2");
+    reshard(&w, "a", 1);
+    reshard(&w, "default", 2);
+    meta_former_drop(&w.meta, route(&w, "a:1")->group, CHANGE(&w));
+    assert_int_equal(w.effects.len, 0);
+    assert_int_equal(count_former(&w), 3);
+    assert_accepted(&w, "KEYSPACE DROP a");
+    w.lost = 1u << 2;
+    prune(&w);
+    assert_int_equal(count_former(&w), 1);
+    w.lost |= 1u << 3;
+    prune(&w);
+    assert_int_equal(count_former(&w), 0);
+
+    w.lost = 0;
+    reshard(&w, "default", 1);
+    meta_recover(&w.meta, (struct server_id){2}, (struct cluster_id){99}, next_epoch,
+                 NULL, CHANGE(&w));
+    meta_world_commit(&w);
+    assert_int_equal(count_former(&w), 0);
     meta_world_free(&w);
 }
 
@@ -456,6 +527,8 @@ int main(void)
         cmocka_unit_test(an_adopted_prefix_stays_away_until_the_cleanup_ends),
         cmocka_unit_test(recovery_cancels_and_ends_rounds_that_it_cannot_know),
         cmocka_unit_test(the_history_is_limited_but_keeps_the_origin_of_every_shard),
+        cmocka_unit_test(only_the_newest_former_shards_are_kept),
+        cmocka_unit_test(former_shards_end_with_their_keyspace_or_their_servers),
         cmocka_unit_test(malformed_records_are_refused),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -1,0 +1,42 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The former shards of the cluster. A "former shard" is a source of a finished KEYSPACE
+ * ALTER ... SHARDS. It has deleted its data, and remains a Raft group only so that readers
+ * of the change feed can finish its log.
+ *
+ * Former shards belong to the hidden keyspace KEYSPACE_FORMER. meta_shard() and
+ * meta_shard_of() find them, but m->shards does not list them. They are therefore not moved,
+ * not shown in the status, and never delay the removal of a server or another resharding.
+ *
+ * A former shard is dropped when one of these events occurs:
+ *
+ *  - The write-ahead log of its leader no longer has the shard's last changes.
+ *  - Its keyspace is dropped, or `sennit recover` runs.
+ *  - Half of its voters are lost or have left the cluster.
+ *  - Newer former shards exceed one of the limits below. */
+#pragma once
+
+#include "meta/meta.h"
+
+#define KEYSPACE_FORMER (UINT32_MAX - 1)
+
+enum {
+    FORMER_SHARDS_MAX = POLICY_SHARDS_MAX,
+    FORMER_RESHARDINGS_MAX = 16, /* The number of reshardings whose sources are kept. */
+};
+
+static inline bool meta_is_former(const struct meta_shard *shard)
+{
+    return shard->keyspace == KEYSPACE_FORMER;
+}
+
+/* Returns the record of the hidden keyspace. */
+struct meta_keyspace meta_former_keyspace(void);
+/* Appends the update that makes the source `shard` a former shard. */
+void meta_former_add(const struct meta_shard *shard, struct meta_change *out);
+/* Appends the update that drops the shard `group`, if it is a former shard. */
+void meta_former_drop(const struct meta *m, struct group_id group,
+                      struct meta_change *out);
+/* Drops the former shards that have lost their keyspace or their servers, or that exceed a
+ * limit. Returns true if updates were appended to `out`. */
+bool meta_former_prune(const struct meta *m, const struct meta_judge *judge,
+                       struct meta_change *out);

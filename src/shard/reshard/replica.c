@@ -93,10 +93,11 @@ enum shard_refusal reshard_check_request(struct shard *s, const struct shard_req
  * encoding of such an effect begins with its kind, its flags and the length of its key. */
 static bool needs_sync(const struct raft_entry *entry)
 {
-    const uint8_t *at = entry->payload.at;
+    if (entry->kind != RAFT_COMMAND) return false;
+    const struct cursor in = entry_effects(entry->payload, NULL);
 
-    return entry->kind == RAFT_COMMAND && entry->payload.len > 3 && at[0] != 0 &&
-           (at[1] & EFFECT_SYSTEM) != 0 && at[2] < 0x80 && at[3] == SYSTEM_RESHARD;
+    return cursor_left(&in) > 3 && (in.at[1] & EFFECT_SYSTEM) != 0 && in.at[2] < 0x80 &&
+           in.at[3] == SYSTEM_RESHARD;
 }
 
 bool reshard_needs_sync(const struct shard *s, struct log_index from,

@@ -169,9 +169,8 @@ bool meta_reshard_origin(const struct meta *m, struct group_id group,
     return true;
 }
 
-/* Returns the cutover that replaced the shard `group`, or NULL. */
-static const struct meta_cutover *cutover_from(const struct meta *m,
-                                               struct group_id group)
+const struct meta_cutover *meta_reshard_cutover_from(const struct meta *m,
+                                                     struct group_id group)
 {
     for (uint32_t i = m->n_cutovers; i > 0; i--) {
         const struct meta_cutover *c = &m->cutovers[i - 1];
@@ -184,14 +183,14 @@ static const struct meta_cutover *cutover_from(const struct meta *m,
 
 uint32_t meta_reshard_successor(const struct meta *m, struct group_id old_group)
 {
-    const struct meta_cutover *c = cutover_from(m, old_group);
+    const struct meta_cutover *c = meta_reshard_cutover_from(m, old_group);
 
     return c == NULL ? 0 : c->keyspace;
 }
 
 struct group_range meta_reshard_heirs(const struct meta *m, struct group_id old_group)
 {
-    const struct meta_cutover *c = cutover_from(m, old_group);
+    const struct meta_cutover *c = meta_reshard_cutover_from(m, old_group);
 
     if (c == NULL) return (struct group_range){.n = 0};
     return overlap(index_in(c->sources, old_group), c->sources.n, c->destinations.first.v,

@@ -72,6 +72,9 @@ struct reshard_origin {
  * this information for as long as the shard exists. */
 bool meta_reshard_origin(const struct meta *m, struct group_id group,
                          struct reshard_origin *out);
+/* Returns the cutover of the ALTER ... SHARDS that replaced the shard `group`, or NULL. */
+const struct meta_cutover *meta_reshard_cutover_from(const struct meta *m,
+                                                     struct group_id group);
 /* Returns the id of the keyspace whose shards now hold the keys of `old_group`, a source
  * of a finished KEYSPACE ALTER ... SHARDS. That keyspace may have been resharded again or
  * dropped since. Returns 0 if the group is no former source, or if the history no longer

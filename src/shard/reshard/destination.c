@@ -115,23 +115,26 @@ bool shard_reshard_is_importing(const struct shard *s)
     return s->reshard.importing;
 }
 
-enum shard_position_state shard_reshard_start(struct shard *s, struct log_index *out)
+bool shard_reshard_start(struct shard *s, struct log_index *out)
 {
     struct reshard_origin origin;
     struct stream_record end;
     struct log_index change;
+    uint32_t n_ends = 0;
 
-    if (s->reshard.importing) return POSITION_AHEAD;
-    if (!meta_reshard_origin(s->config.meta, s->config.group, &origin))
-        return POSITION_LOST;
     out->v = 0;
+    if (!meta_reshard_origin(s->config.meta, s->config.group, &origin)) return false;
     for (uint32_t i = 0; i < origin.sources.n; i++) {
-        if (!destination_find_stream(s, origin.sources.at[i], &end, &change) ||
-            end.round != origin.round || (end.flags & STREAM_IS_END) == 0)
-            return POSITION_LOST;
+        if (!destination_find_stream(s, origin.sources.at[i], &end, &change)) continue;
+        n_ends += end.round == origin.round && (end.flags & STREAM_IS_END) != 0;
         if (change.v > out->v) *out = change;
     }
-    return POSITION_HERE;
+    return n_ends == origin.sources.n;
+}
+
+struct log_index shard_reshard_last_record(const struct shard *s)
+{
+    return s->reshard.ended;
 }
 
 static bool is_source_of(const struct shard *s, struct group_id source)

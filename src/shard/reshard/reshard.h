@@ -66,10 +66,13 @@ bool shard_reshard_unseal(struct shard *s);
 bool shard_reshard_is_importing(const struct shard *s);
 /* Returns the round of the last END that the replica has from `source`, or 0. */
 uint64_t shard_reshard_ended(struct shard *s, struct group_id source);
-/* Finds the last END of the cutover, after which the destination's own changes begin. The
- * result is POSITION_AHEAD while the replica is importing. It is POSITION_LOST if the shard
- * is no destination, or if a forced failover has lost an END. */
-enum shard_position_state shard_reshard_start(struct shard *s, struct log_index *out);
+/* Sets `out` to the last entry with a batch, after which the destination's own changes begin.
+ * Returns whether the destination has every END of its cutover. A forced failover may have
+ * lost one. */
+bool shard_reshard_start(struct shard *s, struct log_index *out);
+/* Returns an upper limit for that entry, without reading the store. The replica must not be
+ * importing. */
+struct log_index shard_reshard_last_record(const struct shard *s);
 /* Compares a client's position in the log of the former source `source` with the data of
  * the destination `s`. The result is POSITION_AHEAD while the replica is importing. If
  * `source` has sent nothing to this destination, the result is POSITION_HERE. */

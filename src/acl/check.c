@@ -104,6 +104,7 @@ static uint32_t all_keys_access(const struct call *call)
     switch ((int)call->c->id) {
     case COMMAND_FLUSHALL:
     case COMMAND_FLUSHDB:
+    case COMMAND_MIRROR_APPLY:
     case COMMAND_SWAPDB: return ACL_WRITE;
     case COMMAND_BACKUP_BEGIN:
     case COMMAND_BACKUP_HOLD:

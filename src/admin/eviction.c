@@ -2,6 +2,7 @@
 /* Sums the usage of a keyspace, and adds it to KEYSPACE INFO. See eviction.h. */
 #include "admin/eviction.h"
 
+#include "admin/mirror_status.h"
 #include "controller/reshard/control.h"
 #include "meta/record.h"
 #include "route/task.h"
@@ -63,7 +64,14 @@ static void reply_info(struct server *s, const struct gather *g, struct reply *r
         return;
     }
     const struct keyspace_usage u = keyspace_usage_of(s, g, k->id);
-    keyspace_info_reply(s, meta_text_bytes(&k->name), USAGE_PAIRS, r);
+    const struct mirror_summary mirror = mirror_summary_of(s, g, k->id);
+    const bool has_usage = policy_limits_data(&k->policy);
+    const bool has_mirror = mirror.worst.state != MIRROR_NONE;
+    keyspace_info_reply(
+        s, meta_text_bytes(&k->name),
+        (has_usage ? USAGE_PAIRS : 0u) + (has_mirror ? MIRROR_INFO_PAIRS : 0u), r);
+    if (has_mirror) mirror_summary_reply(&mirror, r);
+    if (!has_usage) return;
     reply_pair_int(r, "data_size", u.is_known ? (int64_t)u.data_bytes : -1);
     reply_pair_int(r, "data_limit",
                    u.is_known || k->policy.maxmemory_bytes > 0 ? (int64_t)u.limit_bytes
@@ -75,7 +83,7 @@ bool keyspace_info_with_usage(struct server *s, struct client_ctx *c, struct byt
 {
     const struct meta_keyspace *k = meta_keyspace_named(&s->meta, name);
 
-    if (k == NULL || !policy_limits_data(&k->policy)) return false;
+    if (k == NULL || (!policy_limits_data(&k->policy) && !k->policy.mirror)) return false;
     gather_ask(s, c, REPORT_ASK_REPLICAS, k->id, reply_info);
     return true;
 }

@@ -15,7 +15,7 @@ struct keyspace_usage {
 /* Returns the usage of a keyspace from the reports in `g`. */
 struct keyspace_usage keyspace_usage_of(const struct server *s, const struct gather *g,
                                         uint32_t keyspace);
-/* Starts KEYSPACE INFO and returns true if the keyspace has MAXMEMORY or EVICT. */
+/* Starts KEYSPACE INFO and returns true if the keyspace has MAXMEMORY, EVICT or MIRROR yes. */
 bool keyspace_info_with_usage(struct server *s, struct client_ctx *c, struct bytes name);
 /* Returns the current value of maxmemory-policy. */
 enum evict_policy admin_maxmemory_policy(const struct server *s);

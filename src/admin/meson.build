@@ -16,6 +16,7 @@ core_sources += files(
     'info.c',
     'latency.c',
     'metrics.c',
+    'mirror_status.c',
     'presentation.c', 'slot_map.c',
     'prometheus.c',
     'quorum.c',

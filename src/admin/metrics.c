@@ -13,11 +13,13 @@
 #include "admin/admin.h"
 #include "admin/availability.h"
 #include "admin/info.h"
+#include "admin/mirror_status.h"
 #include "admin/prometheus.h"
 #include "admin/regions.h"
 #include "admin/reshard_status.h"
 #include "base/counters.h"
 #include "shard/evict/limit.h"
+#include "shard/mirror_apply.h"
 
 /* One step ends when it has visited this many shards or written this many bytes. A step
  * does not divide a keyspace, which has at most POLICY_SHARDS_MAX shards. */
@@ -46,6 +48,7 @@ struct series {
     int32_t failures_tolerated; /* -1 if no such keyspace tolerates failures. */
     uint64_t replica_lag_ns;
     uint32_t shards_leaderless;
+    struct mirror_summary mirror;
     struct buf multi_lags; /* One struct multi_lag for each server that shares a shard. */
     struct buf regions;    /* One struct region_sample for each region. */
 };
@@ -152,8 +155,12 @@ static void collect_shards(const struct scrape *m, struct series *series,
         struct shard *replica = group_state_replica(
             server_group_state_find(s, shard->group));
         if (replica == NULL) continue;
-        if (key_counter(m, shard, replica, has_leader).v == s->identity.server.v)
-            collect_data(series, k, replica);
+        const bool reports = key_counter(m, shard, replica, has_leader).v ==
+                             s->identity.server.v;
+        if (reports) collect_data(series, k, replica);
+        if (reports && k->policy.mirror)
+            mirror_summary_add(&series->mirror, shard->group,
+                               shard_mirror_progress(replica, s->wall));
         if (k->policy.mode == MODE_MULTI) collect_multi_lag(m, series, replica);
     }
 }
@@ -287,6 +294,13 @@ static void put_errors(struct prometheus *p, const struct keyspace_stats *stats)
 {
     for (uint32_t i = 0; i < ERROR_LABELS; i++)
         labelled_integer(p, "code", error_labels[i], stats->errors[i]);
+}
+
+/* Writes one of a mirror's durations, unless the duration is unknown. */
+static void put_mirror_ms(struct prometheus *p, const struct series *k, int64_t ms)
+{
+    if (k->mirror.worst.state != MIRROR_NONE && ms >= 0)
+        prometheus_seconds(p, (uint64_t)ms * MS_NS);
 }
 
 static void put_multi_lag(const struct scrape *m, const struct series *k)

@@ -5,6 +5,7 @@
 
 #include "admin/admin.h"
 #include "admin/eviction.h"
+#include "admin/mirror_status.h"
 #include "admin/regions.h"
 #include "admin/status_state.h"
 #include "base/json.h"
@@ -397,6 +398,7 @@ void status_keyspace_put(struct server *s, const struct gather *g,
     put_guarantee(s, health->keyspace, out);
     json_pair_int_or_null(out, "keys", !v.lacks_keys, (int64_t)v.keys);
     put_usage(s, g, health->keyspace, out);
+    mirror_status_put(s, g, health->keyspace, out);
     put_health(s, g, health, out);
     json_pair_uint(out, "lag_entries", v.lag);
     json_pair_uint(out, "conflicts", v.conflicts);

@@ -15,6 +15,7 @@
  * A command that starts a resharding first checks the disk space (reshard/space.h). It
  * replies when the resharding has ended, so that the client can start the next one. */
 #include "controller/controller.h"
+#include "controller/promotion.h"
 #include "controller/propagation.h"
 #include "controller/reshard/space.h"
 #include "meta/reshard.h"
@@ -43,6 +44,7 @@ struct change {
     uint32_t resharding;
     /* The check that precedes a resharding, until the command is sent. Else NULL. */
     struct space_check *space;
+    struct promotion_check promotion;
     bool has_regions; /* The command has the REGIONS option. */
     /* Waits for the other servers to apply the completed change. */
     struct propagation propagation;
@@ -157,9 +159,12 @@ static bool check_space(struct server *s, struct change *w, struct reply *reply)
     const enum space_result result = space_check_step(s, w->space, reply);
 
     if (result != SPACE_SUFFICIENT) return result == SPACE_LACKING;
-    struct request *r = space_check_request(s, w->space, w->task.resp);
+    struct request *r = w->promotion.command == NULL
+                            ? space_check_request(s, w->space, w->task.resp)
+                            : NULL;
     space_check_free(s, w->space);
     w->space = NULL;
+    if (r == NULL) return promotion_check_step(s, &w->promotion, &w->task);
     task_call(s, &w->task, r);
     return false;
 }
@@ -171,6 +176,7 @@ static bool change_step(struct server *s, struct task *t)
     int64_t id;
 
     if (w->space != NULL) return check_space(s, w, &reply);
+    if (w->promotion.command != NULL) return promotion_check_step(s, &w->promotion, t);
     if (w->keyspace == 0) {
         if (!reply_read_int(t->last.bytes, &id) || id <= 0) return task_pass(t);
         w->keyspace = (uint32_t)id;
@@ -217,6 +223,7 @@ static void change_end(struct server *s, struct task *t)
     struct change *w = (struct change *)(void *)t;
 
     if (w->space != NULL) space_check_free(s, w->space);
+    promotion_check_end(s, &w->promotion);
     propagation_close(s, &w->propagation);
 }
 
@@ -251,7 +258,9 @@ void keyspace_change(struct server *s, struct client_ctx *c,
         w->has_regions |= bytes_equal_nocase(args[i], "regions");
     if (command->id == COMMAND_KEYSPACE_CREATE || command->id == COMMAND_KEYSPACE_ALTER)
         w->space = space_check_begin(s, args, n_args);
-    if (w->space == NULL)
+    const bool promotes = command->id == COMMAND_KEYSPACE_ALTER &&
+                          promotion_check_begin(s, &w->promotion, c->resp, args, n_args);
+    if (w->space == NULL && !promotes)
         task_call(s, &w->task, request_to_meta(s, c->resp, args, n_args));
     task_start(s, &w->task);
 }

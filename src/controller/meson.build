@@ -13,6 +13,7 @@ core_sources += files(
     'membership.c',
     'meta_leader.c',
     'meta_position.c',
+    'promotion.c',
     'propagation.c',
     'mutant_settings.c',
     'reconcile.c',

@@ -11,6 +11,8 @@ core_sources += files(
     'keyless.c',
     'lock.c',
     'mirror.c',
+    'mirror_cursor.c',
+    'mirror_effects.c',
     'number.c',
     'synopsis.c',
     'collection/batch.c',

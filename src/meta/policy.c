@@ -160,11 +160,12 @@ static const struct policy_option options[OPTION_END] = {
          "but only keys with a TTL.\n"
          "- `volatile-ttl`: the keys that expire first.\n\n"
          "The names of Redis, such as `noeviction` and `allkeys-lru`, also work."},
-    [OPTION_MIRROR] =
-        {"MIRROR", IN(RAFT) | IN(PRIMARY), "MODE primary or raft",
-         "With `yes`, the keyspace follows another database, as during `sennit import "
-         "--follow`. Writes of other clients fail with READONLY, and keys are removed "
-         "neither by expiry nor by eviction."},
+    [OPTION_MIRROR] = {"MIRROR", IN(RAFT) | IN(PRIMARY), "MODE primary or raft",
+                       "With `yes`, the keyspace follows another database, as during "
+                       "`sennit mirror` or "
+                       "`sennit import --follow`. Writes of other clients fail with "
+                       "READONLY, and keys are removed "
+                       "neither by expiry nor by eviction."},
     [OPTION_SCRIPT] =
         {"SCRIPT", IN(MULTI), "MODE multi",
          "The Lua source of the merge function. CONFLICT merge requires this "

@@ -23,7 +23,8 @@
  * The shards leave out the keys that the client's user may not access. DBSIZE reveals no
  * names, and counts all keys.
  *
- * MIRROR WRITTEN and MIRROR RESET work like a DBSIZE of one keyspace.
+ * MIRROR WRITTEN and MIRROR RESET work like a DBSIZE of one keyspace. MIRROR STATUS returns
+ * the shards' replies as an array.
  *
  * If a shard has been replaced since the command chose its shards, a flush continues with
  * the shards that it has not emptied yet. The other commands start again.
@@ -57,7 +58,7 @@ enum fanout_kind {
     FAN_DBSIZE,
     FAN_RANDOMKEY,
     FAN_FLUSH,
-    FAN_MIRROR, /* MIRROR WRITTEN and MIRROR RESET, which add up the shards' replies. */
+    FAN_MIRROR, /* MIRROR WRITTEN, MIRROR RESET and MIRROR STATUS. */
 };
 
 struct fanout_shard {
@@ -231,9 +232,9 @@ static void part_submit(struct server *s, struct fanout *f, const struct bytes *
                         uint32_t n_args)
 {
     const struct fanout_shard *shard = &f->shards[f->at];
-    /* LOCK LIST entries go to the client unchanged, so they need the client's RESP
-     * version. Other replies are parsed here as RESP2. */
-    const uint8_t resp = f->kind == FAN_LOCKS ? f->task.resp : 2;
+    /* The entries of LOCK LIST and MIRROR STATUS go to the client unchanged, so they need
+     * the client's RESP version. Other replies are parsed here as RESP2. */
+    const uint8_t resp = f->kind == FAN_LOCKS || f->kind == FAN_MIRROR ? f->task.resp : 2;
     struct request *r = request_new(s, FORWARD_COMMANDS, shard->group, resp);
     struct forward head = {.kind = FORWARD_COMMANDS,
                            .resp = resp,
@@ -515,6 +516,18 @@ static bool dbsize_step(struct server *s, struct fanout *f)
     return true;
 }
 
+static bool mirror_step(struct server *s, struct fanout *f)
+{
+    struct reply r = reply_of(f);
+
+    if (f->command != COMMAND_MIRROR_STATUS) return dbsize_step(s, f);
+    buf_put(&f->keys, f->task.last.bytes.at, f->task.last.bytes.len);
+    if (f->at + 1 < f->n_shards) return shard_next(s, f);
+    reply_array(&r, f->n_shards);
+    buf_put(r.out, f->keys.at, f->keys.len);
+    return true;
+}
+
 /* Continues the scan with which RANDOMKEY looks for a permitted key. */
 static bool randomkey_scan_step(struct server *s, struct fanout *f)
 {
@@ -681,7 +694,7 @@ static bool flush_begin(struct server *s, struct fanout *f)
     return false;
 }
 
-/* Prepares MIRROR WRITTEN keyspace or MIRROR RESET keyspace. */
+/* Prepares MIRROR WRITTEN, MIRROR RESET or MIRROR STATUS. */
 static bool mirror_begin(struct server *s, struct fanout *f)
 {
     const struct meta_keyspace *only = meta_keyspace_named(&s->meta, f->args[2]);
@@ -765,6 +778,7 @@ static enum fanout_kind kind_of(enum command_id command)
     case COMMAND_KEYS: return FAN_KEYS;
     case COMMAND_LOCK_LIST: return FAN_LOCKS;
     case COMMAND_DBSIZE: return FAN_DBSIZE;
+    case COMMAND_MIRROR_STATUS:
     case COMMAND_MIRROR_WRITTEN:
     case COMMAND_MIRROR_RESET: return FAN_MIRROR;
     case COMMAND_RANDOMKEY: return FAN_RANDOMKEY;
@@ -877,7 +891,7 @@ static bool fanout_step(struct server *s, struct task *t)
     case FAN_SCAN:
     case FAN_KEYS:
     case FAN_LOCKS: return walk_step(s, f);
-    case FAN_MIRROR:
+    case FAN_MIRROR: return mirror_step(s, f);
     case FAN_DBSIZE: return dbsize_step(s, f);
     case FAN_RANDOMKEY: return randomkey_step(s, f);
     case FAN_FLUSH: break;

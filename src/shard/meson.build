@@ -15,6 +15,7 @@ core_sources += files(
     'log_reader.c',
     'memory_use.c',
     'mirror.c',
+    'mirror_apply.c',
     'notifications.c',
     'position.c',
     'received.c',

@@ -3,6 +3,7 @@
 #include "shard/mirror.h"
 
 #include "meta/meta.h"
+#include "shard/mirror_apply.h"
 
 enum write_record { RECORD_ABSENT, RECORD_UNWRITTEN, RECORD_WRITTEN };
 
@@ -203,6 +204,10 @@ void mirror_run(void *ctx, const struct command_call *call)
     s->proves = true;
     if ((call->command->flags & CF_WRITE) != 0 && !call->imports)
         shard_reply_error(s, call->reply, ERROR_NOT_IMPORT, NULL);
+    else if (call->command->id == COMMAND_MIRROR_APPLY)
+        mirror_apply(s, call);
+    else if (call->command->id == COMMAND_MIRROR_STATUS)
+        mirror_reply_status(s, call);
     else if ((call->command->flags & CF_FANOUT) != 0)
         run_written(s, call);
     else

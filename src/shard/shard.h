@@ -280,6 +280,7 @@ struct shard_config {
     bool bug_never_closed;
     struct mirror_bugs { /* The mutants mirror_* (context/mutant.def). */
         bool unchecked, expires, unfenced, untracked, acks_early;
+        bool ignores_cursor;
     } mirror_bugs;
     /* Bug: a script may list keys although other shards can contain matching keys. */
     bool bug_lists_part;

@@ -4,7 +4,7 @@
 
 #include "wire/status_record.h"
 
-enum { ROLE_HAS_USAGE = 128 };
+enum { ROLE_HAS_MIRROR = 64, ROLE_HAS_USAGE = 128 };
 
 static bool is_ask(enum report_kind kind)
 {
@@ -42,6 +42,20 @@ void report_encode(struct buf *out, const struct report *r)
     if (has_rows(r->kind)) buf_put_varint(out, r->n_rows);
 }
 
+const char *mirror_state_name(enum mirror_state state)
+{
+    static const char *const names[MIRROR_STATE_END] = {"none", "snapshot", "following"};
+
+    return names[state];
+}
+
+static void put_mirror(struct buf *out, const struct mirror_progress *mirror)
+{
+    buf_put_u8(out, (uint8_t)mirror->state);
+    buf_put_u64(out, (uint64_t)mirror->lag_ms);
+    buf_put_u64(out, (uint64_t)mirror->contact_ms);
+}
+
 void report_put_row(struct buf *out, enum report_kind kind, const struct report_row *row)
 {
     check(has_rows(kind));
@@ -55,7 +69,8 @@ void report_put_row(struct buf *out, enum report_kind kind, const struct report_
     }
     check(row->role >= REPORT_LEADER && row->role < REPORT_ROLE_END);
     check(row->problem.len <= REPORT_PROBLEM_MAX);
-    buf_put_u8(out, (uint8_t)(row->role | (row->has_usage ? ROLE_HAS_USAGE : 0)));
+    buf_put_u8(out, (uint8_t)(row->role | (row->has_usage ? ROLE_HAS_USAGE : 0) |
+                              (row->mirror.state != MIRROR_NONE ? ROLE_HAS_MIRROR : 0)));
     buf_put_u32(out, row->leader.v);
     buf_put_u64(out, row->term.v);
     buf_put_u64(out, row->applied.v);
@@ -63,6 +78,7 @@ void report_put_row(struct buf *out, enum report_kind kind, const struct report_
     buf_put_u64(out, row->keys);
     buf_put_blob(out, row->problem);
     if (has_more(row->role)) buf_put_blob(out, row->more);
+    if (row->mirror.state != MIRROR_NONE) put_mirror(out, &row->mirror);
     if (!row->has_usage) return;
     buf_put_varint(out, row->usage.data_bytes);
     buf_put_varint(out, row->usage.limit_bytes);
@@ -161,6 +177,18 @@ static bool get_more(struct cursor *in, struct report_row *row)
                                     : report_acceptor(row->more, &acceptor);
 }
 
+static bool get_mirror(struct cursor *in, struct mirror_progress *mirror)
+{
+    uint64_t lag_ms, contact_ms;
+    uint8_t state;
+
+    if (!get_u8(in, &state) || !get_u64(in, &lag_ms) || !get_u64(in, &contact_ms))
+        return false;
+    *mirror = (struct mirror_progress){(enum mirror_state)state, (int64_t)lag_ms,
+                                       (int64_t)contact_ms};
+    return state > MIRROR_NONE && state < MIRROR_STATE_END;
+}
+
 static bool get_usage(struct cursor *in, struct report_usage *usage)
 {
     return get_varint(in, &usage->data_bytes) && get_varint(in, &usage->limit_bytes) &&
@@ -173,13 +201,15 @@ static bool get_replica(struct cursor *in, struct report_row *row)
 
     if (!get_u8(in, &role)) return false;
     row->has_usage = (role & ROLE_HAS_USAGE) != 0;
-    role &= ROLE_HAS_USAGE - 1;
+    const bool has_mirror = (role & ROLE_HAS_MIRROR) != 0;
+    role &= ROLE_HAS_MIRROR - 1;
     if (role < REPORT_LEADER || role >= REPORT_ROLE_END) return false;
     row->role = (enum report_role)role;
     return get_u32(in, &row->leader.v) && get_u64(in, &row->term.v) &&
            get_u64(in, &row->applied.v) && get_u64(in, &row->commit.v) &&
            get_u64(in, &row->keys) && get_blob(in, &row->problem) &&
            row->problem.len <= REPORT_PROBLEM_MAX && get_more(in, row) &&
+           (!has_mirror || get_mirror(in, &row->mirror)) &&
            (!row->has_usage || get_usage(in, &row->usage));
 }
 

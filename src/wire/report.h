@@ -18,6 +18,9 @@
  *                 u32 group  u8 role (enum report_role)  u32 leader (0 if unknown)
  *                 u64 term  u64 applied  u64 commit  u64 keys
  *                 blob problem (at most REPORT_PROBLEM_MAX bytes)
+ *               If the replica has a mirror's cursor (from feature level 4), 64 is added to
+ *               the role, and the row continues with
+ *                 u8 state (enum mirror_state)  i64 lag_ms  i64 contact_ms
  *               If the keyspace has MAXMEMORY or EVICT (from feature level 4), 128 is added
  *               to the role, and the row ends with
  *                 varint data_bytes  varint limit_bytes  varint evicted
@@ -98,6 +101,24 @@ struct report {
     struct cursor rows;
 };
 
+enum mirror_state {
+    MIRROR_NONE = 0,
+    MIRROR_SNAPSHOT,
+    MIRROR_FOLLOWING,
+    MIRROR_STATE_END
+};
+
+/* The progress of a shard that mirrors another cluster (shard/mirror_apply.h). */
+struct mirror_progress {
+    enum mirror_state state;
+    /* The age of the last applied change when it was applied, and the time since the last
+     * MIRROR APPLY. Each is -1 if unknown. */
+    int64_t lag_ms, contact_ms;
+};
+
+/* Returns "none", "snapshot" or "following". */
+const char *mirror_state_name(enum mirror_state state);
+
 /* The usage of a replica whose keyspace has MAXMEMORY or EVICT. */
 struct report_usage {
     uint64_t data_bytes,
@@ -126,6 +147,7 @@ struct report_row {
     struct bytes more;
     bool has_usage;
     struct report_usage usage;
+    struct mirror_progress mirror; /* Sent unless the state is MIRROR_NONE. */
 };
 
 struct report_site {

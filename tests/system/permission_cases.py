@@ -23,6 +23,7 @@ WITH_KEYS = {
              "zremrangebyrank zremrangebyscore zremrangebylex xrange xrevrange xack geodist "
              "xgroup|create xgroup|setid xgroup|createconsumer xgroup|delconsumer lock|renew "
              "mirror|advance",
+    "K 1 1 1": "mirror|apply",
     "K K": "del unlink exists touch mget rename renamenx copy lcs rpoplpush sinter sunion sdiff "
            "pfcount pfmerge watch",
     "K K K": "sinterstore sunionstore sdiffstore",
@@ -95,7 +96,7 @@ WITHOUT_KEYS = {
                  "spublish",
     "other": "keyspace|check keyspace|digest keyspace|info sentinel|get-master-addr-by-name "
              "sentinel|master sentinel|replicas sentinel|sentinels sentinel|slaves "
-             "mirror|written mirror|reset",
+             "mirror|written mirror|reset mirror|status",
     "0 1 other": "mirror|swapdb",
     "*": "keys config|get",
     "-1": "slowlog|get",

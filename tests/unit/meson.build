@@ -110,6 +110,7 @@ unit_tests = [
     ['shard/evict/history', ['shard/evict/history_test.c']],
     ['shard/close', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/close_test.c']],
     ['shard/mirror', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/mirror_test.c']],
+    ['shard/mirror_apply', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/mirror_apply_test.c']],
     ['controller/keyspace_close', ['meta/meta_world.c', 'controller/keyspace_close_test.c']],
     ['controller/retire', ['controller/retire_test.c']],
     ['controller/sites', ['controller/sites_test.c']],

@@ -110,6 +110,7 @@ static enum error_code refusal(const struct script_run *r, const struct command 
         return ERROR_LUA_REFUSED;
     if ((c->id >= COMMAND_EVAL && c->id <= COMMAND_FUNCTION_KILL) || (c->flags & CF_LOCK))
         return ERROR_LUA_REFUSED;
+    if (c->id == COMMAND_MIRROR_APPLY) return ERROR_LUA_REFUSED;
     const bool publishes = c->id == COMMAND_PUBLISH || c->id == COMMAND_SPUBLISH;
     if (r->reads_only && ((c->flags & CF_WRITE) || publishes))
         return ERROR_LUA_READS_ONLY;

@@ -12,6 +12,7 @@
 #include "route/request_run.h"
 #include "route/route.h"
 #include "shard/evict/limit.h"
+#include "shard/mirror_apply.h"
 #include "shard/repair.h"
 
 enum {
@@ -186,6 +187,15 @@ static void add_usage(const struct server *s, const struct meta_shard *shard,
     };
 }
 
+static void add_mirror(const struct server *s, const struct meta_shard *shard,
+                       const struct group_state *gs, struct report_row *row)
+{
+    const struct meta_keyspace *k = meta_keyspace(&s->meta, shard->keyspace);
+
+    if (k != NULL && k->policy.mirror)
+        row->mirror = shard_mirror_progress(gs->shard, s->wall);
+}
+
 static void put_site(const struct server *s, const struct group_state *gs,
                      uint64_t count_most, struct buf *out)
 {
@@ -253,6 +263,7 @@ uint32_t report_replicas(struct server *s, uint32_t keyspace, struct report_row 
         const size_t at = more->len;
         *row = replica_here(s, gs);
         add_usage(s, shard, gs, row);
+        add_mirror(s, shard, gs, row);
         if (row->role == REPORT_SITE)
             put_site(s, gs, TO_FORGET_COUNTED / n, more);
         else if (row->role == REPORT_ACCEPTOR)

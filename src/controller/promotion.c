@@ -1,0 +1,80 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Checks that a mirror is complete before its promotion. See promotion.h. */
+#include "controller/promotion.h"
+
+#include "route/cutover.h"
+#include "route/request_wait.h"
+#include "wire/report.h"
+
+bool promotion_check_begin(struct server *s, struct promotion_check *c, uint8_t resp,
+                           const struct bytes *args, uint32_t n_args)
+{
+    const struct meta_keyspace *k = meta_keyspace_named(&s->meta, args[2]);
+    bool promotes = false;
+
+    for (uint32_t i = 3; i + 1 < n_args; i += 2)
+        promotes |= bytes_equal_nocase(args[i], "mirror") &&
+                    bytes_equal_nocase(args[i + 1], "no");
+    if (!promotes || k == NULL || k->state != KEYSPACE_ACTIVE || !k->policy.mirror)
+        return false;
+    *c = (struct promotion_check){request_to_meta(s, resp, args, n_args), k->id, 0};
+    return true;
+}
+
+static struct request *status_request(struct server *s, struct group_id group)
+{
+    /* The shard does not read the keyspace argument. */
+    const struct bytes args[] = {BYTES_OF("MIRROR"), BYTES_OF("STATUS"), BYTES_OF("")};
+    struct request *r = request_new(s, FORWARD_COMMANDS, group, 2);
+
+    forward_encode(&r->body,
+                   &(struct forward){.kind = FORWARD_COMMANDS,
+                                     .resp = 2,
+                                     .adoption_round = cutover_adoption_round(&s->meta),
+                                     .n_commands = 1});
+    forward_put_command(&r->body, args, 3);
+    r->reads_only = r->at_leader = true;
+    r->read = READ_LINEARIZABLE;
+    return r;
+}
+
+/* Finds the field "state" in a shard's reply. Returns false if the reply is an error. */
+static bool read_state(struct bytes reply, struct bytes *state)
+{
+    struct cursor in = cursor_of(reply);
+    struct bytes name;
+    int64_t n;
+
+    if (!reply_read_head(&in, '*', &n)) return false;
+    while (reply_read_bulk(&in, &name)) {
+        if (bytes_equal(name, BYTES_OF("state"))) return reply_read_bulk(&in, state);
+        if (!reply_read_whole(&in, &name)) break;
+    }
+    return false;
+}
+
+bool promotion_check_step(struct server *s, struct promotion_check *c, struct task *t)
+{
+    struct bytes state;
+
+    if (c->n_asked > 0) {
+        if (t->last.outcome != ERROR_NONE) return task_fail(t, t->last.outcome);
+        if (!read_state(t->last.bytes, &state)) return task_pass(t);
+        if (bytes_equal(state, bytes_of_str(mirror_state_name(MIRROR_SNAPSHOT))))
+            return task_fail(t, ERROR_MIRROR_PARTIAL);
+    }
+    const struct meta_shard *shard = meta_shard_of(&s->meta, c->keyspace, c->n_asked++);
+    struct request *r = shard != NULL ? status_request(s, shard->group) : c->command;
+    if (shard == NULL) {
+        c->command = NULL;
+        r->born = s->now;
+        r->deadline.ns = s->now.ns + server_request_timeout_ns(s);
+    }
+    task_call(s, t, r);
+    return false;
+}
+
+void promotion_check_end(struct server *s, struct promotion_check *c)
+{
+    if (c->command != NULL) request_free(s, c->command);
+}

@@ -1,0 +1,23 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The name and the text of a mirror's cursor, for the server and for `sennit mirror`.
+ *
+ * Each shard of a mirror stores its cursor as a named position (shard/mirror.h). The name
+ * is "KEYSPACE:{TAG}feed/SHARDS", and is routed to that shard like a key. The name includes
+ * the number of shards, and positions move by name in a resharding. A client can therefore
+ * store the cursors of future shards before the client reshards the mirror. */
+#pragma once
+
+#include "base/bytes.h"
+
+enum { MIRROR_NAME_MAX = 96, MIRROR_CURSOR_MAX = 255 };
+
+/* Writes the cursor name of a shard to `out`, and returns the name. The shard is one of
+ * `n_shards`, and has the hash slots from `first_slot` to `last_slot`. */
+struct bytes mirror_cursor_name(char out[MIRROR_NAME_MAX], struct bytes keyspace,
+                                uint32_t n_shards, uint32_t first_slot,
+                                uint32_t last_slot);
+/* Returns the number of shards in a cursor name, or 0 if `name` is not a cursor name. */
+uint32_t mirror_cursor_name_shards(struct bytes name);
+/* Returns whether the cursor is inside a snapshot, so that the shard may lack keys. The last
+ * word of such a cursor is the feed id "0" or "0-n". */
+bool mirror_cursor_is_partial(struct bytes cursor);

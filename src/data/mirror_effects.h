@@ -1,0 +1,23 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Validates and emits the effects that a client has sent with MIRROR APPLY.
+ *
+ * The store trusts effects, because commands produce them from the stored state. An effect
+ * that does not fit that state could stop every replica, again at each restart. So each
+ * effect is compared with the state that the earlier effects have left, and is emitted only
+ * if a command could have produced it there. */
+#pragma once
+
+#include "data/command.h"
+
+struct mirror_effects {
+    const struct command_call *call;
+    /* Returns the reason why the effect may not change its key in this shard, or
+     * ERROR_NONE. The argument is call->view->ctx. */
+    enum error_code (*key_refusal)(void *ctx, const struct effect *e);
+    bool has_wiped; /* Set if the effects have deleted all earlier keys. */
+};
+
+/* Emits the encoded `effects` into the call's view. On an error, some effects may already
+ * have been emitted, and the caller must undo the request. */
+MUST_USE enum error_code mirror_effects_emit(struct mirror_effects *m,
+                                             struct bytes effects);

@@ -1,0 +1,226 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Executes MIRROR APPLY and MIRROR STATUS on one shard. See mirror_apply.h. */
+#include "shard/mirror_apply.h"
+
+#include "base/text.h"
+#include "data/collection/bulk.h"
+#include "data/mirror_effects.h"
+#include "meta/meta.h"
+#include "shard/keyspace_error.h"
+#include "shard/mirror.h"
+#include "shard/reshard/hooks.h"
+
+enum { CONTACT_BYTES = 2 * sizeof(uint64_t) };
+
+static struct bytes item_key(uint8_t out[SYSTEM_KEY_MAX], struct bytes name,
+                             bool of_contact)
+{
+    check(name.len + 2 <= SYSTEM_KEY_MAX);
+    out[0] = SYSTEM_MIRROR;
+    memcpy(out + 1, name.at, name.len);
+    out[1 + name.len] = '@';
+    return (struct bytes){out, 1 + name.len + of_contact};
+}
+
+static const struct meta_keyspace *keyspace_of(const struct shard *s)
+{
+    return keyspace_of_group(s->config.meta, s->config.group);
+}
+
+/* A shard without metadata, as in unit tests, is the only shard of `default`. */
+static struct meta_shard record_of(const struct shard *s)
+{
+    return keyspace_of(s) != NULL ? *meta_shard(s->config.meta, s->config.group)
+                                  : (struct meta_shard){.slot_last = SLOTS - 1};
+}
+
+static uint32_t count_shards(const struct shard *s)
+{
+    return keyspace_of(s) != NULL ? keyspace_of(s)->policy.shards : 1;
+}
+
+static struct bytes own_name(const struct shard *s, char out[MIRROR_NAME_MAX])
+{
+    const struct meta_keyspace *k = keyspace_of(s);
+    const struct meta_shard record = record_of(s);
+
+    return mirror_cursor_name(out, bytes_of_str(k != NULL ? k->name.at : "default"),
+                              count_shards(s), record.slot_first, record.slot_last);
+}
+
+/* ---- MIRROR APPLY ---- */
+
+static enum error_code refusal_of_key(struct shard *s, struct bytes key)
+{
+    const struct meta *m = s->config.meta;
+
+    if (m != NULL && !meta_group_has(m, s->config.group, key))
+        return ERROR_EFFECTS_FOREIGN;
+    return close_refuses_key(s, key, true) || reshard_is_frozen(s, key) ? ERROR_CLOSED
+                                                                        : ERROR_NONE;
+}
+
+static enum error_code key_refusal(void *ctx, const struct effect *e)
+{
+    struct shard *s = ctx;
+    struct shard_seal seal;
+
+    if (e->kind == EFFECT_WIPE)
+        return shard_reshard_seal(s, &seal) ? ERROR_CLOSED : ERROR_NONE;
+    const enum error_code refusal = refusal_of_key(s, e->key);
+    if (refusal != ERROR_NONE || e->kind != EFFECT_RENAME) return refusal;
+    if (source_will_separate(s, e->key, e->value)) return ERROR_CLOSED;
+    return refusal_of_key(s, e->value);
+}
+
+static void put_item(struct shard *s, struct bytes key, struct bytes value)
+{
+    struct item old;
+    const bool exists = store_find_system(s->store, key, &old);
+
+    shard_emit(s, &(struct effect){.kind = EFFECT_PUT,
+                                   .flags = EFFECT_SYSTEM | (exists ? 0 : EFFECT_CREATED),
+                                   .type = ITEM_STRING,
+                                   .key = key,
+                                   .value = value});
+}
+
+static void put_progress(struct shard *s, const struct command_call *call,
+                         int64_t source_ms)
+{
+    const bool lags = source_ms > 0 && source_ms < call->now.ms;
+    uint8_t key[SYSTEM_KEY_MAX], contact[CONTACT_BYTES];
+
+    put_item(s, item_key(key, call->args[2], false), call->args[4]);
+    store_u64le(contact, (uint64_t)call->now.ms);
+    store_u64le(contact + sizeof(uint64_t),
+                lags ? (uint64_t)(call->now.ms - source_ms) : 0);
+    put_item(s, item_key(key, call->args[2], true),
+             (struct bytes){contact, sizeof contact});
+}
+
+static enum error_code cursor_refusal(struct shard *s, const struct command_call *call)
+{
+    char name[MIRROR_NAME_MAX];
+    uint8_t key[SYSTEM_KEY_MAX];
+    struct item item;
+
+    if (!bytes_equal(call->args[2], own_name(s, name))) return ERROR_CURSOR_NAME;
+    if (call->args[4].len > MIRROR_CURSOR_MAX) return ERROR_POSITION_SIZE;
+    const bool found = store_find_system(s->store, item_key(key, call->args[2], false),
+                                         &item);
+    evaluation_saw(s, found, &item);
+    return bytes_equal(found ? item.value : BYTES_OF(""), call->args[3]) ||
+                   s->config.mirror_bugs.ignores_cursor
+               ? ERROR_NONE
+               : ERROR_POSITION_MOVED;
+}
+
+static enum error_code apply(struct shard *s, const struct command_call *call)
+{
+    struct mirror_effects effects = {.call = call, .key_refusal = key_refusal};
+    int64_t source_ms = 0;
+
+    if (call->n_args > 7) return ERROR_SYNTAX;
+    if (call->n_args == 7 && !parse_i64(call->args[6], &source_ms)) return ERROR_NOT_INT;
+    enum error_code refusal = cursor_refusal(s, call);
+    if (refusal == ERROR_NONE)
+        refusal = bulk_refusal(call, call->args[2],
+                               (struct bulk_size){.bytes = call->args[5].len});
+    if (refusal == ERROR_NONE) refusal = mirror_effects_emit(&effects, call->args[5]);
+    if (refusal != ERROR_NONE) return refusal;
+    if (effects.has_wiped) mirror_set_write_record(s, false);
+    put_progress(s, call, source_ms);
+    return ERROR_NONE;
+}
+
+void mirror_apply(struct shard *s, const struct command_call *call)
+{
+    /* A large value must not overwrite the effects and arguments that precede it. */
+    s->lent = NULL;
+    /* The request does not name its keys, so it waits for every prepared transaction. */
+    if (txn_meets_any_write(s)) s->refused = SHARD_CLAIMED;
+    const enum error_code refusal = s->refused != SHARD_TAKEN ? ERROR_CLAIMED
+                                                              : apply(s, call);
+    *call->stopped = refusal != ERROR_NONE;
+    if (refusal != ERROR_NONE)
+        shard_reply_error(s, call->reply, refusal, NULL);
+    else
+        reply_ok(call->reply);
+}
+
+/* ---- progress ---- */
+
+static void read_contact(struct shard *s, struct bytes name, struct wall now,
+                         struct mirror_progress *out)
+{
+    uint8_t key[SYSTEM_KEY_MAX];
+    struct item item;
+
+    if (!store_find_system(s->store, item_key(key, name, true), &item) ||
+        item.value.len != CONTACT_BYTES)
+        return;
+    const uint64_t at_ms = load_u64le(item.value.at), now_ms = (uint64_t)now.ms;
+    out->contact_ms = now_ms > at_ms ? (int64_t)(now_ms - at_ms) : 0;
+    if (out->state == MIRROR_FOLLOWING)
+        out->lag_ms = (int64_t)(load_u64le(item.value.at + sizeof(uint64_t)) & INT64_MAX);
+}
+
+/* The shard may also have cursors for another number of shards. The function uses such a
+ * cursor only if an operator has resharded the mirror, which then cannot continue. The
+ * cursor still shows whether the data is complete, and how old the data is. */
+struct mirror_progress shard_mirror_progress(struct shard *s, struct wall now)
+{
+    struct mirror_progress progress = {MIRROR_NONE, -1, -1};
+    struct key_place from = system_kind_place(SYSTEM_MIRROR), at;
+    uint8_t name[MIRROR_NAME_MAX];
+    size_t name_len = 0;
+    struct bytes key;
+    struct item item;
+
+    for (uint32_t skip = 0;
+         store_walk(s->store, from, skip, &at, &key, &item) && key.at[0] == SYSTEM_MIRROR;
+         from = at) {
+        skip = at.v == from.v ? skip + 1 : 1;
+        const uint32_t n = mirror_cursor_name_shards(
+            (struct bytes){key.at + 1, key.len - 1});
+        const bool is_current = n == count_shards(s);
+        if (n == 0 || key.len > sizeof name || item.value.len == 0) continue;
+        if (!is_current && progress.state == MIRROR_SNAPSHOT) continue;
+        progress.state = mirror_cursor_is_partial(item.value) ? MIRROR_SNAPSHOT
+                                                              : MIRROR_FOLLOWING;
+        name_len = key.len - 1;
+        memcpy(name, key.at + 1, name_len);
+        if (is_current) break;
+    }
+    if (name_len > 0) read_contact(s, (struct bytes){name, name_len}, now, &progress);
+    return progress;
+}
+
+void mirror_reply_status(struct shard *s, const struct command_call *call)
+{
+    enum { PAIRS = 11 };
+    const struct mirror_progress progress = shard_mirror_progress(s, call->now);
+    const struct meta_shard record = record_of(s);
+    struct reply *r = call->reply;
+    char name[MIRROR_NAME_MAX];
+    uint8_t key[SYSTEM_KEY_MAX];
+    struct item item;
+    const bool found = store_find_system(s->store,
+                                         item_key(key, own_name(s, name), false), &item);
+
+    evaluation_saw(s, false, NULL);
+    reply_map(r, PAIRS);
+    reply_pair_str(r, "name", name);
+    reply_bulk_str(r, "cursor");
+    reply_bulk(r, found ? item.value : BYTES_OF(""));
+    reply_pair_str(r, "state", mirror_state_name(progress.state));
+    reply_pair_int(r, "lag-ms", progress.lag_ms);
+    reply_pair_int(r, "contact-ms", progress.contact_ms);
+    reply_pair_uint(r, "shard", s->config.group.v);
+    reply_pair_uint(r, "database", s->view.database(s));
+    reply_pair_uint(r, "first-slot", record.slot_first);
+    reply_pair_uint(r, "last-slot", record.slot_last);
+    reply_pair_uint(r, "keys", store_count(s->store));
+    reply_pair_uint(r, "written", mirror_was_written(s));
+}

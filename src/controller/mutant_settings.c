@@ -36,6 +36,7 @@ static const size_t flag_offsets[MUTANT_END] = {
     SETS(mirror_unfenced, mirror_bugs.unfenced),
     SETS(mirror_untracked, mirror_bugs.untracked),
     SETS(mirror_acks_early, mirror_bugs.acks_early),
+    SETS(mirror_ignores_cursor, mirror_bugs.ignores_cursor),
     SETS(reshard_reopens_on_timer, reshard_bugs.reopens_on_timer),
     SETS(reshard_seal_unsynced, reshard_bugs.seal_unsynced),
     SETS(reshard_skips_entry, reshard_bugs.skips_entry),

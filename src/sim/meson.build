@@ -114,6 +114,7 @@ sim_sources = files(
     'workloads/flipped_bytes.c',
     'workloads/json_reader.c',
     'workloads/mirror.c',
+    'workloads/mirror_feed.c',
     'workloads/repairs.c',
     'workloads/reply.c',
     'workloads/reshard_operator.c',

@@ -177,6 +177,8 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(feed_snapshots, "feed snapshots that matched the log")                          \
     MARK(feed_restarts, "feed snapshots that began again")                               \
     MARK(feed_rewinds, "feed readers that returned to an older cursor")                  \
+    MARK(mirror_states, "states of a mirror that matched its source")                    \
+    MARK(mirror_conflicts, "batches of a mirror that found another cursor")              \
     MARK(feed_failovers, "feed cursors that continued in a newer term")                  \
     MARK(feed_transactions, "feed entries of cross-shard transactions")                  \
     MARK(feed_gone, "feed cursors rejected with GONE")                                   \

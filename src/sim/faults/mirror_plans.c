@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The plans for a live migration. See workloads/mirror.c. The rows of `faults` have the same
- * columns as in plan.c. */
+/* The plans for keyspaces with MIRROR yes. See workloads/mirror.c and mirror_feed.c. The rows
+ * of `faults` have the same columns as in plan.c. */
 #include "sim/faults/plan.h"
 #include "sim/workloads/workload.h"
 
@@ -31,6 +31,19 @@ static const struct plan plans[] = {
             {FAULT_BREAK, 0, 3, 0, 0, 0, 0},
         },
         .marks = {MARK_open, MARK_kills}, .n_marks = 2,
+    },
+    {
+        .name = "mirror-feed",
+        .about = "two clients copy a keyspace's raw feed with MIRROR APPLY: kills, power "
+                 "cuts and cut links",
+        .machines = 3, .shards = 1, .faults_ms = 6000, .workload = &workload_mirror_feed,
+        .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_KILL, 1, 3, 50, 2000, 0, 0}, {FAULT_POWER, 0, 2, 50, 2000, 0, 0},
+            {FAULT_CUT_BOTH, 1, 2, 500, 3000, 0, 0}, {FAULT_BREAK, 0, 3, 0, 0, 0, 0},
+            {FAULT_POWER_ALL, 0, 1, 50, 300, 0, 0},
+        },
+        .marks = {MARK_open, MARK_mirror_states, MARK_mirror_conflicts}, .n_marks = 3,
     },
 };
 /* clang-format on */

@@ -113,6 +113,8 @@ extern const struct workload workload_flipped_bytes;
 extern const struct workload workload_eviction;
 /* Test a live migration into MODE raft, and into MODE primary. See mirror.c. */
 extern const struct workload workload_mirror, workload_async_mirror;
+/* Tests MIRROR APPLY with the raw change feed. See mirror_feed.c. */
+extern const struct workload workload_mirror_feed;
 /* Tests KEYS and SCAN during reshardings. See reshard_scans.c. */
 extern const struct workload workload_reshard_scans;
 /* Creates the shards of a scale plan and writes to them. See scale/writers.h. */

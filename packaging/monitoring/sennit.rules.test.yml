@@ -241,6 +241,22 @@ tests:
         exp_samples:
           - {labels: '{alertname="SennitBackupOld", job="sennit-old"}', value: 1}
 
+  - name: SennitMirrorBehind fires for a stalled or lagging mirror, but not for a short outage
+    interval: 1m
+    input_series:
+      - {series: 'sennit_mirror_last_contact_seconds{keyspace="stalled"}', values: 3+60x9}
+      - {series: 'sennit_mirror_lag_seconds{keyspace="stalled"}', values: 0x9}
+      - {series: 'sennit_mirror_last_contact_seconds{keyspace="slow"}', values: 0x9}
+      - {series: 'sennit_mirror_lag_seconds{keyspace="slow"}', values: 0 90x8}
+      - {series: 'sennit_mirror_last_contact_seconds{keyspace="brief"}', values: 3 3 63 3x6}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 2m, exp_samples: []}
+      - expr: *firing
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{alertname="SennitMirrorBehind", keyspace="stalled"}', value: 1}
+          - {labels: '{alertname="SennitMirrorBehind", keyspace="slow"}', value: 1}
+
   - name: SennitCertificateExpiring fires 14 days ahead and after the expiry, until the renewal
     interval: 1m
     input_series:

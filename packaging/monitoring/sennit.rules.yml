@@ -175,6 +175,19 @@ groups:
           summary: The last backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old.
           runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitbackupold
 
+      # A stalled mirror cannot measure its lag, so the time since its last contact counts too.
+      - alert: SennitMirrorBehind
+        expr: |
+          max by (job, namespace, cluster, keyspace) (sennit_mirror_last_contact_seconds) > 60
+          or max by (job, namespace, cluster, keyspace) (sennit_mirror_lag_seconds) > 60
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The mirror {{ $labels.keyspace }} is {{ $value | humanizeDuration }} behind its source.
+          runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitmirrorbehind
+
       - alert: SennitCertificateExpiring
         expr: (sennit_certificate_expiry_timestamp_seconds - time()) / 86400 < 14
         labels:

@@ -35,6 +35,7 @@ static const struct command commands[] = {
     {"backup", "back up a running cluster to a directory, or verify a backup",
      command_backup},
     {"restore", "restore a backup into a running cluster", command_restore},
+    {"mirror", "copy keyspaces into another cluster continuously", command_mirror},
     {"import", "import an RDB file, or migrate from a running Redis", command_import},
     {"export", "write the data to an RDB file for Redis or Valkey", command_export},
     {"feed", "print the changes of a keyspace as JSON lines", command_feed},

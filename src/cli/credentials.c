@@ -108,3 +108,8 @@ const struct credentials *credentials_load(struct credential_options *options,
     if (load_tls(options, &loaded) != 0) return NULL;
     return !logs_in || load_login(options, &loaded) == 0 ? &loaded : NULL;
 }
+
+bool credentials_read(struct credential_options *options, struct credentials *out)
+{
+    return load_tls(options, out) == 0 && load_login(options, out) == 0;
+}

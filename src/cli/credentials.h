@@ -38,6 +38,10 @@ const char *environment_value(const char *name);
  * process exits, or NULL after printing a usage error. Call this function only once. */
 const struct credentials *credentials_load(struct credential_options *options,
                                            bool logs_in);
+/* Works like credentials_load() with `logs_in`, for a command that connects to several
+ * clusters. Returns false after printing a usage error. *out must start as all zeros. */
+MUST_USE bool credentials_read(struct credential_options *options,
+                               struct credentials *out);
 
 #define HELP_TLS                                                                         \
     "  --tls                    connect with TLS; the next four options imply --tls\n"   \

@@ -17,6 +17,7 @@
 #include "cli/json.h"
 #include "cli/status/cluster_snapshot.h"
 #include "cli/status/eviction_status.h"
+#include "cli/status/mirror_status.h"
 #include "cli/status/paxos_status.h"
 #include "cli/status/region_status.h"
 #include "cli/status/reshard_status.h"
@@ -529,6 +530,7 @@ static void print_screen(FILE *out, const struct options *opts, const struct lin
     whole = print_keyspaces(out, snap, opts, compact) && whole;
     reshard_status_print(out, snap);
     eviction_table_print(out, snap, opts->coloured);
+    mirror_table_print(out, snap, opts->coloured);
     region_table_print(out, snap, opts->coloured);
     if (compact) {
         fputs("\n  --all shows shards, replication details and all columns\n", out);

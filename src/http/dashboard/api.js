@@ -65,6 +65,7 @@
  * @property {number | null} data_bytes Only with MAXMEMORY or EVICT.
  * @property {number | null} data_limit_bytes
  * @property {number} evicted_keys
+ * @property {Mirror | null} mirror
  * @property {Health & {writable: boolean, failures_tolerated: number | null}} health
  * @property {number | null} lag_ms
  * @property {number | null} lag_entries
@@ -83,6 +84,11 @@
  *
  * @typedef {{time_ms: number, server: string, duration_us: number, command: string[]}} SlowCommand
  * @typedef {{time_ms: number, server: string, keyspace: string, key: string, resolution: string}} Conflict
+ *
+ * @typedef {object} Mirror The worst values over the shards of a mirror of another cluster.
+ * @property {number} snapshot_shards
+ * @property {number | null} lag_ms
+ * @property {number | null} contact_ms
  *
  * @typedef {object} Resharding
  * @property {string} keyspace

@@ -17,6 +17,8 @@ import { LEVELS, expander, icon, name, section, table } from './widgets.js';
 
 const FIRST_ROWS = 10;
 const LAG_WARNING_MS = 10_000; // The threshold of the alert Lagging.
+// An idle mirror records its contact every 5 seconds.
+const MIRROR_WARNING_MS = 15000;
 const COLUMNS = ['Keyspace', 'Mode', 'Guarantee', '>Requests/s', '>p99', '>Errors/s', '>May fail', '>Lag', '>Conflicts'];
 
 /**
@@ -56,6 +58,19 @@ function usage({ data_bytes: size, data_limit_bytes: limit, evicted_keys: evicte
   return h('small', {}, bytes(size), limit ? ` of ${bytes(limit)}` : null, evicted ? `, ${count(evicted)} evicted` : null);
 }
 
+/**
+ * Describes how far a mirror of another cluster is behind its source.
+ * @param {Keyspace} keyspace
+ */
+function mirrorProgress({ mirror }) {
+  if (!mirror) return null;
+  const { snapshot_shards: copying, lag_ms: lag, contact_ms: contact } = mirror;
+  const isBehind = copying > 0 || Math.max(lag ?? 0, contact ?? 0) > MIRROR_WARNING_MS;
+  return h('small', { class: isBehind && 'warning' },
+    copying ? `mirror: copying ${plural(copying, 'shard')}` : `mirror: lag ${duration(lag)}`,
+    contact === null ? null : `, contact ${duration(contact)} ago`);
+}
+
 /** @param {Keyspace} keyspace */
 function nameCell(keyspace) {
   const { label, tone } = LEVELS[keyspace.health.level];
@@ -65,7 +80,7 @@ function nameCell(keyspace) {
   return h('th', { scope: 'row' },
     h('div.subject', {},
       h('span.state', { class: tone, role: 'img', 'aria-label': label, title: label }, icon(tone)),
-      h('div', {}, name(keyspace.name), h('small', {}, size), usage(keyspace))));
+      h('div', {}, name(keyspace.name), h('small', {}, size), usage(keyspace), mirrorProgress(keyspace))));
 }
 
 /** @param {Keyspace} keyspace */

@@ -15,6 +15,8 @@ core_sources += files(
     'mirror_effects.c',
     'number.c',
     'synopsis.c',
+    'archive/cut.c',
+    'archive/horizon.c',
     'collection/batch.c',
     'collection/blocking.c',
     'collection/bulk_remove.c',

@@ -1,0 +1,152 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the rules of cut.h. */
+#include "data/archive/cut.h"
+
+#define NO_END UINT64_MAX
+
+struct cut_shard {
+    uint64_t end, limit, last;
+};
+
+struct cut cut_new(struct mem *mem, int64_t time_ms)
+{
+    return (struct cut){.time_ms = time_ms,
+                        .shards = hmap_new(mem),
+                        .parts = buf_new(mem),
+                        .sources = buf_new(mem),
+                        .excluded = hmap_new(mem)};
+}
+
+void cut_free(struct cut *c)
+{
+    uint64_t at = 0, number;
+    void *shard;
+
+    while (hmap_next(&c->shards, &at, &number, &shard))
+        mem_free(c->shards.mem, shard, sizeof(struct cut_shard));
+    hmap_free(&c->shards);
+    hmap_free(&c->excluded);
+    buf_free(&c->parts);
+    buf_free(&c->sources);
+}
+
+static struct cut_shard *shard_of(struct cut *c, uint32_t number)
+{
+    struct cut_shard *s = hmap_find(&c->shards, number);
+
+    if (s != NULL) return s;
+    s = mem_alloc(c->shards.mem, sizeof *s);
+    *s = (struct cut_shard){.end = NO_END};
+    hmap_put(&c->shards, number, s);
+    return s;
+}
+
+/* Moves the shard's end forward to `index`. Returns false if the end is not after it. */
+static bool end_at(struct cut_shard *s, uint64_t index)
+{
+    if (s->end <= index) return false;
+    s->end = index;
+    return true;
+}
+
+void cut_note_entry(struct cut *c, const struct cut_entry *e)
+{
+    struct cut_shard *s = shard_of(c, e->shard);
+
+    s->last = e->index;
+    if (e->time_ms >= c->time_ms) (void)end_at(s, e->index);
+    c->has_late_entry |= e->time_ms >= c->time_ms || e->prepared_ms >= c->time_ms;
+    if (e->txn != 0) buf_put(&c->parts, e, sizeof *e);
+}
+
+void cut_note_source(struct cut *c, uint32_t source, uint32_t successor)
+{
+    buf_put_u32(&c->sources, source);
+    buf_put_u32(&c->sources, successor);
+}
+
+void cut_note_limit(struct cut *c, uint32_t shard, uint64_t limit)
+{
+    shard_of(c, shard)->limit = limit;
+}
+
+/* Discards the parts up to their shards' limits. With `shard`, discards that shard's parts
+ * instead. */
+static void discard_parts(struct cut *c, const uint32_t *shard)
+{
+    struct cut_entry *parts = (void *)c->parts.at;
+    size_t kept = 0;
+
+    for (size_t i = 0; i < c->parts.len / sizeof *parts; i++) {
+        const struct cut_entry *p = &parts[i];
+        if (shard != NULL ? p->shard != *shard : p->index > shard_of(c, p->shard)->limit)
+            parts[kept++] = *p;
+    }
+    c->parts.len = kept * sizeof *parts;
+}
+
+/* If nothing so far is too late, any transaction that is excluded later was committed after
+ * the limits of this horizon were reported. */
+void cut_note_horizon(struct cut *c)
+{
+    if (!c->has_late_entry) discard_parts(c, NULL);
+}
+
+void cut_remove_shard(struct cut *c, uint32_t shard)
+{
+    discard_parts(c, &shard);
+    *shard_of(c, shard) = (struct cut_shard){.end = NO_END};
+}
+
+/* Applies C3 and C4 to each part once. Returns whether anything has changed. */
+static bool exclude_transactions(struct cut *c)
+{
+    const struct cut_entry *parts = (const void *)c->parts.at;
+    bool changed = false;
+
+    for (size_t i = 0; i < c->parts.len / sizeof *parts; i++) {
+        const struct cut_entry *p = &parts[i];
+        struct cut_shard *s = shard_of(c, p->shard);
+        const int64_t time_ms = c->bugs.uses_resolve_time ? p->time_ms : p->prepared_ms;
+        /* By H1, a part after the limit was not prepared before T. By H2, other parts of its
+         * transaction may be missing. */
+        if (time_ms >= c->time_ms || p->prepared_index >= s->end || p->index > s->limit)
+            changed |= hmap_put(&c->excluded, p->txn, c) == NULL;
+        if (hmap_find(&c->excluded, p->txn) != NULL && !c->bugs.keeps_dependents)
+            changed |= end_at(s, p->index);
+    }
+    return changed;
+}
+
+/* Applies C5. Returns whether anything has changed. */
+static bool exclude_successors(struct cut *c)
+{
+    struct cursor in = cursor_of(buf_bytes(&c->sources));
+    uint32_t source, successor;
+    bool changed = false;
+
+    while (get_u32(&in, &source) && get_u32(&in, &successor))
+        if (shard_of(c, source)->end != NO_END)
+            changed |= end_at(shard_of(c, successor), 0);
+    return changed;
+}
+
+void cut_finish(struct cut *c)
+{
+    uint64_t at = 0, number;
+    void *shard;
+
+    while (hmap_next(&c->shards, &at, &number, &shard)) {
+        struct cut_shard *s = shard;
+        if (s->last > s->limit) (void)end_at(s, s->limit + 1);
+    }
+    while (exclude_transactions(c) || exclude_successors(c)) {
+    }
+}
+
+bool cut_includes(const struct cut *c, const struct cut_entry *e)
+{
+    const struct cut_shard *s = hmap_find(&c->shards, e->shard);
+
+    return e->txn != 0 ? hmap_find(&c->excluded, e->txn) == NULL : e->index < s->end;
+}

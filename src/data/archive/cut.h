@@ -1,0 +1,73 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Chooses the feed entries that a restore to a time T includes. This module does no I/O.
+ *
+ * The obvious rule, "all entries before T", is wrong for cross-shard transactions. Such a
+ * transaction is acknowledged when all its shards have prepared it, and each shard logs its
+ * part later, at a time of its own. So each shard gets an "end", the first log index that is
+ * too late, and transactions are judged by where they were prepared:
+ *
+ *  C1  A shard ends at its first entry that has a time of T or later, or that is after the
+ *      limit of the horizon (horizon.h).
+ *  C2  A plain entry is included if it is before the end.
+ *  C3  A transaction is included if each part was prepared before T and before its shard's
+ *      end. A part may thus be applied although earlier entries are left out. Those entries
+ *      have other keys, because the transaction had locked its keys.
+ *  C4  A shard ends at the part of an excluded transaction, because later entries may depend
+ *      on that part. This can exclude further transactions.
+ *  C5  If a source of a resharding has an end, its successors are left out entirely.
+ *
+ * C4 and C5 matter only if the clocks differ. They make the result consistent with any clocks.
+ *
+ * Report the entries and horizons in the order in which they were read, up to the first
+ * horizon whose span has T. Then call cut_finish(), and cut_includes() for each entry.
+ * Snapshots are always included, and are not reported. Memory is needed only for the
+ * transactions near T. */
+#pragma once
+
+#include "base/buf.h"
+#include "base/hmap.h"
+
+struct cut_entry {
+    uint32_t shard;
+    uint64_t index;
+    int64_t time_ms; /* 0 if the entry has no time. */
+    /* For a part of a transaction: a hash of the transaction's id, and where and when the
+     * shard prepared the part. Otherwise 0. */
+    uint64_t txn, prepared_index;
+    int64_t prepared_ms;
+};
+
+struct cut {
+    int64_t time_ms;
+    struct cut_bugs { /* Deliberate bugs for the simulator. */
+        bool uses_resolve_time, keeps_dependents;
+    } bugs;
+
+    /* The remaining fields are private. */
+    struct hmap shards;   /* Maps a shard to its struct cut_shard. */
+    struct buf parts;     /* The struct cut_entry of each part that may be excluded. */
+    struct buf sources;   /* Pairs of u32: a source and one of its successors. */
+    struct hmap excluded; /* The excluded transactions. */
+    bool has_late_entry;
+};
+
+/* Returns an empty cut for the time T, in Unix milliseconds. */
+struct cut cut_new(struct mem *mem, int64_t time_ms);
+/* Frees the cut's memory. */
+void cut_free(struct cut *c);
+
+/* Records an entry. */
+void cut_note_entry(struct cut *c, const struct cut_entry *e);
+/* Records that `successor` has received keys of `source` in a resharding. */
+void cut_note_source(struct cut *c, uint32_t source, uint32_t successor);
+/* Records a shard's limit in the next horizon. A shard keeps its limit until it gets another. */
+void cut_note_limit(struct cut *c, uint32_t shard, uint64_t limit);
+/* Records a horizon, after its limits. */
+void cut_note_horizon(struct cut *c);
+/* Discards all entries of a shard whose keyspace was dropped. */
+void cut_remove_shard(struct cut *c, uint32_t shard);
+
+/* Applies the rules. Nothing more may be recorded. */
+void cut_finish(struct cut *c);
+/* Returns whether the restore includes an entry that was recorded. */
+bool cut_includes(const struct cut *c, const struct cut_entry *e);

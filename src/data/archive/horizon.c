@@ -1,0 +1,161 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the rounds that horizon.h describes. */
+#include "data/archive/horizon.h"
+
+struct horizon horizon_new(struct mem *mem)
+{
+    return (struct horizon){.streams = hmap_new(mem), .step = HORIZON_DONE};
+}
+
+static struct horizon_stream *next_stream(const struct horizon *h, uint64_t *at)
+{
+    uint64_t shard;
+    void *stream;
+
+    return hmap_next(&h->streams, at, &shard, &stream) ? stream : NULL;
+}
+
+static struct horizon_stream *stream_of(const struct horizon *h, uint32_t shard)
+{
+    struct horizon_stream *s = hmap_find(&h->streams, shard);
+
+    check(s != NULL);
+    return s;
+}
+
+void horizon_free(struct horizon *h)
+{
+    struct horizon_stream *s;
+
+    for (uint64_t at = 0; (s = next_stream(h, &at)) != NULL;)
+        mem_free(h->streams.mem, s, sizeof *s);
+    hmap_free(&h->streams);
+}
+
+static void end_span(struct horizon *h)
+{
+    struct horizon_stream *s;
+
+    if (h->to_ms > h->newest_ms) h->newest_ms = h->to_ms;
+    h->from_ms = 0;
+    h->step = HORIZON_DONE;
+    for (uint64_t at = 0; (s = next_stream(h, &at)) != NULL;)
+        s->step = HORIZON_DONE;
+}
+
+void horizon_add(struct horizon *h, uint32_t shard, bool has_snapshot, uint64_t read)
+{
+    struct horizon_stream *s = mem_alloc(h->streams.mem, sizeof *s);
+
+    if (!has_snapshot) end_span(h);
+    *s = (struct horizon_stream){
+        .shard = shard, .step = h->step, .has_snapshot = has_snapshot, .read = read};
+    const void *old = hmap_put(&h->streams, shard, s);
+    check(old == NULL);
+}
+
+static void free_stream(struct horizon *h, uint32_t shard)
+{
+    struct horizon_stream *s = hmap_remove(&h->streams, shard);
+
+    if (s != NULL) mem_free(h->streams.mem, s, sizeof *s);
+}
+
+void horizon_remove(struct horizon *h, uint32_t shard)
+{
+    free_stream(h, shard);
+    end_span(h);
+}
+
+void horizon_note_entry(struct horizon *h, uint32_t shard, uint64_t index,
+                        int64_t time_ms)
+{
+    struct horizon_stream *s = stream_of(h, shard);
+
+    s->has_snapshot = true;
+    s->read = index;
+    if (time_ms > h->newest_ms) h->newest_ms = time_ms;
+}
+
+void horizon_finish(struct horizon *h, uint32_t shard)
+{
+    stream_of(h, shard)->is_finished = true;
+}
+
+void horizon_begin_round(struct horizon *h)
+{
+    struct horizon_stream *s;
+
+    if (h->step != HORIZON_DONE || h->streams.count == 0) return;
+    for (uint64_t at = 0; (s = next_stream(h, &at)) != NULL;)
+        if (!s->has_snapshot) return;
+    h->step = HORIZON_ASKS_LIMIT;
+    h->round_ms = INT64_MAX;
+    for (uint64_t at = 0; (s = next_stream(h, &at)) != NULL;)
+        s->step = HORIZON_ASKS_LIMIT;
+}
+
+bool horizon_wants_info(const struct horizon *h, uint32_t shard)
+{
+    const struct horizon_stream *s = stream_of(h, shard);
+
+    return !s->is_finished &&
+           (s->step == HORIZON_ASKS_LIMIT || s->step == HORIZON_ASKS_PREPARED ||
+            s->step == HORIZON_ASKS_RESOLVED);
+}
+
+void horizon_note_info(struct horizon *h, uint32_t shard, const struct horizon_info *info)
+{
+    struct horizon_stream *s = stream_of(h, shard);
+
+    /* A shard without a watermark may have successors that the round does not know yet. */
+    if (info->time_ms == 0) return;
+    if (info->time_ms > h->newest_ms) h->newest_ms = info->time_ms;
+    if (s->step == HORIZON_ASKS_LIMIT) {
+        if (info->time_ms < h->round_ms) h->round_ms = info->time_ms;
+        s->limit = info->last_index;
+        s->step = HORIZON_HAS_LIMIT;
+    }
+    if (s->step == HORIZON_ASKS_PREPARED) {
+        s->awaited = info->last_index;
+        s->step = HORIZON_ASKS_RESOLVED;
+    }
+    if (s->step == HORIZON_ASKS_RESOLVED &&
+        (info->prepared_index == 0 || info->prepared_index > s->awaited ||
+         h->bug_skips_prepared)) {
+        s->awaited = info->last_index;
+        s->step = HORIZON_READS;
+    }
+}
+
+/* Takes the steps that need no reply, and returns whether all streams are at `step`. */
+static bool all_reach(struct horizon *h, enum horizon_step step)
+{
+    struct horizon_stream *s;
+    bool all = true;
+
+    for (uint64_t at = 0; (s = next_stream(h, &at)) != NULL;) {
+        if (s->is_finished && s->step == HORIZON_ASKS_LIMIT) s->limit = s->read;
+        if (s->is_finished) s->step = step;
+        if (s->step == HORIZON_READS && s->read >= s->awaited) s->step = HORIZON_DONE;
+        all = all && s->step == step;
+    }
+    return all;
+}
+
+bool horizon_advance(struct horizon *h)
+{
+    struct horizon_stream *s;
+
+    if (h->step == HORIZON_ASKS_LIMIT && all_reach(h, HORIZON_HAS_LIMIT)) {
+        h->step = HORIZON_ASKS_PREPARED;
+        for (uint64_t at = 0; (s = next_stream(h, &at)) != NULL;)
+            s->step = HORIZON_ASKS_PREPARED;
+    }
+    if (h->step != HORIZON_ASKS_PREPARED || !all_reach(h, HORIZON_DONE)) return false;
+    h->step = HORIZON_DONE;
+    if (h->from_ms == 0) h->from_ms = h->newest_ms + 1;
+    if (h->round_ms < h->from_ms || h->round_ms <= h->to_ms) return false;
+    h->to_ms = h->round_ms;
+    return true;
+}

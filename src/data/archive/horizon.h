@@ -1,0 +1,87 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Finds the times that a continuous backup can be restored to. This module does no I/O.
+ *
+ * A backup reads one feed stream per shard, and the streams advance independently. A
+ * cross-shard transaction may therefore be in one stream long before it is in another. A
+ * "horizon" is a time and one log index per shard, the "limit", such that:
+ *
+ *  H1  Every write and every transaction part with an earlier time is at or before the limit.
+ *  H2  If one part of a transaction is at or before a limit, all parts have been read.
+ *
+ * H2 does not depend on clocks. A round finds the next horizon with XINFO STREAM:
+ *
+ *  1. Each shard reports its watermark (shard/entry_time.h) and its last index, the limit.
+ *     A transaction up to that limit is committed, so all its parts are prepared by now.
+ *  2. After all have replied, each shard reports its last index again. All those parts were
+ *     prepared at or before that index.
+ *  3. The shard is asked until it has resolved everything that was prepared up to that index.
+ *  4. The stream is read up to the shard's last reply.
+ *
+ * A "span" is a range of restorable times. The snapshots are from different times and may
+ * contain parts of transactions, so a span begins after every time seen in its first round. */
+#pragma once
+
+#include "base/check.h"
+#include "base/hmap.h"
+
+/* The reply to XINFO STREAM. */
+struct horizon_info {
+    int64_t time_ms; /* The watermark, or 0 if the shard cannot report one. */
+    uint64_t last_index;
+    uint64_t prepared_index; /* Of the oldest unresolved transaction, or 0. */
+};
+
+enum horizon_step {
+    HORIZON_ASKS_LIMIT = 1,
+    HORIZON_HAS_LIMIT,
+    HORIZON_ASKS_PREPARED,
+    HORIZON_ASKS_RESOLVED,
+    HORIZON_READS,
+    HORIZON_DONE,
+};
+
+struct horizon_stream {
+    uint32_t shard;
+    uint64_t limit; /* Valid after horizon_advance() has returned true. */
+
+    /* The remaining fields are private. */
+    enum horizon_step step;
+    bool has_snapshot, is_finished;
+    uint64_t read, awaited;
+};
+
+struct horizon {
+    struct hmap streams;     /* Maps a shard to its struct horizon_stream. */
+    int64_t from_ms, to_ms;  /* The current span. from_ms is 0 before its first round. */
+    enum horizon_step step;  /* ASKS_LIMIT, ASKS_PREPARED, or DONE between rounds. */
+    bool bug_skips_prepared; /* A deliberate bug for the simulator. */
+
+    /* The remaining fields are private. */
+    int64_t round_ms, newest_ms;
+};
+
+/* Returns a horizon without streams. */
+struct horizon horizon_new(struct mem *mem);
+/* Frees all streams. */
+void horizon_free(struct horizon *h);
+
+/* Adds a stream that has been read up to the index `read`. A stream that starts with a
+ * snapshot ends the current span. */
+void horizon_add(struct horizon *h, uint32_t shard, bool has_snapshot, uint64_t read);
+/* Removes a stream whose keyspace was dropped, which ends the current span. */
+void horizon_remove(struct horizon *h, uint32_t shard);
+/* Records an entry after the snapshot, or the snapshot's last entry. */
+void horizon_note_entry(struct horizon *h, uint32_t shard, uint64_t index,
+                        int64_t time_ms);
+/* Records that a resharding has ended the stream. Add the successors first. */
+void horizon_finish(struct horizon *h, uint32_t shard);
+
+/* Starts a round. Does nothing during a round or while a snapshot is incomplete. */
+void horizon_begin_round(struct horizon *h);
+/* Returns whether the round needs a reply to XINFO STREAM from this shard. */
+bool horizon_wants_info(const struct horizon *h, uint32_t shard);
+/* Handles the reply to a request that was sent while horizon_wants_info() was true. */
+void horizon_note_info(struct horizon *h, uint32_t shard,
+                       const struct horizon_info *info);
+/* Continues the round. Returns true if the round has ended and has extended the span. */
+MUST_USE bool horizon_advance(struct horizon *h);

@@ -173,6 +173,7 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(heard, "pub/sub messages received")                                             \
     MARK(copies, "backups completed")                                                    \
     MARK(copies_ended, "backups interrupted")                                            \
+    MARK(restores, "points in time that were restored")                                  \
     MARK(feed_changes, "feed entries with changes that matched the log")                 \
     MARK(feed_snapshots, "feed snapshots that matched the log")                          \
     MARK(feed_restarts, "feed snapshots that began again")                               \

@@ -25,6 +25,7 @@ extern const struct plan_table region_plans;
 extern const struct plan_table repair_plans;
 extern const struct plan_table checksum_plans;
 extern const struct plan_table mirror_plans;
+extern const struct plan_table restore_plans;
 extern const struct plan_table reshard_plans;
 extern const struct plan_table scale_plans;
 
@@ -34,7 +35,7 @@ static const struct plan_table *const tables[] = {
     &multi_plans,      &txn_plans,       &bootstrap_plans, &paxos_plans,
     &link_plans,       &placement_plans, &region_plans,    &far_plans,
     &repair_plans,     &checksum_plans,  &catch_up_plans,  &eviction_plans,
-    &mirror_plans,     &reshard_plans,   &scale_plans,
+    &mirror_plans,     &reshard_plans,   &restore_plans,   &scale_plans,
 };
 
 uint32_t plan_count(void)

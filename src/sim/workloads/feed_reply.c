@@ -31,6 +31,7 @@ static void set_field(struct feed_reply_entry *e, struct bytes name, struct byte
     if (bytes_equal(name, BYTES_OF("txn"))) e->txn = value;
     if (bytes_equal(name, BYTES_OF("shards"))) e->shards = value;
     if (bytes_equal(name, BYTES_OF("prepared"))) e->prepared = value;
+    if (bytes_equal(name, BYTES_OF("prepared-index"))) e->prepared_index = value;
     if (bytes_equal(name, BYTES_OF("snapshot"))) e->snapshot = value;
     if (bytes_equal(name, BYTES_OF("next"))) e->next = value;
     if (bytes_equal(name, BYTES_OF("current"))) e->is_current = true;

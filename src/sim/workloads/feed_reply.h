@@ -12,7 +12,7 @@
 struct feed_reply_entry {
     struct bytes id;
     struct bytes changes, effects; /* The JSON form and the raw form. */
-    struct bytes time, txn, shards, prepared, snapshot, next;
+    struct bytes time, txn, shards, prepared, prepared_index, snapshot, next;
     bool is_current;
 };
 

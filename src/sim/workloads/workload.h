@@ -115,6 +115,8 @@ extern const struct workload workload_eviction;
 extern const struct workload workload_mirror, workload_async_mirror;
 /* Tests MIRROR APPLY with the raw change feed. See mirror_feed.c. */
 extern const struct workload workload_mirror_feed;
+/* Tests point-in-time restore. See point_in_time.c. */
+extern const struct workload workload_point_in_time;
 /* Tests KEYS and SCAN during reshardings. See reshard_scans.c. */
 extern const struct workload workload_reshard_scans;
 /* Creates the shards of a scale plan and writes to them. See scale/writers.h. */

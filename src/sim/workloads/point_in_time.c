@@ -1,0 +1,252 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A workload (workload.h) for point-in-time restore. Each write sets a marker key and
+ * increments a counter, under one or more hash tags. An archiver (archiver.h) follows the
+ * keyspace. In the end, the real rule of data/archive/cut.h chooses the entries for many
+ * times T.
+ *
+ *  PT1  A write that was acknowledged before T is included, unless a failover has lost it.
+ *  PT2  A write that started at T or later is not included.
+ *  PT3  A write's markers are included all or none.
+ *  PT4  No counter skips a value, so no included write depends on an excluded one.
+ *
+ * Times are by the servers' clocks: a write starts at the earliest time that any server has
+ * meanwhile, and is acknowledged at the latest. PT3 and PT4 do not depend on clocks. */
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "base/text.h"
+#include "context/context.h"
+#include "sim/workloads/archiver.h"
+#include "sim/workloads/workload.h"
+
+enum {
+    TAGS = 6,
+    COUNTERS = 2 * TAGS,
+    WRITES_MAX = 20000,
+    WRITES_BEFORE_BACKUP = 40,
+    TIMES = 300,
+    TEXT_MAX = 1024,
+};
+
+struct write {
+    uint8_t tags;     /* A bit for each hash tag that the write uses. */
+    uint8_t archived; /* The same for the markers that the archiver has read. */
+    uint8_t restored; /* The same for the markers in the state that is being checked. */
+    int64_t started_ms, acknowledged_ms; /* The latter is 0 without an acknowledgement. */
+};
+
+struct point_in_time {
+    struct archiver archiver;
+    struct write writes[WRITES_MAX];
+    uint32_t n_writes;
+    struct write *pending[WORKLOAD_CLIENTS];
+    uint32_t replies_left[WORKLOAD_CLIENTS];
+    int64_t clocks_ms[PLAN_MACHINES_MAX], latest_ms, ended_ms;
+    int64_t counters[COUNTERS]; /* In the state that is being checked. */
+};
+
+/* ---- checking ---- */
+
+static const struct archiver_record *record_at(const struct archiver *a, size_t i)
+{
+    return (const struct archiver_record *)(const void *)a->records.at + i;
+}
+
+static size_t count_records(const struct archiver *a)
+{
+    return a->records.len / sizeof(struct archiver_record);
+}
+
+/* Applies a record's effects on the keys own:{TAG}wNUMBER and own:{TAG}cNUMBER. A snapshot
+ * that starts again only repeats keys, because no key is ever deleted. */
+static void apply(struct point_in_time *p, const struct archiver_record *r,
+                  bool is_checked)
+{
+    const size_t tag_at = strlen("own:{"), kind_at = tag_at + 2;
+    struct cursor in = cursor_of(
+        (struct bytes){p->archiver.effects.at + r->effects_at, r->effects_len});
+    struct effect e;
+    int64_t n, value;
+
+    while (effect_decode(&in, &e) == EFFECT_OK) {
+        if (e.key.len <= kind_at || e.key.at[tag_at - 1] != '{') continue;
+        const uint32_t tag = (uint32_t)(e.key.at[tag_at] - 'a');
+        check(parse_i64((struct bytes){e.key.at + kind_at + 1, e.key.len - kind_at - 1},
+                        &n));
+        if (e.key.at[kind_at] == 'w') {
+            p->writes[n].restored |= (uint8_t)(1u << tag);
+            continue;
+        }
+        int64_t *counter = &p->counters[tag + TAGS * n];
+        check(parse_i64(e.value, &value));
+        if (is_checked && r->kind == ARCHIVED_ENTRY && value != *counter + 1)
+            world_fail(p->archiver.world,
+                       "the restored %.*s goes from %" PRId64 " to %" PRId64 " (PT4)",
+                       (int)e.key.len, (const char *)e.key.at, *counter, value);
+        *counter = value;
+    }
+}
+
+/* Reports the records to the cut, and returns their number up to the horizon for its time. */
+static size_t find_cut(const struct archiver *a, struct cut *cut)
+{
+    for (size_t i = 0;; i++) {
+        const struct archiver_record *r = record_at(a, i);
+        if (r->kind == ARCHIVED_ENTRY) cut_note_entry(cut, &r->entry);
+        if (r->kind == ARCHIVED_SOURCE)
+            cut_note_source(cut, r->entry.shard, (uint32_t)r->number);
+        if (r->kind == ARCHIVED_LIMIT) cut_note_limit(cut, r->entry.shard, r->number);
+        if (r->kind != ARCHIVED_HORIZON) continue;
+        cut_note_horizon(cut);
+        if (r->entry.time_ms < cut->time_ms) continue;
+        cut_finish(cut);
+        return i;
+    }
+}
+
+static void check_write(struct world *w, const struct write *x, uint32_t n,
+                        int64_t time_ms)
+{
+    /* A failover under ACK async may lose some parts of a transaction. */
+    const uint8_t all = (w->plan->traits & PLAN_LOSSY) != 0 ? x->archived : x->tags;
+    const bool is_done = x->acknowledged_ms != 0;
+    const char *error = NULL;
+
+    if (is_done && x->acknowledged_ms < time_ms && x->restored != all)
+        error = "is missing (PT1)";
+    if (is_done && x->started_ms >= time_ms && x->restored != 0)
+        error = "is included, but started later (PT2)";
+    if (x->restored != 0 && x->restored != all) error = "is partly included (PT3)";
+    if (error != NULL)
+        world_fail(w, "in the state for time %" PRId64 ", write %u %s", time_ms, n,
+                   error);
+}
+
+static void check_time(struct point_in_time *p, int64_t time_ms)
+{
+    struct world *w = p->archiver.world;
+    struct cut cut = cut_new(&w->mem, time_ms);
+
+    cut.bugs = (struct cut_bugs){w->mutant == MUTANT_restore_by_resolve_time,
+                                 w->mutant == MUTANT_restore_keeps_dependents};
+    const size_t n = find_cut(&p->archiver, &cut);
+    memset(p->counters, 0, sizeof p->counters);
+    for (uint32_t i = 0; i < p->n_writes; i++)
+        p->writes[i].restored = 0;
+    for (size_t i = 0; i < n; i++) {
+        const struct archiver_record *r = record_at(&p->archiver, i);
+        if (r->kind == ARCHIVED_SNAPSHOT ||
+            (r->kind == ARCHIVED_ENTRY && cut_includes(&cut, &r->entry)))
+            apply(p, r, true);
+    }
+    cut_free(&cut);
+    for (uint32_t i = 0; i < p->n_writes; i++)
+        check_write(w, &p->writes[i], i, time_ms);
+    w->report.marks[MARK_restores]++;
+}
+
+/* Checks both ends of the span, and the times of random records. */
+static void check_all(struct point_in_time *p)
+{
+    struct archiver *a = &p->archiver;
+    const int64_t from_ms = a->horizon.from_ms, to_ms = a->horizon.to_ms;
+
+    if (to_ms == 0) return;
+    for (size_t i = 0; i < count_records(a); i++)
+        apply(p, record_at(a, i), false);
+    for (uint32_t i = 0; i < p->n_writes; i++)
+        p->writes[i].archived = p->writes[i].restored;
+    check_time(p, from_ms);
+    check_time(p, to_ms);
+    for (uint32_t i = 0; i < TIMES; i++) {
+        const struct cut_entry *e =
+            &record_at(a, prng_below(&a->prng, count_records(a)))->entry;
+        const bool is_prepare = e->prepared_ms != 0 && prng_chance(&a->prng, 500);
+        const int64_t time_ms = (is_prepare ? e->prepared_ms : e->time_ms) +
+                                (int64_t)prng_below(&a->prng, 2);
+        if (time_ms >= from_ms && time_ms <= to_ms) check_time(p, time_ms);
+    }
+}
+
+/* ---- the clients ---- */
+
+static void inspect(struct workload_run *run, const struct machine *m)
+{
+    struct point_in_time *p = run->state;
+    const int64_t now_ms = m->process->server->wall.ms;
+
+    p->clocks_ms[m - run->world->machines] = now_ms;
+    if (now_ms > p->latest_ms) p->latest_ms = now_ms;
+    for (uint32_t i = 0; i < WORKLOAD_CLIENTS; i++)
+        if (p->pending[i] != NULL && now_ms < p->pending[i]->started_ms)
+            p->pending[i]->started_ms = now_ms;
+}
+
+static void send_write(struct workload_client *m, struct point_in_time *p)
+{
+    const struct world *w = m->run->world;
+    const uint32_t n = p->n_writes++;
+    struct write *x = p->pending[m->number] = &p->writes[n];
+    char text[TEXT_MAX];
+    int len = 0;
+
+    x->started_ms = p->latest_ms;
+    for (uint32_t i = 0; i < w->plan->machines; i++)
+        if (w->machines[i].process != NULL && p->clocks_ms[i] < x->started_ms)
+            x->started_ms = p->clocks_ms[i];
+    p->replies_left[m->number] = 2;
+    for (uint64_t i = prng_chance(&m->prng, 500) ? 1 : prng_range(&m->prng, 2, 4); i > 0;
+         i--) {
+        const int tag = (int)prng_below(&m->prng, TAGS);
+        if (x->tags & 1u << tag) continue;
+        x->tags |= (uint8_t)(1u << tag);
+        len += snprintf(text + len, sizeof text - (size_t)len,
+                        "SET own:{%c}w%u 1\r\nINCR own:{%c}c%d\r\n", 'a' + tag, n,
+                        'a' + tag, (int)prng_below(&m->prng, 2));
+        p->replies_left[m->number] += 2;
+    }
+    workload_send(m, "MULTI\r\n%sEXEC", text);
+}
+
+static void ask(struct workload_client *m)
+{
+    struct point_in_time *p = m->run->state;
+    struct archiver *a = &p->archiver;
+
+    if (m->number == 0 && a->world == NULL && p->n_writes >= WRITES_BEFORE_BACKUP) {
+        workload_send(m, "KEYSPACE FEED own");
+    } else if (!m->run->ends || a->world == NULL) {
+        if (m->run->world->faults_began_ns != 0 && p->n_writes < WRITES_MAX)
+            send_write(m, p);
+    } else if (!workload_waits(m->run)) {
+        if (p->ended_ms == 0) p->ended_ms = p->latest_ms;
+        if (!a->has_stopped && a->horizon.to_ms <= p->ended_ms) return;
+        a->has_stopped = m->run->done = true;
+        check_all(p);
+    }
+}
+
+static void told(struct workload_client *m, enum fate fate, struct bytes reply)
+{
+    struct point_in_time *p = m->run->state;
+    struct write *x = p->pending[m->number];
+
+    if (x == NULL) {
+        if (fate == FATE_DONE) archiver_begin(&p->archiver, m->run->world, reply);
+        return;
+    }
+    m->waits = reply.len > 0 && --p->replies_left[m->number] > 0;
+    if (m->waits) return;
+    if (fate == FATE_DONE) x->acknowledged_ms = p->latest_ms;
+    p->pending[m->number] = NULL;
+}
+
+const struct workload workload_point_in_time = {
+    .state_bytes = sizeof(struct point_in_time),
+    .ask = ask,
+    .told = told,
+    .inspect = inspect,
+    .pause_ms = 40,
+    .owns_keyspace = true,
+    .stuck = "the continuous backup does not reach the last write",
+};

@@ -239,7 +239,7 @@ static bool follows_from_regions(const struct value *info, const char *option)
 
 /* Converts a KEYSPACE INFO reply to the options of KEYSPACE CREATE, such as "MODE raft
  * REPLICAS 3". A SCRIPT value is hex-encoded. Returns false if the reply is malformed. */
-static bool policy_read(const struct value *info, struct buf *out)
+bool link_policy_read(const struct value *info, struct buf *out)
 {
     static const char *const options[] = {
         "MODE",   "REPLICAS",   "LEARNERS", "REGIONS", "SURVIVE", "SHARDS",
@@ -292,7 +292,7 @@ static bool keyspaces_read(struct link *l, struct manifest *m)
         const char *const info[] = {"KEYSPACE", "INFO", k->name};
         const struct value *reply = link_ask(l, 3, info);
         good = reply != NULL && is_there(l, reply, k->name) &&
-               (policy_read(reply, &policy) || odd_reply(l, "KEYSPACE INFO"));
+               (link_policy_read(reply, &policy) || odd_reply(l, "KEYSPACE INFO"));
         if (good) manifest_put_policy(m, k, buf_bytes(&policy));
     }
     buf_free(&policy);

@@ -61,6 +61,9 @@ const struct value *link_ask(struct link *l, int n, const char *const *args);
  * INFO and SHARD LIST. Byte counts, checksums and log indexes are left 0. Returns false
  * on failure. */
 MUST_USE bool link_layout(struct link *l, struct mem *mem, struct manifest *out);
+/* Replaces `out` with the policy in a reply to KEYSPACE INFO, in the form of a manifest.
+ * Returns false if the reply is malformed. */
+MUST_USE bool link_policy_read(const struct value *info, struct buf *out);
 
 /* Returns whether the replica in a SHARD LIST row can supply the shard's key count. That
  * is true for a leader, and for any replica of a MODE multi or MODE paxos shard. If a

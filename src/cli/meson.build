@@ -67,5 +67,6 @@ cli_sources = files(
     'up/summary.c',
     'up/up.c',
 )
+subdir('archive')
 subdir('bench')
 subdir('migrate')

@@ -17,11 +17,14 @@
 #include <unistd.h>
 
 #include "base/text.h"
+#include "cli/archive/archive.h"
+#include "cli/archive/directory.h"
 #include "cli/backup/backup_dir.h"
 #include "cli/backup/holds.h"
 #include "cli/backup/metadata.h"
 #include "cli/progress.h"
 #include "cli/units.h"
+#include "host/os/clock.h"
 #include "host/os/memory.h"
 
 enum {
@@ -34,6 +37,8 @@ enum {
 
 static const char help[] =
     "usage: sennit backup [options] DIR\n"
+    "       sennit backup --follow [options] DIR\n"
+    "       sennit backup --list DIR\n"
     "       sennit backup --verify DIR\n"
     "\n"
     "  Backs up a running cluster to the new directory DIR. The backup contains every\n"
@@ -41,9 +46,22 @@ static const char help[] =
     "  transaction. DIR/manifest is written last; a backup without it is incomplete.\n"
     "  Use `sennit restore` to load the backup into a cluster.\n"
     "\n"
+    "  With --follow, the backup is continuous: it also saves every later change of\n"
+    "  MODE raft and primary keyspaces, about a second behind, until it is stopped.\n"
+    "  `sennit restore --to` then restores any point in time. The same command\n"
+    "  continues a backup that was stopped.\n"
+    "\n"
     "  --keyspace NAME          back up only this keyspace, and no functions or\n"
     "                           users; may be repeated\n"
     "  --no-users               leave out the users and their password hashes\n"
+    "  --follow                 make a continuous backup\n"
+    "  --full-every DURATION    with --follow: interval between full backups\n"
+    "                           (default 24h)\n"
+    "  --keep DURATION          with --follow: delete the backups that only older\n"
+    "                           times need, such as 168h (default: keep all)\n"
+    "  --segment-size SIZE      with --follow: size of each file (default 64mb)\n"
+    "  --list                   print the times that a continuous backup can\n"
+    "                           restore; needs no server\n"
     "  --verify                 verify the backup in DIR; needs no server\n"
     "  --json                   print the result as JSON\n" HELP_SERVER "\n"
     "example: back up all keyspaces, then verify the backup\n"
@@ -55,7 +73,10 @@ struct options {
     const char *dir;
     struct words keyspaces; /* The --keyspace names. Empty means all keyspaces. */
     bool verify, json, without_users;
-    bool is_temporary; /* The backup is for backup_take(). */
+    bool is_temporary; /* The backup is for backup_take() or backup_take_base(). */
+    bool is_base;      /* The backup is for backup_take_base(). */
+    bool follows, lists;
+    const char *full_every, *keep, *segment_size;
 };
 
 struct run {
@@ -512,6 +533,22 @@ static bool is_wanted(const struct options *w, const char *name)
     return w->keyspaces.n == 0 || words_have(&w->keyspaces, name);
 }
 
+/* Returns whether a policy has MODE multi or MODE paxos. */
+static bool is_leaderless(const char *policy)
+{
+    const struct bytes mode = manifest_option(policy, "MODE");
+
+    return bytes_equal(mode, BYTES_OF("multi")) || bytes_equal(mode, BYTES_OF("paxos"));
+}
+
+/* Returns whether shard `s` is backed up on its own, without a snapshot that is
+ * consistent with other shards. That is enough for MODE multi and MODE paxos, which have
+ * no cross-shard transactions. */
+static bool is_apart(const struct run *r, const struct manifest_shard *s)
+{
+    return is_leaderless(r->manifest.keyspaces[s->keyspace].policy);
+}
+
 /* Copies the requested keyspaces and their shards from the cluster's layout to the
  * manifest. Returns false if a requested keyspace does not exist. */
 static bool choose(struct run *r)
@@ -528,6 +565,7 @@ static bool choose(struct run *r)
         }
     for (uint32_t k = 0; k < now->n_keyspaces; k++) {
         if (!is_wanted(r->opts, now->keyspaces[k].name)) continue;
+        if (r->opts->is_base && !is_leaderless(now->keyspaces[k].policy)) continue;
         const uint32_t at = r->manifest.n_keyspaces;
         manifest_add_keyspace(&r->manifest, bytes_of_str(now->keyspaces[k].name),
                               bytes_of_str(now->keyspaces[k].policy));
@@ -540,18 +578,6 @@ static bool choose(struct run *r)
         }
     }
     return true;
-}
-
-/* Returns whether shard `s` is backed up on its own, without a snapshot that is
- * consistent with other shards. That is enough for MODE multi and MODE paxos, which have
- * no cross-shard transactions. */
-static bool is_apart(const struct run *r, const struct manifest_shard *s)
-{
-    static const char multi[] = "MODE multi", paxos[] = "MODE paxos";
-    const char *policy = r->manifest.keyspaces[s->keyspace].policy;
-
-    return strncmp(policy, multi, sizeof multi - 1) == 0 ||
-           strncmp(policy, paxos, sizeof paxos - 1) == 0;
 }
 
 static bool take_shards(struct run *r)
@@ -604,6 +630,10 @@ static bool take_all(struct run *r)
         return false;
     }
     if (!take_users(r)) return false;
+    if (r->manifest.n_shards == 0) {
+        r->manifest.time_ms = clock_wall().ms;
+        snprintf(r->manifest.version, sizeof r->manifest.version, "%s", SENNIT_VERSION);
+    }
     if (backup_dir_finish(&r->dir, &r->manifest)) return true;
     problem("%s", r->dir.error);
     return false;
@@ -689,7 +719,57 @@ bool backup_take(const struct target *target, const char *dir)
     return run_with(&opts) == 0;
 }
 
+bool backup_take_base(const struct target *target, const char *dir,
+                      const struct words *keyspaces, bool without_users)
+{
+    const struct options opts = {.target = *target,
+                                 .dir = dir,
+                                 .keyspaces = *keyspaces,
+                                 .without_users = without_users,
+                                 .is_temporary = true,
+                                 .is_base = true};
+
+    return run_with(&opts) == 0;
+}
+
 /* ---- the command line ---- */
+
+/* Sets *ms to the value of a duration option, unless `text` is NULL. Returns false after
+ * printing a usage error. */
+static bool read_duration(const char *option, const char *text, uint64_t *ms)
+{
+    uint64_t ns;
+
+    if (text == NULL) return true;
+    if (parse_duration(bytes_of_str(text), &ns) && ns >= 1000 * MS_NS) {
+        *ms = ns / MS_NS;
+        return true;
+    }
+    usage_error("backup: invalid %s '%s': expected at least 1s, such as 30m or 24h",
+                option, text);
+    return false;
+}
+
+static int follow(const struct options *w)
+{
+    enum {
+        DAY_MS = 24 * 3600 * 1000,
+        SEGMENT_BYTES = 64 << 20,
+        SEGMENT_BYTES_MIN = 4096
+    };
+    struct follow_options o = {&w->target,       w->dir, &w->keyspaces,
+                               w->without_users, DAY_MS, .segment_bytes = SEGMENT_BYTES};
+
+    if (!read_duration("--full-every", w->full_every, &o.full_every_ms) ||
+        !read_duration("--keep", w->keep, &o.keep_ms))
+        return 2;
+    if (w->segment_size != NULL &&
+        (!parse_size(bytes_of_str(w->segment_size), &o.segment_bytes) ||
+         o.segment_bytes < SEGMENT_BYTES_MIN))
+        return usage_error("backup: invalid --segment-size '%s': expected at least 4kb",
+                           w->segment_size);
+    return archive_follow(&o);
+}
 
 static int read_options(struct options *w, int n, const char *const *args)
 {
@@ -697,8 +777,14 @@ static int read_options(struct options *w, int n, const char *const *args)
         {"--verify", .set = &w->verify},
         {"--keyspace", .values = &w->keyspaces, .wants = "a name"},
         {"--no-users", .set = &w->without_users},
+        {"--follow", .set = &w->follows},
+        {"--full-every", .value = &w->full_every, .wants = "a duration"},
+        {"--keep", .value = &w->keep, .wants = "a duration"},
+        {"--segment-size", .value = &w->segment_size, .wants = "a size"},
+        {"--list", .set = &w->lists},
         {"--json", .set = &w->json}};
-    const struct grammar grammar = {"backup", options, 4, &w->target};
+    const struct grammar grammar = {"backup", options, sizeof options / sizeof *options,
+                                    &w->target};
     struct words words;
 
     const int wrong = read_words(&grammar, n, args, &words);
@@ -709,6 +795,16 @@ static int read_options(struct options *w, int n, const char *const *args)
         return usage_error("backup: too many arguments: expected one directory");
     if (w->verify && w->keyspaces.n > 0)
         return usage_error("backup: --verify checks the whole backup; omit --keyspace");
+    if (w->follows + w->lists + w->verify > 1)
+        return usage_error("backup: use only one of --follow, --list and --verify");
+    if (w->lists && w->keyspaces.n > 0)
+        return usage_error("backup: --list covers the whole backup; omit --keyspace");
+    if (w->follows && w->json)
+        return usage_error("backup: --follow has no result; omit --json");
+    if (!w->follows &&
+        (w->full_every != NULL || w->keep != NULL || w->segment_size != NULL))
+        return usage_error(
+            "backup: --full-every, --keep and --segment-size need --follow");
     w->dir = words.all[0];
     return 0;
 }
@@ -724,5 +820,8 @@ int command_backup(int n, const char *const *args)
     const int wrong = read_options(&opts, n, args);
     if (wrong != 0) return wrong;
 
+    if (opts.follows) return follow(&opts);
+    if (opts.lists || (opts.verify && archive_dir_exists(opts.dir)))
+        return archive_inspect(opts.dir, opts.verify, opts.json);
     return run_with(&opts);
 }

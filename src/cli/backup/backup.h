@@ -8,3 +8,8 @@
  * `dir`. Shows the progress, but prints no result, and does not count as a backup in the
  * server's metrics. On failure, prints the error and returns false. */
 MUST_USE bool backup_take(const struct target *target, const char *dir);
+/* Like backup_take(), but backs up what a continuous backup does not read from the change
+ * feed: the keyspaces of MODE multi and MODE paxos, the functions and the users. `keyspaces`
+ * and `without_users` work as --keyspace and --no-users. */
+MUST_USE bool backup_take_base(const struct target *target, const char *dir,
+                               const struct words *keyspaces, bool without_users);

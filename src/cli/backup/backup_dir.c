@@ -248,7 +248,8 @@ bool shard_reader_open(struct shard_reader *s, struct backup_dir *d,
     char name[NAME_MAX_BYTES];
     struct stat stat;
 
-    *s = (struct shard_reader){.dir = d, .shard = shard, .in = buf_new(d->mem)};
+    *s = (struct shard_reader){
+        .dir = d, .shard = shard, .in = buf_new(d->mem), .key = buf_new(d->mem)};
     name_of(shard->shard, name);
     s->fd = openat(d->fd, name, O_RDONLY | O_CLOEXEC);
     if (s->fd < 0 || fstat(s->fd, &stat) != 0) return fail(d, "open", name, errno);
@@ -265,6 +266,7 @@ void shard_reader_close(struct shard_reader *s)
     if (s->fd >= 0) close(s->fd);
     s->fd = -1;
     buf_free(&s->in);
+    buf_free(&s->key);
 }
 
 bool shard_reader_seek(struct shard_reader *s, const struct shard_file_position *mark)
@@ -308,6 +310,28 @@ static bool matches_manifest(struct shard_reader *s, const struct backup_record 
     return true;
 }
 
+/* Gives a key the directory's new prefix. A brace before the old prefix stays in front. */
+static bool rename_key(struct shard_reader *s, struct bytes *key)
+{
+    const struct bytes old = manifest_key_prefix(*key);
+    const bool replaces = s->dir->has_old_prefix && old.len > 0;
+    const size_t before = replaces ? (size_t)(old.at - key->at) : 0;
+    const size_t after = replaces ? before + old.len + 1 : 0;
+
+    s->key.len = 0;
+    buf_put(&s->key, key->at, before);
+    buf_putf(&s->key, "%s:", s->dir->new_prefix);
+    buf_put(&s->key, key->at + after, key->len - after);
+    *key = buf_bytes(&s->key);
+    if (key->len <= KEY_MAX) return true;
+    snprintf(
+        s->dir->error, sizeof s->dir->error,
+        "a key would have %zu bytes in keyspace %s, but at most %d are allowed; choose a "
+        "shorter name",
+        key->len, s->dir->new_prefix, KEY_MAX);
+    return false;
+}
+
 bool shard_reader_next(struct shard_reader *s, struct backup_record *out, bool *end)
 {
     *end = false;
@@ -319,6 +343,8 @@ bool shard_reader_next(struct shard_reader *s, struct backup_record *out, bool *
         case BACKUP_READ:
             s->in_at += used;
             s->at.offset += used;
+            if (out->kind == BACKUP_KEY && s->dir->new_prefix != NULL)
+                return rename_key(s, &out->key);
             return matches_manifest(s, out);
         case BACKUP_MORE:
             if (s->at_end) return corrupt_at(s);

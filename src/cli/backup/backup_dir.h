@@ -21,6 +21,10 @@ struct backup_dir {
     const char *path;
     int fd;
     bool made; /* This process created the directory, and may remove it. */
+    /* If not NULL, shard_reader_next() returns each key with this keyspace as its prefix. The
+     * key's own prefix is removed if `has_old_prefix` is set. */
+    const char *new_prefix;
+    bool has_old_prefix;
     char error[COPY_ERROR_MAX];
 };
 
@@ -65,6 +69,7 @@ struct shard_reader {
     bool at_end; /* read() has reached the end of the file. */
     struct buf in;
     size_t in_at;
+    struct buf key; /* The renamed key of the last record. */
     struct shard_file_position at;
 };
 

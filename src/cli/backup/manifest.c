@@ -241,7 +241,7 @@ static bool hex(const struct line *l, uint32_t i, const char *name, uint64_t *ou
     return true;
 }
 
-static bool is_name(struct bytes name)
+bool manifest_is_name(struct bytes name)
 {
     if (name.len == 0 || name.len > MANIFEST_NAME_MAX) return false;
     for (size_t i = 0; i < name.len; i++) {
@@ -260,7 +260,8 @@ static bool head_line(const struct line *l, struct manifest *m)
 
     if (l->n != 6 || !hex(l, 0, "cluster", &m->cluster.v)) return false;
     if (!is_word(l, 2, "version") || l->words[3].len > MANIFEST_VERSION_MAX) return false;
-    if (!is_name(l->words[3]) || !field(l, 4, "time", INT64_MAX, &time)) return false;
+    if (!manifest_is_name(l->words[3]) || !field(l, 4, "time", INT64_MAX, &time))
+        return false;
     memcpy(m->version, l->words[3].at, l->words[3].len);
     m->time_ms = (int64_t)time;
     return true;
@@ -268,7 +269,7 @@ static bool head_line(const struct line *l, struct manifest *m)
 
 static bool keyspace_line(const struct line *l, struct manifest *m)
 {
-    if (m->n_shards > 0 || l->n < 4 || l->n % 2 != 0 || !is_name(l->words[1]))
+    if (m->n_shards > 0 || l->n < 4 || l->n % 2 != 0 || !manifest_is_name(l->words[1]))
         return false;
     if (manifest_keyspace(m, l->words[1]) < m->n_keyspaces) return false;
 

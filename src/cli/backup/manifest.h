@@ -75,6 +75,8 @@ struct manifest_shard *manifest_add_shard(struct manifest *m);
 /* Returns the index of keyspace `name`, or m->n_keyspaces if there is no such
  * keyspace. */
 uint32_t manifest_keyspace(const struct manifest *m, struct bytes name);
+/* Returns whether a manifest can hold `name` as a keyspace name. */
+bool manifest_is_name(struct bytes name);
 /* Returns the value of `option`, such as "ACK", in a policy. Returns an empty text if the
  * policy lacks the option. */
 struct bytes manifest_option(const char *policy, const char *option);

@@ -9,6 +9,8 @@
  *    5. Restore the users, in one command. This comes last, because it may change or
  *       disable the user of the restore's own connections.
  *
+ * A continuous backup is first turned into an ordinary one (cli/archive/extract.h).
+ *
  * Nothing is changed until step 1 has succeeded. The restored keys are new writes in the
  * target cluster's logs; the log positions of the source cluster are not carried over. */
 #include <stdio.h>
@@ -16,6 +18,9 @@
 
 #include "base/hex.h"
 #include "base/text.h"
+#include "cli/archive/directory.h"
+#include "cli/archive/extract.h"
+#include "cli/archive/timestamp.h"
 #include "cli/backup/load.h"
 #include "cli/backup/metadata.h"
 #include "host/os/memory.h"
@@ -39,6 +44,16 @@ static const char help[] =
     "  DATABASE, and keeps its REGIONS if the backup has none. Existing keyspaces\n"
     "  must be empty, unless you pass --continue or --overwrite.\n"
     "\n"
+    "  A continuous backup (`sennit backup --follow`) is restored to a point in time.\n"
+    "  Its MODE multi and paxos keyspaces, functions and users are restored as of the\n"
+    "  last full backup before that time.\n"
+    "\n"
+    "  --to TIME                restore the state at this time, such as\n"
+    "                           2026-01-02T03:04:05Z (default: the latest time)\n"
+    "  --work-dir DIR           where to rebuild that state (default $TMPDIR or\n"
+    "                           /var/tmp); needs three times the size of the data\n"
+    "  --as NAME                restore the one --keyspace under this name, which\n"
+    "                           becomes the prefix of its keys\n"
     "  --continue               resume an interrupted restore; an existing key that\n"
     "                           differs from the backup is reported and left unchanged\n"
     "  --overwrite              replace existing keys and users with those from\n"
@@ -56,6 +71,8 @@ struct options {
     struct target target;
     const char *dir;
     struct words keyspaces; /* The --keyspace names. Empty means all keyspaces. */
+    const char *new_name, *work_dir; /* --as and --work-dir, or NULL. */
+    int64_t time_ms;                 /* --to, or 0. */
     bool resume, overwrite, yes, json, without_users, without_regions;
 };
 
@@ -65,6 +82,11 @@ struct run {
     struct link link;
     struct backup_dir dir;
     struct manifest manifest;
+    bool is_continuous;
+    struct extract extract; /* Valid if `is_continuous` is set. */
+    /* With --as: the index of the renamed keyspace, and whether its keys had a prefix. */
+    uint32_t renamed;
+    bool had_prefix;
     /* The target cluster's keyspaces and shards before the restore. */
     struct manifest before;
     /* The counts of restored, existing and skipped keys, with one element per keyspace of
@@ -85,6 +107,7 @@ static bool is_wanted(const struct run *r, uint32_t keyspace)
 {
     const struct options *w = r->opts;
 
+    if (w->new_name != NULL) return keyspace == r->renamed;
     return w->keyspaces.n == 0 ||
            words_have(&w->keyspaces, r->manifest.keyspaces[keyspace].name);
 }
@@ -111,7 +134,7 @@ static uint64_t keys_in(const struct manifest *now,
 
 /* ---- checking the options ---- */
 
-static bool may_begin(struct run *r)
+static bool has_keyspaces(const struct run *r)
 {
     for (int i = 0; i < r->opts->keyspaces.n; i++) {
         const struct bytes name = bytes_of_str(r->opts->keyspaces.all[i]);
@@ -120,6 +143,33 @@ static bool may_begin(struct run *r)
                 r->opts->keyspaces.all[i]);
         return false;
     }
+    return true;
+}
+
+/* Applies --as to the manifest. A numbered database becomes a keyspace with a prefix. */
+static void rename_keyspace(struct run *r)
+{
+    struct manifest *m = &r->manifest;
+    const uint32_t namesake = manifest_keyspace(m, bytes_of_str(r->opts->new_name));
+
+    r->renamed = manifest_keyspace(m, bytes_of_str(r->opts->keyspaces.all[0]));
+    struct manifest_keyspace_entry *k = &m->keyspaces[r->renamed];
+    r->had_prefix = manifest_has_prefix(k);
+    if (namesake < m->n_keyspaces) m->keyspaces[namesake].name[0] = 0;
+    snprintf(k->name, sizeof k->name, "%s", r->opts->new_name);
+
+    const char *option = strstr(k->policy, " DATABASE ");
+    if (option == NULL) return;
+    const struct bytes number = manifest_option(k->policy, "DATABASE");
+    struct buf policy = buf_new(&r->mem);
+    buf_putf(&policy, "%.*s%s", (int)(option - k->policy), k->policy,
+             (const char *)number.at + number.len);
+    manifest_put_policy(m, k, buf_bytes(&policy));
+    buf_free(&policy);
+}
+
+static bool may_begin(struct run *r)
+{
     for (uint32_t i = 0; i < r->manifest.n_keyspaces; i++) {
         const struct manifest_keyspace_entry *k = &r->manifest.keyspaces[i];
         const uint64_t keys = keys_in(&r->before, k);
@@ -616,12 +666,70 @@ static bool load_all(struct run *r)
     return good;
 }
 
+/* Says which time is restored, and which parts of the backup are from another time. */
+static void print_times(const struct run *r)
+{
+    const struct manifest *m = &r->manifest;
+    const bool has_functions = m->functions.len > 0 && r->opts->keyspaces.n == 0;
+    char time[TIMESTAMP_TEXT_MAX];
+
+    fprintf(stderr, "sennit: restoring the state at %s\n",
+            timestamp_text(r->extract.time_ms, time));
+    timestamp_text(r->extract.base_time_ms, time);
+    for (uint32_t i = r->extract.first_of_base; i < m->n_keyspaces; i++) {
+        const struct bytes mode = manifest_option(m->keyspaces[i].policy, "MODE");
+        fprintf(
+            stderr,
+            "sennit: keyspace %s is MODE %.*s, and is restored as of the full backup at "
+            "%s\n",
+            m->keyspaces[i].name, (int)mode.len, (const char *)mode.at, time);
+    }
+    if (has_functions || wants_users(r))
+        fprintf(stderr, "sennit: %s are restored as of the full backup at %s\n",
+                !has_functions   ? "the users"
+                : wants_users(r) ? "the functions and users"
+                                 : "the functions",
+                time);
+}
+
+/* Reads the manifest, or builds one for a continuous backup. */
+static bool open_backup(struct run *r)
+{
+    const struct options *w = r->opts;
+
+    r->is_continuous = archive_dir_exists(w->dir);
+    if (r->is_continuous) {
+        if (!extract_plan(&r->extract, &r->mem, w->dir, w->time_ms, &w->keyspaces,
+                          &r->manifest))
+            return fail(r, "nothing was restored");
+        print_times(r);
+    } else if (!backup_dir_open(&r->dir, &r->mem, w->dir, &r->manifest)) {
+        return fail(r, r->dir.error);
+    } else if (w->time_ms != 0) {
+        problem("%s is not a continuous backup; omit --to", w->dir);
+        return false;
+    }
+    if (!has_keyspaces(r)) return false;
+    if (w->new_name != NULL) rename_keyspace(r);
+    return true;
+}
+
+/* Makes the shard files readable, and verifies them. */
+static bool prepare_shards(struct run *r)
+{
+    if (r->is_continuous &&
+        !extract_run(&r->extract, r->opts->work_dir, &r->manifest, &r->dir))
+        return false;
+    r->dir.new_prefix = r->opts->new_name;
+    r->dir.has_old_prefix = r->had_prefix;
+    return each_shard(r, "verified", check_shard);
+}
+
 static int restore(struct run *r)
 {
     const uint64_t began_ms = clock_ms();
 
-    if (!backup_dir_open(&r->dir, &r->mem, r->opts->dir, &r->manifest))
-        return problem("%s", r->dir.error);
+    if (!open_backup(r)) return 1;
     if (!link_open(&r->link, &r->opts->target, LINK_TIMEOUT_MS) ||
         !link_layout(&r->link, &r->mem, &r->before))
         return problem("%s", r->link.error);
@@ -634,7 +742,7 @@ static int restore(struct run *r)
                  wants_users(r) ? "keys and users" : "keys",
                  wants_users(r) ? "ones" : "keys", r->opts->dir))
         return 1;
-    if (!each_shard(r, "verified", check_shard)) return problem("nothing was restored");
+    if (!prepare_shards(r)) return problem("nothing was restored");
     if (!load_functions(r)) return problem("no key was restored");
     if (!load_all(r) || !load_users(r)) {
         const struct load_tally sum = sum_of(r);
@@ -655,9 +763,27 @@ static int restore(struct run *r)
 
 /* ---- the command line ---- */
 
+static int check_new_name(const struct options *w)
+{
+    if (w->new_name == NULL) return 0;
+    if (w->keyspaces.n != 1)
+        return usage_error("restore: --as needs exactly one --keyspace");
+    if (!manifest_is_name(bytes_of_str(w->new_name)) ||
+        strcmp(w->new_name, "default") == 0)
+        return usage_error(
+            "restore: invalid --as '%s': expected the name of a keyspace other "
+            "than default",
+            w->new_name);
+    return 0;
+}
+
 static int read_options(struct options *w, int n, const char *const *args)
 {
+    const char *time = NULL;
     const struct option options[] = {
+        {"--to", .value = &time, .wants = "a time"},
+        {"--as", .value = &w->new_name, .wants = "a name"},
+        {"--work-dir", .value = &w->work_dir, .wants = "a directory"},
         {"--continue", .set = &w->resume},
         {"--overwrite", .set = &w->overwrite},
         {"--keyspace", .values = &w->keyspaces, .wants = "a name"},
@@ -678,8 +804,10 @@ static int read_options(struct options *w, int n, const char *const *args)
     if (w->resume && w->overwrite)
         return usage_error("restore: --continue keeps existing keys and --overwrite "
                            "replaces them; use only one");
+    const char *why = time != NULL ? timestamp_parse(time, &w->time_ms) : NULL;
+    if (why != NULL) return usage_error("restore: invalid --to '%s': %s", time, why);
     w->dir = words.all[0];
-    return 0;
+    return check_new_name(w);
 }
 
 int command_restore(int n, const char *const *args)
@@ -703,6 +831,7 @@ int command_restore(int n, const char *const *args)
         mem_free(&run.mem, run.tallies, run.manifest.n_keyspaces * sizeof *run.tallies);
     link_close(&run.link);
     backup_dir_close(&run.dir);
+    if (run.is_continuous) extract_free(&run.extract);
     manifest_free(&run.manifest);
     manifest_free(&run.before);
     return code;

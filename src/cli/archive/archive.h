@@ -1,0 +1,21 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The variants of `sennit backup` for continuous backups. Each function returns the exit
+ * code. */
+#pragma once
+
+#include "cli/cli.h"
+
+struct follow_options {
+    const struct target *target;
+    const char *dir;
+    const struct words *keyspaces; /* Empty means all keyspaces. */
+    bool without_users;
+    uint64_t full_every_ms;
+    uint64_t keep_ms; /* 0 keeps all generations. */
+    uint64_t segment_bytes;
+};
+
+/* Runs `sennit backup --follow` until a signal or a permanent failure. */
+int archive_follow(const struct follow_options *options);
+/* Prints the restorable times. With `verifies`, first reads and checks all files. */
+int archive_inspect(const char *dir, bool verifies, bool json);

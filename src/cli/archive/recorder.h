@@ -1,0 +1,51 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Copies the raw change feeds of a cluster into one generation of a continuous backup, and
+ * writes a horizon whenever later times have become restorable. recorder.c handles the
+ * streams, and recorder_keyspaces.c finds the keyspaces. */
+#pragma once
+
+#include "cli/archive/archive.h"
+#include "cli/archive/generation.h"
+#include "cli/feed/reader.h"
+#include "data/archive/horizon.h"
+
+enum recorder_state {
+    RECORDER_RUNS = 1,
+    /* A feed cannot be continued, so a new generation is needed. The reason was printed. */
+    RECORDER_GAP,
+    RECORDER_FAILED, /* A permanent failure, which was printed. */
+};
+
+struct recorder {
+    const struct follow_options *options;
+    struct generation generation;
+    struct feed_reader reader;
+    struct horizon horizon;
+    enum recorder_state state;
+    uint64_t round_due_ms, sync_due_ms, report_due_ms, policies_due_ms;
+    uint64_t names_hash; /* Of the last KEYSPACE LIST whose keyspaces were all active. */
+};
+
+/* Starts a new generation in the directory `path`, or continues the generation there. Call
+ * recorder_close() whatever r->state is. */
+void recorder_open(struct recorder *r, struct mem *mem,
+                   const struct follow_options *options, const char *path,
+                   uint64_t cluster, bool resumes);
+/* Closes the connections and files. Records after the last sync are discarded. */
+void recorder_close(struct recorder *r);
+/* Handles the events that are ready or arrive within `timeout_ms`. */
+void recorder_step(struct recorder *r, int timeout_ms);
+
+/* ---- for recorder_keyspaces.c ---- */
+
+/* Appends a record. Returns false if the recorder has stopped. */
+bool recorder_append(struct recorder *r, const struct archive_record *record);
+/* Adds a stream of the catalog to the reader and the horizon. */
+void recorder_start_stream(struct recorder *r, const struct catalog_stream *s);
+/* Adds the keyspaces that are new, and records changed policies. Returns false if some
+ * keyspace may be missing. */
+bool recorder_find_keyspaces(struct recorder *r);
+/* Records that a keyspace no longer exists, and stops reading its streams. */
+void recorder_drop_keyspace(struct recorder *r, const struct catalog_keyspace *k);
+/* Reports a temporary problem, at most once in 10 seconds. */
+void recorder_report(struct recorder *r, const char *error);

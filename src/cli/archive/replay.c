@@ -1,0 +1,225 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Applies effects to stores outside a server. See replay.h. */
+#include "cli/archive/replay.h"
+
+#include <errno.h>
+#include <unistd.h>
+
+#include "base/hash.h"
+#include "cli/cli.h"
+#include "host/os/log.h"
+#include "store/disk/export.h"
+
+enum {
+    MEMTABLES_BYTES = 128 << 20, /* All stores are written to disk at this size. */
+    CHECK_BYTES = 1 << 20,
+    EFFECT_BYTES = 4096, /* An effect may change a page. */
+    FLUSH_KEYS = 4096,
+    PLACE_SLOT_SHIFT = 48,
+};
+
+static const struct term any_term = {1};
+
+bool replay_open(struct replay *r, struct backup_dir *dir,
+                 const struct manifest_shard *shards, uint32_t n)
+{
+    static const struct log log = {STDERR_FILENO, LOG_WARNING};
+    const struct kv_lmdb_config config = {
+        .dir = dir->path, .readers = n + 8, .log = &log};
+    struct kv_lmdb_error error;
+    bool found;
+
+    *r = (struct replay){dir->mem, dir, kv_lmdb_open(&config, &error), .index = 1};
+    unlinkat(dir->fd, "data.mdb", 0);
+    unlinkat(dir->fd, "lock.mdb", 0);
+    if (r->engine == NULL) {
+        problem("%s", error.text);
+        return false;
+    }
+    r->stores = mem_alloc(r->mem, n * sizeof(struct store *));
+    for (; r->n_stores < n; r->n_stores++)
+        r->stores[r->n_stores] = store_open(
+            &(struct store_config){.group = {shards[r->n_stores].shard},
+                                   .kv = kv_lmdb_kv(r->engine),
+                                   .mem = r->mem},
+            &found);
+    return true;
+}
+
+void replay_close(struct replay *r)
+{
+    for (uint32_t i = 0; i < r->n_stores; i++)
+        store_free(r->stores[i]);
+    mem_free(r->mem, r->stores, r->n_stores * sizeof(struct store *));
+    if (r->engine != NULL) kv_lmdb_close(r->engine);
+}
+
+static bool fail(const struct replay *r, const char *error)
+{
+    problem(
+        "cannot rebuild the data in %s: %s; the restore needs free space for about three "
+        "times the size of the data, and --work-dir chooses another place",
+        r->dir->path, error);
+    return false;
+}
+
+static bool checkpoint_all(struct replay *r)
+{
+    const struct store_base base = {.index = {r->index}, .term = any_term};
+
+    for (uint32_t i = 0; i < r->n_stores; i++) {
+        struct kv_job *job = store_checkpoint(r->stores[i], &base);
+        const int error = kv_lmdb_run(r->engine, job);
+        store_job_done(r->stores[i], job, error);
+        if (error != 0) return fail(r, strerror(error));
+    }
+    for (uint32_t i = 0; i < r->n_stores; i++) {
+        store_renew(r->stores[i]);
+        while (store_trim(r->stores[i])) {
+        }
+    }
+    return true;
+}
+
+static bool limit_memory(struct replay *r)
+{
+    uint64_t bytes = 0;
+
+    if (r->unchecked_bytes < CHECK_BYTES) return true;
+    r->unchecked_bytes = 0;
+    for (uint32_t i = 0; i < r->n_stores; i++)
+        bytes += store_memtable_bytes(r->stores[i]);
+    return bytes < MEMTABLES_BYTES || checkpoint_all(r);
+}
+
+static void stage(struct replay *r, struct store *s, const struct effect *e)
+{
+    store_stage_final(s, (struct log_index){r->index}, e);
+    r->unchecked_bytes += EFFECT_BYTES + e->value.len;
+}
+
+/* Commits the staged effects, and frees the pages of the collections that they deleted. */
+static bool commit(struct replay *r, struct store *s)
+{
+    uint8_t copy[SYSTEM_KEY_MAX];
+    struct bytes key;
+
+    for (;;) {
+        store_commit(s, (struct log_index){r->index++});
+        if (!limit_memory(r)) return false;
+        if (!store_dead(s, &key)) return true;
+        key.at = memcpy(copy, key.at, key.len);
+        stage(r, s,
+              &(struct effect){.kind = EFFECT_SWEEP, .flags = EFFECT_SYSTEM, .key = key});
+    }
+}
+
+/* Appends an effect that deletes each of the next keys from *from up to the hash slot
+ * `slot_last`, and advances *from. */
+static void list_deletes(struct store *s, struct key_place *from, uint64_t slot_last,
+                         struct buf *out)
+{
+    struct key_place at;
+    struct bytes key;
+    struct item item;
+
+    for (uint32_t n = 0, skip = 0; n < FLUSH_KEYS; n++) {
+        if (!store_walk(s, *from, skip, &at, &key, &item) ||
+            at.v >> PLACE_SLOT_SHIFT > slot_last)
+            return;
+        skip = at.v == from->v ? skip + 1 : 1;
+        *from = at;
+        effect_encode(out, &(struct effect){
+                               .kind = EFFECT_CLEAR,
+                               .flags = item_has_fields(item.type) ? EFFECT_ELEMENTS : 0,
+                               .key = key});
+    }
+}
+
+static bool flush_slots(struct replay *r, struct store *s, uint64_t slot_first,
+                        uint64_t slot_last)
+{
+    struct key_place from = {slot_first << PLACE_SLOT_SHIFT};
+    struct buf deletes = buf_new(r->mem);
+    struct effect e;
+    bool good = commit(r, s);
+
+    do {
+        deletes.len = 0;
+        list_deletes(s, &from, slot_last, &deletes);
+        for (struct cursor in = cursor_of(buf_bytes(&deletes));
+             effect_decode(&in, &e) == EFFECT_OK;)
+            stage(r, s, &e);
+        good = good && commit(r, s);
+    } while (good && deletes.len > 0);
+    buf_free(&deletes);
+    return good;
+}
+
+bool replay_apply(struct replay *r, uint32_t i, struct bytes effects, uint64_t slot_first,
+                  uint64_t slot_last)
+{
+    struct store *s = r->stores[i];
+    struct cursor in = cursor_of(effects);
+    enum effect_result got;
+    struct effect e;
+
+    while ((got = effect_decode(&in, &e)) == EFFECT_OK) {
+        if (e.kind != EFFECT_WIPE)
+            stage(r, s, &e);
+        else if (!flush_slots(r, s, slot_first, slot_last))
+            return false;
+    }
+    if (got == EFFECT_END) return commit(r, s);
+    problem("the backup has changes that this version cannot read; use a newer sennit "
+            "version");
+    return false;
+}
+
+/* Adds the records in `bytes` to the totals of `reader`. */
+static void count_records(struct backup_reader *reader, struct bytes bytes)
+{
+    struct backup_record record;
+    size_t used;
+
+    while (backup_read(reader, bytes, &record, &used) == BACKUP_READ)
+        bytes = (struct bytes){bytes.at + used, bytes.len - used};
+}
+
+static bool export_shard(struct replay *r, struct manifest_shard *shard)
+{
+    const int fd = shard_file_create(r->dir, shard->shard);
+    if (fd < 0) return fail(r, r->dir->error);
+
+    struct store_export *x = store_export_open(r->mem, kv_lmdb_kv(r->engine),
+                                               (struct group_id){shard->shard});
+    struct backup_reader reader = {0};
+    struct buf out = buf_new(r->mem);
+    bool good = true;
+
+    check(x != NULL);
+    while (good && store_export_read(x, 4 * BACKUP_RECORD_MAX, &out)) {
+        count_records(&reader, buf_bytes(&out));
+        good = shard_file_write(r->dir, fd, buf_bytes(&out)) || fail(r, r->dir->error);
+        shard->size += out.len;
+        out.len = 0;
+    }
+    shard->term = any_term;
+    shard->index.v = r->index;
+    shard->keys = reader.keys;
+    shard->bytes = reader.bytes;
+    shard->checksum = reader.chain;
+    buf_free(&out);
+    store_export_close(x);
+    close(fd);
+    return good && (reader.ended || fail(r, strerror(EIO)));
+}
+
+bool replay_export(struct replay *r, struct manifest_shard *shards)
+{
+    bool good = checkpoint_all(r);
+
+    for (uint32_t i = 0; good && i < r->n_stores; i++)
+        good = export_shard(r, &shards[i]);
+    return good;
+}

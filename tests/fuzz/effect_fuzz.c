@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Fuzzes the decoder of effects (logged state changes). An effect that decodes must be
- * valid and must encode to the same bytes. A failed decode must not move the cursor. */
+ * valid and must encode to the same bytes. A failed decode must not move the cursor. The
+ * change feed must encode any payload, with the same result for any budget. */
 #include <stdint.h>
 
-#include "data/effect.h"
+#include "data/feed/encoder.h"
 #include "mem_test_alloc.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
@@ -21,6 +22,29 @@ static struct cursor skip_meta(struct mem *mem, struct bytes payload)
     check(bytes_equal(buf_bytes(&again), (struct bytes){payload.at, len}));
     buf_free(&again);
     return in;
+}
+
+static enum feed_result encode_changes(struct bytes payload, size_t each, struct buf *out)
+{
+    struct feed_encoder enc;
+    enum feed_result result = FEED_MORE;
+
+    feed_encoder_begin(&enc, FEED_JSON, (struct feed_filter){0}, out);
+    feed_encoder_add(&enc, payload);
+    for (size_t budget = each; result == FEED_MORE; budget = each)
+        result = feed_encoder_step(&enc, &budget, out);
+    return result;
+}
+
+static void compare_budgets(struct mem *mem, struct bytes payload)
+{
+    struct buf whole = buf_new(mem), in_steps = buf_new(mem);
+
+    check(encode_changes(payload, SIZE_MAX, &whole) ==
+          encode_changes(payload, 1, &in_steps));
+    check(bytes_equal(buf_bytes(&whole), buf_bytes(&in_steps)));
+    buf_free(&whole);
+    buf_free(&in_steps);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
@@ -44,6 +68,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
                           (struct bytes){before, (size_t)(in.at - before)}));
         buf_free(&again);
     }
+    compare_budgets(&mem, (struct bytes){data, size});
     check(mem.used == 0);
     return 0;
 }

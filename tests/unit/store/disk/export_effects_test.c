@@ -1,0 +1,351 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Tests that effects are portable. A second store receives a snapshot of a source as effects,
+ * and then the source's later effects. Both stores must give the same replies, although their
+ * trees have different pages and indexes. */
+#include "unit.h"
+
+#include <stdio.h>
+
+#include "data/command.h"
+#include "mem_test_alloc.h"
+#include "resp/reply.h"
+#include "store/disk/export.h"
+#include "store/disk/kv_memory.h"
+
+enum { ARGS_MAX = 16, CHUNK_BYTES = 3000, LARGE_BYTES = 2 * STORE_PIECE_BYTES + 5 };
+
+struct side {
+    struct kv_memory *engine;
+    struct store *store;
+    struct log_index index;
+    struct side *mirror; /* Receives each effect too, or NULL. */
+    struct buf reply;
+};
+
+struct rig {
+    struct mem mem;
+    struct side source, target;
+    struct wall now;
+    struct buf large;
+};
+
+static bool view_find(void *ctx, struct bytes key, struct item *out)
+{
+    return store_find(((struct side *)ctx)->store, key, out);
+}
+
+static void view_emit(void *ctx, const struct effect *e)
+{
+    struct side *s = ctx;
+
+    assert_true(effect_is_sound(e));
+    if (s->mirror != NULL) store_stage(s->mirror->store, s->mirror->index, e);
+    store_stage(s->store, s->index, e);
+}
+
+static void view_read(void *ctx, struct bytes key, uint64_t from, uint64_t len,
+                      struct buf *out)
+{
+    store_read(((struct side *)ctx)->store, key, from, len, out);
+}
+
+static struct bytes view_page(void *ctx, struct tree_id id, uint64_t number)
+{
+    return store_page(((struct side *)ctx)->store, id, number);
+}
+
+static void view_read_page(void *ctx, struct tree_id id, uint64_t number, struct buf *out)
+{
+    store_read_page(((struct side *)ctx)->store, id, number, out);
+}
+
+static void commit(struct side *s)
+{
+    store_commit(s->store, s->index);
+    s->index.v++;
+}
+
+/* Runs the words of `text` as a command. The word LARGE stands for r->large. */
+static void run_on(struct rig *r, struct side *s, const char *text, bool may_write)
+{
+    const struct view view = {.ctx = s,
+                              .find = view_find,
+                              .emit = view_emit,
+                              .read = view_read,
+                              .page = view_page,
+                              .chunk = view_page,
+                              .read_page = view_read_page,
+                              .orders_hashes = true,
+                              .batches = true,
+                              .scratch = &r->mem};
+    const struct command *container;
+    struct bytes args[ARGS_MAX];
+    struct prng prng = prng_seed(s->index.v);
+    uint32_t n = 0;
+    bool stopped = false;
+
+    for (; *text != 0; n++) {
+        args[n] = (struct bytes){(const uint8_t *)text, strcspn(text, " ")};
+        text += args[n].len + (text[args[n].len] == ' ');
+        if (bytes_equal(args[n], BYTES_OF("LARGE"))) args[n] = buf_bytes(&r->large);
+    }
+    s->reply.len = 0;
+    command_run(&(struct command_call){.command = command_find(args, n, &container),
+                                       .args = args,
+                                       .n_args = n,
+                                       .now = r->now,
+                                       .prng = &prng,
+                                       .view = &view,
+                                       .reply = &(struct reply){&s->reply, 2},
+                                       .may_write = may_write,
+                                       .steps_max = 1,
+                                       .stopped = &stopped});
+    assert_true(s->reply.at[0] != '-');
+}
+
+static void run(struct rig *r, const char *text)
+{
+    run_on(r, &r->source, text, true);
+    commit(&r->source);
+    commit(&r->target);
+}
+
+/* Runs `before`, a number and `after` as a command, for each number below `n`. */
+static void repeat(struct rig *r, const char *before, uint32_t n, const char *after)
+{
+    char text[100];
+
+    for (uint32_t i = 0; i < n; i++) {
+        snprintf(text, sizeof text, "%s%u%s", before, i, after);
+        run(r, text);
+    }
+}
+
+static void expect_same(struct rig *r, const char *text)
+{
+    run_on(r, &r->source, text, false);
+    run_on(r, &r->target, text, false);
+    if (!bytes_equal(buf_bytes(&r->source.reply), buf_bytes(&r->target.reply)))
+        fail_msg("the replies to %s differ", text);
+}
+
+static void side_open(struct rig *r, struct side *s)
+{
+    bool found;
+
+    *s = (struct side){
+        .engine = kv_memory_new(&r->mem), .index = {1}, .reply = buf_new(&r->mem)};
+    s->store = store_open(&(struct store_config){.group = {1},
+                                                 .kv = kv_memory_kv(s->engine),
+                                                 .mem = &r->mem},
+                          &found);
+}
+
+static void side_close(struct side *s)
+{
+    store_verify(s->store);
+    store_free(s->store);
+    kv_memory_free(s->engine);
+    buf_free(&s->reply);
+}
+
+static int set_up(void **state)
+{
+    struct rig *r = calloc(1, sizeof *r);
+
+    r->mem = mem_for_test();
+    r->now.ms = 1000;
+    r->large = buf_new(&r->mem);
+    for (uint32_t i = 0; i < LARGE_BYTES; i++)
+        buf_put_u8(&r->large, (uint8_t)(i % 251));
+    side_open(r, &r->source);
+    side_open(r, &r->target);
+    *state = r;
+    return 0;
+}
+
+static int tear_down(void **state)
+{
+    struct rig *r = *state;
+
+    side_close(&r->source);
+    side_close(&r->target);
+    buf_free(&r->large);
+    assert_int_equal(r->mem.used, 0);
+    free(r);
+    return 0;
+}
+
+static struct store_export *open_export(struct rig *r)
+{
+    struct side *s = &r->source;
+    struct kv_job *job = store_checkpoint(
+        s->store, &(struct store_base){.index = {s->index.v - 1}});
+
+    store_job_done(s->store, job, kv_memory_run(s->engine, job, 0));
+    return store_export_open(&r->mem, kv_memory_kv(s->engine), (struct group_id){1});
+}
+
+/* Applies a snapshot of the source to the target, which then follows the source. Returns the
+ * result of the last step. */
+static enum export_effects copy_snapshot(struct rig *r, struct store_export *x)
+{
+    struct buf chunk = buf_new(&r->mem);
+    enum export_effects result;
+    struct effect e;
+
+    do {
+        const size_t before = chunk.len;
+        size_t budget = 500;
+        result = store_export_effects(x, CHUNK_BYTES, &budget, &chunk);
+        assert_true(chunk.len - before < STORE_PIECE_BYTES + CHUNK_BYTES);
+        if (result != EXPORT_EFFECTS_CHUNK && result != EXPORT_EFFECTS_END) continue;
+        for (struct cursor in = cursor_of(buf_bytes(&chunk)); cursor_left(&in) > 0;) {
+            assert_int_equal(effect_decode(&in, &e), EFFECT_OK);
+            view_emit(&r->target, &e);
+        }
+        commit(&r->target);
+        chunk.len = 0;
+    } while (result == EXPORT_EFFECTS_MORE || result == EXPORT_EFFECTS_CHUNK);
+    store_export_close(x);
+    buf_free(&chunk);
+    r->source.mirror = &r->target;
+    return result;
+}
+
+static void begin_mirroring(struct rig *r)
+{
+    assert_int_equal(copy_snapshot(r, open_export(r)), EXPORT_EFFECTS_END);
+    assert_int_equal(store_count(r->target.store), store_count(r->source.store));
+}
+
+static void strings_keep_their_form(void **state)
+{
+    struct rig *r = *state;
+
+    run(r, "set large LARGE pxat 5000");
+    run(r, "setrange sparse 200000 end");
+    run(r, "setrange sparse 915 across-two-chunks");
+    run(r, "pexpireat sparse 6000");
+    run(r, "hset hash f LARGE");
+    begin_mirroring(r);
+    run(r, "append sparse more");
+    expect_same(r, "mget large sparse");
+    expect_same(r, "pexpiretime large");
+    expect_same(r, "pexpiretime sparse");
+    expect_same(r, "hgetall hash");
+}
+
+static void hashes_keep_their_order_and_expired_fields(void **state)
+{
+    struct rig *r = *state;
+
+    repeat(r, "hset small f", 200, " v");
+    repeat(r, "hsetex big pxat 2000 fields 1 f", 600, " v");
+    run(r, "hset big stays v");
+    run(r, "hpexpireat small 2000 fields 2 f3 f9");
+    run(r, "hpexpireat small 9000 fields 1 f4");
+    r->now.ms = 3000;
+    begin_mirroring(r);
+    run(r, "hset small f3 again");
+    run(r, "hset big f1 again");
+    expect_same(r, "hgetall small");
+    expect_same(r, "hpexpiretime small fields 2 f3 f4");
+    r->now.ms = 1000;
+    expect_same(r, "hgetall big");
+}
+
+static void streams_keep_their_groups(void **state)
+{
+    struct rig *r = *state;
+
+    repeat(r, "xadd s 1", 300, "-1 a 1 b text");
+    run(r, "xadd s 9000-1 other LARGE");
+    run(r, "xgroup create s g 0");
+    run(r, "xreadgroup group g c count 200 streams s >");
+    run(r, "xdel s 15-1");
+    run(r, "xgroup create empty g $ mkstream");
+    begin_mirroring(r);
+    expect_same(r, "xinfo stream s full count 0");
+    run(r, "xgroup delconsumer s g c");
+    run(r, "xtrim s maxlen 10");
+    expect_same(r, "xinfo stream s full count 0");
+    expect_same(r, "xinfo stream empty full");
+}
+
+static void batch_removals_apply_to_other_pages(void **state)
+{
+    struct rig *r = *state;
+
+    repeat(r, "sadd set m", 9000, "");
+    for (uint32_t i = 0; i < 100; i++)
+        repeat(r, "lpush list ", 3, "");
+    run(r, "linsert list before 1 between");
+    run(r, "zunionstore range 1 set");
+    repeat(r, "zadd lex 1 m", 300, "");
+    repeat(r, "zadd lex 2 m", 150, "");
+    begin_mirroring(r);
+    run(r, "spop set 1100");
+    run(r, "spop set 6000");
+    run(r, "lrem list 0 1");
+    run(r, "zremrangebyrank range 100 8500");
+    run(r, "zremrangebyrank range 300 -1");
+    run(r, "zremrangebylex lex [m1 (m3");
+    expect_same(r, "smembers set");
+    expect_same(r, "lrange list 0 -1");
+    expect_same(r, "zscan range 0 count 1");
+    expect_same(r, "zrange range 0 -1");
+    expect_same(r, "zrange lex 0 -1 withscores");
+    run(r, "zcard range");
+    assert_true(bytes_equal(buf_bytes(&r->source.reply), BYTES_OF(":300\r\n")));
+}
+
+/* A sorted set that has shrunk keeps its index by name, but its copy has none. */
+static void a_batch_removal_needs_no_index_by_name(void **state)
+{
+    struct rig *r = *state;
+
+    repeat(r, "zadd z 1 m", 1000, "");
+    run(r, "zremrangebyrank z 40 -1");
+    begin_mirroring(r);
+    run(r, "zremrangebyrank z 2 30");
+    expect_same(r, "zrange z 0 -1");
+    expect_same(r, "zcard z");
+}
+
+static void a_corrupt_page_fails_the_snapshot(void **state)
+{
+    struct rig *r = *state;
+    const struct kv kv = kv_memory_kv(r->source.engine);
+    struct bytes key, value;
+    size_t len;
+
+    kv.ops->enable_checksums(kv.engine);
+    repeat(r, "rpush list element-", 1000, "");
+    struct store_export *x = open_export(r);
+
+    /* The list's pages follow its record. */
+    struct kv_reader *reader = kv.ops->reader_open(kv.engine);
+    assert_true(kv.ops->seek(reader, BYTES_OF("D"), &key, &value));
+    assert_true(kv.ops->next(reader, &key, &value));
+    uint8_t *stored = kv_memory_stored(r->source.engine, key, &len);
+    kv.ops->reader_close(kv.engine, reader);
+    stored[len / 2] ^= 1;
+    assert_int_equal(copy_snapshot(r, x), EXPORT_EFFECTS_CORRUPT);
+    stored[len / 2] ^= 1;
+}
+
+#define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        TEST(strings_keep_their_form),
+        TEST(hashes_keep_their_order_and_expired_fields),
+        TEST(streams_keep_their_groups),
+        TEST(batch_removals_apply_to_other_pages),
+        TEST(a_batch_removal_needs_no_index_by_name),
+        TEST(a_corrupt_page_fails_the_snapshot),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

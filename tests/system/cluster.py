@@ -199,7 +199,7 @@ class Server:
         """SIGTERM; the exit code."""
         self.resume()
         self.process.terminate()
-        return self.process.wait(within_s)
+        return self.process.wait(within_s * slowdown())
 
     def pause(self):
         os.kill(self.pid, signal.SIGSTOP)

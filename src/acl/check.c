@@ -285,6 +285,26 @@ bool acl_all_keys(const struct acl_user *user, const struct command *c, uint32_t
     return false;
 }
 
+static bool reads_prefix(const struct acl_user *user, struct bytes prefix)
+{
+    for (uint32_t i = 0; i < user->n_selectors; i++)
+        if (pattern_set_matches(&user->selectors[i].keys, prefix,
+                                ACL_READ | PATTERN_OPEN_ENDED))
+            return true;
+    return false;
+}
+
+bool acl_keyspace_readable(const struct acl_user *user, struct bytes name)
+{
+    uint8_t tagged[KEYSPACE_NAME_MAX + 2] = {'{'};
+
+    if (name.len == 0 || name.len > KEYSPACE_NAME_MAX) return false;
+    memcpy(tagged + 1, name.at, name.len);
+    tagged[name.len + 1] = ':';
+    return reads_prefix(user, (struct bytes){tagged + 1, name.len + 1}) &&
+           reads_prefix(user, (struct bytes){tagged, name.len + 2});
+}
+
 bool acl_channel_allowed(const struct acl_user *user, struct bytes channel,
                          bool is_pattern)
 {

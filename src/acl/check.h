@@ -34,6 +34,8 @@ bool acl_key_allowed(const struct acl_user *user, const struct command *c,
                      struct bytes key, uint32_t access);
 /* Works like acl_key_allowed(), but asks for every possible key. */
 bool acl_all_keys(const struct acl_user *user, const struct command *c, uint32_t access);
+/* Returns whether the user may read every key that begins with "name:" or "{name:". */
+bool acl_keyspace_readable(const struct acl_user *user, struct bytes name);
 /* Returns whether a selector grants the channel. As in Redis, a pattern of PSUBSCRIBE must
  * be equal to one of the selector's patterns. */
 bool acl_channel_allowed(const struct acl_user *user, struct bytes channel,

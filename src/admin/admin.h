@@ -35,7 +35,6 @@ struct admin {
      * reported, and the Redis Cluster config epoch that was reported with it. */
     uint64_t deal_seen, deal_epoch;
     struct backup *backups;
-    uint32_t n_backups; /* Number of clients with a backup in progress. */
     struct backup_time backup_time;
     clients_figures_fn *clients;
     /* The counters at the last CONFIG RESETSTAT, which the INFO command subtracts. */

@@ -14,7 +14,7 @@
  *
  * At most BACKUPS_MAX backups run at a time. An open export prevents the storage engine
  * from reusing old pages. A backup is therefore aborted if its client is idle for
- * IDLE_MS, or reads less than RATE_BYTES_S on average after the first GRACE_MS. The next
+ * BACKUP_IDLE_MS, or reads less than BACKUP_RATE_BYTES_S on average after the first BACKUP_GRACE_MS. The next
  * NEXT then returns an error. */
 #include <stdio.h>
 
@@ -24,14 +24,8 @@
 #include "meta/reshard.h"
 
 enum {
-    BACKUPS_MAX = 8,
     GIVEN_BYTES = 1 << 20,
-    RATE_BYTES_S = 1 << 20,
     WAIT_MS = 60000, /* Maximum time that BEGIN waits for a checkpoint. */
-    /* Time from the start of a backup before its client must read at least
-     * RATE_BYTES_S. */
-    GRACE_MS = 60000,
-    IDLE_MS = 60000,
     ASK_AGAIN_MS = 100,
 };
 
@@ -61,7 +55,7 @@ static void backup_free(struct server *s, struct backup *b)
     while (*at != b)
         at = &(*at)->next;
     *at = b->next;
-    s->admin->n_backups--;
+    s->n_backups--;
     source_close(b);
     backup_let_go(s, b);
     b->client_ctx->backup = NULL;
@@ -82,7 +76,7 @@ void backups_free(struct server *s)
 
 struct backup *backup_new(struct server *s, struct client_ctx *c)
 {
-    if (s->admin->n_backups >= BACKUPS_MAX) {
+    if (s->n_backups >= BACKUPS_MAX) {
         char text[96];
         snprintf(
             text, sizeof text,
@@ -95,7 +89,7 @@ struct backup *backup_new(struct server *s, struct client_ctx *c)
     b->client_ctx = c;
     b->next = s->admin->backups;
     s->admin->backups = c->backup = b;
-    s->admin->n_backups++;
+    s->n_backups++;
     return b;
 }
 
@@ -396,11 +390,11 @@ static void next(struct server *s, struct client_ctx *c)
 
 static bool is_too_old(const struct server *s, const struct backup *b)
 {
-    const uint64_t due_ns = b->given / RATE_BYTES_S * SEC_NS + GRACE_MS * MS_NS;
+    const uint64_t due_ns = b->given / BACKUP_RATE_BYTES_S * SEC_NS + BACKUP_GRACE_MS * MS_NS;
 
     if (b->used.ns == 0 || b->ended) return false;
     return (b->source != NULL && s->now.ns - b->opened.ns > due_ns) ||
-           s->now.ns - b->used.ns > IDLE_MS * MS_NS;
+           s->now.ns - b->used.ns > BACKUP_IDLE_MS * MS_NS;
 }
 
 void backups_on_iteration(struct server *s)

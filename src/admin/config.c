@@ -15,6 +15,7 @@
 #include "controller/propagation.h"
 #include "meta/default_eviction.h"
 #include "route/task.h"
+#include "shard/feed_source.h"
 
 enum { VALUE_TEXT_MAX = 4096, HOST_POLL_MS = 2 };
 
@@ -40,6 +41,10 @@ static void number_set(struct server *s, const struct setting *at, uint64_t v)
     else
         setting_limit_set(at, &s->config.limits, v);
     s->transfer_rate.bytes_per_s = s->config.limits.transfer_bytes_per_s;
+    if (s->wal != NULL) wal_set_keep(s->wal, s->config.limits.wal_keep_bytes);
+    for (uint32_t i = 0; i < s->n_slots; i++)
+        if (s->all_groups[i]->shard != NULL)
+            shard_set_log_keep(s->all_groups[i]->shard, s->config.limits.wal_keep_bytes);
 }
 
 /* ---- GET ---- */

@@ -24,6 +24,7 @@
 #include "client/events.h"
 #include "client/multi.h"
 #include "client/unauthenticated.h"
+#include "feed/feed.h"
 #include "peer/clocks.h"
 #include "route/pipeline_window.h"
 #include "route/publish.h"
@@ -139,6 +140,7 @@ static void client_remove(struct server *s, struct client *c)
 
     if (c->steps != NULL) exec_steps_free(s, c);
     blocked_end(s, &c->client_ctx, UNBLOCK_GONE);
+    feed_unblock(s, &c->client_ctx, UNBLOCK_GONE);
     answers_leave(s, c);
     pubsub_leave(s, &c->client_ctx);
     backup_end(s, &c->client_ctx);
@@ -257,6 +259,7 @@ static void drop(struct server *s, struct client *c, enum server_log_level level
     c->dropped = true;
     c->why = why;
     blocked_end(s, &c->client_ctx, UNBLOCK_GONE);
+    feed_unblock(s, &c->client_ctx, UNBLOCK_GONE);
     notice_event(s, NOTICE_CLIENT, notice_of(c->client_ctx.address, why), level,
                  "disconnected client %llu at %s: %s (name '%s', %llu bytes buffered)",
                  (unsigned long long)c->client_ctx.number, c->client_ctx.address, why,

@@ -10,6 +10,7 @@ core_sources += files(
     'exec_order.c',
     'exec_steps.c',
     'fanout_pacing.c',
+    'feed_access.c',
     'input_turn.c',
     'multi.c',
     'observe.c',

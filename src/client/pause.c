@@ -62,7 +62,7 @@ static bool waits_on_purpose(const struct client *c)
 {
     const struct command *last = c->client_ctx.last_command;
 
-    if (c->client_ctx.blocked != NULL) return true;
+    if (c->client_ctx.blocked != NULL || c->client_ctx.feed_read != NULL) return true;
     return last != NULL && (command_is_wait(last) || last->id == COMMAND_CLIENT_PAUSE ||
                             last->id == COMMAND_SHUTDOWN);
 }

@@ -5,6 +5,7 @@
 
 #include "base/text.h"
 #include "client/multi.h"
+#include "feed/feed.h"
 
 enum { LOG_DEFAULT_COUNT = 10 };
 
@@ -60,7 +61,7 @@ static bool may_monitor(struct server *s, const struct client_ctx *c)
 static bool awaits_data(const struct server *s, const struct client_ctx *c)
 {
     return c->listeners != NULL || c->tracker != NULL || c->blocked != NULL ||
-           is_monitor(s, c);
+           c->feed_read != NULL || is_monitor(s, c);
 }
 
 void permission_user_changed(struct server *s, struct client *c)
@@ -69,6 +70,7 @@ void permission_user_changed(struct server *s, struct client *c)
 
     if (!ctx->authenticated && awaits_data(s, ctx))
         client_drop(s, c, "its login is no longer valid");
+    feed_authorize(s, ctx);
     if (!ctx->restricted) return;
     /* An EXEC in steps checks each queued command again. Other transactions need no second
      * check, because their user is unchanged. */

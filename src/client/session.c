@@ -12,6 +12,7 @@
 #include "admin/slot_map.h"
 #include "client/acl_command.h"
 #include "client/auth.h"
+#include "client/feed_access.h"
 #include "client/multi.h"
 #include "client/permission.h"
 #include "controller/reshard/control.h"
@@ -356,13 +357,17 @@ static inline void command_begin(struct server *s, struct client *c,
 void session_command(struct server *s, struct client *c, const struct command *command,
                      const struct bytes *args, uint32_t n_args)
 {
-    /* This check comes first, because database_waits() may create a keyspace. */
-    if (UNLIKELY(permission_lacks(s, c, command, args, n_args))) {
+    const enum feed_access feed = feed_access_of(s, c, command, args, n_args);
+    if (UNLIKELY(feed == FEED_ACCESS_WAITS)) return;
+    /* This check comes early, because database_waits() may create a keyspace. */
+    if (UNLIKELY(permission_lacks(s, c, command, args, n_args)) &&
+        feed != FEED_ACCESS_READS) {
         command_begin(s, c, command);
         permission_refuse(s, c, command, args, n_args);
         return;
     }
-    const bool may_lack = command != NULL && database_may_lack(s, c, command);
+    const bool may_lack = command != NULL && feed == FEED_ACCESS_NONE &&
+                          database_may_lack(s, c, command);
     if (UNLIKELY(may_lack) && database_waits(s, c, command, args, n_args)) return;
     command_begin(s, c, command);
     if (UNLIKELY(command == NULL)) {
@@ -381,6 +386,8 @@ void session_command(struct server *s, struct client *c, const struct command *c
         refuse_listener(s, c, command);
     else if (UNLIKELY(c->client_ctx.dedup_len > 0) && !c->multi && cannot_dedup(command))
         refuse_dedup(s, c, command);
+    else if (UNLIKELY(feed != FEED_ACCESS_NONE))
+        feed_access_execute(s, c, feed, command, args, n_args);
     else if (UNLIKELY(may_lack) && database_answers(s, c, command, args, n_args))
         return;
     else if (UNLIKELY(c->multi) && !runs_inside_multi(command))

@@ -5,6 +5,7 @@
 #include "client/auth.h"
 #include "client/permission.h"
 #include "context/users.h"
+#include "feed/feed.h"
 
 static bool is_plain(struct bytes text)
 {
@@ -357,7 +358,8 @@ static void unblock(struct server *s, struct client *c, const struct bytes *args
         other = other->next;
     const enum unblock why = error ? UNBLOCK_ERROR : UNBLOCK_TIMEOUT;
     struct reply r = pending_reply_now(&c->client_ctx);
-    reply_int(&r, other != NULL && blocked_end(s, &other->client_ctx, why));
+    reply_int(&r, other != NULL && (blocked_end(s, &other->client_ctx, why) ||
+                                    feed_unblock(s, &other->client_ctx, why)));
     pending_reply_now_done(s, &c->client_ctx);
 }
 

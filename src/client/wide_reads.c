@@ -73,7 +73,9 @@ void wide_read_started(struct server *s, struct client *c)
     struct wide_reads *all = &s->client->wide;
     const struct command *command = c->client_ctx.last_command;
 
-    if (command == NULL || c->client_ctx.blocked != NULL) return;
+    if (command == NULL || c->client_ctx.blocked != NULL ||
+        c->client_ctx.feed_read != NULL)
+        return;
     if (command->id != COMMAND_KEYS && command->id != COMMAND_EXEC &&
         (command->flags & (CF_SHARD | CF_WRITE)) != CF_SHARD)
         return;

@@ -44,6 +44,7 @@ struct server_limits server_limits_default(void)
         .transfer_bytes_per_s = 64 << 20,
         .multi_work_max = 4096,
         .snapshot_range_bytes = 512,
+        .feed_chunk_bytes = 640 << 10,
         .snapshot_small_bytes = 32 << 10,
         .max_clock_skew_ms = 500,
         .slow_ns = 10 * MS_NS,

@@ -97,6 +97,8 @@ struct server_limits {
     /* The size of a range in a differential snapshot, and the size up to which a snapshot
      * is sent in full (shard/catch_up/ranges.h). */
     uint32_t snapshot_range_bytes, snapshot_small_bytes;
+    /* The size at which a chunk of a change feed's snapshot ends. */
+    uint32_t feed_chunk_bytes;
     uint64_t max_clock_skew_ms;
     /* SLOWLOG records commands that take this long. UINT64_MAX disables the slow log. */
     uint64_t slow_ns;

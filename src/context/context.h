@@ -169,6 +169,16 @@ struct server_stats {
     uint64_t digest_comparisons, replicas_diverged, replicas_repaired;
 };
 
+/* The limits of backups and of snapshots of the change feed. Both read a checkpoint, which
+ * prevents the storage engine from reusing old pages. A client may be idle for BACKUP_IDLE_MS.
+ * After BACKUP_GRACE_MS, it must have read BACKUP_RATE_BYTES_S on average. */
+enum {
+    BACKUPS_MAX = 8,
+    BACKUP_RATE_BYTES_S = 1 << 20,
+    BACKUP_GRACE_MS = 60000,
+    BACKUP_IDLE_MS = 60000,
+};
+
 struct action_list {
     struct server_action *at;
     uint32_t n, cap;
@@ -221,6 +231,7 @@ struct server {
      * recently. */
     struct instant store_room_at;
     struct kv_reader *kv_reader;
+    uint32_t n_backups; /* The running backups and snapshots of the change feed. */
     struct store_read_cache kept;
     struct shard_rate transfer_rate;
     struct site_budget site_budget;
@@ -273,6 +284,7 @@ struct server {
      * lowest layer. */
     struct peers *peer;
     struct route *route;
+    struct feed *feed;
     struct channels *channel;
     struct controller *controller;
     struct admin *admin;

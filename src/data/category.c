@@ -64,6 +64,7 @@ static const struct {
     [COMMAND_CONFLICTS] = {.added = IN(KEYSPACE)},
     [COMMAND_LOCK_ACQUIRE] = {.added = IN(BLOCKING)},
     [COMMAND_KEYSPACE_FLUSH] = {.added = IN(KEYSPACE) | IN(ADMIN)},
+    [COMMAND_KEYSPACE_FEED] = {.added = IN(READ) | IN(STREAM)},
     [COMMAND_KEYSPACE_LIST] = {.added = IN(ADMIN)},
     [COMMAND_KEYSPACE_INFO] = {.added = IN(ADMIN)},
     [COMMAND_KEYSPACE_HEALTH] = {.added = IN(ADMIN)},

@@ -248,6 +248,8 @@ struct client_ctx {
 
     /* The blocking command that the client is waiting in, or NULL. */
     struct blocked *blocked;
+    /* The read of the change feed that the client is waiting for, or NULL. */
+    struct feed_read *feed_read;
     /* The client's last blocking command, such as BLPOP, ended without receiving an
      * element. */
     bool waited_in_vain;

@@ -18,6 +18,7 @@
 #include "controller/integrity.h"
 #include "controller/reshard/control.h"
 #include "controller/reshard/sender.h"
+#include "feed/feed.h"
 #include "peer/clock.h"
 #include "peer/clocks.h"
 #include "peer/idle_heartbeat.h"
@@ -119,6 +120,7 @@ struct server *server_new(const struct server_config *config, struct instant now
     peers_listen(s, MESSAGE_CAUSAL, on_multi_message);
     peers_listen(s, MESSAGE_ACCESSES, access_reports_receive);
     route_begin(s, meta_leader_evaluate, transact_request);
+    feed_prepare(s);
     pubsub_begin(s);
     controller_begin(s);
     admin_begin(s, clients_add_up);
@@ -143,6 +145,7 @@ void server_free(struct server *s)
     admin_free(s);
     controller_free(s);
     pubsub_free(s);
+    feed_free(s);
     route_free(s);
     peers_free(s);
     /* Free the timer heaps before the groups, because the heap nodes are embedded in each
@@ -214,6 +217,10 @@ void server_take_wal(struct server *s, const struct wal_out *out)
     if (out->written.v > s->written.v) s->written = out->written;
     for (uint32_t i = 0; i < out->n_reads; i++) {
         const struct wal_read_done *done = &out->reads[i];
+        if ((done->tag & FEED_READ_TAG) != 0) {
+            feed_on_load(s, done);
+            continue;
+        }
         if ((done->tag & RESHARD_READ_TAG) != 0) {
             reshard_senders_on_load(s, done);
             continue;
@@ -575,6 +582,7 @@ static void group_state_step(struct server *s, struct group_state *gs)
     notify_shard(s, gs->shard);
     requests_freed(s, gs);
     if (out.progressed) pending_replies_check(s, gs);
+    if (out.progressed || retry) feed_on_progress(s, gs->group);
     if (out.progressed || retry) requests_group_on_iteration(s, gs);
     if (out.wake.ns != 0)
         heap_set(&s->group_state_timers, &gs->timer, out.wake.ns);
@@ -741,6 +749,7 @@ static void sweep_on_iteration(struct server *s)
     s->lifecycle->trim_in_vain = 0;
     clients_sweep(s);
     blocked_sweep(s);
+    feed_sweep(s);
     pubsub_sweep(s);
     outage_on_iteration(s);
     if (s->wal_full) wal_retry(s->wal);
@@ -791,6 +800,7 @@ static struct instant wake_of(struct server *s, bool more)
     sooner(&wake, s->route->ask_at);
     sooner(&wake, s->route->tasks.wake);
     sooner(&wake, blocked_wake(s));
+    sooner(&wake, feed_wake(s));
     sooner(&wake, reshard_senders_wake(s));
     if (s->phase == PHASE_STOPPING)
         sooner(&wake, (struct instant){s->now.ns + STOP_QUIET_MS * MS_NS / 4});
@@ -850,6 +860,7 @@ void server_end_iteration(struct server *s, struct server_actions *out)
         reconcile_follow(s);
         start_follow_level(s);
         if (s->removed) retire_all(s);
+        feed_on_iteration(s);
         reshard_cleanups_on_iteration(s);
         reshard_senders_on_iteration(s);
         reshard_reports_on_iteration(s);

@@ -222,8 +222,9 @@ static struct log_index entries_kept(const struct shard *s)
 
 struct log_index log_floor(const struct shard *s)
 {
-    const struct log_index base = store_base(s->store).index;
+    struct log_index base = store_base(s->store).index;
 
+    if (UNLIKELY(s->feed_floor.v != 0) && s->feed_floor.v < base.v) base = s->feed_floor;
     if (UNLIKELY(s->reshard.source != NULL)) return source_log_floor(s, base);
     return s->site == NULL ? base : site_log_floor(s, base);
 }

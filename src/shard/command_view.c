@@ -3,6 +3,7 @@
  * Reads record which log entries the reply depends on. Writes append effects to the
  * current log entry and stage them in the store's overlay. */
 #include "data/collection/field_ttl.h"
+#include "meta/feed_name.h"
 #include "meta/meta.h"
 #include "shard/absent_keys.h"
 #include "shard/corruption.h"
@@ -378,6 +379,8 @@ static enum error_code view_touch(void *ctx, struct bytes key, bool writes)
     const struct shard_request *q = s->request;
 
     if (key.len > KEY_MAX) return ERROR_KEY_LONG;
+    if (s->config.meta != NULL && feed_name_is_live(s->config.meta, key))
+        return ERROR_FEED_ONLY_READ;
     if (!is_here(s, key) || (s->acceptor != NULL && !acceptor_has(s, key)))
         return ERROR_LUA_KEY_APART;
     /* A script in a cross-shard transaction may use only its declared keys, because only

@@ -10,6 +10,7 @@ core_sources += files(
     'entry_time.c',
     'evaluate.c',
     'expiry.c',
+    'feed_source.c',
     'follower_read.c',
     'listing.c',
     'log_reader.c',

@@ -394,5 +394,7 @@ struct shard {
 
     struct shard_reshard reshard;
 
+    /* The log after this index is retained for the change feed; 0 if it is not. */
+    struct log_index feed_floor;
     struct log_index released;
 };

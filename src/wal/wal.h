@@ -372,6 +372,10 @@ bool wal_has_entry(const struct wal *wal, struct group_id id, struct log_index i
  * bytes. The result arrives later in wal_out.reads. */
 void wal_read(struct wal *wal, uint64_t tag, struct group_id group, struct log_index from,
               struct log_index upto, uint64_t bytes_max);
+/* Returns the index of the group's oldest entry that wal_read() can find, or 0. */
+struct log_index wal_first_index(const struct wal *wal, struct group_id group);
+/* Replaces wal_config.keep_bytes. */
+void wal_set_keep(struct wal *wal, uint64_t bytes);
 /* Allows the log to retry the operation that failed for lack of a resource. Call this
  * periodically while wal_out.full is set. */
 void wal_retry(struct wal *wal);

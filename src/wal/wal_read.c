@@ -103,6 +103,16 @@ static size_t places_upto(const struct wal_group *group, uint64_t index)
     return low;
 }
 
+struct log_index wal_first_index(const struct wal *wal, struct group_id id)
+{
+    const struct wal_group *group = wal_group_find(wal, id);
+
+    for (size_t i = 0; group != NULL && i < group->n_places; i++)
+        if (group->places[i].lsn >= wal->segments[0].base)
+            return (struct log_index){group->places[i].index};
+    return (struct log_index){0};
+}
+
 /* Returns the file offset at which the current wal_read() request can stop reading this
  * segment. Anything after that offset is either not requested or not yet written. */
 static uint64_t fetch_limit(const struct wal *wal, const struct wal_segment *segment,

@@ -268,6 +268,11 @@ static void drop_without_note(struct wal *wal)
     segment_drop(wal);
 }
 
+void wal_set_keep(struct wal *wal, uint64_t bytes)
+{
+    wal->config.keep_bytes = bytes;
+}
+
 /* Retires the oldest segment if it is no longer needed. Retiring writes and syncs a note
  * in the file's last 64 bytes, after which the file can be reused. */
 static void retire(struct wal *wal)

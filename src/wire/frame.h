@@ -159,6 +159,9 @@ enum message_kind {
     /* A batch of a resharding, or the reply to one (src/shard/reshard/batch.h). Since
      * feature level 4. */
     MESSAGE_RESHARD,
+    /* A query of the change feed, or its outcome (src/wire/feed_message.h). Since feature
+     * level 4. */
+    MESSAGE_FEED,
     MESSAGE_KIND_END,
 };
 

@@ -65,6 +65,25 @@ static bool item_id(struct bytes key, struct txn_id *id, uint32_t *part)
     return true;
 }
 
+bool txn_read_key(struct bytes key, struct txn_id *id, uint32_t *part)
+{
+    return item_id(key, id, part);
+}
+
+bool txn_read_done(struct bytes record, struct bytes *groups)
+{
+    struct cursor in = cursor_of(record);
+    uint8_t format, state, narrow = 0;
+    uint32_t parts, wide = 0;
+
+    if (!get_u8(&in, &format) || !get_u8(&in, &state) || state != TXN_DONE ||
+        !get_u32(&in, &parts) ||
+        !(format == FORMAT_WIDE ? get_u32(&in, &wide) : get_u8(&in, &narrow)))
+        return false;
+    *groups = (struct bytes){in.at, ((size_t)wide + narrow) * sizeof(uint32_t)};
+    return groups->len <= cursor_left(&in);
+}
+
 uint64_t txn_id_hash(const struct txn_id *id)
 {
     uint8_t room[KEY_BYTES];

@@ -51,6 +51,7 @@ enum {
     TXN_LEVEL_3_BYTES = 16 << 20,
     TXN_LEVEL_3_GROUPS = 64,
     TXN_OPEN_MAX = 1 << 17,
+    TXN_DONE_BYTES_MAX = 1 << 20, /* No DONE record is longer. */
 };
 
 struct txn_id { /* Identifies one attempt of a transaction. */
@@ -180,3 +181,7 @@ static inline bool txn_id_equal(const struct txn_id *a, const struct txn_id *b)
     return a->number == b->number && a->incarnation.v == b->incarnation.v &&
            a->server.v == b->server.v;
 }
+/* Returns whether a system item's key names a part of a transaction's record, and which. */
+MUST_USE bool txn_read_key(struct bytes key, struct txn_id *id, uint32_t *part);
+/* Returns whether `record` is a complete DONE record, and sets `groups` as in struct txn. */
+MUST_USE bool txn_read_done(struct bytes record, struct bytes *groups);

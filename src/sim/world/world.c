@@ -133,6 +133,7 @@ static void draw_snapshot_limits(const struct world *w, struct machine *m)
     static const uint64_t range_bytes[] = {1, 64, 128, 512};
     struct prng p = prng_for(w->seed, PRNG_LIMITS + 200 + m->index);
 
+    m->limits.feed_chunk_bytes = 400;
     m->limits.snapshot_range_bytes = (uint32_t)pick(&p, range_bytes, 4);
     if (prng_chance(&p, 800)) m->limits.snapshot_small_bytes = 1;
 }

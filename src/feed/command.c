@@ -1,0 +1,133 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Parses and checks the commands of the change feed. */
+#include "acl/check.h"
+#include "base/text.h"
+#include "feed/read.h"
+#include "meta/record.h"
+#include "route/authorize.h"
+
+enum { ID_BYTES_MAX = 256 << 10 }; /* An id of MODE multi contains a version vector. */
+
+static void reply_mode_error(struct server *s, struct client_ctx *c, struct bytes keyspace)
+{
+    char text[ERROR_FORMAT_MAX];
+    const struct meta_keyspace *k = meta_keyspace_named(&s->meta, keyspace);
+
+    client_ctx_error(s, c,
+                     error_format(ERROR_FEED_MODE, NULL,
+                                  (struct error_keyspace){k->name.at, "paxos"}, text));
+}
+
+void feed_list_streams(struct server *s, struct client_ctx *c, struct bytes keyspace)
+{
+    const struct meta_keyspace *k = meta_keyspace_named(&s->meta, keyspace);
+    char text[FEED_NAME_MAX];
+
+    if (s->meta.cluster.feature < META_FEATURE_FEED || k == NULL) {
+        client_ctx_error_code(s, c, k == NULL ? ERROR_NOKEYSPACE : ERROR_FEED_VERSION);
+        return;
+    }
+    if (k->policy.mode == MODE_PAXOS) {
+        reply_mode_error(s, c, keyspace);
+        return;
+    }
+    struct buf names = buf_new(s->mem);
+    const struct meta_shard *shard;
+    uint32_t n = 0;
+    for (; (shard = meta_shard_of(&s->meta, k->id, n)) != NULL; n++) {
+        const struct feed_name name = feed_name_of(&s->meta, keyspace, shard->group);
+        reply_bulk(&(struct reply){&names, c->resp}, feed_name_format(&name, text));
+    }
+    struct reply r = pending_reply_now(c);
+    reply_array(&r, n);
+    buf_put(r.out, names.at, names.len);
+    pending_reply_now_done(s, c);
+    buf_free(&names);
+}
+
+bool feed_command_is_permitted(const struct client_ctx *c, const struct command *command,
+                               const struct bytes *args, uint32_t n_args)
+{
+    struct acl_denial denial;
+
+    return !c->restricted || acl_check(c->user, command, args, n_args, &denial) ||
+           denial.reason == ACL_DENIED_KEY;
+}
+
+static bool may_read_keyspace(const struct client_ctx *c, const struct meta_keyspace *k)
+{
+    if (client_may_see_all(c)) return true;
+    return k->id != KEYSPACE_DEFAULT && !k->policy.numbered &&
+           acl_keyspace_readable(c->user, bytes_of_str(k->name.at));
+}
+
+enum error_code feed_stream_open(const struct server *s, const struct client_ctx *c,
+                                 struct bytes text, struct feed_name *name,
+                                 const struct meta_shard **shard)
+{
+    if (!feed_name_read(text, name)) return ERROR_FEED_MIXED;
+    if (s->meta.cluster.feature < META_FEATURE_FEED) return ERROR_FEED_VERSION;
+    if (feed_name_is_foreign(&s->meta, name)) return ERROR_FEED_FOREIGN;
+    *shard = feed_name_shard(&s->meta, name);
+    if (*shard == NULL) return ERROR_FEED_UNKNOWN;
+    const struct meta_keyspace *k = meta_keyspace_named(&s->meta, name->keyspace);
+    if (k->policy.mode == MODE_PAXOS) return ERROR_FEED_MODE;
+    if (name->is_raw && k->policy.mode == MODE_MULTI) return ERROR_FEED_RAW_MODE;
+    return name->is_raw && !may_read_keyspace(c, k) ? ERROR_FEED_RAW_DENIED : ERROR_NONE;
+}
+
+static enum error_code parse_option(struct bytes name, struct bytes value,
+                                    struct feed_call *call)
+{
+    int64_t count;
+
+    if (bytes_equal_nocase(name, "block")) {
+        if (!parse_i64(value, &call->block_ms)) return ERROR_X_BLOCK;
+        return call->block_ms < 0 ? ERROR_TIMEOUT_BELOW : ERROR_NONE;
+    }
+    if (!bytes_equal_nocase(name, "count")) return ERROR_SYNTAX;
+    if (!parse_i64(value, &count)) return ERROR_NOT_INT;
+    call->count = count > 0 && count < UINT32_MAX ? (uint32_t)count : UINT32_MAX;
+    return ERROR_NONE;
+}
+
+/* Parses XREAD, whose first key is the argument `first`. */
+static enum error_code parse_read(const struct bytes *args, uint32_t n_args, uint32_t first,
+                                  struct feed_call *call)
+{
+    for (uint32_t at = 1; at + 1 < first; at += 2) {
+        const enum error_code o = parse_option(args[at], args[at + 1], call);
+        if (o != ERROR_NONE) return o;
+    }
+    call->n_streams = (n_args - first) / 2;
+    call->ids = call->names + call->n_streams;
+    for (uint32_t i = 0; i < call->n_streams; i++)
+        if (call->ids[i].len > ID_BYTES_MAX) return ERROR_FEED_ID;
+    return call->n_streams > 1 && call->block_ms != FEED_BLOCK_NOT ? ERROR_FEED_BLOCK
+                                                                   : ERROR_NONE;
+}
+
+void feed_command(struct server *s, struct client_ctx *c, const struct command *command,
+                  const struct bytes *args, uint32_t n_args)
+{
+    const uint32_t first = command_next_key(command, 0, args, n_args);
+    struct feed_call call = {.command = command,
+                             .names = args + first,
+                             .n_streams = 1,
+                             .count = UINT32_MAX,
+                             .block_ms = FEED_BLOCK_NOT};
+    enum error_code o = command->id == COMMAND_XREAD ? parse_read(args, n_args, first, &call)
+                        : n_args > first + 1         ? ERROR_SYNTAX
+                                                     : ERROR_NONE;
+    const struct meta_shard *shard;
+    struct feed_name name = {0};
+
+    for (uint32_t i = 0; o == ERROR_NONE && i < call.n_streams; i++)
+        o = feed_stream_open(s, c, call.names[i], &name, &shard);
+    if (o == ERROR_NONE)
+        feed_read_start(s, c, &call);
+    else if (o == ERROR_FEED_MODE)
+        reply_mode_error(s, c, name.keyspace);
+    else
+        client_ctx_error_code(s, c, o);
+}

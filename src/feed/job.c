@@ -1,0 +1,251 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Schedules the steps of jobs, and delivers their outcomes. See job.h. */
+#include "feed/job.h"
+
+#include "feed/log.h"
+#include "feed/read.h"
+#include "route/authorize.h"
+#include "shard/feed_source.h"
+
+enum {
+    /* The work of all jobs in one event loop iteration, in bytes read and written. */
+    BUDGET_BYTES = 512 << 10,
+    STEP_COST_BYTES = 1024, /* The least that a step is charged. */
+    RETRY_MS = 100,
+    WORKING_MS = 1000,
+    /* An idle job checks this often whether its replica still exists. */
+    IDLE_CHECK_MS = 1000,
+};
+
+/* ---- creation and completion ---- */
+
+static struct feed_job *job_of_timer(struct heap_node *node)
+{
+    return (struct feed_job *)(void *)((char *)node - offsetof(struct feed_job, timer));
+}
+
+void feed_job_start(struct server *s, struct server_id asker, uint64_t serial,
+                    struct group_id group, const struct feed_query *query)
+{
+    struct feed *f = s->feed;
+    struct feed_job *job = mem_alloc(s->mem, sizeof *job);
+
+    *job = (struct feed_job){.serial = ++f->serial,
+                             .asker = asker,
+                             .asker_serial = serial,
+                             .group = group,
+                             .query = *query,
+                             .texts = buf_new(s->mem),
+                             .started = s->now,
+                             .working_at = s->now,
+                             .status = FEED_EMPTY,
+                             .out = buf_new(s->mem)};
+    buf_reserve(&job->texts, query->id.len + query->caller.len + 1);
+    buf_put(&job->texts, query->id.at, query->id.len);
+    buf_put(&job->texts, query->caller.at, query->caller.len);
+    job->query.id.at = job->texts.at;
+    job->query.caller.at = job->texts.at + query->id.len;
+    hmap_put(&f->jobs, job->serial, job);
+    job->after = hmap_put(&f->waiting, group.v, job);
+    if (job->after != NULL) job->after->before = job;
+    heap_set(&f->timers, &job->timer, s->now.ns);
+}
+
+static void job_free(struct server *s, struct feed_job *job)
+{
+    struct feed *f = s->feed;
+
+    if (job->after != NULL) job->after->before = job->before;
+    if (job->before != NULL)
+        job->before->after = job->after;
+    else if (job->after != NULL)
+        hmap_put(&f->waiting, job->group.v, job->after);
+    else
+        hmap_remove(&f->waiting, job->group.v);
+    hmap_remove(&f->jobs, job->serial);
+    heap_remove(&f->timers, &job->timer);
+    feed_log_end(s, job);
+    far_drop(&job->far);
+    buf_free(&job->out);
+    buf_free(&job->texts);
+    mem_free(s->mem, job, sizeof *job);
+}
+
+void feed_job_cancel(struct server *s, struct server_id asker, uint64_t serial,
+                     struct group_id group)
+{
+    struct feed_job *job = hmap_find(&s->feed->waiting, group.v);
+
+    while (job != NULL && (job->asker.v != asker.v || job->asker_serial != serial))
+        job = job->after;
+    if (job != NULL) job_free(s, job);
+}
+
+void feed_jobs_free(struct server *s)
+{
+    for (struct heap_node *node; (node = heap_min(&s->feed->timers)) != NULL;)
+        job_free(s, job_of_timer(node));
+}
+
+static bool is_local(const struct server *s, const struct feed_job *job)
+{
+    return job->asker.v == s->identity.server.v;
+}
+
+static void deliver(struct server *s, struct feed_job *job)
+{
+    const struct feed_message m = {
+        .kind = FEED_MESSAGE_RESULT,
+        .serial = job->asker_serial,
+        .outcome = {.status = job->status,
+                    .leader = {job->shard != NULL ? shard_leader(job->shard).v : 0},
+                    .n = job->n,
+                    .bytes = buf_bytes(&job->out)},
+    };
+
+    if (is_local(s, job))
+        feed_read_on_outcome(s, m.serial, &m.outcome, &job->far);
+    else
+        feed_send(s, job->asker, job->group, &m, &job->far);
+    job_free(s, job);
+}
+
+/* ---- steps ---- */
+
+static bool is_barrier_pending(const struct feed_job *job)
+{
+    return job->barrier_at.ns != 0 &&
+           shard_feed_barrier_state(job->shard, &job->barrier) != CONDITION_MET;
+}
+
+bool feed_job_is_confirmed(struct server *s, struct feed_job *job)
+{
+    if (job->barrier_at.ns == 0) {
+        job->barrier = shard_feed_barrier(job->shard, s->now);
+        job->barrier_at = s->now;
+        group_state_touch(s, job->gs);
+    }
+    return !is_barrier_pending(job);
+}
+
+static bool shows_key(void *ctx, struct bytes key)
+{
+    return caller_may_see(ctx, key, EXPOSES_VALUE);
+}
+
+/* Sets the fields that are valid during a step. Returns false if the local replica cannot
+ * serve the job, or could not serve it at some time since the first step. */
+static bool enter(struct server *s, struct feed_job *job)
+{
+    job->gs = server_group_state_find(s, job->group);
+    job->shard = group_state_replica(job->gs);
+    job->record = meta_shard(&s->meta, job->group);
+    if (job->shard == NULL || job->record == NULL || job->group.v == META_GROUP) return false;
+    if ((job->query.flags & FEED_QUERY_ANY_REPLICA) == 0) {
+        if (job->term.v == 0) job->term = shard_term(job->shard);
+        if (!shard_leads(job->shard) || shard_term(job->shard).v != job->term.v)
+            return false;
+    }
+    if (job->query.caller.len > 0)
+        job->filter = (struct feed_filter){
+            shows_key, (void *)(uintptr_t)caller_decode(s, NULL, job->query.caller)};
+    return true;
+}
+
+static enum feed_step step_content(struct server *s, struct feed_job *job)
+{
+    if (shard_is_site(job->shard)) return feed_job_fail(job, ERROR_FEED_MODE);
+    if (job->query.flags & FEED_QUERY_INFO) return feed_info_step(s, job);
+    return feed_log_step(s, job);
+}
+
+static uint64_t wait_end_ns(const struct feed_job *job)
+{
+    return job->started.ns + job->query.wait_ms * MS_NS;
+}
+
+/* Only a confirmed leader reports that there are no changes. Otherwise a client could mistake
+ * an outage for an idle shard. */
+static enum feed_step step(struct server *s, struct feed_job *job)
+{
+    if (!enter(s, job)) return feed_job_pass_on(job, FEED_REFUSED);
+    const struct instant deadline = {job->barrier_at.ns + server_request_timeout_ns(s)};
+    if (is_barrier_pending(job) && server_is_overdue(s, deadline, job->gs->patient_until))
+        return feed_job_fail(job, ERROR_NOLEADER);
+    const enum feed_step result = step_content(s, job);
+    if (result != FEED_STEP_IDLE || s->now.ns < wait_end_ns(job)) return result;
+    if (job->query.flags & FEED_QUERY_RENEWS) return FEED_STEP_DONE;
+    return feed_job_is_confirmed(s, job) ? FEED_STEP_DONE : FEED_STEP_WAITS;
+}
+
+static void report_working(struct server *s, struct feed_job *job)
+{
+    const struct feed_message m = {.kind = FEED_MESSAGE_WORKING,
+                                   .serial = job->asker_serial};
+
+    if (is_local(s, job) || s->now.ns < job->working_at.ns + WORKING_MS * MS_NS) return;
+    job->working_at = s->now;
+    feed_send(s, job->asker, job->group, &m, NULL);
+}
+
+static void run(struct server *s, struct feed_job *job)
+{
+    const enum feed_step result = step(s, job);
+    uint64_t next_ns = s->now.ns + IDLE_CHECK_MS * MS_NS;
+
+    if (result == FEED_STEP_DONE) {
+        deliver(s, job);
+        return;
+    }
+    if (result != FEED_STEP_IDLE) {
+        report_working(s, job);
+        next_ns = s->now.ns + (result == FEED_STEP_WAITS ? RETRY_MS * MS_NS : 0);
+    } else if (wait_end_ns(job) < next_ns) {
+        next_ns = wait_end_ns(job);
+    }
+    heap_set(&s->feed->timers, &job->timer, next_ns);
+}
+
+void feed_on_iteration(struct server *s)
+{
+    struct feed *f = s->feed;
+    struct heap_node *node;
+
+    f->budget = BUDGET_BYTES;
+    while (f->budget > 0 && (node = heap_min(&f->timers)) != NULL &&
+           node->key <= s->now.ns) {
+        run(s, job_of_timer(node));
+        f->budget -= f->budget < STEP_COST_BYTES ? f->budget : STEP_COST_BYTES;
+    }
+}
+
+/* ---- events ---- */
+
+static void make_due(struct server *s, struct feed_job *job)
+{
+    if (job->timer.key > s->now.ns) heap_set(&s->feed->timers, &job->timer, s->now.ns);
+}
+
+void feed_on_progress(struct server *s, struct group_id group)
+{
+    if (LIKELY(s->feed->waiting.count == 0)) return;
+    for (struct feed_job *job = hmap_find(&s->feed->waiting, group.v); job != NULL;
+         job = job->after)
+        make_due(s, job);
+}
+
+void feed_on_load(struct server *s, const struct wal_read_done *done)
+{
+    struct feed_job *job = hmap_find(&s->feed->jobs, done->tag & ~FEED_READ_TAG);
+
+    if (job == NULL) return;
+    feed_log_on_load(job, done);
+    make_due(s, job);
+}
+
+struct instant feed_wake(const struct server *s)
+{
+    const struct heap_node *node = heap_min(&s->feed->timers);
+
+    return (struct instant){node == NULL ? 0 : node->key < s->now.ns ? s->now.ns : node->key};
+}

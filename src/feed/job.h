@@ -1,0 +1,128 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A job executes one query at a local replica, for a client of this or another server. It
+ * runs in steps, and ends with one outcome.
+ *
+ * job.c schedules the steps and builds the outcome. The content comes from a step function,
+ * such as feed_log_step(). A step function appends entries with feed_job_put_entry(), and
+ * subtracts its work from s->feed->budget. */
+#pragma once
+
+#include "data/feed/encoder.h"
+#include "feed/state.h"
+#include "shard/entry_time.h"
+
+enum { FEED_REPLY_BYTES = 1 << 20 }; /* Only a reply with one entry may be longer. */
+
+enum feed_step {
+    FEED_STEP_MORE = 1, /* The budget is used up. Continue in the next iteration. */
+    /* Continue when the replica has made progress or a read from the write-ahead log has
+     * ended, and after 100 ms at the latest. */
+    FEED_STEP_WAITS,
+    /* No entry follows the id. Continue when the replica has made progress, or end with
+     * FEED_EMPTY when the query's time is up. */
+    FEED_STEP_IDLE,
+    FEED_STEP_DONE, /* The outcome is complete. */
+};
+
+struct feed_job {
+    uint64_t serial;
+    struct server_id asker; /* The client's server, which may be this one. */
+    uint64_t asker_serial;
+    struct group_id group;
+    struct feed_query query; /* Points into `texts`. */
+    struct buf texts;
+    struct instant started, working_at;
+    struct term term; /* The replica's term at the first step. */
+
+    /* These fields are valid only during a step. */
+    struct group_state *gs;
+    struct shard *shard;
+    const struct meta_shard *record;
+    struct feed_filter filter;
+
+    /* See feed_job_is_confirmed(). */
+    struct shard_reply_condition barrier;
+    struct instant barrier_at;
+
+    /* The outcome so far. */
+    enum feed_status status;
+    uint32_t n;
+    struct buf out;
+    struct far far;
+
+    struct shard_watermark watermark; /* For XINFO STREAM. */
+    struct feed_tail *tail; /* The state of log.c, or NULL. */
+    /* For a snapshot: the second number of the id after which the job continues, and when
+     * the job last requested a checkpoint. */
+    uint64_t chunk_id;
+    struct instant checkpoint_at;
+
+    struct heap_node timer;
+    struct feed_job *before, *after; /* The other jobs of the group. */
+};
+
+/* A field of a stream entry. */
+struct feed_entry_field {
+    const char *name;
+    struct bytes value;
+};
+
+/* The fields that accompany the changes in a stream entry. */
+struct feed_entry_fields {
+    struct feed_entry_field at[8];
+    uint32_t n;
+};
+
+/* ---- job.c ---- */
+/* Starts a job for the query that server `asker` identifies by `serial`. The outcome is
+ * delivered in a later call of feed_on_iteration(). */
+void feed_job_start(struct server *s, struct server_id asker, uint64_t serial,
+                    struct group_id group, const struct feed_query *query);
+/* Ends that job without an outcome, if it is still running. */
+void feed_job_cancel(struct server *s, struct server_id asker, uint64_t serial,
+                     struct group_id group);
+/* Frees all jobs at shutdown. */
+void feed_jobs_free(struct server *s);
+/* Returns true once a majority has confirmed this leader, and the replica has applied every
+ * write that was acknowledged before the first call. Until then, the step must return
+ * FEED_STEP_WAITS. The job fails with NOLEADER if that takes longer than request-timeout. */
+MUST_USE bool feed_job_is_confirmed(struct server *s, struct feed_job *job);
+
+/* ---- outcome.c ---- */
+static inline enum feed_form feed_job_form(const struct feed_job *job)
+{
+    return (job->query.flags & FEED_QUERY_RAW) != 0 ? FEED_RAW : FEED_JSON;
+}
+
+static inline void feed_fields_add(struct feed_entry_fields *fields, const char *name,
+                                   struct bytes value)
+{
+    check(fields->n < sizeof fields->at / sizeof *fields->at);
+    fields->at[fields->n++] = (struct feed_entry_field){name, value};
+}
+
+/* Calls feed_encoder_begin() with the job's form, filter and hash slots. */
+void feed_job_begin_encoder(const struct feed_job *job, struct feed_encoder *encoder,
+                            struct buf *out);
+/* Appends a stream entry. `fields` may be NULL. If `changes` lies in `block` and is large, the
+ * outcome refers to the block instead of copying the bytes; otherwise `block` is NULL. */
+void feed_job_put_entry(struct feed_job *job, struct bytes id, struct bytes changes,
+                        struct block *block, const struct feed_entry_fields *fields);
+/* Appends a stream entry without changes. */
+void feed_job_put_empty(struct feed_job *job, struct bytes id,
+                        const struct feed_entry_fields *fields);
+/* Returns the error for an entry whose changes have grown to the size of `changes` and may grow
+ * for another step, or ERROR_NONE if the entry is within the limits. */
+enum error_code feed_size_error(const struct server *s, const struct buf *changes);
+/* Ends the job with the error `o`. If the job already has entries, it ends with those instead,
+ * and the client's next request meets the error. Returns FEED_STEP_DONE. */
+enum feed_step feed_job_fail(struct feed_job *job, enum error_code o);
+/* Works like feed_job_fail(), but ends the job with FEED_REFUSED or FEED_LOG_SHORT. */
+enum feed_step feed_job_pass_on(struct feed_job *job, enum feed_status status);
+
+/* ---- info.c ---- */
+/* Appends the fields of XINFO STREAM that are the same in all modes. */
+void feed_info_put_common(struct server *s, struct feed_job *job, struct bytes first_id,
+                          struct bytes last_id);
+/* The step function for XINFO STREAM in MODE raft and primary. */
+enum feed_step feed_info_step(struct server *s, struct feed_job *job);

@@ -1,0 +1,272 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Checks a cursor against the replica's log, and turns the committed log entries after the
+ * cursor into stream entries. A log entry without changes is skipped, unless it is the last
+ * one that the job reads. That entry keeps the reader's cursor close to the end of the log. */
+#include "feed/log.h"
+
+#include "base/text.h"
+#include "feed/snapshot.h"
+#include "feed/transaction.h"
+#include "shard/feed_source.h"
+#include "shard/log_reader.h"
+
+enum {
+    /* A log entry up to this size is encoded in one step, straight from the log's memory. */
+    SMALL_BYTES = 32 << 10,
+    ENTRY_COST_BYTES = 64,
+    /* A job ends after reading this much of the log, even if it has found no change. */
+    READ_BYTES_MAX = 8 << 20,
+    /* The fewest entries to request from the write-ahead log, because some have no changes. */
+    LOAD_ENTRIES_MIN = 64,
+    ENTRY_HEAD_BYTES = 256, /* An estimate for the id and the other fields of an entry. */
+};
+
+struct feed_tail {
+    struct feed_id cursor;
+    struct log_reader reader;
+    struct log_index upto; /* The last entry to read. */
+    uint64_t read_bytes;
+
+    /* The entry reader.next, while it is being encoded. */
+    bool is_encoding;
+    struct feed_id id;
+    struct bytes payload;
+    struct block *held; /* Keeps a large payload valid while the log changes, or NULL. */
+    struct entry_time time;
+    struct feed_transaction transaction;
+    struct feed_encoder encoder;
+    struct buf changes;
+};
+
+void feed_log_end(struct server *s, struct feed_job *job)
+{
+    struct feed_tail *t = job->tail;
+
+    if (t == NULL) return;
+    log_reader_free(&t->reader);
+    block_unref(t->held);
+    feed_transaction_free(&t->transaction);
+    buf_free(&t->changes);
+    mem_free(s->mem, t, sizeof *t);
+}
+
+void feed_log_on_load(struct feed_job *job, const struct wal_read_done *done)
+{
+    if (job->tail != NULL) log_reader_loaded(&job->tail->reader, done);
+}
+
+/* ---- one entry ---- */
+
+static void hold_payload(struct server *s, struct feed_job *job)
+{
+    struct feed_tail *t = job->tail;
+    struct buf copy = buf_new(s->mem);
+    struct raft_entry entry;
+
+    if (t->reader.loaded.len > 0) return;
+    check(raft_entry_at(shard_raft(job->shard), t->reader.next, &entry));
+    t->held = block_ref(entry.block);
+    if (t->held != NULL) return;
+    buf_put(&copy, t->payload.at, t->payload.len);
+    t->held = block_take(&copy);
+    t->payload = buf_bytes(&t->held->bytes);
+}
+
+static void begin_entry(struct server *s, struct feed_job *job)
+{
+    struct feed_tail *t = job->tail;
+
+    if (t->payload.len > SMALL_BYTES) hold_payload(s, job);
+    t->is_encoding = true;
+    t->read_bytes += t->payload.len + ENTRY_COST_BYTES;
+    t->changes.len = 0;
+    t->time = entry_time_of(t->payload);
+    const bool may_resolve = t->time.prepared_index.v != 0 || t->time.time_ms == 0;
+    feed_transaction_begin(&t->transaction, may_resolve ? t->payload : BYTES_OF(""));
+    feed_job_begin_encoder(job, &t->encoder, &t->changes);
+    feed_encoder_add(&t->encoder, t->payload);
+}
+
+/* Continues to encode the current entry within the budget of this iteration. */
+static enum feed_result encode(struct server *s, struct feed_job *job)
+{
+    struct feed_tail *t = job->tail;
+    size_t *budget = &s->feed->budget, unlimited = SIZE_MAX - ENTRY_COST_BYTES;
+    size_t *allowed = t->payload.len > SMALL_BYTES ? budget : &unlimited;
+
+    t->encoder.filter = job->filter;
+    if (!feed_transaction_step(&t->transaction, allowed)) return FEED_MORE;
+    const enum feed_result result = feed_encoder_step(&t->encoder, allowed, &t->changes);
+    const size_t spent = SIZE_MAX - unlimited;
+    *budget -= spent < *budget ? spent : *budget;
+    return result;
+}
+
+static bool fits(const struct feed_job *job, size_t bytes)
+{
+    return job->n == 0 ||
+           job->out.len + job->far.len + ENTRY_HEAD_BYTES + bytes <= FEED_REPLY_BYTES;
+}
+
+/* Adds a field unless its value is 0. `text` receives the digits. */
+static void add_number(struct feed_entry_fields *fields, const char *name, int64_t value,
+                       char text[I64_TEXT_MAX])
+{
+    if (value != 0)
+        feed_fields_add(fields, name,
+                        (struct bytes){(const uint8_t *)text, format_i64(text, value)});
+}
+
+/* Appends the encoded entry to the outcome. */
+static void put_entry(struct feed_job *job)
+{
+    struct feed_tail *t = job->tail;
+    struct feed_entry_fields fields = {.n = 0};
+    char id[FEED_ID_MAX], numbers[3][I64_TEXT_MAX];
+
+    add_number(&fields, "time", t->time.time_ms, numbers[0]);
+    feed_transaction_add_fields(&t->transaction, job->group, &fields);
+    add_number(&fields, "prepared", t->time.prepared_ms, numbers[1]);
+    add_number(&fields, "prepared-index", (int64_t)t->time.prepared_index.v, numbers[2]);
+    const struct bytes changes = buf_bytes(&t->changes);
+    struct block *block = changes.len >= BLOCK_BYTES_MIN ? block_take(&t->changes) : NULL;
+    feed_job_put_entry(job, feed_id_format(t->id, id),
+                       block != NULL ? buf_bytes(&block->bytes) : changes, block, &fields);
+    block_unref(block);
+}
+
+/* Completes the current entry. Returns true if the job should read another one. */
+static bool end_entry(struct server *s, struct feed_job *job)
+{
+    struct feed_tail *t = job->tail;
+    const bool is_last = t->id.index.v == t->upto.v || t->read_bytes >= READ_BYTES_MAX;
+
+    feed_encoder_end(&t->encoder, &t->changes);
+    if (!fits(job, t->changes.len)) return false;
+    if (is_last || t->encoder.n_changes > 0 || feed_transaction_is_found(&t->transaction)) {
+        put_entry(job);
+        if (UNLIKELY(s->feed->snapshots != NULL))
+            feed_snapshots_follow(s, job, t->cursor.index, t->id.index);
+    }
+    t->is_encoding = false;
+    block_unref(t->held);
+    t->held = NULL;
+    log_reader_advance(&t->reader);
+    return !is_last && job->n < job->query.count;
+}
+
+/* ---- the entries after a cursor ---- */
+
+/* Requests the next entries from the write-ahead log, unless the job can reply without them. */
+static enum feed_step load(struct server *s, struct feed_job *job)
+{
+    struct feed_tail *t = job->tail;
+    const uint32_t count = job->query.count;
+    const uint64_t wanted = t->reader.next.v - 1 +
+                            (count > LOAD_ENTRIES_MIN ? count : LOAD_ENTRIES_MIN);
+
+    if (job->n > 0 || t->reader.load == LOAD_FAILED)
+        return feed_job_pass_on(job, FEED_LOG_SHORT);
+    if (log_reader_wants_load(&t->reader))
+        wal_read(s->wal, FEED_READ_TAG | job->serial, job->group, t->reader.next,
+                 (struct log_index){wanted < t->upto.v ? wanted : t->upto.v},
+                 FEED_REPLY_BYTES / 2);
+    return FEED_STEP_WAITS;
+}
+
+static enum feed_step read_entries(struct server *s, struct feed_job *job)
+{
+    struct feed_tail *t = job->tail;
+
+    while (s->feed->budget > 0) {
+        if (!t->is_encoding) {
+            t->id = feed_id_at(job->shard, t->reader.next);
+            if (t->id.term.v == 0 || t->id.index.v > shard_applied(job->shard).v)
+                return feed_job_pass_on(job, FEED_LOG_SHORT);
+            if (!log_reader_peek(&t->reader, shard_raft(job->shard), &t->payload))
+                return load(s, job);
+            if (!fits(job, t->payload.len)) return FEED_STEP_DONE;
+            begin_entry(s, job);
+        }
+        const enum feed_result result = encode(s, job);
+        const enum error_code o = result == FEED_GAP         ? ERROR_FEED_GAP
+                                  : result == FEED_MALFORMED ? ERROR_FEED_CORRUPT
+                                                             : feed_size_error(s, &t->changes);
+        if (o != ERROR_NONE) return feed_job_fail(job, o);
+        if (result == FEED_DONE && !end_entry(s, job)) return FEED_STEP_DONE;
+    }
+    return FEED_STEP_MORE;
+}
+
+static enum feed_step start_reading(struct server *s, struct feed_job *job,
+                                    struct feed_id cursor)
+{
+    if (!mem_room(s->mem, 2 * FEED_REPLY_BYTES)) return feed_job_fail(job, ERROR_FEED_MEMORY);
+    struct feed_tail *t = job->tail = mem_zero(s->mem, sizeof *t);
+
+    t->cursor = cursor;
+    t->reader = log_reader_new(s->mem, (struct log_index){cursor.index.v + 1});
+    t->upto = shard_applied(job->shard);
+    t->transaction = feed_transaction_new(s->mem);
+    t->changes = buf_new(s->mem);
+    return read_entries(s, job);
+}
+
+/* ---- cursors ---- */
+
+/* Handles a cursor that names no applied entry of this leader. The cursor was either rolled
+ * back, or never issued. */
+static enum feed_step reject(struct server *s, struct feed_job *job, struct feed_id cursor)
+{
+    const uint32_t epoch = term_epoch(job->term), cursor_epoch = term_epoch(cursor.term);
+
+    if (cursor_epoch > epoch && cursor_epoch <= meta_shard(&s->meta, job->group)->epoch)
+        return feed_job_pass_on(job, FEED_REFUSED);
+    const bool is_beyond = cursor.index.v > shard_applied(job->shard).v;
+    const bool may_be_lost = cursor.term.v < job->term.v &&
+                             (cursor_epoch < epoch || shard_may_lose_commits(job->shard));
+    const bool is_future = cursor.term.v > job->term.v || (is_beyond && !may_be_lost);
+    return feed_job_fail(job, is_future ? ERROR_FEED_FUTURE : ERROR_FEED_LOST);
+}
+
+static enum feed_step read_after(struct server *s, struct feed_job *job,
+                                 struct feed_id cursor)
+{
+    const struct log_index applied = shard_applied(job->shard);
+    const struct term term = feed_id_at(job->shard, cursor.index).term;
+    const bool is_valid = cursor.index.v <= applied.v && term.v == cursor.term.v;
+
+    if (is_valid && cursor.index.v < applied.v) return start_reading(s, job, cursor);
+    if (job->query.flags & FEED_QUERY_ANY_REPLICA)
+        return feed_job_pass_on(job, FEED_LOG_SHORT);
+    if (is_valid) {
+        if (UNLIKELY(s->feed->snapshots != NULL))
+            feed_snapshots_follow(s, job, cursor.index, cursor.index);
+        return FEED_STEP_IDLE;
+    }
+    if (cursor.index.v <= applied.v && term.v == 0 && cursor.term.v <= job->term.v)
+        return feed_job_pass_on(job, FEED_LOG_SHORT);
+    /* A newer leader may have issued the cursor. */
+    return feed_job_is_confirmed(s, job) ? reject(s, job, cursor) : FEED_STEP_WAITS;
+}
+
+static enum feed_step read_from_now(struct server *s, struct feed_job *job)
+{
+    char id[FEED_ID_MAX];
+
+    if (!feed_job_is_confirmed(s, job)) return FEED_STEP_WAITS;
+    feed_job_put_empty(
+        job, feed_id_format(feed_id_at(job->shard, shard_applied(job->shard)), id), NULL);
+    return FEED_STEP_DONE;
+}
+
+enum feed_step feed_log_step(struct server *s, struct feed_job *job)
+{
+    struct feed_id cursor;
+
+    if (job->tail != NULL) return read_entries(s, job);
+    if (bytes_equal(job->query.id, BYTES_OF("$"))) return read_from_now(s, job);
+    if (!feed_id_parse(job->query.id, &cursor)) return feed_job_fail(job, ERROR_FEED_ID);
+    if (cursor.term.v == 0) return feed_snapshot_step(s, job, cursor.index.v);
+    return read_after(s, job, cursor);
+}

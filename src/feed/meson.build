@@ -1,0 +1,12 @@
+core_sources += files(
+    'command.c',
+    'feed.c',
+    'id.c',
+    'info.c',
+    'job.c',
+    'log.c',
+    'outcome.c',
+    'read.c',
+    'snapshot.c',
+    'transaction.c',
+)

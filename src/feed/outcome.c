@@ -1,0 +1,72 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Builds the outcome of a job. See job.h. */
+#include "data/eval.h"
+#include "feed/job.h"
+
+void feed_job_begin_encoder(const struct feed_job *job, struct feed_encoder *encoder,
+                            struct buf *out)
+{
+    feed_encoder_begin(encoder, feed_job_form(job), job->filter, out);
+    encoder->first_slot = job->record->slot_first;
+    encoder->last_slot = job->record->slot_last;
+}
+
+void feed_job_put_entry(struct feed_job *job, struct bytes id, struct bytes changes,
+                        struct block *block, const struct feed_entry_fields *fields)
+{
+    const uint32_t n_fields = fields != NULL ? fields->n : 0;
+    struct reply r = {&job->out, 2};
+
+    reply_array(&r, 2);
+    reply_bulk(&r, id);
+    reply_array(&r, 2 + 2 * (uint64_t)n_fields);
+    reply_bulk_str(&r, feed_job_form(job) == FEED_RAW ? "effects" : "changes");
+    if (block != NULL && changes.len >= BLOCK_BYTES_MIN && job->far.block == NULL) {
+        reply_bulk_begin(&r, changes.len);
+        job->far = (struct far){.block = block_ref(block),
+                                .from = (uint64_t)(changes.at - block->bytes.at),
+                                .len = changes.len,
+                                .at = job->out.len};
+        reply_bulk_end(&r);
+    } else {
+        reply_bulk(&r, changes);
+    }
+    for (uint32_t i = 0; i < n_fields; i++) {
+        reply_bulk_str(&r, fields->at[i].name);
+        reply_bulk(&r, fields->at[i].value);
+    }
+    job->status = FEED_ENTRIES;
+    job->n++;
+}
+
+void feed_job_put_empty(struct feed_job *job, struct bytes id,
+                        const struct feed_entry_fields *fields)
+{
+    const struct bytes none = feed_job_form(job) == FEED_RAW ? BYTES_OF("") : BYTES_OF("[]");
+
+    feed_job_put_entry(job, id, none, NULL, fields);
+}
+
+enum error_code feed_size_error(const struct server *s, const struct buf *changes)
+{
+    if (changes->len > REPLY_BYTES_MAX) return ERROR_FEED_LONG;
+    /* A large buffer grows by a quarter. */
+    if (changes->len >= FEED_REPLY_BYTES && changes->cap - changes->len < FEED_REPLY_BYTES &&
+        !mem_room(s->mem, changes->cap / 4 + FEED_REPLY_BYTES))
+        return ERROR_FEED_MEMORY;
+    return ERROR_NONE;
+}
+
+enum feed_step feed_job_fail(struct feed_job *job, enum error_code o)
+{
+    if (job->n > 0) return FEED_STEP_DONE;
+    reply_error(&(struct reply){&job->out, 2}, error_row(o)->text);
+    job->status = FEED_FAILED;
+    return FEED_STEP_DONE;
+}
+
+enum feed_step feed_job_pass_on(struct feed_job *job, enum feed_status status)
+{
+    if (job->n == 0) job->status = status;
+    return FEED_STEP_DONE;
+}

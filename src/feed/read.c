@@ -1,0 +1,447 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Runs a client's read of feed streams. See read.h. */
+#include "feed/read.h"
+
+#include "feed/job.h"
+#include "route/authorize.h"
+#include "route/nearby.h"
+#include "route/outage.h"
+
+enum {
+    RETRY_MS = 20,
+    /* The longest wait of one query. The limit ends the job of a server that has failed. */
+    WAIT_MS_MAX = 10000,
+    /* A server that has not refused a query within this time is serving it. */
+    ACCEPTED_MS = 1000,
+    /* A reply that has reached this size omits the remaining streams. */
+    STREAMS_BYTES_MAX = 8 << 20,
+};
+
+struct feed_read {
+    struct task task;
+    struct feed_read *next, **prev_next;
+    const struct command *command;
+    struct buf streams; /* The name and the id of each remaining stream, as blobs. */
+    size_t stream_at;   /* The offset of the current stream in `streams`. */
+    uint32_t count, n_replied;
+    bool blocks;
+    struct instant block_end;
+    enum unblock unblock;
+    bool is_complete; /* The reply needs no further stream. */
+    bool has_failed;  /* The reply is an error. */
+
+    /* The search for a replica that serves the current stream. */
+    struct server_id hint; /* The leader according to the last refusal. */
+    uint32_t tries;
+    struct instant retry_at, give_up;
+    /* The replicas whose log is too short. The leader is the first. */
+    struct server_id short_logs[2 * META_REPLICAS_MAX + 1];
+    uint32_t n_short;
+
+    /* The unanswered query. `serial` is 0 if there is none. */
+    uint64_t serial;
+    struct group_id group;
+    struct server_id target;
+    struct conn_id way;
+    struct term term; /* The local replica's term when the query was sent. */
+    struct instant asked_at, deadline;
+    bool renews;
+};
+
+struct stream {
+    struct bytes name, id;
+    size_t end;
+};
+
+static struct stream current_stream(const struct feed_read *r)
+{
+    struct cursor in = {r->streams.at + r->stream_at, r->streams.at + r->streams.len};
+    struct stream stream;
+
+    check(get_blob(&in, &stream.name) && get_blob(&in, &stream.id));
+    stream.end = (size_t)(in.at - r->streams.at);
+    return stream;
+}
+
+static bool is_info(const struct feed_read *r)
+{
+    return r->command->id == COMMAND_XINFO_STREAM;
+}
+
+/* ---- choosing a replica ---- */
+
+static bool may_ask(const struct server *s, struct server_id id)
+{
+    return id.v != 0 && (id.v == s->identity.server.v || outage_may_ask(s, id));
+}
+
+/* Returns the presumed leader, or else the next voter to try, or 0. In MODE multi, every
+ * replica leads a group of its own. */
+static struct server_id choose_leader(struct server *s, struct feed_read *r,
+                                      const struct meta_shard *shard)
+{
+    const struct group_state *gs = server_group_state(s, shard->group);
+    const struct shard *replica = group_state_replica(gs);
+    const struct server_id known = replica != NULL ? shard_leader(replica) : gs->route->hint;
+
+    if (group_state_leads(gs)) return s->identity.server;
+    if (may_ask(s, r->hint)) return r->hint;
+    if (r->tries == 0 && known.v != s->identity.server.v && may_ask(s, known)) return known;
+    const uint32_t first = nearby_first_voter(s, shard) + r->tries;
+    for (uint32_t i = 0; i < shard->n_voters; i++) {
+        const struct server_id voter = shard->voters[(first + i) % shard->n_voters];
+        if (voter.v != s->identity.server.v && may_ask(s, voter)) return voter;
+    }
+    return (struct server_id){0};
+}
+
+/* Returns a reachable replica whose log is not known to be too short, or 0. Sets *any to
+ * whether there is such a replica at all, reachable or not. */
+static struct server_id choose_replica(const struct server *s, const struct feed_read *r,
+                                       const struct meta_shard *shard, bool *any)
+{
+    const uint32_t n = (uint32_t)shard->n_voters + shard->n_learners;
+
+    *any = false;
+    for (uint32_t i = 0; i < n && r->n_short < 2 * META_REPLICAS_MAX; i++) {
+        const uint32_t at = (i + r->tries) % n;
+        const struct server_id id = at < shard->n_voters
+                                        ? shard->voters[at]
+                                        : shard->learners[at - shard->n_voters];
+        uint32_t k = 0;
+        while (k < r->n_short && r->short_logs[k].v != id.v)
+            k++;
+        if (k < r->n_short) continue;
+        *any = true;
+        if (may_ask(s, id)) return id;
+    }
+    return (struct server_id){0};
+}
+
+/* ---- queries ---- */
+
+static struct term local_term(const struct server *s, struct group_id group)
+{
+    const struct shard *replica = group_state_replica(server_group_state_find(s, group));
+
+    return replica != NULL ? shard_term(replica) : (struct term){0};
+}
+
+static void forget_query(struct server *s, struct feed_read *r)
+{
+    hmap_remove(&s->feed->queries, r->serial);
+    r->serial = 0;
+}
+
+static void cancel_query(struct server *s, struct feed_read *r)
+{
+    const struct feed_message m = {.kind = FEED_MESSAGE_CANCEL, .serial = r->serial};
+
+    if (r->serial == 0) return;
+    if (r->target.v == s->identity.server.v)
+        feed_job_cancel(s, r->target, r->serial, r->group);
+    else
+        feed_send(s, r->target, r->group, &m, NULL);
+    forget_query(s, r);
+}
+
+static struct feed_query query_of(struct server *s, struct feed_read *r, bool is_raw)
+{
+    const struct client_ctx *c = r->task.answer->client_ctx;
+    const uint64_t left_ns = r->block_end.ns > s->now.ns ? r->block_end.ns - s->now.ns : 0;
+
+    r->renews = left_ns > WAIT_MS_MAX * MS_NS;
+    return (struct feed_query){
+        .flags = (uint8_t)((is_raw ? FEED_QUERY_RAW : 0) | (is_info(r) ? FEED_QUERY_INFO : 0) |
+                           (r->n_short > 0 ? FEED_QUERY_ANY_REPLICA : 0) |
+                           (r->renews ? FEED_QUERY_RENEWS : 0)),
+        .count = r->count,
+        .wait_ms = r->renews ? WAIT_MS_MAX : (uint32_t)((left_ns + MS_NS - 1) / MS_NS),
+        .id = current_stream(r).id,
+        .caller = is_raw || client_may_see_all(c) ? BYTES_OF("") : caller_encode(s, c),
+    };
+}
+
+/* Sends the query for the current stream to r->target. Returns false if that is impossible. */
+static bool send_query(struct server *s, struct feed_read *r, const struct feed_name *name)
+{
+    const struct feed_message m = {.kind = FEED_MESSAGE_QUERY,
+                                   .serial = ++s->feed->serial,
+                                   .query = query_of(s, r, name->is_raw)};
+
+    if (r->target.v == s->identity.server.v)
+        feed_job_start(s, r->target, m.serial, name->group, &m.query);
+    else if (r->target.v == 0 || !feed_send(s, r->target, name->group, &m, NULL))
+        return false;
+    r->serial = m.serial;
+    r->group = name->group;
+    r->way = peer_way(s, r->target);
+    r->term = local_term(s, r->group);
+    r->asked_at = s->now;
+    r->deadline.ns = s->now.ns + m.query.wait_ms * MS_NS + 2 * server_request_timeout_ns(s);
+    hmap_put(&s->feed->queries, r->serial, r);
+    return true;
+}
+
+/* Schedules another attempt after a query was refused, lost or could not be sent. */
+static void retry(struct server *s, struct feed_read *r, struct server_id hint)
+{
+    const bool is_news = hint.v != 0 && hint.v != r->target.v && r->hint.v == 0;
+
+    if (r->give_up.ns == 0) r->give_up.ns = s->now.ns + server_request_timeout_ns(s);
+    r->hint = is_news ? hint : (struct server_id){0};
+    r->tries += !is_news;
+    r->retry_at.ns = is_news ? 0 : s->now.ns + RETRY_MS * MS_NS;
+}
+
+/* ---- the reply ---- */
+
+static void clear_reply(struct feed_read *r)
+{
+    r->task.answer->bytes.len = 0;
+    far_drop(&r->task.answer->far);
+}
+
+static bool fail(struct feed_read *r, enum error_code o)
+{
+    clear_reply(r);
+    return task_fail(&r->task, o);
+}
+
+static void append_outcome(struct pending_reply *a, struct bytes bytes, const struct far *far)
+{
+    const size_t start = a->bytes.len;
+
+    if (far->block != NULL && a->far.block != NULL) {
+        buf_put(&a->bytes, bytes.at, far->at);
+        buf_put(&a->bytes, far->block->bytes.at + far->from, far->len);
+        buf_put(&a->bytes, bytes.at + far->at, bytes.len - far->at);
+        return;
+    }
+    buf_put(&a->bytes, bytes.at, bytes.len);
+    if (far->block == NULL) return;
+    a->far = *far;
+    a->far.at += start;
+    block_ref(far->block);
+}
+
+static void take_entries(struct feed_read *r, const struct feed_outcome *outcome,
+                         const struct far *far)
+{
+    struct pending_reply *a = r->task.answer;
+    struct reply reply = {&a->bytes, r->task.resp};
+    const struct bytes text = current_stream(r).name;
+    struct feed_name name;
+
+    if (r->n_replied > 0 && answer_len(a) + outcome->bytes.len + far->len > STREAMS_BYTES_MAX) {
+        r->is_complete = true;
+        return;
+    }
+    if (is_info(r)) {
+        check(feed_name_read(text, &name));
+        reply_map(&reply, outcome->n + UINT64_C(1));
+        reply_bulk_str(&reply, "keyspace");
+        reply_bulk(&reply, name.keyspace);
+    } else {
+        if (reply.version == 2) reply_array(&reply, 2);
+        reply_bulk(&reply, text);
+        reply_array(&reply, outcome->n);
+    }
+    append_outcome(a, outcome->bytes, far);
+    r->n_replied++;
+}
+
+/* Completes the reply to XREAD, whose header depends on the number of streams with entries. */
+static bool finish(struct feed_read *r)
+{
+    struct pending_reply *a = r->task.answer;
+    struct reply reply = {&a->bytes, r->task.resp};
+    const size_t len = a->bytes.len;
+    uint8_t head[32];
+
+    if (is_info(r) || r->has_failed) return true;
+    if (r->n_replied == 0) {
+        reply_null_array(&reply);
+        return true;
+    }
+    (reply.version == 2 ? reply_array : reply_map)(&reply, r->n_replied);
+    const size_t head_len = a->bytes.len - len;
+    memcpy(head, a->bytes.at + len, head_len);
+    memmove(a->bytes.at + head_len, a->bytes.at, len);
+    memcpy(a->bytes.at, head, head_len);
+    if (a->far.block != NULL) a->far.at += head_len;
+    return true;
+}
+
+static void next_stream(struct feed_read *r)
+{
+    r->stream_at = current_stream(r).end;
+    r->is_complete |= r->stream_at == r->streams.len;
+    r->hint.v = r->n_short = r->tries = 0;
+}
+
+void feed_read_on_outcome(struct server *s, uint64_t serial, const struct feed_outcome *outcome,
+                          const struct far *far)
+{
+    struct feed_read *r = hmap_find(&s->feed->queries, serial);
+
+    if (r == NULL) return;
+    forget_query(s, r);
+    task_wake(s, &r->task);
+    if (outcome->status == FEED_REFUSED) {
+        retry(s, r, r->n_short == 0 ? outcome->leader : (struct server_id){0});
+        return;
+    }
+    r->give_up.ns = 0;
+    if (r->n_short == 0) server_group_state(s, r->group)->route->hint = r->target;
+    if (outcome->status == FEED_LOG_SHORT) {
+        r->short_logs[r->n_short++] = r->target;
+    } else if (outcome->status == FEED_FAILED) {
+        clear_reply(r);
+        buf_put(&r->task.answer->bytes, outcome->bytes.at, outcome->bytes.len);
+        r->has_failed = r->is_complete = true;
+    } else if (outcome->status == FEED_ENTRIES) {
+        take_entries(r, outcome, far);
+        next_stream(r);
+    } else if (!r->renews) {
+        next_stream(r);
+    }
+}
+
+void feed_read_on_working(struct server *s, uint64_t serial)
+{
+    struct feed_read *r = hmap_find(&s->feed->queries, serial);
+    const uint64_t deadline_ns = s->now.ns + 2 * server_request_timeout_ns(s);
+
+    if (r != NULL && r->deadline.ns < deadline_ns) r->deadline.ns = deadline_ns;
+}
+
+/* ---- the task ---- */
+
+/* Chooses a replica for the current stream and sends the query. Returns true if the read has
+ * failed. */
+static bool ask(struct server *s, struct feed_read *r)
+{
+    const struct meta_shard *shard;
+    struct feed_name name;
+    bool has_candidates = true;
+    const enum error_code o = feed_stream_open(s, r->task.answer->client_ctx,
+                                               current_stream(r).name, &name, &shard);
+
+    if (o != ERROR_NONE) return fail(r, o);
+    if (s->now.ns >= r->retry_at.ns) {
+        r->target = r->n_short == 0 ? choose_leader(s, r, shard)
+                                    : choose_replica(s, r, shard, &has_candidates);
+        if (!has_candidates || (r->give_up.ns != 0 && s->now.ns >= r->give_up.ns))
+            return fail(r, r->n_short > 0 ? ERROR_FEED_GONE : ERROR_NOLEADER);
+        if (send_query(s, r, &name)) {
+            task_sleep(s, &r->task);
+            return false;
+        }
+        retry(s, r, (struct server_id){0});
+    }
+    task_pause(s, r->retry_at);
+    return false;
+}
+
+static bool read_step(struct server *s, struct task *t)
+{
+    struct feed_read *r = (struct feed_read *)(void *)t;
+
+    if (t->failure != ERROR_NONE) return fail(r, t->failure);
+    if (r->unblock == UNBLOCK_ERROR) return fail(r, ERROR_UNBLOCKED);
+    if (r->is_complete || r->unblock != UNBLOCK_NOT) return finish(r);
+    return ask(s, r);
+}
+
+static void read_end(struct server *s, struct task *t)
+{
+    struct feed_read *r = (struct feed_read *)(void *)t;
+
+    cancel_query(s, r);
+    if (t->answer->client_ctx != NULL) t->answer->client_ctx->feed_read = NULL;
+    *r->prev_next = r->next;
+    if (r->next != NULL) r->next->prev_next = r->prev_next;
+    buf_free(&r->streams);
+}
+
+void feed_read_start(struct server *s, struct client_ctx *c, const struct feed_call *call)
+{
+    static const struct task_kind kind = {
+        .size = sizeof(struct feed_read), .step = read_step, .end = read_end};
+    struct feed_read *r = c->feed_read = task_new(s, c, &kind);
+    const uint64_t ms = (uint64_t)call->block_ms;
+
+    r->next = s->feed->reads;
+    r->prev_next = &s->feed->reads;
+    if (r->next != NULL) r->next->prev_next = &r->next;
+    s->feed->reads = r;
+    r->command = call->command;
+    r->count = call->count;
+    r->blocks = call->block_ms != FEED_BLOCK_NOT;
+    if (r->blocks)
+        r->block_end.ns = ms == FEED_BLOCK_FOREVER || ms >= (UINT64_MAX - s->now.ns) / MS_NS
+                              ? UINT64_MAX
+                              : s->now.ns + ms * MS_NS;
+    r->streams = buf_new(s->mem);
+    for (uint32_t i = 0; i < call->n_streams; i++) {
+        buf_put_blob(&r->streams, call->names[i]);
+        buf_put_blob(&r->streams, call->ids != NULL ? call->ids[i] : BYTES_OF(""));
+    }
+    task_start(s, &r->task);
+}
+
+/* ---- events ---- */
+
+bool feed_unblock(struct server *s, struct client_ctx *c, enum unblock why)
+{
+    struct feed_read *r = c->feed_read;
+
+    if (r == NULL || (why != UNBLOCK_GONE && (!r->blocks || r->is_complete))) return false;
+    r->unblock = why;
+    cancel_query(s, r);
+    task_wake(s, &r->task);
+    return true;
+}
+
+void feed_authorize(struct server *s, struct client_ctx *c)
+{
+    struct feed_read *r = c->feed_read;
+
+    if (r == NULL || r->is_complete) return;
+    const struct stream stream = current_stream(r);
+    const struct bytes read[] = {BYTES_OF("XREAD"), BYTES_OF("STREAMS"), stream.name, stream.id};
+    const struct bytes info[] = {BYTES_OF("XINFO"), BYTES_OF("STREAM"), stream.name};
+    if (!feed_command_is_permitted(c, r->command, is_info(r) ? info : read, is_info(r) ? 3 : 4))
+        (void)task_fail(&r->task, ERROR_FEED_REVOKED);
+    cancel_query(s, r);
+    task_wake(s, &r->task);
+}
+
+/* Returns whether the query's server has failed, has lost its leadership, or no longer has the
+ * shard. A local job notices such events by itself. */
+static bool is_query_lost(const struct server *s, const struct feed_read *r)
+{
+    if (r->target.v == s->identity.server.v) return false;
+    return !outage_may_ask(s, r->target) || peer_way(s, r->target).v != r->way.v ||
+           local_term(s, r->group).v != r->term.v || meta_shard(&s->meta, r->group) == NULL;
+}
+
+void feed_reads_sweep(struct server *s)
+{
+    for (struct feed_read *r = s->feed->reads; r != NULL; r = r->next) {
+        if (r->serial == 0) continue;
+        if (is_query_lost(s, r)) {
+            retry(s, r, (struct server_id){0});
+        } else if (r->target.v != s->identity.server.v && !peer_is_moving(s, r->target) &&
+                   server_is_overdue(s, r->deadline, s->patient_until)) {
+            (void)task_fail(&r->task, ERROR_NOLEADER);
+        } else {
+            if (s->now.ns > r->asked_at.ns + server_timeout_ns(s, ACCEPTED_MS, 2))
+                r->give_up.ns = 0;
+            continue;
+        }
+        cancel_query(s, r);
+        task_wake(s, &r->task);
+    }
+}

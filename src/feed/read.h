@@ -1,0 +1,36 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A read is a client's XREAD or XINFO STREAM on feed streams, on the client's server. It is a
+ * task (route/task.h) that sends one query at a time to a replica, where a job (job.h) executes
+ * it. Queries change nothing, so a read repeats them freely after a failure. */
+#pragma once
+
+#include "feed/state.h"
+
+enum { FEED_BLOCK_NOT = -1, FEED_BLOCK_FOREVER = 0 };
+
+/* A parsed command. */
+struct feed_call {
+    const struct command *command;
+    const struct bytes *names, *ids; /* `ids` is NULL for XINFO STREAM. */
+    uint32_t n_streams, count;
+    int64_t block_ms;
+};
+
+/* ---- read.c ---- */
+/* Starts the read, which pauses the client. */
+void feed_read_start(struct server *s, struct client_ctx *c, const struct feed_call *call);
+/* Takes the outcome of the query `serial`. far->block is NULL, or holds a section of the
+ * outcome's bytes. */
+void feed_read_on_outcome(struct server *s, uint64_t serial, const struct feed_outcome *outcome,
+                          const struct far *far);
+/* Extends the timeout of the query `serial`. */
+void feed_read_on_working(struct server *s, uint64_t serial);
+/* Schedules the reads whose query will get no outcome. */
+void feed_reads_sweep(struct server *s);
+
+/* ---- command.c ---- */
+/* Returns the error for the client's access to the stream `text`, or ERROR_NONE after setting
+ * `name` and `shard`. */
+enum error_code feed_stream_open(const struct server *s, const struct client_ctx *c,
+                                 struct bytes text, struct feed_name *name,
+                                 const struct meta_shard **shard);

@@ -1,0 +1,389 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Starts, continues and ends the snapshots of the change feed. See snapshot.h. */
+#include "feed/snapshot.h"
+
+#include "shard/feed_source.h"
+#include "store/disk/export.h"
+
+enum {
+    CHUNK_BITS = 24,
+    CHUNK_LAST = (1 << CHUNK_BITS) - 1,
+    EPOCH_2020_S = 1577836800,
+    DAY_S = 86400,
+    PIECES_PER_CHUNK = 20,
+    /* A chunk also ends after this many pieces, which a user's rules may have left empty. */
+    PIECES_MAX = 128,
+    /* The snapshots that a server remembers, including those that are completely read. */
+    SNAPSHOTS_MAX = 64,
+    CHECKPOINT_AGAIN_MS = 100,
+};
+
+struct feed_snapshot {
+    struct feed_snapshot *next;
+    struct group_id group;
+    struct term term;
+    uint64_t base_id; /* The number n of the ids, without the chunk's number. */
+    enum feed_form form;
+    struct buf caller;
+    struct feed_id position;     /* The last log entry that the checkpoint includes. */
+    struct store_export *source; /* NULL once the last chunk is encoded. */
+
+    uint32_t n_chunks;  /* The number of encoded chunks. */
+    struct block *last; /* The last of them, or NULL once the reader is past it. */
+
+    /* The next chunk. It is encoded from several pieces of effects. */
+    enum { CHUNK_NEW = 0, CHUNK_READING, CHUNK_ENCODING } phase;
+    bool is_last_piece;
+    uint32_t n_pieces;
+    struct buf piece, changes;
+    struct feed_encoder encoder;
+
+    /* The log is retained after `floor`. The reader has received the log up to `delivered`. */
+    struct log_index floor, delivered;
+    struct instant opened, used;
+    struct instant expires; /* The end of the retention; 0 until `source` is closed. */
+    uint64_t given_bytes;
+};
+
+/* ---- lifecycle ---- */
+
+static struct shard *leader_of(const struct server *s, const struct feed_snapshot *p)
+{
+    const struct group_state *gs = server_group_state_find(s, p->group);
+
+    return group_state_leads(gs) && shard_term(gs->shard).v == p->term.v ? gs->shard : NULL;
+}
+
+/* Makes the group's replica retain the log that its snapshots need. */
+static void retain(struct server *s, struct group_id group)
+{
+    struct group_state *gs = server_group_state_find(s, group);
+    struct log_index floor = {0};
+
+    for (const struct feed_snapshot *p = s->feed->snapshots; p != NULL; p = p->next)
+        if (p->group.v == group.v && leader_of(s, p) != NULL &&
+            (floor.v == 0 || p->floor.v < floor.v))
+            floor = p->floor;
+    if (gs->shard == NULL) return;
+    shard_feed_retain(gs->shard, floor);
+    group_state_touch(s, gs);
+}
+
+static void close_source(struct server *s, struct feed_snapshot *p)
+{
+    if (p->source == NULL) return;
+    store_export_close(p->source);
+    p->source = NULL;
+    s->n_backups--;
+    buf_free(&p->piece);
+    p->expires.ns = s->now.ns + (s->now.ns - p->opened.ns) + BACKUP_GRACE_MS * MS_NS;
+}
+
+static void snapshot_free(struct server *s, struct feed_snapshot *p)
+{
+    struct feed_snapshot **at = &s->feed->snapshots;
+
+    while (*at != p)
+        at = &(*at)->next;
+    *at = p->next;
+    retain(s, p->group);
+    close_source(s, p);
+    block_unref(p->last);
+    buf_free(&p->changes);
+    buf_free(&p->caller);
+    mem_free(s->mem, p, sizeof *p);
+}
+
+void feed_snapshots_free(struct server *s)
+{
+    while (s->feed->snapshots != NULL)
+        snapshot_free(s, s->feed->snapshots);
+}
+
+/* Frees the least recently used snapshot that is completely encoded, if there are too many. */
+static void limit_snapshots(struct server *s)
+{
+    struct feed_snapshot *oldest = NULL;
+    uint32_t n = 0;
+
+    for (struct feed_snapshot *p = s->feed->snapshots; p != NULL; p = p->next, n++)
+        if (p->source == NULL && (oldest == NULL || p->used.ns <= oldest->used.ns))
+            oldest = p;
+    if (n >= SNAPSHOTS_MAX && oldest != NULL) snapshot_free(s, oldest);
+}
+
+static struct feed_snapshot *find(const struct server *s, const struct feed_job *job,
+                                  uint64_t n)
+{
+    struct feed_snapshot *p = s->feed->snapshots;
+
+    while (p != NULL && (p->base_id != (n & ~(uint64_t)CHUNK_LAST) ||
+                         p->group.v != job->group.v || p->term.v != job->term.v))
+        p = p->next;
+    return p;
+}
+
+/* Returns a new base for ids above `requested`. A requested id that is far ahead of the clock
+ * does not affect later snapshots. */
+static uint64_t next_base_id(struct server *s, const struct feed_job *job, uint64_t requested)
+{
+    const int64_t clock = s->wall.ms / 1000 - EPOCH_2020_S;
+    const uint64_t now = clock > 0 ? (uint64_t)clock : 0;
+    const uint64_t term_hash = (job->term.v + UINT64_C(101) * term_epoch(job->term)) % 256;
+    uint64_t second = requested >> 32;
+
+    if (second < s->feed->snapshot_second) second = s->feed->snapshot_second;
+    if (second < now) second = now;
+    const bool is_near = second - s->feed->snapshot_second < DAY_S || second - now < DAY_S;
+    do
+        second++;
+    while (find(s, job, second << 32 | term_hash << CHUNK_BITS) != NULL);
+    if (is_near) s->feed->snapshot_second = (uint32_t)second;
+    return second << 32 | term_hash << CHUNK_BITS;
+}
+
+static void snapshot_new(struct server *s, struct feed_job *job, struct store_export *source)
+{
+    const struct store_base base = store_export_base(source);
+
+    limit_snapshots(s);
+    struct feed_snapshot *p = mem_alloc(s->mem, sizeof *p);
+    *p = (struct feed_snapshot){.next = s->feed->snapshots,
+                                .group = job->group,
+                                .term = job->term,
+                                .base_id = next_base_id(s, job, job->chunk_id),
+                                .form = feed_job_form(job),
+                                .caller = buf_new(s->mem),
+                                .position = {base.term, base.index},
+                                .source = source,
+                                .piece = buf_new(s->mem),
+                                .changes = buf_new(s->mem),
+                                .floor = base.index,
+                                .delivered = base.index,
+                                .opened = s->now,
+                                .used = s->now};
+    buf_put(&p->caller, job->query.caller.at, job->query.caller.len);
+    s->feed->snapshots = p;
+    s->n_backups++;
+    retain(s, p->group);
+    job->chunk_id = p->base_id;
+}
+
+/* Returns whether the last checkpoint has every write that preceded the request. If not,
+ * requests such a checkpoint. */
+static bool has_checkpoint(struct server *s, struct feed_job *job)
+{
+    struct store *store = shard_store(job->shard);
+    struct term term;
+
+    if (store_base(store).index.v >= job->barrier.index.v && store_mixed(store, &term).v == 0)
+        return true;
+    if (shard_busy(job->shard) ||
+        s->now.ns < job->checkpoint_at.ns + CHECKPOINT_AGAIN_MS * MS_NS)
+        return false;
+    job->checkpoint_at = s->now;
+    shard_want_checkpoint(job->shard);
+    group_state_touch(s, job->gs);
+    return false;
+}
+
+/* Opens a new snapshot for the job. Returns FEED_STEP_MORE once the snapshot exists. */
+static enum feed_step start(struct server *s, struct feed_job *job)
+{
+    const uint64_t waited_ns = s->now.ns - job->started.ns;
+
+    if (job->chunk_id >> 32 >= UINT32_MAX - DAY_S)
+        return feed_job_fail(job, ERROR_FEED_FUTURE);
+    if (!feed_job_is_confirmed(s, job)) return FEED_STEP_WAITS;
+    if (s->n_backups >= BACKUPS_MAX)
+        return waited_ns < server_request_timeout_ns(s)
+                   ? FEED_STEP_WAITS
+                   : feed_job_fail(job, ERROR_FEED_SNAPSHOTS);
+    if (!has_checkpoint(s, job))
+        return waited_ns < BACKUP_GRACE_MS * MS_NS
+                   ? FEED_STEP_WAITS
+                   : feed_job_fail(job, ERROR_FEED_CHECKPOINT);
+    struct store_export *source = shard_export(job->shard);
+    if (source == NULL) return feed_job_fail(job, ERROR_FEED_SNAPSHOTS);
+    snapshot_new(s, job, source);
+    return FEED_STEP_MORE;
+}
+
+/* ---- chunks ---- */
+
+static enum error_code read_piece(struct server *s, struct feed_snapshot *p)
+{
+    const enum export_effects result = store_export_effects(
+        p->source, s->config.limits.feed_chunk_bytes / PIECES_PER_CHUNK + 1, &s->feed->budget, &p->piece);
+
+    if (result == EXPORT_EFFECTS_CORRUPT) return ERROR_FEED_CORRUPT;
+    if (result == EXPORT_EFFECTS_MORE) return feed_size_error(s, &p->piece);
+    p->is_last_piece = result == EXPORT_EFFECTS_END;
+    p->phase = CHUNK_ENCODING;
+    p->n_pieces++;
+    feed_encoder_add(&p->encoder, buf_bytes(&p->piece));
+    return ERROR_NONE;
+}
+
+static void end_chunk(struct server *s, struct feed_snapshot *p)
+{
+    feed_encoder_end(&p->encoder, &p->changes);
+    block_unref(p->last);
+    p->last = block_take(&p->changes);
+    p->n_chunks++;
+    p->n_pieces = 0;
+    p->phase = CHUNK_NEW;
+    buf_free(&p->piece);
+    if (p->is_last_piece) close_source(s, p);
+}
+
+static enum error_code encode_piece(struct server *s, struct feed_snapshot *p)
+{
+    const size_t before = p->changes.len;
+    const enum feed_result result = feed_encoder_step(&p->encoder, &s->feed->budget,
+                                                      &p->changes);
+
+    if (result != FEED_DONE && result != FEED_MORE) return ERROR_FEED_CORRUPT;
+    p->given_bytes += p->changes.len - before;
+    if (result == FEED_MORE) return feed_size_error(s, &p->changes);
+    /* The pieces that a user's rules have emptied also count as progress. */
+    if (p->changes.len == before) p->given_bytes += p->piece.len;
+    p->piece.len = 0;
+    p->phase = CHUNK_READING;
+    if (p->is_last_piece || p->changes.len >= s->config.limits.feed_chunk_bytes || p->n_pieces == PIECES_MAX)
+        end_chunk(s, p);
+    return ERROR_NONE;
+}
+
+/* Continues to encode the next chunk until it is complete or the budget is used up. */
+static enum error_code encode_chunk(struct server *s, const struct feed_job *job,
+                                    struct feed_snapshot *p)
+{
+    enum error_code o = ERROR_NONE;
+
+    if (p->phase == CHUNK_NEW) {
+        feed_job_begin_encoder(job, &p->encoder, &p->changes);
+        if (p->n_chunks == 0) feed_encoder_put_flush(&p->encoder, &p->changes);
+        p->phase = CHUNK_READING;
+    }
+    p->encoder.filter = job->filter;
+    while (o == ERROR_NONE && p->phase != CHUNK_NEW && s->feed->budget > 0)
+        o = p->phase == CHUNK_READING ? read_piece(s, p) : encode_piece(s, p);
+    return o;
+}
+
+static void put_chunk(struct feed_job *job, const struct feed_snapshot *p)
+{
+    const struct feed_id chunk = {.index = {p->base_id + p->n_chunks}};
+    struct feed_entry_fields fields = {.n = 0};
+    char id[FEED_ID_MAX];
+
+    if (p->n_chunks == 1) feed_fields_add(&fields, "snapshot", BYTES_OF("begin"));
+    feed_job_put_entry(job, feed_id_format(chunk, id), buf_bytes(&p->last->bytes), p->last,
+                       &fields);
+}
+
+static void put_end(struct server *s, struct feed_job *job, const struct feed_snapshot *p)
+{
+    struct feed_entry_fields fields = {.n = 0};
+    struct buf changes = buf_new(s->mem);
+    struct feed_encoder encoder;
+    char id[FEED_ID_MAX];
+
+    feed_job_begin_encoder(job, &encoder, &changes);
+    feed_encoder_put_snapshot_end(&encoder, &changes);
+    feed_encoder_end(&encoder, &changes);
+    feed_fields_add(&fields, "snapshot", BYTES_OF("end"));
+    feed_job_put_entry(job, feed_id_format(p->position, id), buf_bytes(&changes), NULL,
+                       &fields);
+    buf_free(&changes);
+}
+
+/* Returns whether the snapshot can supply what follows its chunk number `after`. */
+static bool can_continue(const struct feed_snapshot *p, const struct feed_job *job,
+                         uint32_t after)
+{
+    return p != NULL && p->form == feed_job_form(job) &&
+           bytes_equal(buf_bytes(&p->caller), job->query.caller) &&
+           (after == p->n_chunks || (after + 1 == p->n_chunks && p->last != NULL));
+}
+
+enum feed_step feed_snapshot_step(struct server *s, struct feed_job *job, uint64_t n)
+{
+    if (job->chunk_id == 0) job->chunk_id = n;
+    const uint32_t after = job->chunk_id & CHUNK_LAST;
+    struct feed_snapshot *p = find(s, job, job->chunk_id);
+
+    if (!can_continue(p, job, after)) return start(s, job);
+    p->used = s->now;
+    if (after == p->n_chunks && p->source != NULL) {
+        if (p->phase == CHUNK_NEW && !mem_room(s->mem, 2 * FEED_REPLY_BYTES))
+            return feed_job_fail(job, ERROR_FEED_MEMORY);
+        const enum error_code o = after == CHUNK_LAST ? ERROR_FEED_LONG
+                                                      : encode_chunk(s, job, p);
+        if (o != ERROR_NONE) {
+            snapshot_free(s, p);
+            return feed_job_fail(job, o);
+        }
+        if (after == p->n_chunks) return FEED_STEP_MORE;
+    }
+    if (after < p->n_chunks) put_chunk(job, p);
+    if (p->source == NULL && job->n < job->query.count && job->far.len < FEED_REPLY_BYTES)
+        put_end(s, job, p);
+    return FEED_STEP_DONE;
+}
+
+/* ---- retention of the log ---- */
+
+/* Readers are anonymous, so a cursor may belong to the reader of another snapshot of the same
+ * checkpoint. To be safe, a cursor advances the retention of only one snapshot. */
+void feed_snapshots_follow(struct server *s, const struct feed_job *job,
+                           struct log_index cursor, struct log_index delivered)
+{
+    struct feed_snapshot *found = NULL;
+
+    for (struct feed_snapshot *p = s->feed->snapshots; p != NULL; p = p->next)
+        if (p->group.v == job->group.v && p->source == NULL && p->floor.v <= cursor.v &&
+            cursor.v <= p->delivered.v && (found == NULL || p->floor.v > found->floor.v))
+            found = p;
+    if (found == NULL) return;
+    found->used = s->now;
+    if (delivered.v > found->delivered.v) found->delivered = delivered;
+    if (cursor.v == found->floor.v) return;
+    /* The reader is past the snapshot, and will not request a chunk again. */
+    block_unref(found->last);
+    found->last = NULL;
+    found->floor = cursor;
+    if (cursor.v == delivered.v)
+        snapshot_free(s, found);
+    else
+        retain(s, job->group);
+}
+
+static bool is_too_slow(const struct server *s, const struct feed_snapshot *p)
+{
+    const uint64_t due_ns = p->given_bytes / BACKUP_RATE_BYTES_S * SEC_NS +
+                            BACKUP_GRACE_MS * MS_NS;
+
+    if (s->now.ns - p->used.ns > BACKUP_IDLE_MS * MS_NS) return true;
+    return p->source != NULL ? s->now.ns - p->opened.ns > due_ns : s->now.ns > p->expires.ns;
+}
+
+void feed_snapshots_sweep(struct server *s)
+{
+    const bool lacks_space = s->wal_full != 0 || s->store_lacks != 0;
+    struct feed_snapshot *next;
+
+    for (struct feed_snapshot *p = s->feed->snapshots; p != NULL; p = next) {
+        next = p->next;
+        /* On a full disk, a snapshot ends as soon as it keeps the log from shrinking. */
+        struct shard *leader = leader_of(s, p);
+        const bool blocks_log = lacks_space && leader != NULL &&
+                                store_base(shard_store(leader)).index.v > p->floor.v;
+        if (leader != NULL && !blocks_log && !is_too_slow(s, p)) continue;
+        if (leader != NULL && p->source != NULL)
+            server_log(s, LOG_WARNING, "feed snapshot of shard %u aborted: %s", p->group.v,
+                       blocks_log ? "the disk is full" : "the reader was idle or too slow");
+        snapshot_free(s, p);
+    }
+}

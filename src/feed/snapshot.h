@@ -1,0 +1,29 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Snapshots of the change feed: a checkpoint, encoded as a sequence of chunks.
+ *
+ * A snapshot belongs to the leader, so any connection can continue it. The leader keeps the last
+ * chunk for a reader that repeats its request. Any other unknown chunk starts a new snapshot.
+ *
+ * The id of a chunk is 0-n, where n consists of these bits, from the highest:
+ *
+ *      32   a time in seconds, raised above that of the requested id and of earlier snapshots
+ *       8   a hash of the leader's term, so that two leaders never use the same n
+ *      24   the chunk's number, from 1
+ *
+ * The log after the checkpoint is retained during the snapshot. Afterwards the retention
+ * follows the reader for a limited time, until the reader has reached the end of the log. */
+#pragma once
+
+#include "feed/id.h"
+#include "feed/job.h"
+
+/* The step function for XREAD with the id 0-n. */
+enum feed_step feed_snapshot_step(struct server *s, struct feed_job *job, uint64_t n);
+/* Records that a reader with the cursor `cursor` is getting the entries up to `delivered`. The
+ * two are equal if the reader is at the end of the log. */
+void feed_snapshots_follow(struct server *s, const struct feed_job *job,
+                           struct log_index cursor, struct log_index delivered);
+/* Ends the snapshots whose readers are too slow, or whose shard has another leader. */
+void feed_snapshots_sweep(struct server *s);
+/* Frees all snapshots at shutdown. */
+void feed_snapshots_free(struct server *s);

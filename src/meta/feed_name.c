@@ -1,0 +1,99 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Parses and formats the names of change feed streams. See feed_name.h. */
+#include "meta/feed_name.h"
+
+#include <stdio.h>
+
+#include "base/text.h"
+
+enum { CLUSTER_DIGITS = 8 };
+
+static bool skip_text(struct cursor *in, const char *text)
+{
+    const size_t len = strlen(text);
+
+    if (cursor_left(in) < len || memcmp(in->at, text, len) != 0) return false;
+    in->at += len;
+    return true;
+}
+
+/* Reads the bytes up to the next `end`, or up to the end of the input. */
+static struct bytes read_until(struct cursor *in, uint8_t end)
+{
+    const uint8_t *start = in->at;
+
+    while (in->at < in->end && *in->at != end)
+        in->at++;
+    return (struct bytes){start, (size_t)(in->at - start)};
+}
+
+static bool parse_cluster(struct bytes text, uint32_t *out)
+{
+    *out = 0;
+    for (size_t i = 0; i < text.len; i++) {
+        const uint8_t c = text.at[i];
+        if ((c < '0' || c > '9') && (c < 'a' || c > 'f')) return false;
+        *out = *out << 4 | (uint32_t)(c <= '9' ? c - '0' : c - 'a' + 10);
+    }
+    return text.len == CLUSTER_DIGITS;
+}
+
+bool feed_name_read(struct bytes text, struct feed_name *out)
+{
+    int64_t group;
+
+    if (!feed_name_is_likely(text)) return false;
+    struct cursor in = cursor_of(text);
+    if (!skip_text(&in, "__feed__:{")) return false;
+    out->keyspace = read_until(&in, '}');
+    if (out->keyspace.len == 0 || out->keyspace.len > META_NAME_MAX ||
+        !skip_text(&in, "}:") || !parse_i64(read_until(&in, ':'), &group) || group < 0 ||
+        group > UINT32_MAX || !skip_text(&in, ":") ||
+        !parse_cluster(read_until(&in, ':'), &out->cluster))
+        return false;
+    out->group.v = (uint32_t)group;
+    out->is_raw = skip_text(&in, ":raw");
+    return cursor_left(&in) == 0;
+}
+
+static uint32_t cluster_of(const struct meta *m)
+{
+    return (uint32_t)(m->cluster.id.v >> 32);
+}
+
+struct feed_name feed_name_of(const struct meta *m, struct bytes keyspace,
+                              struct group_id group)
+{
+    return (struct feed_name){keyspace, group, cluster_of(m), false};
+}
+
+struct bytes feed_name_format(const struct feed_name *name, char out[FEED_NAME_MAX])
+{
+    snprintf(out, FEED_NAME_MAX, "__feed__:{%.*s}:%u:%08x%s", (int)name->keyspace.len,
+             (const char *)name->keyspace.at, name->group.v, name->cluster,
+             name->is_raw ? ":raw" : "");
+    return bytes_of_str(out);
+}
+
+bool feed_name_is_foreign(const struct meta *m, const struct feed_name *name)
+{
+    return name->cluster != cluster_of(m);
+}
+
+const struct meta_shard *feed_name_shard(const struct meta *m,
+                                         const struct feed_name *name)
+{
+    const struct meta_keyspace *k = meta_keyspace_named(m, name->keyspace);
+    const struct meta_shard *shard = meta_shard(m, name->group);
+
+    if (m->cluster.feature < META_FEATURE_FEED || feed_name_is_foreign(m, name))
+        return NULL;
+    return k != NULL && shard != NULL && shard->keyspace == k->id ? shard : NULL;
+}
+
+bool feed_name_is_live(const struct meta *m, struct bytes text)
+{
+    struct feed_name name;
+
+    return feed_name_read(text, &name) && feed_name_shard(m, &name) != NULL;
+}

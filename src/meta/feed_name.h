@@ -1,0 +1,41 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The names of change feed streams: __feed__:{KEYSPACE}:GROUP:CLUSTER, optionally followed
+ * by :raw. CLUSTER is the first 8 hexadecimal digits of the cluster id.
+ *
+ * A name is "well-formed" if it has this syntax, and "live" if it also names a shard of this
+ * cluster. Only live names are reserved. Any other name may be an ordinary key. */
+#pragma once
+
+#include "meta/meta.h"
+
+enum { FEED_NAME_MAX = META_NAME_MAX + 40 };
+
+struct feed_name {
+    struct bytes keyspace;
+    struct group_id group;
+    uint32_t cluster;
+    bool is_raw;
+};
+
+/* Returns false for almost every text that is not a well-formed name. The test is fast
+ * enough for each argument of each command. */
+static inline bool feed_name_is_likely(struct bytes text)
+{
+    return text.len >= sizeof "__feed__:{k}:1:12345678" - 1 &&
+           UNLIKELY(memcmp(text.at, "__feed__", 8) == 0);
+}
+
+/* Parses `text`. Returns false if it is not well-formed. */
+MUST_USE bool feed_name_read(struct bytes text, struct feed_name *out);
+/* Returns the name of the stream of `group`, a shard of the keyspace `keyspace`. */
+struct feed_name feed_name_of(const struct meta *m, struct bytes keyspace,
+                              struct group_id group);
+/* Writes the name to `out` and returns the text. */
+struct bytes feed_name_format(const struct feed_name *name, char out[FEED_NAME_MAX]);
+/* Returns whether the name belongs to another cluster. */
+bool feed_name_is_foreign(const struct meta *m, const struct feed_name *name);
+/* Returns the shard of a live name, and NULL for any other name. */
+const struct meta_shard *feed_name_shard(const struct meta *m,
+                                         const struct feed_name *name);
+/* Returns whether `text` is a live name. */
+bool feed_name_is_live(const struct meta *m, struct bytes text);

@@ -8,7 +8,8 @@
 
 enum { ID_BYTES_MAX = 256 << 10 }; /* An id of MODE multi contains a version vector. */
 
-static void reply_mode_error(struct server *s, struct client_ctx *c, struct bytes keyspace)
+static void reply_mode_error(struct server *s, struct client_ctx *c,
+                             struct bytes keyspace)
 {
     char text[ERROR_FORMAT_MAX];
     const struct meta_keyspace *k = meta_keyspace_named(&s->meta, keyspace);
@@ -69,7 +70,9 @@ enum error_code feed_stream_open(const struct server *s, const struct client_ctx
     if (s->meta.cluster.feature < META_FEATURE_FEED) return ERROR_FEED_VERSION;
     if (feed_name_is_foreign(&s->meta, name)) return ERROR_FEED_FOREIGN;
     *shard = feed_name_shard(&s->meta, name);
-    if (*shard == NULL) return ERROR_FEED_UNKNOWN;
+    if (*shard == NULL)
+        return feed_name_is_resharded(&s->meta, name) ? ERROR_FEED_GONE
+                                                      : ERROR_FEED_UNKNOWN;
     const struct meta_keyspace *k = meta_keyspace_named(&s->meta, name->keyspace);
     if (k->policy.mode == MODE_PAXOS) return ERROR_FEED_MODE;
     if (name->is_raw && k->policy.mode == MODE_MULTI) return ERROR_FEED_RAW_MODE;
@@ -92,8 +95,8 @@ static enum error_code parse_option(struct bytes name, struct bytes value,
 }
 
 /* Parses XREAD, whose first key is the argument `first`. */
-static enum error_code parse_read(const struct bytes *args, uint32_t n_args, uint32_t first,
-                                  struct feed_call *call)
+static enum error_code parse_read(const struct bytes *args, uint32_t n_args,
+                                  uint32_t first, struct feed_call *call)
 {
     for (uint32_t at = 1; at + 1 < first; at += 2) {
         const enum error_code o = parse_option(args[at], args[at + 1], call);
@@ -116,9 +119,10 @@ void feed_command(struct server *s, struct client_ctx *c, const struct command *
                              .n_streams = 1,
                              .count = UINT32_MAX,
                              .block_ms = FEED_BLOCK_NOT};
-    enum error_code o = command->id == COMMAND_XREAD ? parse_read(args, n_args, first, &call)
-                        : n_args > first + 1         ? ERROR_SYNTAX
-                                                     : ERROR_NONE;
+    enum error_code o = command->id == COMMAND_XREAD
+                            ? parse_read(args, n_args, first, &call)
+                        : n_args > first + 1 ? ERROR_SYNTAX
+                                             : ERROR_NONE;
     const struct meta_shard *shard;
     struct feed_name name = {0};
 

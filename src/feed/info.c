@@ -2,6 +2,7 @@
 /* Produces the fields of XINFO STREAM for a feed stream. */
 #include "feed/id.h"
 #include "feed/job.h"
+#include "feed/reshard.h"
 #include "shard/feed_source.h"
 
 static void put_text(struct feed_job *job, const char *name, struct bytes value)
@@ -42,12 +43,13 @@ enum feed_step feed_info_step(struct server *s, struct feed_job *job)
     /* The confirmation covers the log as of the first step, and so the watermark. */
     if (is_first_step) job->watermark = shard_watermark(job->shard, s->wall);
     if (!is_confirmed) return FEED_STEP_WAITS;
-    struct log_index start = shard_log_start(job->shard, s->wal);
+    struct log_index start = feed_reshard_first(job, shard_log_start(job->shard, s->wal));
+    const struct log_index end = feed_reshard_last(job);
+    if (start.v > end.v) return feed_job_fail(job, ERROR_FEED_GONE);
     /* The start of a new shard's log has no term, and the next entry has no changes. */
     if (feed_id_at(job->shard, start).term.v == 0) start.v++;
-    feed_info_put_common(
-        s, job, feed_id_format(feed_id_at(job->shard, start), first),
-        feed_id_format(feed_id_at(job->shard, shard_applied(job->shard)), last));
+    feed_info_put_common(s, job, feed_id_format(feed_id_at(job->shard, start), first),
+                         feed_id_format(feed_id_at(job->shard, end), last));
     put_number(job, "time", (uint64_t)job->watermark.time_ms);
     put_number(job, "prepared", job->watermark.n_prepared);
     put_number(job, "prepared-index", job->watermark.prepared_index.v);

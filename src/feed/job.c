@@ -6,6 +6,7 @@
 #include "feed/read.h"
 #include "route/authorize.h"
 #include "shard/feed_source.h"
+#include "shard/reshard/reshard.h"
 
 enum {
     /* The work of all jobs in one event loop iteration, in bytes read and written. */
@@ -141,6 +142,7 @@ static bool enter(struct server *s, struct feed_job *job)
     job->shard = group_state_replica(job->gs);
     job->record = meta_shard(&s->meta, job->group);
     if (job->shard == NULL || job->record == NULL || job->group.v == META_GROUP) return false;
+    if (shard_reshard_is_importing(job->shard)) return false;
     if ((job->query.flags & FEED_QUERY_ANY_REPLICA) == 0) {
         if (job->term.v == 0) job->term = shard_term(job->shard);
         if (!shard_leads(job->shard) || shard_term(job->shard).v != job->term.v)

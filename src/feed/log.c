@@ -5,10 +5,12 @@
 #include "feed/log.h"
 
 #include "base/text.h"
+#include "feed/reshard.h"
 #include "feed/snapshot.h"
 #include "feed/transaction.h"
 #include "shard/feed_source.h"
 #include "shard/log_reader.h"
+#include "shard/reshard/reshard.h"
 
 enum {
     /* A log entry up to this size is encoded in one step, straight from the log's memory. */
@@ -25,6 +27,7 @@ struct feed_tail {
     struct feed_id cursor;
     struct log_reader reader;
     struct log_index upto; /* The last entry to read. */
+    struct log_index final; /* The final entry of a resharded source, or 0. */
     uint64_t read_bytes;
 
     /* The entry reader.next, while it is being encoded. */
@@ -183,6 +186,7 @@ static enum feed_step read_entries(struct server *s, struct feed_job *job)
             t->id = feed_id_at(job->shard, t->reader.next);
             if (t->id.term.v == 0 || t->id.index.v > shard_applied(job->shard).v)
                 return feed_job_pass_on(job, FEED_LOG_SHORT);
+            if (t->id.index.v == t->final.v) return feed_reshard_put_next(s, job, t->id);
             if (!log_reader_peek(&t->reader, shard_raft(job->shard), &t->payload))
                 return load(s, job);
             if (!fits(job, t->payload.len)) return FEED_STEP_DONE;
@@ -207,6 +211,7 @@ static enum feed_step start_reading(struct server *s, struct feed_job *job,
     t->cursor = cursor;
     t->reader = log_reader_new(s->mem, (struct log_index){cursor.index.v + 1});
     t->upto = shard_applied(job->shard);
+    t->final = shard_reshard_final(job->shard);
     t->transaction = feed_transaction_new(s->mem);
     t->changes = buf_new(s->mem);
     return read_entries(s, job);
@@ -255,6 +260,7 @@ static enum feed_step read_from_now(struct server *s, struct feed_job *job)
     char id[FEED_ID_MAX];
 
     if (!feed_job_is_confirmed(s, job)) return FEED_STEP_WAITS;
+    if (feed_reshard_has_ended(job)) return feed_job_fail(job, ERROR_FEED_GONE);
     feed_job_put_empty(
         job, feed_id_format(feed_id_at(job->shard, shard_applied(job->shard)), id), NULL);
     return FEED_STEP_DONE;
@@ -263,10 +269,12 @@ static enum feed_step read_from_now(struct server *s, struct feed_job *job)
 enum feed_step feed_log_step(struct server *s, struct feed_job *job)
 {
     struct feed_id cursor;
+    enum feed_step step;
 
     if (job->tail != NULL) return read_entries(s, job);
     if (bytes_equal(job->query.id, BYTES_OF("$"))) return read_from_now(s, job);
     if (!feed_id_parse(job->query.id, &cursor)) return feed_job_fail(job, ERROR_FEED_ID);
     if (cursor.term.v == 0) return feed_snapshot_step(s, job, cursor.index.v);
+    if (!feed_reshard_check_cursor(s, job, &cursor, &step)) return step;
     return read_after(s, job, cursor);
 }

@@ -7,6 +7,7 @@ core_sources += files(
     'log.c',
     'outcome.c',
     'read.c',
+    'reshard.c',
     'snapshot.c',
     'transaction.c',
 )

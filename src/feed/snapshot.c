@@ -2,6 +2,7 @@
 /* Starts, continues and ends the snapshots of the change feed. See snapshot.h. */
 #include "feed/snapshot.h"
 
+#include "feed/reshard.h"
 #include "shard/feed_source.h"
 #include "store/disk/export.h"
 
@@ -195,6 +196,7 @@ static enum feed_step start(struct server *s, struct feed_job *job)
     if (job->chunk_id >> 32 >= UINT32_MAX - DAY_S)
         return feed_job_fail(job, ERROR_FEED_FUTURE);
     if (!feed_job_is_confirmed(s, job)) return FEED_STEP_WAITS;
+    if (feed_reshard_has_ended(job)) return feed_job_fail(job, ERROR_FEED_GONE);
     if (s->n_backups >= BACKUPS_MAX)
         return waited_ns < server_request_timeout_ns(s)
                    ? FEED_STEP_WAITS

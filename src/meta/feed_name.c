@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "base/text.h"
+#include "meta/reshard.h"
 
 enum { CLUSTER_DIGITS = 8 };
 
@@ -88,7 +89,15 @@ const struct meta_shard *feed_name_shard(const struct meta *m,
 
     if (m->cluster.feature < META_FEATURE_FEED || feed_name_is_foreign(m, name))
         return NULL;
-    return k != NULL && shard != NULL && shard->keyspace == k->id ? shard : NULL;
+    if (k == NULL || shard == NULL) return NULL;
+    return shard->keyspace == k->id || feed_name_is_resharded(m, name) ? shard : NULL;
+}
+
+bool feed_name_is_resharded(const struct meta *m, const struct feed_name *name)
+{
+    const struct meta_keyspace *k = meta_keyspace_named(m, name->keyspace);
+
+    return k != NULL && meta_reshard_successor(m, name->group) == k->id;
 }
 
 bool feed_name_is_live(const struct meta *m, struct bytes text)

@@ -1,0 +1,132 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Ends the streams of sources, and starts those of destinations. See reshard.h. */
+#include "feed/reshard.h"
+
+#include "base/hash.h"
+#include "meta/reshard.h"
+#include "shard/reshard/reshard.h"
+
+#define START_ID "1-0"
+
+/* ---- the ends of a stream ---- */
+
+bool feed_reshard_has_ended(const struct feed_job *job)
+{
+    return shard_reshard_final(job->shard).v != 0;
+}
+
+struct log_index feed_reshard_first(const struct feed_job *job, struct log_index from)
+{
+    struct log_index start = {0};
+
+    if (from.v < shard_reshard_last_record(job->shard).v)
+        (void)shard_reshard_start(job->shard, &start);
+    return start.v > from.v ? start : from;
+}
+
+struct log_index feed_reshard_last(const struct feed_job *job)
+{
+    const struct log_index final = shard_reshard_final(job->shard);
+    const struct log_index applied = shard_applied(job->shard);
+
+    return final.v != 0 && final.v < applied.v ? final : applied;
+}
+
+/* Replaces the cursor 1-0. Returns false after setting `step` if the start is unavailable. */
+static bool find_start(struct feed_job *job, struct feed_id *cursor, enum feed_step *step)
+{
+    struct log_index start;
+
+    if (!shard_reshard_start(job->shard, &start)) {
+        *step = feed_job_fail(job, ERROR_FEED_LOST);
+        return false;
+    }
+    *cursor = feed_id_at(job->shard, start);
+    if (cursor->term.v == 0) *step = feed_job_pass_on(job, FEED_LOG_SHORT);
+    return cursor->term.v != 0;
+}
+
+bool feed_reshard_check_cursor(struct server *s, struct feed_job *job,
+                               struct feed_id *cursor, enum feed_step *step)
+{
+    const struct log_index final = shard_reshard_final(job->shard);
+    struct reshard_origin origin;
+
+    if (bytes_equal(job->query.id, BYTES_OF(START_ID)) &&
+        meta_reshard_origin(&s->meta, job->group, &origin) &&
+        !find_start(job, cursor, step))
+        return false;
+    if (feed_reshard_first(job, cursor->index).v > cursor->index.v) {
+        *step = feed_job_fail(job, ERROR_FEED_GONE);
+        return false;
+    }
+    if (final.v == 0 || final.v > shard_applied(job->shard).v ||
+        cursor->index.v < final.v)
+        return true;
+    /* The term is 0 if the log no longer has the final entry. */
+    const struct term term = feed_id_at(job->shard, final).term;
+    *step = cursor->index.v == final.v && (term.v == 0 || term.v == cursor->term.v)
+                ? feed_reshard_put_next(s, job, *cursor)
+                : feed_job_fail(job, ERROR_FEED_FUTURE);
+    return false;
+}
+
+/* ---- the field `next` ---- */
+
+/* Appends a stream's name as a JSON string. The name of a keyspace needs no escapes. */
+static void put_name(struct buf *out, struct feed_name name, struct group_id group)
+{
+    char text[FEED_NAME_MAX];
+
+    name.group = group;
+    buf_putf(out, "\"%s\"", (const char *)feed_name_format(&name, text).at);
+}
+
+/* Appends the JSON object for the stream `name`, a destination of the cutover `c`. */
+static void put_destination(struct buf *out, const struct meta *m,
+                            const struct meta_cutover *c, const struct feed_name *name)
+{
+    const uint32_t i = name->group.v - c->destinations.first.v, n = c->destinations.n;
+    struct reshard_origin origin;
+
+    check(meta_reshard_origin(m, name->group, &origin));
+    buf_putf(out, "{\"stream\":");
+    put_name(out, *name, name->group);
+    buf_putf(out,
+             ",\"id\":\"" START_ID "\",\"first_slot\":%u,\"last_slot\":%u,\"after\":[",
+             i * SLOTS / n, (i + 1) * SLOTS / n - 1);
+    for (uint32_t k = 0; k < origin.sources.n; k++) {
+        if (k > 0) buf_put_u8(out, ',');
+        put_name(out, *name, origin.sources.at[k]);
+    }
+    buf_putf(out, "]}");
+}
+
+enum feed_step feed_reshard_put_next(struct server *s, struct feed_job *job,
+                                     struct feed_id id)
+{
+    const struct meta_cutover *c = meta_reshard_cutover_from(&s->meta, job->group);
+    const struct meta_keyspace *k = c != NULL ? meta_keyspace(&s->meta, c->keyspace)
+                                              : NULL;
+
+    /* This server's metadata may be older than the final entry. */
+    if (k == NULL) return feed_job_pass_on(job, FEED_REFUSED);
+
+    const struct group_range heirs = meta_reshard_heirs(&s->meta, job->group);
+    struct feed_name name = feed_name_of(&s->meta, bytes_of_str(k->name.at), heirs.first);
+    struct feed_entry_fields fields = {.n = 0};
+    struct buf next = buf_new(s->mem);
+    char text[FEED_ID_MAX];
+
+    name.is_raw = feed_job_form(job) == FEED_RAW;
+    for (uint32_t i = 0; i < heirs.n; i++, name.group.v++) {
+        buf_put_u8(&next, i == 0 ? '[' : ',');
+        put_destination(&next, &s->meta, c, &name);
+    }
+    buf_put_u8(&next, ']');
+    feed_fields_add(&fields, "next", buf_bytes(&next));
+    if (job->n == 0 || job->out.len + job->far.len + next.len < FEED_REPLY_BYTES)
+        feed_job_put_empty(job, feed_id_format(id, text), &fields);
+    buf_free(&next);
+    return FEED_STEP_DONE;
+}

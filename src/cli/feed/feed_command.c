@@ -129,6 +129,7 @@ static bool resnapshot(struct feed_job *job, struct feed_stream *s)
     for (uint32_t i = 0; i < names->n; i++) {
         if (!bytes_equal(value_text(value_at(names, i)), bytes_of_str(s->name))) continue;
         feed_stream_rewind(s, BYTES_OF("0"));
+        s->wants_info = job->is_once;
         return true;
     }
     remove_all_streams(job);
@@ -137,9 +138,26 @@ static bool resnapshot(struct feed_job *job, struct feed_stream *s)
 
 /* ---- events ---- */
 
-static bool is_in_snapshot(const struct feed_stream *s)
+/* Records where --once stops. MODE multi, whose XINFO has no field `prepared`, can compare
+ * only the first number of two ids. */
+static void note_end(struct feed_stream *s, const struct value *info)
 {
-    return strcmp(s->id, "0") == 0 || strncmp(s->id, "0-", 2) == 0;
+    char *end = feed_copy_text(value_text(value_of(info, "last-generated-id")));
+
+    if (value_of(info, "prepared") == NULL) end[strcspn(end, "-")] = 0;
+    free(s->context);
+    s->context = end;
+}
+
+/* Returns whether --once may stop reading the stream. A MODE multi stream must also be
+ * current, because its keys may otherwise be from different points in time. */
+static bool is_at_end(const struct feed_stream *s, bool is_current)
+{
+    const char *end = s->context;
+    const bool is_in_log = s->id[0] != '0' && s->id[0] != '$';
+
+    return end != NULL && is_in_log && (is_current || strchr(end, '-') != NULL) &&
+           feed_id_compare(bytes_of_str(s->id), bytes_of_str(end)) >= 0;
 }
 
 static bool print_entries(struct feed_job *job, const struct feed_event *e)
@@ -153,19 +171,9 @@ static bool print_entries(struct feed_job *job, const struct feed_event *e)
     if (!feed_lines_write(buf_bytes(&job->lines), &is_overdue)) return false;
     job->is_unsaved = true;
     s->is_paused = job->is_starting ||
-                   (job->is_once && value_of(last->fields, "current") != NULL) ||
-                   (s->context != NULL && !is_in_snapshot(s) &&
-                    feed_id_compare(last->id, bytes_of_str(s->context)) >= 0);
+                   is_at_end(s, value_of(last->fields, "current") != NULL);
     if (s->is_finished) remove_stream(job, s);
     return true;
-}
-
-/* Records where --once stops. A MODE multi stream, whose XINFO has no field `prepared`,
- * stops at an entry with `current` instead. */
-static void note_end(struct feed_stream *s, const struct value *info)
-{
-    if (value_of(info, "prepared") != NULL)
-        s->context = feed_copy_text(value_text(value_of(info, "last-generated-id")));
 }
 
 static bool handle_retry(struct feed_job *job, const struct feed_event *e)
@@ -203,9 +211,7 @@ static bool handle_event(struct feed_job *job, const struct feed_event *e)
     switch (e->kind) {
     case FEED_STARTING: e->stream->wants_info = job->is_once; break;
     case FEED_INFO: note_end(e->stream, e->reply); break;
-    case FEED_IDLE:
-        e->stream->is_paused = job->is_once && !is_in_snapshot(e->stream);
-        break;
+    case FEED_IDLE: e->stream->is_paused = is_at_end(e->stream, true); break;
     case FEED_ENTRIES: return print_entries(job, e);
     case FEED_RETRYING: return handle_retry(job, e);
     case FEED_FAILED: return handle_failure(job, e);

@@ -253,7 +253,7 @@ static struct feed_event take_reply(struct feed_reader *r, struct feed_stream *s
         if (reply->kind == VALUE_BULK) link_add_servers(&r->link, reply->text);
         return no_event;
     }
-    if (is_transient_error(reply) || is_code(reply, "OOM") || is_code(reply, "BUSY"))
+    if (is_transient_error(reply) || is_code(reply, "FULL") || is_code(reply, "BUSY"))
         return retry(r, s, reply->text);
     if (reply->kind == VALUE_ERROR) return fail(r, s, "", reply->text);
     if (request == FEED_REQUEST_READ) return take_entries(r, s, reply);

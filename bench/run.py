@@ -22,7 +22,9 @@ from typing import Any
 
 import chart
 import eviction
+import feed
 import migration
+import mirror
 import parts
 import peers
 import regions
@@ -35,7 +37,7 @@ from systems import Cluster, Etcd, Redis, Sennit, Server, fail, say
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 PARTS = (parts.PARTS + security.PARTS + regions.PARTS + migration.PARTS + eviction.PARTS
-         + scaling.PARTS)
+         + scaling.PARTS + feed.PARTS + mirror.PARTS)
 HEADLINE = ("raft", "alone", "primary", "primary-many", "followers", "types")
 GROUPS = {"security": security.PARTS, "regions": regions.PARTS, "scaling": scaling.PARTS,
           "headline": tuple(part for part in PARTS if part.name in HEADLINE)}
@@ -144,7 +146,7 @@ def parse_args() -> argparse.Namespace:
     p.add_argument("--dir", help="where the data directories are made (the system's default)")
     p.add_argument("--sennit", metavar="PROGRAM", default=os.path.join(ROOT, "build", "sennit"),
                    help="another build than build/sennit")
-    p.add_argument("--baseline", metavar="PROGRAM", help="an earlier sennit for the part acl")
+    p.add_argument("--baseline", metavar="PROGRAM", help="an earlier sennit for acl and feed")
     return p.parse_args()
 
 

@@ -103,6 +103,7 @@ class Shell:
         cwd = os.path.join(scratch, "work")
         os.makedirs(os.path.join(cwd, "build"))
         os.symlink(SENNIT, os.path.join(cwd, "build", "sennit"))
+        os.symlink(os.path.join(ROOT, "docs"), os.path.join(cwd, "docs"))
         os.symlink(os.path.join(ROOT, "tests/system/node_modules"), f"{scratch}/node_modules")
         env = dict(os.environ, PATH=f"{cwd}/build:{os.environ['PATH']}")
         self.bash = subprocess.Popen(["bash"], cwd=cwd, env=env, text=True, bufsize=1,

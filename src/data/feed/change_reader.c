@@ -66,6 +66,10 @@ static bool describe_element(const struct effect *e, struct feed_change *c)
         return true;
     case PART_CHUNKS: c->offset = chunks_offset(e->field); return true;
     case PART_HEAD: return true;
+    case PART_GROUPS:
+        /* XGROUP CREATE with MKSTREAM creates an empty stream, whose head is all zeros. */
+        c->value = BYTES_OF("");
+        return (e->flags & EFFECT_CREATED) != 0;
     default: return false;
     }
 }

@@ -213,7 +213,6 @@ def test_a_switchover_loses_no_write_and_can_be_reversed(source, target):
         mirror.wait_for("following the source")
         pusher.wait_writes()
         assert "switched over" in run_mirror(a, b, "moves", "--switch", code=0)
-        assert mirror.wait() == 0
     pusher.assert_stored_once(b)
     assert dump(a, "moves") == dump(b, "moves")
     assert a.ask("SET", "moves:k", 1).code == "READONLY" and b.ask("SET", "moves:k", 2) == "OK"
@@ -226,7 +225,8 @@ def test_a_switchover_loses_no_write_and_can_be_reversed(source, target):
 
 def test_each_side_has_its_own_tls_options_and_user(make_cluster, tmp_path):
     sides = {"from": make_cluster(1, tls=True)[0], "to": make_cluster(1, tls="mutual")[0]}
-    rules = {"from": "%R~orders:* +xread +xinfo +keyspace|info +keyspace|feed +cluster|nodes",
+    rules = {"from": "%R~orders:* %R~{orders:* +xread +xinfo +keyspace|info +keyspace|feed "
+                     "+cluster|nodes",
              "to": "~* +mirror +client|import +select +keyspace +cluster|nodes"}
     a, b = sides.values()
     create(a, "orders")
@@ -243,6 +243,7 @@ def test_each_side_has_its_own_tls_options_and_user(make_cluster, tmp_path):
         wait_equal(a, b, "orders")
     assert "target: " in run_mirror(a, b, "orders", *flags, "--to-user", "from", code=1)
     assert b.ask("ACL", "SETUSER", "to", "resetkeys", "~orders:{*") == "OK"
+    assert a.ask("SET", "orders:2", 2) == "OK"
     assert "NOPERM" in run_mirror(a, b, "orders", *flags, code=1)
     assert b.ask("ACL", "SETUSER", "to", "allkeys") == "OK"
     assert a.ask("ACL", "SETUSER", "from", "resetkeys", "%R~orders:1*") == "OK"

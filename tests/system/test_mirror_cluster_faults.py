@@ -97,7 +97,8 @@ def test_a_switchover_that_cannot_finish_makes_the_source_writable_again(make_cl
     def stop_target(data, is_request):
         if is_request and b"MIRROR\r\n$3\r\nyes" in data:
             b.kill9()
-    with Link(a, stop_target) as link:
+    with Link(a) as link:
+        link.watch = stop_target
         output = run_mirror(link, b, "orders", "--switch", "--timeout", 2, code=1)
     assert "timed out" in output and "the source is writable again" in output
     assert a.ask("SET", "orders:1", 1) == "OK"

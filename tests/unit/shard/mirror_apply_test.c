@@ -75,8 +75,8 @@ static struct side side_new(bool is_mirror)
     return (struct side){w, shard, 0};
 }
 
-/* Runs a command and returns the reply. Time does not advance in the sides' worlds, so only
- * commands remove expired data. */
+/* Runs a command and returns the reply. Requests have a later time than the shard, so that
+ * commands remove the expired data. */
 static struct bytes run(struct side *s, const struct bytes *args, uint32_t n)
 {
     static int64_t calls;
@@ -90,9 +90,13 @@ static struct bytes run(struct side *s, const struct bytes *args, uint32_t n)
                                     .imports = s->w->imports};
 
     s->w->reply.len = 0;
-    assert_int_equal(
-        shard_run(s->shard, &q, &(struct reply){&s->w->reply, 2}, &s->w->condition),
-        SHARD_TAKEN);
+    /* Writes wait while the log is behind. */
+    for (int attempt = 0; shard_run(s->shard, &q, &(struct reply){&s->w->reply, 2},
+                                    &s->w->condition) != SHARD_TAKEN;
+         attempt++) {
+        assert_true(attempt < 100);
+        shards_run(s->w, 1);
+    }
     evaluation_close(s->shard);
     if (s->w->condition.wrote && prng_chance(&prng, 300)) shards_pump(s->w);
     return buf_bytes(&s->w->reply);

@@ -124,7 +124,8 @@ def measure_idle(run: Run) -> None:
         stream, = c.execute_command("KEYSPACE", "FEED", "default")
 
         def log_index() -> int:
-            return int(c.xinfo_stream(stream)["last-generated-id"].split(b"-")[1])
+            info = c.execute_command("XINFO", "STREAM", stream)
+            return int(info[info.index(b"last-generated-id") + 1].split(b"-")[1])
         cluster.wait_idle()
         index, commands = log_index(), int(c.info("stats")["total_commands_processed"])
         time.sleep(2)

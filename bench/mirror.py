@@ -102,6 +102,8 @@ def measure_round(run: Run, mirror: Mirror) -> dict[str, float]:
             mirror.kill()
             mirror.start()
             found["process"] = mirror.lags_ms(writer, seconds)[-1]
+            if load.poll() is not None:
+                fail("the load has stopped")
         finally:
             load.kill()
     leader.start()

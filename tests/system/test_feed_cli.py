@@ -152,33 +152,41 @@ def test_the_reader_leaves_a_server_that_hangs(three):
             three[0].resume()
 
 
-def test_a_gap_is_an_error_unless_a_new_snapshot_is_allowed(make_cluster, tmp_path):
-    cluster = make_cluster(1, args=["--wal-keep", "1mb", "--wal-segment", "1mb"])
-    s, current, former = cluster[0], tmp_path / "current", tmp_path / "former"
-    once(s, "default", "--cursor-file", former)
+def assert_gap(server, keyspace, cursor, *options):
+    """Checks that only --resnapshot continues. Returns the entries of the new snapshot."""
+    saved = cursor.read_bytes()
+    error = fails(server, keyspace, "--cursor-file", cursor, *options)
+    assert "GONE" in error and "--resnapshot" in error and cursor.read_bytes() == saved
+    entries = once(server, keyspace, "--cursor-file", cursor, "--resnapshot", *options)
+    assert changes_of(once(server, keyspace, "--cursor-file", cursor, *options)) == []
+    return entries
+
+
+def test_a_gap_is_an_error_unless_a_new_snapshot_is_allowed(one, cursor):
+    """A collection that is renamed from a hidden key causes a gap without a long log."""
+    s, k = one[0], create(one)
+    assert s.ask("ACL", "SETUSER", "some", "on", "nopass", f"~{k}:public", "+@all") == "OK"
+    assert s.ask("SADD", f"{k}:hidden", "a") == 1
+    once(s, k, "--cursor-file", cursor, "--user", "some")
+    assert s.ask("RENAME", f"{k}:hidden", f"{k}:public") == "OK"
+    entries = assert_gap(s, k, cursor, "--user", "some")
+    assert [c["op"] for c in changes_of(entries)] == ["flush", "put", "snapshot_end"]
+
+
+@pytest.mark.long
+def test_a_gap_in_a_resharded_stream_restarts_all_streams(make_cluster, cursor):
+    s = make_cluster(1, args=["--wal-keep", "1mb"])[0]
+    once(s, "default", "--cursor-file", cursor)
+    position = cursor.read_text().splitlines()[1].split()
     reshard(s, "default", 2)
-    once(s, "default", "--cursor-file", current)
-    streams = [line.split() for line in (former.read_text() + current.read_text()).splitlines()
-               if line.startswith("__feed__")]
 
     def is_gone():
-        fill(s, 20, 100000)
-        return all(str(s.ask("XREAD", "COUNT", 1, "STREAMS", *stream)).startswith("GONE")
-                   for stream in streams)
-    wait_until(is_gone, 60, "the log is trimmed")
-    for cursor in (current, former):
-        saved = cursor.read_bytes()
-        error = fails(s, "default", "--cursor-file", cursor)
-        assert "GONE" in error and "--resnapshot" in error and cursor.read_bytes() == saved
-        entries = once(s, "default", "--cursor-file", cursor, "--resnapshot")
-        assert set(keys_of(entries)) == {f"f{i}" for i in range(20)}
-        assert sum(c["op"] == "flush" for c in changes_of(entries)) == 2
-        assert changes_of(once(s, "default", "--cursor-file", cursor)) == []
-
-    other = make_cluster(1)[0]
-    saved = current.read_bytes()
-    assert "belongs to cluster" in fails(other, "default", "--cursor-file", current, "--resnapshot")
-    assert current.read_bytes() == saved
+        fill(s, 4, 1 << 20)
+        return str(s.ask("XREAD", "COUNT", 1, "STREAMS", *position)).startswith("GONE")
+    wait_until(is_gone, 120, "the log is trimmed")
+    entries = assert_gap(s, "default", cursor)
+    assert set(keys_of(entries)) == {f"f{i}" for i in range(4)}
+    assert sum(c["op"] == "flush" for c in changes_of(entries)) == 2
 
 
 def test_a_dropped_keyspace_ends_the_command(one, cursor):
@@ -206,8 +214,13 @@ def test_errors_before_the_first_line(one, cursor):
 
 # ---- the cursor file ----
 
-def test_a_bad_cursor_file_is_refused_and_kept(one, cursor):
+def test_a_bad_cursor_file_is_refused_and_kept(one, make_cluster, cursor):
     s, k = one[0], create(one, "MODE raft SHARDS 2")
+    once(make_cluster(1)[0], "default", "--cursor-file", cursor)
+    foreign = cursor.read_bytes()
+    assert "belongs to cluster" in fails(s, "default", "--cursor-file", cursor, "--resnapshot")
+    assert cursor.read_bytes() == foreign
+    cursor.unlink()
     once(s, k, "--cursor-file", cursor)
     good = cursor.read_bytes()
     head, first, second, end = good.splitlines(keepends=True)

@@ -23,6 +23,7 @@
 #include "shard/evict/access.h"
 #include "shard/evict/history.h"
 #include "txn/transact.h"
+#include "wal/wal_time.h"
 
 enum { TO_FORGET_COUNTED = 100000 };
 
@@ -378,6 +379,13 @@ static uint64_t average_ttl_ms(const struct store_ttls *ttls, struct wall now)
     if (ttls->keys == 0) return 0;
     const double ms = ttls->expiry_sum_ms / (double)ttls->keys - (double)now.ms;
     return (uint64_t)(ms < 0 ? 0 : ms > longest_ms ? longest_ms : ms);
+}
+
+static uint64_t wal_retention_s(const struct server *s)
+{
+    const int64_t since_ms = s->wal != NULL ? wal_retained_since_ms(s->wal) : 0;
+
+    return since_ms != 0 && since_ms < s->wall.ms ? (uint64_t)(s->wall.ms - since_ms) / 1000 : 0;
 }
 
 /* Writes the lines of the Keyspace section. `keys` includes uncommitted changes and the

@@ -244,11 +244,7 @@ static enum feed_step read_after(struct server *s, struct feed_job *job,
     if (is_valid && cursor.index.v < applied.v) return start_reading(s, job, cursor);
     if (job->query.flags & FEED_QUERY_ANY_REPLICA)
         return feed_job_pass_on(job, FEED_LOG_SHORT);
-    if (is_valid) {
-        if (UNLIKELY(s->feed->snapshots != NULL))
-            feed_snapshots_follow(s, job, cursor.index, cursor.index);
-        return FEED_STEP_IDLE;
-    }
+    if (is_valid) return FEED_STEP_IDLE;
     if (cursor.index.v <= applied.v && term.v == 0 && cursor.term.v <= job->term.v)
         return feed_job_pass_on(job, FEED_LOG_SHORT);
     /* A newer leader may have issued the cursor. */

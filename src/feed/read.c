@@ -293,7 +293,8 @@ void feed_read_on_outcome(struct server *s, uint64_t serial, const struct feed_o
         return;
     }
     r->give_up.ns = 0;
-    if (r->n_short == 0) server_group_state(s, r->group)->route->hint = r->target;
+    struct group_state *gs = server_group_state(s, r->group);
+    if (r->n_short == 0 && gs->shard == NULL) gs->route->hint = r->target;
     if (outcome->status == FEED_LOG_SHORT) {
         r->short_logs[r->n_short++] = r->target;
     } else if (outcome->status == FEED_FAILED) {
@@ -360,6 +361,7 @@ static void read_end(struct server *s, struct task *t)
 
     cancel_query(s, r);
     if (t->answer->client_ctx != NULL) t->answer->client_ctx->feed_read = NULL;
+    if (r->blocks) calls_restart(s, t->answer);
     *r->prev_next = r->next;
     if (r->next != NULL) r->next->prev_next = r->prev_next;
     buf_free(&r->streams);

@@ -41,6 +41,8 @@ struct feed_snapshot {
 
     /* The log is retained after `floor`. The reader has received the log up to `delivered`. */
     struct log_index floor, delivered;
+    bool has_ended;     /* The reader was sent the snapshot's last entry. */
+    bool has_caught_up; /* The reader was sent the whole log, so nothing is retained. */
     struct instant opened, used;
     struct instant expires; /* The end of the retention; 0 until `source` is closed. */
     uint64_t given_bytes;
@@ -62,7 +64,7 @@ static void retain(struct server *s, struct group_id group)
     struct log_index floor = {0};
 
     for (const struct feed_snapshot *p = s->feed->snapshots; p != NULL; p = p->next)
-        if (p->group.v == group.v && leader_of(s, p) != NULL &&
+        if (p->group.v == group.v && !p->has_caught_up && leader_of(s, p) != NULL &&
             (floor.v == 0 || p->floor.v < floor.v))
             floor = p->floor;
     if (gs->shard == NULL) return;
@@ -330,8 +332,12 @@ enum feed_step feed_snapshot_step(struct server *s, struct feed_job *job, uint64
         if (after == p->n_chunks) return FEED_STEP_MORE;
     }
     if (after < p->n_chunks) put_chunk(job, p);
-    if (p->source == NULL && job->n < job->query.count && job->far.len < FEED_REPLY_BYTES)
+    if (p->source == NULL && job->n < job->query.count && job->far.len < FEED_REPLY_BYTES) {
         put_end(s, job, p);
+        p->has_ended = true;
+        p->has_caught_up |= p->position.index.v == shard_applied(job->shard).v;
+        retain(s, p->group);
+    }
     return FEED_STEP_DONE;
 }
 
@@ -345,21 +351,19 @@ void feed_snapshots_follow(struct server *s, const struct feed_job *job,
     struct feed_snapshot *found = NULL;
 
     for (struct feed_snapshot *p = s->feed->snapshots; p != NULL; p = p->next)
-        if (p->group.v == job->group.v && p->source == NULL && p->floor.v <= cursor.v &&
+        if (p->group.v == job->group.v && p->has_ended && !p->has_caught_up && p->floor.v <= cursor.v &&
             cursor.v <= p->delivered.v && (found == NULL || p->floor.v > found->floor.v))
             found = p;
     if (found == NULL) return;
     found->used = s->now;
     if (delivered.v > found->delivered.v) found->delivered = delivered;
-    if (cursor.v == found->floor.v) return;
+    found->has_caught_up = delivered.v == shard_applied(job->shard).v;
+    if (cursor.v == found->floor.v && !found->has_caught_up) return;
     /* The reader is past the snapshot, and will not request a chunk again. */
     block_unref(found->last);
     found->last = NULL;
     found->floor = cursor;
-    if (cursor.v == delivered.v)
-        snapshot_free(s, found);
-    else
-        retain(s, job->group);
+    retain(s, job->group);
 }
 
 static bool is_too_slow(const struct server *s, const struct feed_snapshot *p)
@@ -380,7 +384,7 @@ void feed_snapshots_sweep(struct server *s)
         next = p->next;
         /* On a full disk, a snapshot ends as soon as it keeps the log from shrinking. */
         struct shard *leader = leader_of(s, p);
-        const bool blocks_log = lacks_space && leader != NULL &&
+        const bool blocks_log = lacks_space && leader != NULL && !p->has_caught_up &&
                                 store_base(shard_store(leader)).index.v > p->floor.v;
         if (leader != NULL && !blocks_log && !is_too_slow(s, p)) continue;
         if (leader != NULL && p->source != NULL)

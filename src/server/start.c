@@ -29,6 +29,8 @@
 #include "controller/bootstrap.h"
 #include "meta/record.h"
 #include "server/lifecycle.h"
+#include "shard/entry_time.h"
+#include "wal/wal_time.h"
 
 /* The formats have the same layout. A higher one keeps older versions from starting. */
 enum { FORMAT_FIRST = 1, FORMAT_SITES = 2, FORMAT_CHECKSUMS = 3 };
@@ -177,6 +179,19 @@ static bool level_is_known(struct server *s)
            cluster.feature <= s->config.feature;
 }
 
+/* Implements wal_time_fn. Only recovered entries of MODE raft and primary have a time. */
+static int64_t time_of_entry(void *ctx, const struct wal_record *record)
+{
+    const struct server *s = ctx;
+    const struct group_state *gs = server_group_state_find(s, record->group);
+
+    if (s->wal_open) return s->wall.ms;
+    if (record->tag != RAFT_COMMAND || gs == NULL || gs->shard == NULL ||
+        shard_is_site(gs->shard))
+        return 0;
+    return entry_time_of(record->body).time_ms;
+}
+
 static void wal_start(struct server *s)
 {
     if (!level_is_known(s)) {
@@ -200,6 +215,7 @@ static void wal_start(struct server *s)
         .bug_any_life = s->config.mutant == MUTANT_any_life,
     };
     s->wal = wal_new(&config);
+    wal_set_time_source(s->wal, time_of_entry, s);
     struct wal_out out;
     wal_open(s->wal, s->config.wal_files, s->config.n_wal_files, &out);
     server_take_wal(s, &out);

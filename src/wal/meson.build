@@ -7,4 +7,5 @@ core_sources += files(
     'wal_read.c',
     'wal_recover.c',
     'wal_segment.c',
+    'wal_time.c',
 )

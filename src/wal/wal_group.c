@@ -104,6 +104,8 @@ static void on_entry(struct wal *wal, struct wal_segment *segment,
                          group->slot_seq == segment->seq;
     const bool cuts = index <= group->last;
 
+    if (UNLIKELY(segment->begun_ms == 0) && wal->time_of != NULL)
+        segment->begun_ms = wal->time_of(wal->time_ctx, record);
     if (cuts) {
         places_cut(wal, group, index);
         group->cut_seq = segment->seq;

@@ -24,6 +24,7 @@
 
 #include "base/hmap.h"
 #include "wal/wal_format.h"
+#include "wal/wal_time.h"
 
 /* One item of a Raft group's sparse index, which maps log indexes to WAL positions: the
  * entry `index` is stored at `lsn`. A read of older entries starts scanning at such an
@@ -86,6 +87,7 @@ struct wal_segment {
     uint64_t length; /* Current size of the file. */
     /* Size of the file at creation. Exceeds `length` if the file was truncated. */
     uint64_t made;
+    int64_t begun_ms; /* The Unix time of the first entry that has one, or 0. */
     uint32_t file;
     uint32_t chain;
     bool bound;    /* True once a file is assigned to the segment. */
@@ -285,6 +287,8 @@ enum { WAL_TEXT_MAX = 160, WAL_DONE_MAX = 16, WAL_SPARES_MAX = 24 };
 
 struct wal {
     struct wal_config config;
+    wal_time_fn *time_of; /* May be NULL. */
+    void *time_ctx;
     struct mem *mem;
     enum wal_phase phase;
     bool failed;

@@ -7,6 +7,7 @@
 
 #include "base/json.h"
 #include "base/utf8.h"
+#include "wire/feed_message.h"
 #include "wire/frame.h"
 #include "wire/meta_command.h"
 #include "wire/report.h"
@@ -117,6 +118,18 @@ static void walk_report(struct bytes in, struct buf *again)
     check(bytes_equal(buf_bytes(again), in));
 }
 
+static void walk_feed(struct bytes in, struct buf *again)
+{
+    struct feed_message m, second;
+
+    if (!feed_message_decode(in, &m)) return;
+    feed_message_encode(again, &m);
+    check(feed_message_decode(buf_bytes(again), &second));
+    check(second.kind == m.kind && second.serial == m.serial);
+    check(bytes_equal(second.query.id, m.query.id));
+    check(bytes_equal(second.outcome.bytes, m.outcome.bytes));
+}
+
 static void walk_messages(struct bytes in, struct mem *mem)
 {
     struct cursor c = cursor_of(in);
@@ -128,6 +141,7 @@ static void walk_messages(struct bytes in, struct mem *mem)
         case MESSAGE_RAFT: break; /* Covered by raft_msg_fuzz.c. */
         case MESSAGE_FORWARD: walk_forward(m.body, &again); break;
         case MESSAGE_FORWARD_REPLY: walk_forward_reply(m.body, &again); break;
+        case MESSAGE_FEED: walk_feed(m.body, &again); break;
         case MESSAGE_STATUS: break;
         case MESSAGE_REPORT: walk_report(m.body, &again); break;
         case MESSAGE_IDLE: break;    /* The body is one number. */
@@ -142,7 +156,6 @@ static void walk_messages(struct bytes in, struct mem *mem)
         case MESSAGE_BACKLOG:        /* The body contains only numbers. */
         case MESSAGE_INTEGRITY:      /* Decoded in src/wire/integrity.c. */
         case MESSAGE_RESHARD:        /* See reshard_batch_fuzz.c. */
-        case MESSAGE_FEED:           /* Decoded in src/wire/feed_message.c. */
         case MESSAGE_ACCESSES:       /* The body contains only numbers. */
         case MESSAGE_THROTTLE:       /* The body is one byte. */
         case MESSAGE_WAITER:         /* Decoded in src/route/blocking/waiters.c. */

@@ -94,7 +94,8 @@ WITHOUT_KEYS = {
             "ssubscribe subscribe client|import",
     "none none": "acl|dryrun acl|setuser client|setinfo command|getkeys config|set publish "
                  "spublish",
-    "other": "keyspace|check keyspace|digest keyspace|info sentinel|get-master-addr-by-name "
+    "other": "keyspace|check keyspace|digest keyspace|feed keyspace|info "
+             "sentinel|get-master-addr-by-name "
              "sentinel|master sentinel|replicas sentinel|sentinels sentinel|slaves "
              "mirror|written mirror|reset mirror|status",
     "0 1 other": "mirror|swapdb",

@@ -129,7 +129,7 @@ static void put_server(struct grid *g, const struct cluster_snapshot *snap,
     grid_put(g, stays ? BYTES_OF("") : row_text(s->row, "to-go"), TONE_WARN);
     grid_put(g, level > 0 ? row_text(s->row, "level") : BYTES_OF(""), TONE_PLAIN);
     if (s->info.reply == NULL) {
-        for (int i = 0; i < 8; i++)
+        for (int i = 0; i < 9; i++)
             grid_put(g, BYTES_OF(""), TONE_PLAIN);
         return;
     }
@@ -140,6 +140,9 @@ static void put_server(struct grid *g, const struct cluster_snapshot *snap,
               size_text(snapshot_info_number(s, "used_memory"), text));
     grid_putf(g, TONE_PLAIN, "%s",
               time_text(snapshot_info_number(s, "uptime_in_seconds") * 1000, text));
+    const uint64_t log_s = snapshot_info_number(s, "wal_retention_seconds");
+    grid_putf(g, TONE_PLAIN, "%s",
+              snapshot_info_text(s, "wal_retention_seconds").len > 0 ? time_text(log_s * 1000, text) : "");
     put_count(g, s, "locks_held", TONE_PLAIN);
     put_count(g, s, "locks_waiting", TONE_PLAIN);
     put_count(g, s, "transactions_in_doubt", TONE_WARN);
@@ -193,6 +196,7 @@ static bool print_servers(FILE *out, const struct cluster_snapshot *snap,
                                                  {"COMMANDS", GRID_NUMBER},
                                                  {"MEMORY", GRID_NUMBER},
                                                  {"UPTIME", GRID_NUMBER | GRID_EXTRA},
+                                                 {"LOG", GRID_NUMBER | GRID_EXTRA},
                                                  {"LOCKS", GRID_NUMBER | GRID_EXTRA},
                                                  {"WAITING", GRID_NUMBER | GRID_EXTRA},
                                                  {"IN DOUBT", GRID_NUMBER},
@@ -582,6 +586,8 @@ static void json_server(FILE *out, const struct snapshot_server *s)
             (long long)row_number(s->row, "to-go"),
             (unsigned long long)snapshot_info_number(s, "rollback_files"),
             (unsigned long long)snapshot_info_number(s, "rollback_entries"));
+    fprintf(out, "\"wal_retention_seconds\":%llu,",
+            (unsigned long long)snapshot_info_number(s, "wal_retention_seconds"));
     fprintf(out, "\"level\":%lld,\"used_memory\":%llu,\"connected\":%s,",
             (long long)row_number(s->row, "level"),
             (unsigned long long)snapshot_info_number(s, "used_memory"),

@@ -20,7 +20,7 @@ static void put_number(struct feed_job *job, const char *name, uint64_t value)
     job->n++;
 }
 
-/* The client's server adds the field `keyspace`. */
+/* The client's server adds `keyspace` and the null fields. */
 void feed_info_put_common(struct server *s, struct feed_job *job, struct bytes first_id,
                           struct bytes last_id)
 {

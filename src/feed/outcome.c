@@ -50,9 +50,9 @@ void feed_job_put_empty(struct feed_job *job, struct bytes id,
 enum error_code feed_size_error(const struct server *s, const struct buf *changes)
 {
     if (changes->len > REPLY_BYTES_MAX) return ERROR_FEED_LONG;
-    /* A large buffer grows by a quarter. */
-    if (changes->len >= FEED_REPLY_BYTES && changes->cap - changes->len < FEED_REPLY_BYTES &&
-        !mem_room(s->mem, changes->cap / 4 + FEED_REPLY_BYTES))
+    /* A large buffer grows by a quarter, or by the output of one step. */
+    if (changes->len >= FEED_REPLY_BYTES &&
+        !mem_room(s->mem, changes->cap / 4 + 4 * FEED_REPLY_BYTES))
         return ERROR_FEED_MEMORY;
     return ERROR_NONE;
 }

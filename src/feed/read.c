@@ -239,9 +239,14 @@ static void take_entries(struct feed_read *r, const struct feed_outcome *outcome
     }
     if (is_info(r)) {
         check(feed_name_read(text, &name));
-        reply_map(&reply, outcome->n + UINT64_C(1));
+        reply_map(&reply, outcome->n + UINT64_C(3));
         reply_bulk_str(&reply, "keyspace");
         reply_bulk(&reply, name.keyspace);
+        /* Client libraries such as redis-py require these two fields. */
+        reply_bulk_str(&reply, "first-entry");
+        reply_null(&reply);
+        reply_bulk_str(&reply, "last-entry");
+        reply_null(&reply);
     } else {
         if (reply.version == 2) reply_array(&reply, 2);
         reply_bulk(&reply, text);

@@ -179,17 +179,16 @@ static bool level_is_known(struct server *s)
            cluster.feature <= s->config.feature;
 }
 
-/* Implements wal_time_fn. Only recovered entries of MODE raft and primary have a time. */
+/* Implements wal_time_fn. Only the entries of MODE raft and primary record their time. Recovery
+ * does not know a shard's mode yet, so it ignores metadata that is not a plausible time. */
 static int64_t time_of_entry(void *ctx, const struct wal_record *record)
 {
     const struct server *s = ctx;
-    const struct group_state *gs = server_group_state_find(s, record->group);
+    const int64_t day_ms = 86400000, oldest_ms = s->wall.ms - 3650 * day_ms;
 
     if (s->wal_open) return s->wall.ms;
-    if (record->tag != RAFT_COMMAND || gs == NULL || gs->shard == NULL ||
-        shard_is_site(gs->shard))
-        return 0;
-    return entry_time_of(record->body).time_ms;
+    const int64_t ms = record->tag == RAFT_COMMAND ? entry_time_of(record->body).time_ms : 0;
+    return ms > oldest_ms && ms < s->wall.ms + day_ms ? ms : 0;
 }
 
 static void wal_start(struct server *s)

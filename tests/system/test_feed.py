@@ -17,6 +17,8 @@ def create(cluster, *options):
     """Creates a keyspace, and returns its name and the name of its first stream."""
     keyspace = f"k{next(NUMBERS)}"
     assert cluster[0].ask("KEYSPACE", "CREATE", keyspace, *(options or ("MODE", "raft"))) == "OK"
+    if "REPLICAS" in options:
+        cluster.voters[keyspace] = options[options.index("REPLICAS") + 1]
     cluster.wait_ready()
     return keyspace, text(cluster[-1].ask("KEYSPACE", "FEED", keyspace)[0])
 
@@ -143,6 +145,7 @@ def test_a_blocked_reader_writes_nothing_and_is_woken_by_the_commit(three, feed)
         wait_blocked(server)
     info = table(three[0].ask("XINFO", "STREAM", name))
     assert text(info["last-generated-id"]) == streams[0].cursor
+    assert three[1].redis().xinfo_stream(name)["first-entry"] is None
     assert (text(info["keyspace"]), info["first-slot"], info["last-slot"]) == (keyspace, 0, 16383)
     three[0].ask("SET", f"{keyspace}:a", "1")
     for stream in streams:
@@ -316,7 +319,8 @@ def test_info_and_status_show_how_long_the_log_reaches_back(make_cluster):
     cluster = make_cluster(1, http=True)
     server = cluster[0]
     server.ask("SET", "a", 1)
-    wait_until(lambda: int(server.info()["wal_retention_seconds"]) >= 2)
+    wanted_s = int(server.info()["wal_retention_seconds"]) + 3
+    wait_until(lambda: int(server.info()["wal_retention_seconds"]) >= wanted_s)
     server.kill9()
     cluster.restart(server)
     assert 2 <= int(server.info()["wal_retention_seconds"]) < 3600

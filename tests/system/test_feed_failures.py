@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """The change feed of MODE raft and primary during failures, and the retention of its log."""
+import shutil
 import time
 
 import pytest
 
-from cluster import wait_until
+from cluster import copy_data, wait_until
 from feed_reader import FeedError, Stream, read_keys
 from test_feed import changes_of, code_of, create, fill, tail, wait_blocked
 from wire import Error, table, text
@@ -125,6 +126,38 @@ def test_a_replica_with_a_longer_log_serves_an_old_cursor(make_cluster):
     assert code_of(c("XREAD", "STREAMS", name, start)) == "GONE"
 
 
+def test_a_power_failure_without_fsync_reports_lost_entries(make_cluster, tmp_path):
+    cluster = make_cluster(1)
+    server = cluster[0]
+    keyspace, name = create(cluster, "MODE", "primary", "DURABILITY", "memory")
+    stream = tail(server.conn(), name)
+    server.pause()
+    copy_data(server.data, tmp_path / "synced")
+    server.resume()
+    for i in range(5):
+        server.ask("SET", f"{keyspace}:{i}", i)
+    stream.catch_up()
+    server.kill9()
+    shutil.rmtree(server.data)
+    shutil.move(tmp_path / "synced", server.data)
+    cluster.restart(server)
+    cluster.wait_leader(keyspace)
+    assert code_of(server.ask("XREAD", "STREAMS", name, stream.cursor)) == "LOST"
+
+
+@pytest.mark.long
+def test_an_entry_that_exceeds_the_memory_fails_without_advancing(make_cluster):
+    c = make_cluster(1, args=["--memory", "100mb"])[0].conn(timeout=120)
+    name = text(c("KEYSPACE", "FEED", "default")[0])
+    start = tail(c, name).cursor
+    value = b"\x01" * 20_000_000  # JSON needs six bytes for each of these.
+    assert c("SET", "large", value) == "OK"
+    for cursor in (start, "0"):
+        assert code_of(c("XREAD", "STREAMS", name, cursor)) == "FULL"
+    [(_, fields)] = Stream(c, name + ":raw", start).read()
+    assert fields["effects"].endswith(value)
+
+
 @pytest.mark.long
 def test_no_majority_is_an_error_and_uncommitted_writes_stay_hidden(make_cluster):
     cluster = make_cluster(3)
@@ -175,7 +208,7 @@ def test_a_cursor_survives_the_move_of_the_only_replica(make_cluster):
 @pytest.mark.long
 def test_a_forced_failover_reports_rolled_back_entries_as_lost(make_cluster):
     cluster = make_cluster(5)
-    keyspace, name = create(cluster, "MODE", "primary", "ACK", "majority", "REPLICAS", 3)
+    keyspace, name = create(cluster, "MODE", "primary", "ACK", 1, "DURABILITY", "fsync", "REPLICAS", 3)
     leader = cluster.wait_leader(keyspace)
     holders = {row["name"] for row in cluster.shard_rows(leader, keyspace)}
     behind, second = [s for s in cluster.others(leader) if s.name in holders]

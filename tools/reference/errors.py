@@ -51,15 +51,18 @@ MEANINGS = {
     "FENCED": "The fencing token does not belong to the current owner of the lock.",
     "FULL": "A server has run out of memory, disk space or another resource that the message "
             "names.",
+    "FUTURE": "The [change feed](feed.md) has not reached the requested id.",
+    "GONE": "The [change feed](feed.md) can no longer deliver the entries after the requested id.",
     "INVALIDOBJ": "The value of a HyperLogLog key is corrupt.",
     "KEYSEXIST": "The new keyspace would hide existing keys that have its name as their prefix.",
-    "LOST": "A failover may have discarded data that this session or connection wrote or read.",
+    "LOST": "A failover may have discarded data that this session, connection or feed reader "
+            "wrote or read.",
     "MODE": "The replication mode of the keyspace does not support this request.",
     "MOVED": "A backup request reached a server that does not lead the shard; ordinary commands "
              "are forwarded and never return MOVED.",
     "NOAUTH": "The server requires a password, and the client has not sent AUTH.",
     "NOGROUP": "The stream or its consumer group does not exist.",
-    "NOKEYSPACE": "The named keyspace does not exist.",
+    "NOKEYSPACE": "The named keyspace or feed stream does not exist.",
     "NOLEADER": "The server found no leader for the shard within `request-timeout`.",
     "NOPERM": "The user may not run the command, or may not access one of its keys or channels.",
     "NOPROTO": "HELLO asked for a protocol version other than 2 or 3.",

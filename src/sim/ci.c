@@ -13,6 +13,12 @@ enum { PLANS_MAX = 256, SHRINK_TRIES = 60, FAILURES_SHOWN = 3, SEED_LINES_MAX = 
 
 enum { SCALE_TIME_FACTOR = 60, SCALE_SEEDS = 2 };
 
+/* The part of a report that two runs with the same seed must share. */
+struct outcome {
+    enum report_verdict verdict;
+    uint64_t trace, happened;
+};
+
 struct tally {
     const struct ci_options *order;
     uint32_t passed, failed;
@@ -21,6 +27,8 @@ struct tally {
     uint32_t good[PLANS_MAX], bad[PLANS_MAX];
     /* For each plan, a bit for each seed below 64 that has passed without a mutant. */
     uint64_t sound_seeds[PLANS_MAX];
+    /* For each plan, the outcome of replay_seed() if the batch has run that seed. */
+    struct outcome to_replay[PLANS_MAX];
 };
 
 static void count(struct tally *t, bool ok)
@@ -99,20 +107,54 @@ static bool wants(const struct ci_options *order, uint32_t plan)
     return strcmp(order->plan, plan_at(plan)->name) == 0;
 }
 
+static struct outcome outcome_of(const struct report *r)
+{
+    return (struct outcome){r->verdict, r->trace, r->happened};
+}
+
+/* Returns the number of additional seeds of each plan that have a reader of the change
+ * feed. They replace no other seed, because a mark may depend on any of those. */
+static uint32_t count_feed_seeds(const struct ci_options *order)
+{
+    return (order->seeds + CI_SEEDS - 1) / CI_SEEDS;
+}
+
+/* Returns the additional seed with this number, or 0 if the plan needs none. */
+static uint64_t feed_seed(const struct ci_options *order, const struct plan *plan,
+                          uint32_t number)
+{
+    const uint64_t seed = FEED_SEEDS_FIRST + (order->first_seed + number) % FEED_SEEDS;
+
+    if (plan->feed_reader || !plan_has_feed_reader(plan, seed)) return 0;
+    return distance_batch_seed(plan, seed);
+}
+
+/* Returns the seed that checks the determinism of a plan, and if possible of its reader. */
+static uint64_t replay_seed(const struct ci_options *order, const struct plan *plan)
+{
+    const uint64_t seed = feed_seed(order, plan, 0);
+
+    return seed != 0 ? seed : distance_batch_seed(plan, order->first_seed);
+}
+
 static bool plan_next(void *ctx, uint32_t i, struct run_options *out)
 {
     const struct tally *t = ctx;
-    const uint32_t plan = i % plan_count();
+    const uint32_t plan = i % plan_count(), round = i / plan_count();
 
     if (!wants(t->order, plan)) return false;
     out->plan = plan_at(plan);
-    out->seed = distance_batch_seed(out->plan, t->order->first_seed + i / plan_count());
+    out->seed = distance_batch_seed(out->plan, t->order->first_seed + round);
     out->distance = t->order->distance;
     out->seconds_max = t->order->run_seconds_max;
+    if (round >= t->order->seeds) {
+        out->seed = feed_seed(t->order, out->plan, round - t->order->seeds);
+        return out->seed != 0;
+    }
     if (!plan_is_scale(out->plan)) return true;
     /* A scale plan has no random faults and is expensive, so it gets few seeds. */
     out->seconds_max *= SCALE_TIME_FACTOR;
-    return i / plan_count() < (ci_is_long(out->plan) ? 1 : SCALE_SEEDS);
+    return round < (ci_is_long(out->plan) ? 1 : SCALE_SEEDS);
 }
 
 static bool plan_done(void *ctx, uint32_t i, const struct run_options *order,
@@ -120,14 +162,17 @@ static bool plan_done(void *ctx, uint32_t i, const struct run_options *order,
 {
     struct tally *t = ctx;
     const uint32_t plan = i % plan_count();
+    const bool is_plain = !order->distance.has_rtt && !order->distance.has_mbit;
 
     for (uint32_t k = 0; k < MARK_END; k++)
         t->marks[plan][k] += report->marks[k];
     if (report->longest_ns > t->longest_ns[plan])
         t->longest_ns[plan] = report->longest_ns;
+    if (is_plain && order->seed == replay_seed(t->order, order->plan))
+        t->to_replay[plan] = outcome_of(report);
     if (report->verdict == REPORT_PASSED) {
         t->good[plan]++;
-        if (order->seed < 64 && !order->distance.has_rtt && !order->distance.has_mbit)
+        if (order->seed < 64 && is_plain)
             t->sound_seeds[plan] |= UINT64_C(1) << order->seed;
         return true;
     }
@@ -159,7 +204,7 @@ static void plan_verdict(struct tally *t, uint32_t plan)
 static void run_plans(struct tally *t)
 {
     const struct run_batch batch = {
-        .n = t->order->seeds * plan_count(),
+        .n = (t->order->seeds + count_feed_seeds(t->order)) * plan_count(),
         .jobs = t->order->jobs,
         .ctx = t,
         .next = plan_next,
@@ -219,12 +264,15 @@ static void run_replays(struct tally *t)
 
     for (uint32_t i = 0; i < plan_count(); i += 3) {
         if (ci_is_long(plan_at(i))) continue;
-        struct run_options order = {
-            .plan = plan_at(i),
-            .seed = distance_batch_seed(plan_at(i), t->order->first_seed),
-            .seconds_max = t->order->run_seconds_max};
-        struct report first, second;
-        run_in_child(&order, &first);
+        struct run_options order = {.plan = plan_at(i),
+                                    .seed = replay_seed(t->order, plan_at(i)),
+                                    .seconds_max = t->order->run_seconds_max};
+        struct outcome first = t->to_replay[i];
+        struct report second;
+        if (first.verdict == REPORT_NONE) {
+            run_in_child(&order, &second);
+            first = outcome_of(&second);
+        }
         order.salt = 0xb9;
         run_in_child(&order, &second);
         const bool ok = first.trace == second.trace &&

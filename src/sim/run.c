@@ -24,6 +24,7 @@
 #include "sim/workloads/collections.h"
 #include "sim/workloads/cross_shard.h"
 #include "sim/workloads/expiry.h"
+#include "sim/workloads/feed_reader.h"
 #include "sim/workloads/job_queues.h"
 #include "sim/workloads/locks.h"
 #include "sim/workloads/multi_collections.h"
@@ -143,6 +144,7 @@ static void run_fault_phase(struct world *w)
     cross_shard_begin(w);
     workload_begin(w);
     reshard_operator_begin(w);
+    feed_readers_begin(w);
     (void)world_run(w, w->time.now_ns + SEC_NS, NULL);
     world_log(w, "==== faults begin");
     faults_plan(w);
@@ -216,6 +218,7 @@ static void run_quiet_period(struct world *w)
     clients_finish(w);
     wait_clients(w, clients_finished, calm_ns,
                  "in the quiet period, a key cannot be read");
+    feed_readers_catch_up(w, calm_ns);
     wait_converged(w, calm_ns, "in the quiet period");
 }
 

@@ -6,6 +6,7 @@
 #include <inttypes.h>
 
 #include "sim/checkers/checks_state.h"
+#include "sim/checkers/feed_log.h"
 #include "sim/checkers/recycled_wal.h"
 #include "sim/checkers/reshard_check.h"
 #include "sim/checkers/sites.h"
@@ -161,6 +162,8 @@ static void check_replica(struct world *w, uint32_t machine, struct shard *s)
                                   committed_log_for_entry(g, r, raft, &info, i), raft,
                                   info.term, i);
     if (info.commit.v > r->checked.v) r->checked = info.commit;
+    if (g->group.v != META_GROUP && plan_has_feed_reader(w->plan, w->seed))
+        feed_log_record(w, &g->feed_log, raft, &info);
     replica_note_commit(w, g);
     replica_check_lag(w, machine, g, s);
     replica_check_shown(w, machine, r, s, &info);

@@ -64,6 +64,7 @@ struct group_check {
      * of the MAXLAG option use this buffer. */
     struct moment_of_commit recent[RECENT_MAX];
     uint64_t n_recent;
+    struct feed_log *feed_log; /* NULL unless the run has a reader of the change feed. */
 };
 
 struct replica_check {

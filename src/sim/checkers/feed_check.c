@@ -1,0 +1,233 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the rules FD1 to FD7 of feed_check.h. */
+#include "sim/checkers/feed_check.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "base/hash.h"
+#include "shard/keyspace_error.h"
+#include "sim/checkers/checks.h"
+#include "sim/checkers/reshard_check.h"
+#include "sim/workloads/json_reader.h"
+#include "sim/workloads/workload.h"
+
+enum { SHOWN_BYTES = 200 };
+
+/* One entry while it is checked. */
+struct received {
+    struct world *world;
+    struct group_id group;
+    struct feed_position *position;
+    const struct feed_reply_entry *entry;
+    struct term term;
+    struct log_index index;
+    uint32_t n_changes;
+    bool begins_snapshot, ends_snapshot;
+};
+
+static _Noreturn void fail(const struct received *r, const char *rule,
+                           const char *problem, struct bytes detail)
+{
+    world_fail(r->world, "feed of group %u, entry %.*s after %s: %s%s%.*s (%s)",
+               r->group.v, (int)r->entry->id.len, r->entry->id.at, r->position->id,
+               problem, detail.len > 0 ? ": " : "", (int)detail.len,
+               detail.len > 0 ? (const char *)detail.at : "", rule);
+}
+
+static void require(const struct received *r, bool holds, const char *rule,
+                    const char *problem)
+{
+    if (!holds) fail(r, rule, problem, BYTES_OF(""));
+}
+
+/* ---- entries ---- */
+
+static void apply_changes(struct received *r)
+{
+    struct cursor in = json_children(r->entry->changes);
+    struct bytes change;
+
+    for (; json_next(&in, NULL, &change); r->n_changes++) {
+        require(r, !r->ends_snapshot, "FD4", "a change follows snapshot_end");
+        r->ends_snapshot = r->entry->snapshot.len > 0 &&
+                           json_get_is(change, "op", "snapshot_end");
+        if (r->n_changes == 0) r->begins_snapshot = json_get_is(change, "op", "flush");
+        const char *problem = feed_map_apply(&r->position->map, change);
+        if (change.len > SHOWN_BYTES) change.len = SHOWN_BYTES;
+        if (problem != NULL) fail(r, "FD3", problem, change);
+    }
+}
+
+static void check_chunk(const struct received *r)
+{
+    const struct feed_position *p = r->position;
+    const bool begins = bytes_equal(r->entry->snapshot, BYTES_OF("begin"));
+    uint64_t term, chunk = 0;
+
+    if (p->kind == FEED_IN_SNAPSHOT)
+        feed_reply_split_id(bytes_of_str(p->id), &term, &chunk);
+    require(r, p->kind == FEED_IN_SNAPSHOT || (p->kind == FEED_AT_ZERO && begins), "FD4",
+            "the reader expects no chunk of a snapshot");
+    require(r, !begins || r->begins_snapshot, "FD4", "the snapshot starts without flush");
+    require(r, r->index.v > chunk, "FD4", "the id does not increase");
+    r->world->report.marks[MARK_feed_restarts] += begins && p->kind == FEED_IN_SNAPSHOT;
+}
+
+static void check_sequence(const struct received *r, const struct feed_log_entry *e)
+{
+    const struct feed_log_entry *cursor = r->position->entry;
+    uint64_t *marks = r->world->report.marks;
+
+    require(r, cursor == NULL || e->index.v > cursor->index.v, "FD2",
+            "the id does not increase");
+    require(r, cursor == NULL || feed_log_descends_from(e, cursor), "FD2",
+            "the entry belongs to another history than the cursor");
+    for (const struct feed_log_entry *skipped = e->previous;
+         skipped != cursor && skipped != NULL; skipped = skipped->previous)
+        require(r, !skipped->has_changes, "FD2", "an entry with changes was skipped");
+    require(r, r->n_changes == 0 || e->has_changes || e->has_stream_head, "FD2",
+            "the entry has changes, but the log entry changes no data");
+    require(r, r->n_changes > 0 || !e->has_changes, "FD2",
+            "the changes of the log entry are missing");
+    require(r, r->n_changes == 0 || (r->entry->txn.len > 0) == e->commits_transaction,
+            "FD5", "the field txn does not match the log entry");
+    marks[MARK_feed_changes] += r->n_changes > 0;
+    marks[MARK_feed_transactions] += r->n_changes > 0 && e->commits_transaction;
+    marks[MARK_feed_failovers] += cursor != NULL && e->term.v > cursor->term.v;
+}
+
+static void check_state(const struct received *r, struct feed_log_entry *e)
+{
+    struct buf difference = buf_new(&r->world->mem);
+
+    require(r, e->has_state || (r->world->plan->traits & PLAN_RECOVERS) != 0, "FD3",
+            "the checker has missed an earlier log entry");
+    if (!e->has_state || r->position->map.hash == feed_log_hash(e)) return;
+    feed_map_describe_difference(&r->position->map, feed_log_state(e), &difference);
+    fail(r, "FD3", "the map differs from the shard", buf_bytes(&difference));
+}
+
+/* Checks an entry whose id is a position in the log, and returns the log entry. */
+static struct feed_log_entry *check_logged(const struct received *r)
+{
+    struct feed_log_entry *e = feed_log_find(r->world, r->group, r->term, r->index);
+    struct feed_position *p = r->position;
+
+    require(r, e != NULL && e->is_committed, "FD1", "the entry is not committed");
+    require(r, r->ends_snapshot == (p->kind == FEED_IN_SNAPSHOT), "FD4",
+            "snapshot_end does not match the reader's position");
+    require(r, p->kind != FEED_AT_ZERO, "FD4", "the reader has received no snapshot");
+    if (p->kind == FEED_AT_NOW) {
+        require(r, r->n_changes == 0, "FD2", "the first entry after $ has changes");
+        feed_map_copy(&p->map, feed_log_state(e), 0, SLOTS - 1);
+    } else if (!r->ends_snapshot) {
+        check_sequence(r, e);
+    }
+    check_state(r, e);
+    r->world->report.marks[MARK_feed_snapshots] += r->ends_snapshot;
+    return e;
+}
+
+void feed_check_entry(struct world *w, struct group_id group, struct feed_position *p,
+                      const struct feed_reply_entry *e)
+{
+    struct received r = {.world = w, .group = group, .position = p, .entry = e};
+
+    feed_reply_split_id(e->id, &r.term.v, &r.index.v);
+    apply_changes(&r);
+    if (r.term.v == 0)
+        check_chunk(&r);
+    else
+        p->entry = check_logged(&r);
+    p->kind = r.term.v == 0 ? FEED_IN_SNAPSHOT : FEED_IN_LOG;
+    snprintf(p->id, sizeof p->id, "%.*s", (int)e->id.len, e->id.at);
+}
+
+/* ---- errors ---- */
+
+/* Returns whether the group is a shard to which clients' keys are routed. */
+static bool is_in_use(const struct world *w, struct group_id group)
+{
+    const struct meta *meta = reshard_newest_meta(w);
+    const struct meta_keyspace *k = keyspace_of_group(meta, group);
+
+    return k != NULL && k->state == KEYSPACE_ACTIVE;
+}
+
+/* Returns whether a server had to find a log that reaches the cursor. Logs only get shorter,
+ * so a log that reaches the cursor now did so when the server replied. During a fault, the
+ * server may have reached only some of the replicas. */
+static bool is_in_a_log(const struct world *w, struct group_id group,
+                        struct log_index cursor, uint64_t asked_ns)
+{
+    bool in_any = false, in_all = true;
+
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        const struct machine *m = &w->machines[i];
+        const struct shard *s = world_replica(m, group);
+        if (m->started && (m->process == NULL || !m->process->ready)) in_all = false;
+        if (m->damaged) return false;
+        if (s == NULL) continue;
+        const struct raft_info info = shard_status(s);
+        const bool reaches = info.base.v <= cursor.v && cursor.v <= info.commit.v;
+        in_any = in_any || reaches;
+        in_all = in_all && reaches;
+    }
+    return in_any && (in_all || workload_is_fault_free_since(w, asked_ns));
+}
+
+static bool may_be_gone(const struct world *w, struct group_id group,
+                        const struct feed_position *p, uint64_t asked_ns)
+{
+    if (p->kind == FEED_AT_SUCCESSOR) return true;
+    if (!is_in_use(w, group) && p->kind != FEED_IN_LOG) return true;
+    return p->kind == FEED_IN_LOG && (feed_log_is_replaced(w, group, p->entry) ||
+                                      !is_in_a_log(w, group, p->entry->index, asked_ns));
+}
+
+bool feed_check_error(struct world *w, struct group_id group,
+                      const struct feed_position *p, uint64_t asked_ns,
+                      struct bytes error)
+{
+    bool has_cause = w->recovered_ns != 0, is_final = true;
+
+    if (reply_begins(error, "-GONE")) {
+        has_cause = has_cause || may_be_gone(w, group, p, asked_ns);
+        w->report.marks[MARK_feed_gone]++;
+    } else if (reply_begins(error, "-LOST")) {
+        has_cause = p->kind == FEED_IN_LOG ? feed_log_is_replaced(w, group, p->entry)
+                                           : checks_epoch(w, group) > 0;
+        w->report.marks[MARK_feed_lost]++;
+    } else if (reply_begins(error, "-NOKEYSPACE")) {
+        has_cause = has_cause || !is_in_use(w, group);
+    } else if (reply_begins(error, "-FUTURE")) {
+        /* A leader of an older epoch may continue after FAILOVER FORCE. */
+        has_cause = !w->calm && p->kind == FEED_IN_LOG && term_epoch(p->entry->term) > 0;
+        is_final = false;
+    } else {
+        has_cause = !reply_begins(error, "-ERR") && !reply_begins(error, "-NOPERM") &&
+                    !reply_begins(error, "-UNCERTAIN");
+        is_final = false;
+    }
+    if (!has_cause)
+        world_fail(w, "feed of group %u, cursor %s: no fault explains %.*s (FD6)",
+                   group.v, p->id, (int)error.len - 2, error.at);
+    return is_final;
+}
+
+/* ---- the end of a run ---- */
+
+bool feed_check_is_current(struct world *w, struct group_id group,
+                           const struct feed_position *p, struct buf *why)
+{
+    const int leader = world_leader(w, group);
+    struct feed_map stored = feed_map_new(&w->mem);
+
+    if (leader < 0 || p->kind != FEED_IN_LOG) return false;
+    feed_map_load(&stored, shard_store(world_replica(&w->machines[leader], group)));
+    const bool is_equal = stored.hash == p->map.hash;
+    if (why != NULL) feed_map_describe_difference(&p->map, &stored, why);
+    feed_map_clear(&stored);
+    return is_equal;
+}

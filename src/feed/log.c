@@ -58,6 +58,13 @@ void feed_log_on_load(struct feed_job *job, const struct wal_read_done *done)
     if (job->tail != NULL) log_reader_loaded(&job->tail->reader, done);
 }
 
+/* Returns the last log entry that readers may receive. */
+static struct log_index last_deliverable(const struct server *s, const struct feed_job *job)
+{
+    if (s->config.mutant == MUTANT_feed_before_commit) return shard_status(job->shard).last;
+    return shard_applied(job->shard);
+}
+
 /* ---- one entry ---- */
 
 static void hold_payload(struct server *s, struct feed_job *job)
@@ -87,7 +94,9 @@ static void begin_entry(struct server *s, struct feed_job *job)
     const bool may_resolve = t->time.prepared_index.v != 0 || t->time.time_ms == 0;
     feed_transaction_begin(&t->transaction, may_resolve ? t->payload : BYTES_OF(""));
     feed_job_begin_encoder(job, &t->encoder, &t->changes);
-    feed_encoder_add(&t->encoder, t->payload);
+    feed_encoder_add(&t->encoder, s->config.mutant == MUTANT_feed_shows_prepared
+                                      ? txn_bug_prepared_effects(t->payload)
+                                      : t->payload);
 }
 
 /* Continues to encode the current entry within the budget of this iteration. */
@@ -184,7 +193,7 @@ static enum feed_step read_entries(struct server *s, struct feed_job *job)
     while (s->feed->budget > 0) {
         if (!t->is_encoding) {
             t->id = feed_id_at(job->shard, t->reader.next);
-            if (t->id.term.v == 0 || t->id.index.v > shard_applied(job->shard).v)
+            if (t->id.term.v == 0 || t->id.index.v > last_deliverable(s, job).v)
                 return feed_job_pass_on(job, FEED_LOG_SHORT);
             if (t->id.index.v == t->final.v) return feed_reshard_put_next(s, job, t->id);
             if (!log_reader_peek(&t->reader, shard_raft(job->shard), &t->payload))
@@ -210,7 +219,7 @@ static enum feed_step start_reading(struct server *s, struct feed_job *job,
 
     t->cursor = cursor;
     t->reader = log_reader_new(s->mem, (struct log_index){cursor.index.v + 1});
-    t->upto = shard_applied(job->shard);
+    t->upto = last_deliverable(s, job);
     t->final = shard_reshard_final(job->shard);
     t->transaction = feed_transaction_new(s->mem);
     t->changes = buf_new(s->mem);
@@ -227,7 +236,7 @@ static enum feed_step reject(struct server *s, struct feed_job *job, struct feed
 
     if (cursor_epoch > epoch && cursor_epoch <= meta_shard(&s->meta, job->group)->epoch)
         return feed_job_pass_on(job, FEED_REFUSED);
-    const bool is_beyond = cursor.index.v > shard_applied(job->shard).v;
+    const bool is_beyond = cursor.index.v > last_deliverable(s, job).v;
     const bool may_be_lost = cursor.term.v < job->term.v &&
                              (cursor_epoch < epoch || shard_may_lose_commits(job->shard));
     const bool is_future = cursor.term.v > job->term.v || (is_beyond && !may_be_lost);
@@ -237,9 +246,11 @@ static enum feed_step reject(struct server *s, struct feed_job *job, struct feed
 static enum feed_step read_after(struct server *s, struct feed_job *job,
                                  struct feed_id cursor)
 {
-    const struct log_index applied = shard_applied(job->shard);
+    const struct log_index applied = last_deliverable(s, job);
     const struct term term = feed_id_at(job->shard, cursor.index).term;
-    const bool is_valid = cursor.index.v <= applied.v && term.v == cursor.term.v;
+    const bool term_matches = term.v == cursor.term.v ||
+                              (term.v != 0 && s->config.mutant == MUTANT_feed_ignores_term);
+    const bool is_valid = cursor.index.v <= applied.v && term_matches;
 
     if (is_valid && cursor.index.v < applied.v) return start_reading(s, job, cursor);
     if (job->query.flags & FEED_QUERY_ANY_REPLICA)
@@ -258,7 +269,7 @@ static enum feed_step read_from_now(struct server *s, struct feed_job *job)
     if (!feed_job_is_confirmed(s, job)) return FEED_STEP_WAITS;
     if (feed_reshard_has_ended(job)) return feed_job_fail(job, ERROR_FEED_GONE);
     feed_job_put_empty(
-        job, feed_id_format(feed_id_at(job->shard, shard_applied(job->shard)), id), NULL);
+        job, feed_id_format(feed_id_at(job->shard, last_deliverable(s, job)), id), NULL);
     return FEED_STEP_DONE;
 }
 

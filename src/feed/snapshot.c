@@ -291,6 +291,7 @@ static void put_end(struct server *s, struct feed_job *job, const struct feed_sn
 {
     struct feed_entry_fields fields = {.n = 0};
     struct buf changes = buf_new(s->mem);
+    struct feed_id position = p->position;
     struct feed_encoder encoder;
     char id[FEED_ID_MAX];
 
@@ -298,7 +299,10 @@ static void put_end(struct server *s, struct feed_job *job, const struct feed_sn
     feed_encoder_put_snapshot_end(&encoder, &changes);
     feed_encoder_end(&encoder, &changes);
     feed_fields_add(&fields, "snapshot", BYTES_OF("end"));
-    feed_job_put_entry(job, feed_id_format(p->position, id), buf_bytes(&changes), NULL,
+    if (s->config.mutant == MUTANT_feed_tail_late &&
+        position.index.v < shard_applied(job->shard).v)
+        position = feed_id_at(job->shard, (struct log_index){position.index.v + 1});
+    feed_job_put_entry(job, feed_id_format(position, id), buf_bytes(&changes), NULL,
                        &fields);
     buf_free(&changes);
 }

@@ -84,6 +84,28 @@ bool txn_read_done(struct bytes record, struct bytes *groups)
     return groups->len <= cursor_left(&in);
 }
 
+struct bytes txn_bug_prepared_effects(struct bytes payload)
+{
+    struct cursor all = entry_effects(payload, NULL);
+    struct bytes skipped;
+    struct effect e;
+    struct txn_id id;
+    uint32_t part, parts, n;
+    uint8_t format, state, n_groups;
+
+    while (effect_decode(&all, &e) == EFFECT_OK) {
+        struct cursor in = cursor_of(e.value);
+        if ((e.flags & EFFECT_SYSTEM) != 0 && item_id(e.key, &id, &part) && part == 0 &&
+            get_u8(&in, &format) && format == FORMAT_NARROW && get_u8(&in, &state) &&
+            state == TXN_PREPARED && get_u32(&in, &parts) && parts == 1 &&
+            get_u8(&in, &n_groups) && get_bytes(&in, n_groups * sizeof(uint32_t), &skipped) &&
+            get_u32(&in, &n) && get_bytes(&in, n * sizeof(uint64_t), &skipped) &&
+            get_u32(&in, &n) && get_bytes(&in, n, &skipped))
+            return (struct bytes){in.at, cursor_left(&in)};
+    }
+    return payload;
+}
+
 uint64_t txn_id_hash(const struct txn_id *id)
 {
     uint8_t room[KEY_BYTES];

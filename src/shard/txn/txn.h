@@ -185,3 +185,6 @@ static inline bool txn_id_equal(const struct txn_id *a, const struct txn_id *b)
 MUST_USE bool txn_read_key(struct bytes key, struct txn_id *id, uint32_t *part);
 /* Returns whether `record` is a complete DONE record, and sets `groups` as in struct txn. */
 MUST_USE bool txn_read_done(struct bytes record, struct bytes *groups);
+/* Returns the effects of the small transaction that a log entry prepares, or else `payload`.
+ * Only the mutant feed_shows_prepared calls this function. */
+struct bytes txn_bug_prepared_effects(struct bytes payload);

@@ -56,6 +56,7 @@ unit_tests = [
     ['data/collection/field_ttl', ['data/naive_view.c', 'data/collection/field_ttl_test.c']],
     ['data/command', ['data/naive_view.c', 'data/command_test.c']],
     ['data/backup_format', ['data/backup_format_test.c']],
+    ['data/archive', ['data/archive_test.c']],
     ['data/effect', ['data/effect_test.c']],
     ['data/feed/encoder', ['data/feed/encoder_test.c']],
     ['data/keys/generic', ['data/naive_view.c', 'data/keys/generic_test.c']],

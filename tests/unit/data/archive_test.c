@@ -1,0 +1,102 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the rules of a point-in-time restore (data/archive) in cases that need skewed clocks
+ * and are therefore rare in the simulator. */
+#include "data/archive/cut.h"
+#include "data/archive/horizon.h"
+#include "mem_test_alloc.h"
+#include "unit.h"
+
+enum { T = 100, SHARDS = 4 };
+
+/* Returns a bit for each entry that a restore to T includes. Shard 3 succeeds shard 2. */
+static unsigned included(const struct cut_entry *entries, unsigned n)
+{
+    struct mem mem = mem_for_test();
+    struct cut c = cut_new(&mem, T);
+    unsigned bits = 0;
+
+    for (unsigned i = 0; i < n; i++)
+        cut_note_entry(&c, &entries[i]);
+    for (uint32_t shard = 0; shard < SHARDS; shard++)
+        cut_note_limit(&c, shard, 50);
+    cut_note_source(&c, 2, 3);
+    cut_note_horizon(&c);
+    cut_finish(&c);
+    for (unsigned i = 0; i < n; i++)
+        bits |= (unsigned)cut_includes(&c, &entries[i]) << i;
+    cut_free(&c);
+    return bits;
+}
+
+static void a_transaction_counts_from_its_last_prepare(void **state)
+{
+    const struct cut_entry entries[] = {
+        {0, 2, T - 1, 0, 0, 0},
+        {0, 3, T, 0, 0, 0},
+        {0, 4, T + 5, 7, 1, T - 2},
+        {1, 2, T + 9, 7, 1, T - 1},
+    };
+
+    (void)state;
+    assert_int_equal(included(entries, 4), 1 + 4 + 8);
+}
+
+static void exclusion_spreads_to_dependent_writes_and_successors(void **state)
+{
+    const struct cut_entry entries[] = {
+        {3, 9, 97, 0, 0, 0},    {2, 2, 93, 9, 1, 92}, {2, 4, 96, 8, 3, 95},
+        {1, 3, 91, 7, 1, 90},   {1, 4, 93, 9, 2, 90}, {1, 6, 96, 8, 5, 95},
+        {0, 2, 120, 7, 1, 110},
+    };
+
+    (void)state;
+    /* Transaction 9 was prepared before transaction 7 was resolved, and so is independent. */
+    assert_int_equal(included(entries, 7), 2 + 16);
+}
+
+static void nothing_after_the_limit_is_included(void **state)
+{
+    const struct cut_entry entries[] = {
+        {0, 50, 90, 0, 0, 0}, {0, 51, 91, 7, 49, 89}, {0, 52, 92, 0, 0, 0}};
+
+    (void)state;
+    assert_int_equal(included(entries, 3), 1);
+}
+
+static bool advance_with(struct horizon *h, struct horizon_info info)
+{
+    horizon_note_info(h, 1, &info);
+    return horizon_advance(h);
+}
+
+static void a_round_waits_for_prepared_transactions_and_their_entries(void **state)
+{
+    struct mem mem = mem_for_test();
+    struct horizon h = horizon_new(&mem);
+
+    (void)state;
+    horizon_add(&h, 1, true, 5);
+    h.from_ms = 10;
+    horizon_begin_round(&h);
+    assert_false(advance_with(&h, (struct horizon_info){0, 5, 0}));
+    assert_false(advance_with(&h, (struct horizon_info){T, 5, 0}));
+    assert_false(advance_with(&h, (struct horizon_info){T + 1, 6, 6}));
+    assert_true(horizon_wants_info(&h, 1));
+    assert_false(advance_with(&h, (struct horizon_info){T + 2, 8, 7}));
+    assert_false(horizon_wants_info(&h, 1));
+    horizon_note_entry(&h, 1, 8, T + 2);
+    assert_true(horizon_advance(&h));
+    assert_int_equal(h.to_ms, T);
+    horizon_free(&h);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_transaction_counts_from_its_last_prepare),
+        cmocka_unit_test(exclusion_spreads_to_dependent_writes_and_successors),
+        cmocka_unit_test(nothing_after_the_limit_is_included),
+        cmocka_unit_test(a_round_waits_for_prepared_transactions_and_their_entries),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

@@ -101,7 +101,7 @@ static void note_record(struct extract *x, const struct archive_record *r)
     for (struct cursor in = cursor_of(r->limits);
          get_u32(&in, &shard) && get_u64(&in, &limit);)
         cut_note_limit(&x->cut, shard, limit);
-    cut_note_horizon(&x->cut);
+    if (!span_has(r->span, x->time_ms)) cut_note_horizon(&x->cut);
 }
 
 static bool find_cut(struct extract *x)

@@ -196,21 +196,33 @@ static void take_failure(struct recorder *r, const struct feed_event *e)
     r->state = is_gap ? RECORDER_GAP : RECORDER_FAILED;
 }
 
+/* Requests XINFO STREAM if the round needs it. A stream's context is not NULL from such a
+ * reply to the next reply to XREAD, so that repeated requests cannot starve the reading. */
+static void ask_for_info(const struct recorder *r, struct feed_stream *s)
+{
+    s->wants_info |= s->context == NULL && horizon_wants_info(&r->horizon, s->shard);
+}
+
 static void take_event(struct recorder *r, const struct feed_event *e)
 {
     switch (e->kind) {
     case FEED_STARTING: e->stream->wants_info = true; break;
+    case FEED_IDLE:
     case FEED_ENTRIES:
         for (uint32_t i = 0; i < e->n_entries && r->state == RECORDER_RUNS; i++)
             take_entry(r, e->stream->shard, &e->entries[i]);
+        e->stream->context = NULL;
+        ask_for_info(r, e->stream);
         break;
-    case FEED_INFO: take_info(r, e->stream->shard, e->reply); break;
+    case FEED_INFO:
+        e->stream->context = r;
+        take_info(r, e->stream->shard, e->reply);
+        break;
     case FEED_RETRYING:
         if (e->stream->failures > r->reader.link.n_servers) recorder_report(r, e->error);
         break;
     case FEED_FAILED: take_failure(r, e); break;
-    case FEED_WOKEN:
-    case FEED_IDLE: break;
+    case FEED_WOKEN: break;
     }
 }
 
@@ -248,10 +260,8 @@ static void continue_round(struct recorder *r)
         if (h->from_ms == 0) (void)recorder_find_keyspaces(r);
         horizon_begin_round(h);
     }
-    for (uint32_t i = 0; i < r->reader.n_streams && r->state == RECORDER_RUNS; i++) {
-        struct feed_stream *s = r->reader.streams[i];
-        s->wants_info |= horizon_wants_info(h, s->shard);
-    }
+    for (uint32_t i = 0; i < r->reader.n_streams && r->state == RECORDER_RUNS; i++)
+        ask_for_info(r, r->reader.streams[i]);
 }
 
 void recorder_step(struct recorder *r, int timeout_ms)

@@ -62,7 +62,7 @@ void cut_note_entry(struct cut *c, const struct cut_entry *e);
 void cut_note_source(struct cut *c, uint32_t source, uint32_t successor);
 /* Records a shard's limit in the next horizon. A shard keeps its limit until it gets another. */
 void cut_note_limit(struct cut *c, uint32_t shard, uint64_t limit);
-/* Records a horizon, after its limits. */
+/* Records a horizon that does not have T, after its limits. */
 void cut_note_horizon(struct cut *c);
 /* Discards all entries of a shard whose keyspace was dropped. */
 void cut_remove_shard(struct cut *c, uint32_t shard);

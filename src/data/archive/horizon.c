@@ -112,7 +112,8 @@ void horizon_note_info(struct horizon *h, uint32_t shard, const struct horizon_i
     if (info->time_ms == 0) return;
     if (info->time_ms > h->newest_ms) h->newest_ms = info->time_ms;
     if (s->step == HORIZON_ASKS_LIMIT) {
-        if (info->time_ms < h->round_ms) h->round_ms = info->time_ms;
+        const bool is_skipped = h->bug_skips_prepared && info->prepared_index != 0;
+        if (!is_skipped && info->time_ms < h->round_ms) h->round_ms = info->time_ms;
         s->limit = info->last_index;
         s->step = HORIZON_HAS_LIMIT;
     }
@@ -154,6 +155,7 @@ bool horizon_advance(struct horizon *h)
     }
     if (h->step != HORIZON_ASKS_PREPARED || !all_reach(h, HORIZON_DONE)) return false;
     h->step = HORIZON_DONE;
+    if (h->round_ms > h->newest_ms) return false; /* No shard has reported a time. */
     if (h->from_ms == 0) h->from_ms = h->newest_ms + 1;
     if (h->round_ms < h->from_ms || h->round_ms <= h->to_ms) return false;
     h->to_ms = h->round_ms;

@@ -97,10 +97,8 @@ static size_t find_cut(const struct archiver *a, struct cut *cut)
             cut_note_source(cut, r->entry.shard, (uint32_t)r->number);
         if (r->kind == ARCHIVED_LIMIT) cut_note_limit(cut, r->entry.shard, r->number);
         if (r->kind != ARCHIVED_HORIZON) continue;
+        if (r->entry.time_ms >= cut->time_ms) return i;
         cut_note_horizon(cut);
-        if (r->entry.time_ms < cut->time_ms) continue;
-        cut_finish(cut);
-        return i;
     }
 }
 
@@ -130,6 +128,7 @@ static void check_time(struct point_in_time *p, int64_t time_ms)
     cut.bugs = (struct cut_bugs){w->mutant == MUTANT_restore_by_resolve_time,
                                  w->mutant == MUTANT_restore_keeps_dependents};
     const size_t n = find_cut(&p->archiver, &cut);
+    cut_finish(&cut);
     memset(p->counters, 0, sizeof p->counters);
     for (uint32_t i = 0; i < p->n_writes; i++)
         p->writes[i].restored = 0;

@@ -20,7 +20,6 @@ static unsigned included(const struct cut_entry *entries, unsigned n)
     for (uint32_t shard = 0; shard < SHARDS; shard++)
         cut_note_limit(&c, shard, 50);
     cut_note_source(&c, 2, 3);
-    cut_note_horizon(&c);
     cut_finish(&c);
     for (unsigned i = 0; i < n; i++)
         bits |= (unsigned)cut_includes(&c, &entries[i]) << i;

@@ -291,7 +291,8 @@ def test_full_backups_repeat_without_a_gap_and_old_ones_are_deleted(source, tmp_
 
 @pytest.mark.long
 def test_a_backup_that_falls_behind_reports_the_gap(make_cluster, tmp_path):
-    server, path = make_cluster(1, args=("--wal-keep", "1mb"))[0], tmp_path / "backup"
+    server = make_cluster(1, args=("--wal-keep", "64kb", "--log-bytes-checkpoint", "1mb"))[0]
+    path = tmp_path / "backup"
     write(server, "KEYSPACE CREATE lag MODE raft", "SET lag:a 1")
     with Follower(server, path) as follower:
         follower.wait_past(0)
@@ -299,7 +300,7 @@ def test_a_backup_that_falls_behind_reports_the_gap(make_cluster, tmp_path):
     cursor = server.ask("XREAD", "STREAMS", stream, "$")[0][1][0][0]
 
     def is_gone():
-        write(server, *[("SET", f"lag:{i}", os.urandom(1 << 20)) for i in range(16)], "SAVE")
+        write(server, *[("SET", f"lag:{i}", os.urandom(1 << 20)) for i in range(4)])
         return isinstance(server.ask("XREAD", "COUNT", 1, "STREAMS", stream, cursor), Error)
     wait_until(is_gone, PATIENCE_S)
     with Follower(server, path) as follower:

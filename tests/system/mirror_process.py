@@ -60,7 +60,7 @@ def wait_equal(source, target, keyspace):
 
 class Pusher(threading.Thread):
     """Pushes numbers to several lists through any running server, and records the
-    acknowledged numbers."""
+    acknowledged numbers. Also writes a cross-shard transaction after each push."""
 
     def __init__(self, cluster, keyspace):
         super().__init__(daemon=True)
@@ -77,6 +77,8 @@ class Pusher(threading.Thread):
                     self.sent += 1
                     if isinstance(c("RPUSH", f"{self.keyspace}:{self.sent % 16}", self.sent), int):
                         self.acknowledged.add(self.sent)
+                    c("MSET", f"{self.keyspace}:{{a}}", self.sent,
+                      f"{self.keyspace}:{{b}}", self.sent)
                     time.sleep(0.002)
             time.sleep(0.05)
 

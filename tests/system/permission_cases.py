@@ -23,7 +23,6 @@ WITH_KEYS = {
              "zremrangebyrank zremrangebyscore zremrangebylex xrange xrevrange xack geodist "
              "xgroup|create xgroup|setid xgroup|createconsumer xgroup|delconsumer lock|renew "
              "mirror|advance",
-    "K 1 1 1": "mirror|apply",
     "K K": "del unlink exists touch mget rename renamenx copy lcs rpoplpush sinter sunion sdiff "
            "pfcount pfmerge watch",
     "K K K": "sinterstore sunionstore sdiffstore",
@@ -64,6 +63,7 @@ WITH_KEYS = {
 
 # Commands without keys that would read or change the keys of others.
 ON_ALL_KEYS = {
+    "mine 1 1 1": "mirror|apply",
     "": "flushall flushdb backup|next",
     "0 1": "swapdb",
     "1": "backup|begin",

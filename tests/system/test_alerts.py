@@ -92,14 +92,21 @@ def test_a_server_has_every_metric_and_error_code_in_the_rules_and_the_dashboard
     used = set(re.findall(r"\b(?:sennit|process)_\w+", RULES + json.dumps(DASHBOARD)))
     codes = re.search(r'code=~"(.*?)"', RULES)[1].split("|")
     assert len(used) > 20
+    # Only the leader of a mirror's shard reports the metrics of the mirror.
+    with cluster[0].conn() as c:
+        assert c("KEYSPACE", "CREATE", "copy", "MODE", "raft", "SHARDS", 1, "MIRROR", "yes") == "OK"
+        assert c("CLIENT", "IMPORT", "ON") == "OK"
+        assert c("MIRROR", "APPLY", "copy:{0}feed/1", "", "1-1", "") == "OK"
 
     def nothing_is_missing():
-        metrics = cluster[0].http_get("/metrics").text
+        metrics = "".join(s.http_get("/metrics").text
+                          for s in (cluster[0], cluster.wait_leader("copy")))
         missing = used - set(re.findall(r"(?m)^\w+", metrics))
         assert not missing, missing
         assert not set(codes) - set(re.findall(r'code="(\w+)"', metrics))
         return 'le="0.1024"' in metrics
     wait_until(nothing_is_missing, every_s=0.2)
+    assert cluster[0].ask("KEYSPACE", "DROP", "copy") == "OK"
 
 
 @pytest.mark.long

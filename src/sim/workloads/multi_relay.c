@@ -10,7 +10,9 @@
  *         faults, the limit is 6 s and two round trips from the time since which both
  *         sites have worked. A relay may stall for 1 s and then lose power, which is
  *         noticed after 5 s. The round trips are for switching to another source. The sum
- *         is less than a site waits before it requests entries past its relay.
+ *         is less than a site waits before it requests entries past its relay. That
+ *         wait may apply to the writes of a failed third site, so the time does not count
+ *         while the receiver lacks such a write that the writer has.
  *    RL3  In a run without faults, WAIT counts all other sites within two round trips. */
 #include <inttypes.h>
 #include <stdio.h>
@@ -33,6 +35,9 @@ struct writer {
     struct dot dot;
     uint64_t written_ns;
     uint64_t faulty_ns; /* When the machine was last seen not working. */
+    /* For each other machine, when that machine last lacked a failed site's write that this
+     * machine had. */
+    uint64_t blocked_ns[PLAN_MACHINES_MAX];
 };
 
 struct relay_run {
@@ -96,11 +101,31 @@ static uint64_t later(uint64_t a, uint64_t b)
     return a > b ? a : b;
 }
 
+/* Returns whether machine `to` lacks a write that machine `from` has, and whose writer is not
+ * working. Causal delivery then holds back the later writes of `from`. */
+static bool lacks_write_of_failed(const struct world *w,
+                                  const struct causal *const *cores, uint32_t from,
+                                  uint32_t to)
+{
+    const struct vector *has = causal_vector(cores[from]);
+
+    for (uint32_t k = 0; k < has->n; k++) {
+        bool works = false;
+
+        for (uint32_t i = 0; i < w->plan->machines; i++)
+            works |= cores[i] != NULL &&
+                     w->machines[i].process->server->identity.server.v ==
+                         has->at[k].writer >> 32;
+        if (!works && !vector_sees(causal_vector(cores[to]), has->at[k])) return true;
+    }
+    return false;
+}
+
 /* Returns true if the timed write of machine `from` has reached all working sites. */
-static bool has_arrived(struct world *w, const struct relay_run *r,
+static bool has_arrived(struct world *w, struct relay_run *r,
                         const struct causal *const *cores, uint32_t from)
 {
-    const struct writer *writer = &r->writers[from];
+    struct writer *writer = &r->writers[from];
     const uint64_t limit_ns = w->schedule.n > 0
                                   ? FAULTS_LIMIT_MS * MS_NS + 2 * distance_rtt_ns(w)
                                   : distance_rtt_ns(w) + SLACK_MS * MS_NS;
@@ -109,8 +134,11 @@ static bool has_arrived(struct world *w, const struct relay_run *r,
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         if (cores[i] == NULL || vector_sees(causal_vector(cores[i]), writer->dot))
             continue;
+        if (lacks_write_of_failed(w, cores, from, i))
+            writer->blocked_ns[i] = w->time.now_ns;
         const uint64_t since_ns = later(
-            writer->written_ns, later(writer->faulty_ns, r->writers[i].faulty_ns));
+            later(writer->written_ns, writer->blocked_ns[i]),
+            later(writer->faulty_ns, r->writers[i].faulty_ns));
         if (w->time.now_ns > since_ns + limit_ns)
             world_fail(w, "a write of %s has not reached %s after %" PRIu64 " ms (RL2)",
                        w->machines[from].name, w->machines[i].name, limit_ns / MS_NS);

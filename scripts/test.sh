@@ -168,6 +168,7 @@ run_model() {
     expect "a concurrent TTL extension restores a collection" /usr/bin/python3 $model/expiry.py
     expect "one write removes or hides a collection" /usr/bin/python3 $model/mass.py
     expect "a distant write reaches each region once" /usr/bin/python3 $model/relay.py
+    expect "a MODE multi feed cursor has no silent gap" /usr/bin/python3 $model/feed.py
     model=tests/model/txn
     expect "each rule of transactions and locks is needed" /usr/bin/python3 $model/cases.py
     expect "random transactions pass" /usr/bin/python3 $model/search.py "${model_search[@]}"

@@ -147,6 +147,9 @@ enum server_present {
     PRESENT_SENTINEL,
 };
 
+struct shard;
+struct site_feed_entry;
+
 struct server_config {
     enum server_recover recover;
     enum server_present present;
@@ -182,6 +185,10 @@ struct server_config {
     /* Log entries get no times (shard/entry_time.h). The simulator sets this field, for the
      * same reason, in runs that do not read the change feed. */
     bool without_entry_times;
+    /* Called with `world` when a replica of MODE multi has built a feed entry, so that the
+     * simulator can record the replica's state. May be NULL. */
+    void (*on_multi_feed)(void *world, struct shard *site, const struct site_feed_entry *entry,
+                          struct wall now);
     struct bytes config_file; /* Path of the config file for INFO; may be empty. */
     uint32_t process_id;
     uint16_t client_port;

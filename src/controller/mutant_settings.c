@@ -74,6 +74,7 @@ static const size_t flag_offsets[MUTANT_END] = {
     SETS(site_mass_unscanned, bugs.mass_unscanned),
     SETS(site_mass_unreset, bugs.mass_unreset),
     SETS(site_unwaited, bugs.unwaited),
+    SETS(site_feed_skips, bugs.feed_skips),
     SETS(site_joins_early, bugs.joins_early),
     SETS(relay_nothing, causal.bug_relay_nothing),
     SETS(relay_unused, causal.bug_relay_unused),

@@ -3,6 +3,7 @@
 #include "feed/job.h"
 
 #include "feed/log.h"
+#include "feed/multi.h"
 #include "feed/read.h"
 #include "route/authorize.h"
 #include "shard/feed_source.h"
@@ -13,6 +14,7 @@ enum {
     BUDGET_BYTES = 512 << 10,
     STEP_COST_BYTES = 1024, /* The least that a step is charged. */
     RETRY_MS = 100,
+    SYNC_RETRY_MS = 2,
     WORKING_MS = 1000,
     /* An idle job checks this often whether its replica still exists. */
     IDLE_CHECK_MS = 1000,
@@ -66,6 +68,7 @@ static void job_free(struct server *s, struct feed_job *job)
     hmap_remove(&f->jobs, job->serial);
     heap_remove(&f->timers, &job->timer);
     feed_log_end(s, job);
+    feed_multi_end(s, job);
     far_drop(&job->far);
     buf_free(&job->out);
     buf_free(&job->texts);
@@ -156,7 +159,7 @@ static bool enter(struct server *s, struct feed_job *job)
 
 static enum feed_step step_content(struct server *s, struct feed_job *job)
 {
-    if (shard_is_site(job->shard)) return feed_job_fail(job, ERROR_FEED_MODE);
+    if (shard_is_site(job->shard)) return feed_multi_step(s, job);
     if (job->query.flags & FEED_QUERY_INFO) return feed_info_step(s, job);
     return feed_log_step(s, job);
 }
@@ -176,7 +179,8 @@ static enum feed_step step(struct server *s, struct feed_job *job)
         return feed_job_fail(job, ERROR_NOLEADER);
     const enum feed_step result = step_content(s, job);
     if (result != FEED_STEP_IDLE || s->now.ns < wait_end_ns(job)) return result;
-    if (job->query.flags & FEED_QUERY_RENEWS) return FEED_STEP_DONE;
+    if ((job->query.flags & FEED_QUERY_RENEWS) != 0 || shard_is_site(job->shard))
+        return FEED_STEP_DONE;
     return feed_job_is_confirmed(s, job) ? FEED_STEP_DONE : FEED_STEP_WAITS;
 }
 
@@ -201,7 +205,8 @@ static void run(struct server *s, struct feed_job *job)
     }
     if (result != FEED_STEP_IDLE) {
         report_working(s, job);
-        next_ns = s->now.ns + (result == FEED_STEP_WAITS ? RETRY_MS * MS_NS : 0);
+        const uint64_t retry_ms = feed_multi_awaits_sync(job) ? SYNC_RETRY_MS : RETRY_MS;
+        next_ns = s->now.ns + (result == FEED_STEP_WAITS ? retry_ms * MS_NS : 0);
     } else if (wait_end_ns(job) < next_ns) {
         next_ns = wait_end_ns(job);
     }

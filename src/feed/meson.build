@@ -5,6 +5,7 @@ core_sources += files(
     'info.c',
     'job.c',
     'log.c',
+    'multi.c',
     'outcome.c',
     'read.c',
     'reshard.c',

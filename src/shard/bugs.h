@@ -82,6 +82,8 @@ struct site_bugs {
     bool mass_unreset;
     /* Bug: a request completes a partly applied entry instead of waiting for it. */
     bool unwaited;
+    /* Bug: a cursor of the change feed advances past an entry that was not reported. */
+    bool feed_skips;
 };
 
 /* Deliberate bugs in cross-shard transactions that the simulator enables to test its

@@ -314,6 +314,11 @@ struct lsn wal_append(struct wal *wal, const struct wal_record *record)
     return (struct lsn){wal->end};
 }
 
+void wal_sync_soon(struct wal *wal, struct lsn upto)
+{
+    if (upto.v > wal->sync_wanted) wal->sync_wanted = upto.v;
+}
+
 struct lsn wal_durable(const struct wal *wal)
 {
     return (struct lsn){wal->durable};
@@ -435,6 +440,8 @@ static struct instant beside_due(const struct wal *wal)
 
     if (wal->written <= wal->durable || wal->beside.active || flies || wal->stuck)
         return (struct instant){0};
+    if (wal->durable < wal->sync_wanted && wal->written >= wal->sync_wanted)
+        return wal->synced;
     if (wal->written - wal->durable >= beside_bytes(wal)) return wal->synced;
     return (struct instant){wal->synced.ns + wal->config.sync_every_ns};
 }

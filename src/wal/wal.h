@@ -359,6 +359,8 @@ struct lsn wal_append(struct wal *wal, const struct wal_record *record);
 bool wal_room(const struct wal *wal);
 /* Returns the LSN up to which the log is synced, not merely written. */
 struct lsn wal_durable(const struct wal *wal);
+/* Syncs the lazy records up to `upto` as soon as they are written. */
+void wal_sync_soon(struct wal *wal, struct lsn upto);
 /* Returns the number of bytes that are appended but not yet durable. */
 uint64_t wal_backlog(const struct wal *wal);
 

@@ -313,6 +313,7 @@ struct wal {
     uint64_t written; /* Records before this LSN were written, but perhaps not synced. */
     uint64_t durable;
     struct instant synced; /* Everything that was written before this time is durable. */
+    uint64_t sync_wanted;  /* The highest LSN passed to wal_sync_soon(). */
     uint64_t bytes_held;
     /* The last segment takes no more records, so the next append starts a new segment. */
     bool sealed;

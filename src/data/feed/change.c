@@ -225,6 +225,7 @@ static bool put_members(struct buf *out, const struct feed_change *c)
         buf_put_u8(out, '"');
     }
     put_field(out, c);
+    if (c->reread_at_ms != 0) put_integer(out, ",\"reread_at_ms\":", c->reread_at_ms);
     if (c->expired) put_literal(out, ",\"expired\":true");
     if (c->evicted) put_literal(out, ",\"evicted\":true");
     switch (c->op) {

@@ -47,6 +47,9 @@ struct feed_change {
     /* For PUT and EXPIRE: the expiry time of the field if there is one, otherwise of the
      * key. 0 means no TTL. */
     int64_t expire_at_ms;
+    /* For PUT and EXPIRE in MODE multi: the time after which clients see another value
+     * without any write, or 0. */
+    int64_t reread_at_ms;
     /* For REMOVE_RANGE: tree keys (collection.h). `to` is exclusive. */
     struct bytes from, to;
     uint32_t first_slot, last_slot; /* For FLUSH: the hash slots of the shard. */

@@ -313,6 +313,12 @@ struct settled causal_settled(const struct causal *c);
 const struct vector *causal_vector(const struct causal *c);
 /* Returns the version vector of the durable entries. */
 const struct vector *causal_durable_vector(const struct causal *c);
+/* Returns the version vector of the changes that can no longer be found in the log, including
+ * those that came with a state transfer. */
+const struct vector *causal_before_log(const struct causal *c);
+/* Returns a log index at or before the first entry that `seen` does not include, apart from the
+ * entries in causal_before_log(). */
+struct log_index causal_first_unseen(const struct causal *c, const struct vector *seen);
 /* Returns the id of the last change that this replica wrote. The id's sequence number `n`
  * is 0 if the replica has not written since startup. */
 struct dot causal_last(const struct causal *c);

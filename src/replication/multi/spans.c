@@ -117,3 +117,15 @@ struct log_index causal_first_for(const struct causal *c, const struct causal_pe
     }
     return (struct log_index){c->durable.v + 1};
 }
+
+const struct vector *causal_before_log(const struct causal *c)
+{
+    return &c->before;
+}
+
+struct log_index causal_first_unseen(const struct causal *c, const struct vector *seen)
+{
+    for (uint32_t i = 0; i < c->n_spans; i++)
+        if (!vector_covers(seen, &c->spans[i].grew)) return c->spans[i].from;
+    return (struct log_index){c->durable.v + 1};
+}

@@ -325,7 +325,11 @@ void site_loaded(struct shard *s, const struct wal_read_done *done)
         b->entries[b->n++] = e;
     }
     s->site->loading = false;
-    if (s->site->causal_loads) causal_loaded(s->site->causal, b->n > 0);
+    /* A failed read for the change feed says nothing about the entries that the replication
+     * core needs. The core then asks again. */
+    const bool was_for_feed = s->site->feed.running.v != 0;
+    if (was_for_feed) site_feed_loaded(s);
+    if (s->site->causal_loads) causal_loaded(s->site->causal, b->n > 0 || was_for_feed);
     s->site->causal_loads = false;
 }
 
@@ -644,6 +648,7 @@ void site_on_iteration(struct shard *s, struct shard_out *out)
         return;
     }
     site_remote_on_iteration(s, out);
+    site_feed_on_iteration(s, out);
     if (!shard_is_halted(s)) {
         site_state_on_iteration(s, out);
         if (site_state_can_work(s)) site_budget_queue(s);

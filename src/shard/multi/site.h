@@ -49,6 +49,14 @@ struct site_back {
     struct instant used; /* When an entry was last read from here. */
 };
 
+/* The reads from the WAL that readers of the change feed wait for (site_feed.c). */
+struct site_feed_load {
+    /* The first entry of the read that is to be started, and of the running read; or 0. */
+    struct log_index wanted, running;
+    struct log_index gone; /* The last entry that could not be read. */
+    bool has_ended;        /* The waiting readers can continue. */
+};
+
 /* The progress of applying other replicas' entries (site_remote.c). */
 struct site_remote {
     bool declined; /* The replication core has buffered an entry that could be applied. */
@@ -124,6 +132,7 @@ struct site {
     struct server_id ids[CAUSAL_SITES_MAX];
     uint32_t n_ids;
     struct site_back back;
+    struct site_feed_load feed;
     /* `loading` is set while old log entries are being read from the WAL. `causal_loads`
      * is set if the replication state machine (`causal`) is waiting for those entries. */
     bool loading, causal_loads;
@@ -568,6 +577,13 @@ void site_put_saved(const struct shard *s, struct causal *c, struct buf *out);
 /* Returns a decoder for the CRDT values in a checkpoint. The decoder does not refer to
  * `s`, so it can be used in a background job. */
 struct cells *site_cells(struct shard *s, const struct store_base *base);
+
+/* ---- site_feed.c (see also site_feed.h) ---- */
+/* Starts the read from the WAL that a reader of the change feed needs, and reports in `out`
+ * when such a read has ended. */
+void site_feed_on_iteration(struct shard *s, struct shard_out *out);
+/* Handles the end of that read, whose result is in site->back. */
+void site_feed_loaded(struct shard *s);
 
 /* ---- site_state.c ---- */
 /* Returns whether a message belongs to a transfer of a replica's whole state, as opposed

@@ -21,9 +21,7 @@
 struct site_feed_request {
     struct bytes id; /* "0", "$" or the id of an earlier entry. */
     struct feed_filter filter;
-    /* The number of log effects, keys and elements after which the entry ends, or 0 for
-     * the default. */
-    uint64_t units;
+    uint32_t first_slot, last_slot; /* The shard's hash slots, for the change `flush`. */
     struct wall now;
 };
 
@@ -34,8 +32,8 @@ struct site_feed_hold {
 };
 
 struct site_feed_entry {
-    struct buf id, changes; /* The caller initializes and frees both. */
-    bool begins_snapshot, ends_snapshot;
+    struct buf id, changes;              /* The caller initializes and frees both. */
+    bool begins_snapshot, ends_snapshot; /* At most one of these is set. */
     bool is_current; /* After this entry, the reader has the site's state. */
     struct site_feed_hold hold;
 };
@@ -44,16 +42,18 @@ enum site_feed_result {
     SITE_FEED_ENTRY = 1,
     /* The reader has everything. Read again when the shard has progressed. */
     SITE_FEED_IDLE,
-    /* The site is starting, applying a large entry or reading its log from disk. Give the
-     * shard an iteration, and read again when the shard has progressed. */
+    /* The site is starting or applying a large entry. Read again in the same way. */
     SITE_FEED_BUSY,
+    /* The site must read its log from disk. Give the shard an iteration, and read again when
+     * the shard has progressed. */
+    SITE_FEED_LOADS,
     /* The site lacks writes that the reader has seen. Read again when the shard has
      * progressed, and reply STALE after a timeout. */
     SITE_FEED_BEHIND,
     SITE_FEED_MALFORMED,
-    SITE_FEED_FUTURE, /* The id includes writes that this site has not made yet. */
-    SITE_FEED_GONE,   /* The site's log lacks writes that the reader needs. */
-    SITE_FEED_LOST,   /* The reader has seen writes that no site has any more. */
+    SITE_FEED_FUTURE,  /* The id includes writes that this site has not made yet. */
+    SITE_FEED_GONE,    /* The site's log lacks writes that the reader needs. */
+    SITE_FEED_LOST,    /* The reader has seen writes that no site has any more. */
     SITE_FEED_CORRUPT, /* A key that the reader needs is corrupt at this site. */
 };
 

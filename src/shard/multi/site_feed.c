@@ -1,0 +1,382 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Builds the entries of the MODE multi change feed from a site's log and keys. See
+ * site_feed.h.
+ *
+ * A snapshot needs no checkpoint in this mode, because no effect moves data between keys
+ * without naming the data. Each entry of a snapshot first reports the new log entries, and
+ * then scans further keys. A long snapshot therefore retains no log. */
+#include "shard/multi/site_feed_keys.h"
+#include "shard/position.h"
+#include "store/corruption.h"
+
+/* ---- the log ---- */
+
+/* Returns a number that identifies this site's log until the next restart. */
+static uint32_t log_id(const struct shard *s)
+{
+    uint8_t start[sizeof s->config.causal.start];
+
+    store_u64le(start, s->config.causal.start);
+    return (uint32_t)hash64_seed((struct bytes){start, sizeof start}, s->config.self.v);
+}
+
+/* Makes this site's hint the cursor's first, and returns its index, which may be 0. */
+static struct log_index *take_hint(const struct shard *s, struct site_feed_cursor *c)
+{
+    struct site_feed_hint own = {.log = log_id(s)};
+    uint32_t i = 0;
+
+    while (i < c->n_hints && c->hints[i].log != own.log)
+        i++;
+    if (i < c->n_hints)
+        own = c->hints[i];
+    else if (c->n_hints < SITE_FEED_HINTS)
+        c->n_hints++;
+    else
+        i--;
+    memmove(c->hints + 1, c->hints, i * sizeof *c->hints);
+    c->hints[0] = own;
+    return &c->hints[0].index;
+}
+
+/* Sets the cursor's first hint to an index at or before the first log entry that c->done
+ * lacks. Returns false if the log does not go back far enough. */
+static bool find_start(const struct shard *s, struct site_feed_cursor *c)
+{
+    const struct causal *core = s->site->causal;
+    const struct log_index first = causal_first_unseen(core, &c->done);
+    struct log_index *next = take_hint(s, c);
+
+    /* The core drops its index of the log in whole ranges, so the entries from a hint on may
+     * still exist. Gaps are then found while the log is read. */
+    if (!vector_covers(&c->done, causal_before_log(core))) return next->v > 0;
+    if (next->v < first.v) *next = first;
+    return true;
+}
+
+static bool has_whole_log(const struct site_feed_cursor *c)
+{
+    return vector_covers(&c->done, &c->shown);
+}
+
+static bool may_go_on(const struct site_feed_build *b)
+{
+    return site_feed_has_room(b) && !site_feed_is_inside_key(&b->cursor);
+}
+
+/* Returns whether `e` can be an effect of a replicated entry. The offset of the effect may
+ * come from a forged id. */
+static bool is_replicated_effect(const struct shard *s, const struct effect *e,
+                                 const struct stamp *stamp)
+{
+    if ((e->flags & EFFECT_SYSTEM) != 0 || !site_is_collection_key(e) || site_is_mass(e))
+        return true;
+    return site_collection_takes(e, site_write_of(e, stamp), s->site->lww);
+}
+
+static void remove_offset(struct vector *partial, uint64_t writer)
+{
+    uint32_t kept = 0;
+
+    for (uint32_t i = 0; i < partial->n; i++)
+        if (partial->at[i].writer != writer) partial->at[kept++] = partial->at[i];
+    partial->n = kept;
+}
+
+/* Reports effects of an unreported log entry, and advances the cursor past them. Returns false
+ * if the cursor's offset in the entry is invalid. */
+static bool put_effects(struct site_feed_build *b, struct bytes payload,
+                        const struct stamp *stamp)
+{
+    struct site_feed_cursor *c = &b->cursor;
+    const uint64_t offset = vector_of(&c->partial, stamp->dot.writer);
+    struct cursor in = entry_effects(payload, NULL);
+    struct effect e;
+
+    if (offset > payload.len) return false;
+    if (offset > 0) in.at = payload.at + offset;
+    for (; cursor_left(&in) > 0 && may_go_on(b); b->units--) {
+        if (effect_decode(&in, &e) != EFFECT_OK) return false;
+        if (offset > 0 && !is_replicated_effect(b->shard, &e, stamp)) return false;
+        site_feed_put_effect(b, &e, stamp->dot);
+    }
+    if (cursor_left(&in) > 0) {
+        vector_raise(&c->partial,
+                     (struct dot){stamp->dot.writer, (uint64_t)(in.at - payload.at)});
+        return true;
+    }
+    remove_offset(&c->partial, stamp->dot.writer);
+    vector_raise(&c->done, stamp_last(stamp));
+    return true;
+}
+
+/* Reports the log entry at the cursor's first hint, or a part of that entry. */
+static enum site_feed_result put_log_entry(struct site_feed_build *b)
+{
+    struct shard *s = b->shard;
+    struct site_feed_cursor *c = &b->cursor;
+    struct log_index *next = &c->hints[0].index;
+    struct bytes meta = {NULL, 0};
+    struct raft_entry entry;
+    struct stamp stamp;
+
+    /* The writes that are still missing came with a state transfer. */
+    if (next->v > raft_last(s->raft).v) return SITE_FEED_GONE;
+    if (!site_entry(s, *next, &entry)) {
+        if (next->v <= s->site->feed.gone.v) return SITE_FEED_GONE;
+        if (next->v != s->site->feed.running.v) s->site->feed.wanted = *next;
+        return SITE_FEED_LOADS;
+    }
+    if (entry.kind == RAFT_COMMAND) (void)entry_effects(entry.payload, &meta);
+    if (meta.len > 0) check(stamp_decode(meta, &s->site->grew, &stamp));
+    if (meta.len > 0 && !vector_sees(&c->done, stamp.dot)) {
+        if (!vector_next(&c->done, stamp.dot)) return SITE_FEED_GONE;
+        if (s->config.bugs.feed_skips && next->v > s->applied.v)
+            vector_raise(&c->done, stamp_last(&stamp));
+        else if (!put_effects(b, entry.payload, &stamp))
+            return SITE_FEED_MALFORMED;
+        if (!vector_sees(&c->done, stamp.dot)) return SITE_FEED_ENTRY;
+    }
+    b->units--;
+    next->v++;
+    return SITE_FEED_ENTRY;
+}
+
+static enum site_feed_result put_log(struct site_feed_build *b)
+{
+    enum site_feed_result result = SITE_FEED_ENTRY;
+
+    while (result == SITE_FEED_ENTRY && may_go_on(b) && !has_whole_log(&b->cursor))
+        result = put_log_entry(b);
+    site_feed_close_key(b);
+    if (has_whole_log(&b->cursor))
+        b->cursor.hints[0].index.v = raft_last(b->shard->raft).v + 1;
+    return result;
+}
+
+/* ---- reading the log from disk ---- */
+
+void site_feed_on_iteration(struct shard *s, struct shard_out *out)
+{
+    struct site_feed_load *load = &s->site->feed;
+
+    out->progressed = out->progressed || load->has_ended;
+    load->has_ended = false;
+    if (LIKELY(load->wanted.v == 0) || s->site->loading) return;
+    site_load_log(s, load->wanted, out);
+    load->running = load->wanted;
+    load->wanted.v = 0;
+}
+
+void site_feed_loaded(struct shard *s)
+{
+    struct site_feed_load *load = &s->site->feed;
+    const struct site_back *back = &s->site->back;
+
+    if ((back->n == 0 || back->from.v != load->running.v) &&
+        load->running.v > load->gone.v)
+        load->gone = load->running;
+    load->running.v = 0;
+    load->has_ended = true;
+}
+
+/* ---- the scan of a snapshot ---- */
+
+/* Starts the scan's place again if the keys at that place have changed. */
+static void check_skip(struct store *store, struct site_feed_scan *scan)
+{
+    struct key_place place;
+    struct bytes key;
+    struct item item;
+
+    if (scan->skip == 0) return;
+    if (store_walk_all(store, scan->place, scan->skip - 1, &place, &key, &item) &&
+        place.v == scan->place.v) {
+        const struct hash128 hash = hash128(key);
+        if (hash.lo == scan->last_key.lo && hash.hi == scan->last_key.hi) return;
+    }
+    scan->skip = 0;
+}
+
+/* The walk includes tombstones, so that they count as work. */
+static void put_scanned_keys(struct site_feed_build *b)
+{
+    struct site_feed_scan *scan = &b->cursor.scan;
+    struct store *store = b->shard->store;
+    struct key_place place;
+    struct bytes key;
+    struct item item;
+
+    check_skip(store, scan);
+    while (scan->place.v != SITE_FEED_SCAN_END) {
+        if (!store_walk_all(store, scan->place, scan->skip, &place, &key, &item))
+            place.v = SITE_FEED_SCAN_END;
+        if (place.v != scan->place.v) scan->skip = 0;
+        scan->place = place;
+        if (place.v == SITE_FEED_SCAN_END || !may_go_on(b)) return;
+        scan->skip++;
+        scan->last_key = hash128(key);
+        b->units--;
+        if (item.type != ITEM_MARK) site_feed_put_found(b, key);
+    }
+}
+
+/* ---- one entry ---- */
+
+struct fill_call {
+    struct site_feed_build *build;
+    enum site_feed_result *result;
+};
+
+static void fill_entry(const void *arg)
+{
+    const struct fill_call *call = arg;
+    struct site_feed_build *b = call->build;
+    struct site_feed_cursor *c = &b->cursor;
+    const bool scans = c->scan.is_active && c->scan.place.v != SITE_FEED_SCAN_END;
+    const bool continues = site_feed_is_inside_key(c);
+    const int64_t step = (int64_t)site_budget_step(b->shard);
+
+    b->units = step;
+    if (continues) site_feed_continue_key(b);
+    *call->result = put_log(b);
+    if (*call->result == SITE_FEED_LOADS && (scans || continues || b->units < step))
+        *call->result = SITE_FEED_ENTRY;
+    if (*call->result != SITE_FEED_ENTRY || !scans) return;
+    /* The scan advances even if the log has used all of the entry's work. */
+    if (b->units <= step / 4) b->units = step / 4 + 1;
+    put_scanned_keys(b);
+}
+
+/* Returns SITE_FEED_ENTRY if this site has all writes that the reader may have seen. */
+static enum site_feed_result check_shown(const struct shard *s,
+                                         const struct vector *shown)
+{
+    const struct dot own = causal_last(s->site->causal);
+    enum site_feed_result result = SITE_FEED_ENTRY;
+
+    if (own.n > 0 && vector_of(shown, own.writer) > own.n) return SITE_FEED_FUTURE;
+    for (uint32_t i = 0; i < shown->n; i++) {
+        const struct shard_position p = {.index = {shown->at[i].n},
+                                         .term = {shown->at[i].writer}};
+        const enum shard_position_state state = site_position_state(s, &p);
+
+        if (state == POSITION_LOST) return SITE_FEED_LOST;
+        if (state != POSITION_HERE) result = SITE_FEED_BEHIND;
+    }
+    return result;
+}
+
+/* Sets the cursor from the requested id. Returns SITE_FEED_ENTRY if an entry is due. */
+static enum site_feed_result start(struct shard *s, struct bytes id,
+                                   struct site_feed_cursor *c,
+                                   struct site_feed_entry *out)
+{
+    const struct site *site = s->site;
+
+    out->begins_snapshot = bytes_equal(id, BYTES_OF("0")) ||
+                           bytes_equal(id, BYTES_OF("0-0"));
+    const bool is_new = out->begins_snapshot || bytes_equal(id, BYTES_OF("$"));
+    if (!is_new && !site_feed_cursor_parse(id, s->config.group, c))
+        return SITE_FEED_MALFORMED;
+    if (store_corruption(s->store).halted) return SITE_FEED_CORRUPT;
+    if (!s->ready || s->withholds || !site->begun || !site->ready || site->switches ||
+        site_is_applying(s))
+        return SITE_FEED_BUSY;
+    evaluation_close(s);
+    const enum site_feed_result result = check_shown(s, &c->shown);
+    if (result != SITE_FEED_ENTRY) return result;
+    vector_join(&c->shown, causal_vector(site->causal));
+    if (is_new) {
+        vector_join(&c->done, &c->shown);
+        c->scan.is_active = out->begins_snapshot;
+    } else if (has_whole_log(c) && !c->scan.is_active && !site_feed_is_inside_key(c)) {
+        return SITE_FEED_IDLE;
+    }
+    return find_start(s, c) ? SITE_FEED_ENTRY : SITE_FEED_GONE;
+}
+
+static enum site_feed_result build_entry(struct site_feed_build *b,
+                                         struct site_feed_entry *out)
+{
+    struct shard *s = b->shard;
+    struct site_feed_cursor *c = &b->cursor;
+    const uint64_t failures = store_failures(s->store);
+    enum site_feed_result result = SITE_FEED_CORRUPT;
+
+    (void)store_try(s->store, fill_entry, &(struct fill_call){b, &result});
+    s->site->has_found = false;
+    if (store_take_failures(s->store, failures)) return SITE_FEED_CORRUPT;
+    if (result != SITE_FEED_ENTRY) return result;
+
+    if (!site_feed_is_inside_key(c) && vector_covers(&c->done, &c->large.began))
+        c->large.is_set = false;
+    out->is_current = !out->begins_snapshot && has_whole_log(c) &&
+                      !site_feed_is_inside_key(c) &&
+                      (!c->scan.is_active || c->scan.place.v == SITE_FEED_SCAN_END);
+    out->ends_snapshot = c->scan.is_active && out->is_current;
+    if (out->ends_snapshot) {
+        feed_change_put(&out->changes, &(struct feed_change){.op = FEED_SNAPSHOT_END});
+        c->scan.is_active = false;
+    }
+    buf_put_u8(&out->changes, ']');
+    site_feed_cursor_put(&out->id, c, s->config.group);
+    out->hold = (struct site_feed_hold){.index = raft_last(s->raft)};
+    return SITE_FEED_ENTRY;
+}
+
+enum site_feed_result site_feed_read(struct shard *s,
+                                     const struct site_feed_request *request,
+                                     struct site_feed_entry *out)
+{
+    struct mem *mem = s->config.mem;
+    struct site_feed_build b = {.shard = s,
+                                .filter = request->filter,
+                                .cursor = site_feed_cursor_new(mem),
+                                .changes = &out->changes,
+                                .reported = hmap_new(mem),
+                                .scratch = buf_new(mem)};
+    enum site_feed_result result = start(s, request->id, &b.cursor, out);
+
+    out->id.len = out->changes.len = 0;
+    if (result == SITE_FEED_ENTRY) {
+        const struct feed_change flush = {.op = FEED_FLUSH,
+                                          .first_slot = request->first_slot,
+                                          .last_slot = request->last_slot};
+
+        buf_put_u8(&out->changes, '[');
+        if (out->begins_snapshot) feed_change_put(&out->changes, &flush);
+        site_begin(s, request->now);
+        result = build_entry(&b, out);
+    }
+    site_feed_cursor_free(&b.cursor);
+    hmap_free(&b.reported);
+    buf_free(&b.scratch);
+    return result;
+}
+
+/* Under DURABILITY memory, an applied entry is only written. A power failure could remove
+ * the entry, and the site could then use the entry's dot for another write. */
+bool site_feed_is_durable(const struct shard *s, struct site_feed_hold *hold,
+                          struct lsn synced)
+{
+    if (s->applied.v < hold->index.v) return false;
+    if (s->unsynced && hold->end.v == 0) hold->end = s->appended;
+    return synced.v >= hold->end.v;
+}
+
+static void put_id(struct shard *s, const struct vector *done, struct buf *out)
+{
+    struct site_feed_cursor c = site_feed_cursor_new(s->config.mem);
+
+    vector_join(&c.done, done);
+    vector_join(&c.shown, done);
+    site_feed_cursor_put(out, &c, s->config.group);
+    site_feed_cursor_free(&c);
+}
+
+void site_feed_put_range(struct shard *s, struct buf *first, struct buf *last)
+{
+    put_id(s, causal_before_log(s->site->causal), first);
+    put_id(s, causal_durable_vector(s->site->causal), last);
+}

@@ -1,0 +1,352 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Reports the current state of keys and elements in the MODE multi change feed. See
+ * site_feed_keys.h. */
+#include "shard/multi/site_feed_keys.h"
+
+enum {
+    /* An entry ends once its changes have this size. A longer string is reported in pieces
+     * of this size. */
+    ENTRY_BYTES = 1 << 20,
+    MERGE_UNITS = 32, /* The cost of running the keyspace's merge script. */
+};
+
+bool site_feed_has_room(const struct site_feed_build *b)
+{
+    return b->units > 0 && b->changes->len < ENTRY_BYTES;
+}
+
+bool site_feed_is_inside_key(const struct site_feed_cursor *c)
+{
+    return c->large.is_set && c->large.type != ITEM_NONE;
+}
+
+static bool may_read(const struct site_feed_build *b, struct bytes key)
+{
+    return b->filter.shows == NULL || b->filter.shows(b->filter.ctx, key);
+}
+
+/* ---- avoiding repeated changes ---- */
+
+/* Returns the hash of an element of `key`, or of the whole key if `field` is empty. */
+static struct hash128 name_hash(struct bytes key, struct bytes field)
+{
+    const struct hash128 hash = hash128(key);
+
+    if (field.len == 0) return hash;
+    return (struct hash128){hash64_seed(field, hash.lo), hash64_seed(field, hash.hi)};
+}
+
+static bool was_reported(const struct site_feed_build *b, struct hash128 name)
+{
+    return (uintptr_t)hmap_find(&b->reported, name.lo) == (uintptr_t)(name.hi | 1);
+}
+
+static void note_reported(struct site_feed_build *b, struct hash128 name)
+{
+    (void)hmap_put(&b->reported, name.lo, (void *)(uintptr_t)(name.hi | 1));
+}
+
+/* ---- the open key ---- */
+
+static void put_change(struct site_feed_build *b, struct feed_change change)
+{
+    change.key = b->key.name;
+    feed_change_put(b->changes, &change);
+}
+
+void site_feed_close_key(struct site_feed_build *b)
+{
+    struct site_feed_key *k = &b->key;
+
+    if (k->owes_expiry)
+        put_change(b, (struct feed_change){
+                          .op = FEED_EXPIRE,
+                          .expire_at_ms = k->expire_at_ms,
+                          .reread_at_ms = k->has_other_types ? k->expire_at_ms : 0});
+    if (k->is_collection) crdt_collection_close(&k->stored.crdt);
+    k->is_open = k->is_collection = k->owes_expiry = false;
+}
+
+static void open_key(struct site_feed_build *b, struct bytes name)
+{
+    struct site_feed_key *k = &b->key;
+    struct item item;
+
+    if (k->is_open && bytes_equal(k->name, name)) return;
+    site_feed_close_key(b);
+    k->is_open = true;
+    k->name = name;
+    k->type = ITEM_NONE;
+    if (!store_find(b->shard->store, name, &item) || item.type == ITEM_MARK) return;
+    struct item shown = item;
+    k->type = ITEM_STRING;
+    if (!meta_is_crdt_collection(item.meta) || !crdt_collection_show(&shown, 0)) return;
+    store_crdt_collection_read(&k->stored, b->shard->store, &item);
+    k->is_collection = true;
+    k->type = shown.type;
+    k->expire_at_ms = shown.deadline_ms;
+    k->has_other_types = k->stored.crdt.string == STRING_VALUE;
+    for (enum item_type type = ITEM_HASH; crdt_collection_has_type(type); type++)
+        if (type != k->type && crdt_collection_count(&k->stored.crdt, type) > 0)
+            k->has_other_types = true;
+}
+
+/* Records that the open key continues at `position` in the next feed entry. */
+static void pause_key(struct site_feed_build *b, struct bytes position)
+{
+    struct site_feed_large *large = &b->cursor.large;
+
+    if (!site_feed_is_inside_key(&b->cursor)) {
+        large->is_set = true;
+        large->type = b->key.type;
+        large->key.len = large->began.n = 0;
+        buf_put(&large->key, b->key.name.at, b->key.name.len);
+        vector_join(&large->began, &b->cursor.shown);
+    }
+    large->position.len = 0;
+    buf_put(&large->position, position.at, position.len);
+}
+
+/* ---- strings ---- */
+
+/* Returns when the string that site_find() has found changes without a write, because some
+ * of its concurrent values or increments expire before the others. Returns 0 for never. */
+static int64_t reread_at_ms(const struct site *site, const struct item *item)
+{
+    struct crdt_collection_hidden first;
+
+    if (site->found.meta.len > 0 && !meta_is_crdt_collection(site->found.meta)) return 0;
+    if (!crdt_collection_hidden_part(&site->cell, site->now.ms, &first)) return 0;
+    return first.until_ms == item->deadline_ms ? 0 : first.until_ms;
+}
+
+static struct bytes string_piece(struct site_feed_build *b, struct bytes value,
+                                 uint64_t offset)
+{
+    const size_t len = value.len - offset < ENTRY_BYTES ? value.len - offset
+                                                        : ENTRY_BYTES;
+
+    if (value.at != NULL) return (struct bytes){value.at + offset, len};
+    b->scratch.len = 0;
+    if (len > 0) store_read(b->shard->store, b->key.name, offset, len, &b->scratch);
+    return buf_bytes(&b->scratch);
+}
+
+/* Finds the string of the open key as clients see it. Returns false if it has expired. */
+static bool find_string(struct site_feed_build *b, struct item *item)
+{
+    const struct site *site = b->shard->site;
+
+    if (!site_find(b->shard, b->key.name, item)) return false;
+    if (site->script.len > 0 && site->has_cell) b->units -= MERGE_UNITS;
+    return item->deadline_ms == 0 || item->deadline_ms >= site->now.ms;
+}
+
+/* Reports the piece of the string at `offset`. Returns whether that piece is the last. */
+static bool put_string(struct site_feed_build *b, const struct item *item,
+                       uint64_t offset)
+{
+    uint8_t next[sizeof offset];
+    struct feed_change change = {.op = FEED_PUT,
+                                 .type = ITEM_CHUNKS,
+                                 .value = string_piece(b, item->value, offset),
+                                 .offset = offset};
+
+    if (offset == 0) {
+        change.type = ITEM_STRING;
+        change.expire_at_ms = item->deadline_ms;
+        change.reread_at_ms = reread_at_ms(b->shard->site, item);
+    }
+    put_change(b, change);
+    /* The piece creates the key again if the reader has removed the key as expired. */
+    if (offset > 0 && item->deadline_ms != 0)
+        put_change(
+            b, (struct feed_change){.op = FEED_EXPIRE,
+                                    .expire_at_ms = item->deadline_ms,
+                                    .reread_at_ms = reread_at_ms(b->shard->site, item)});
+    if (offset + change.value.len == item->value.len) return true;
+    store_u64le(next, offset + change.value.len);
+    pause_key(b, (struct bytes){next, sizeof next});
+    return false;
+}
+
+/* ---- collections ---- */
+
+static const struct collection *open_collection(const struct site_feed_build *b)
+{
+    return &crdt_collection_tree(&b->key.stored.crdt, b->key.type)->c;
+}
+
+/* Returns a change of the element with this tree key. */
+static struct feed_change element_change(const struct site_feed_build *b, enum feed_op op,
+                                         struct bytes tree_key)
+{
+    struct feed_change change = {.op = op, .type = b->key.type};
+
+    if (b->key.type == ITEM_LIST) {
+        change.field_kind = FEED_FIELD_POSITION;
+        change.field = (struct bytes){tree_key.at + 1, tree_key.len - 1};
+    } else {
+        change.field_kind = FEED_FIELD_NAME;
+        change.field = part_member(tree_key);
+    }
+    return change;
+}
+
+static void put_stored_element(struct site_feed_build *b, const struct element *e)
+{
+    struct feed_change change = element_change(b, FEED_PUT, e->key);
+
+    change.value = e->value;
+    if (b->key.type == ITEM_ZSET) {
+        change.score = e->key.at[0] == PART_SCORES ? part_score(e->key)
+                                                   : score_load(e->value.at);
+    } else if (e->value.at == NULL && e->value.len > 0) {
+        b->scratch.len = 0;
+        store_read_page(b->shard->store, open_collection(b)->id, e->apart, &b->scratch);
+        change.value = buf_bytes(&b->scratch);
+    }
+    put_change(b, change);
+    b->key.owes_expiry |= b->key.expire_at_ms != 0;
+}
+
+/* Reports the element of the open collection whose cell has this field. */
+static void put_element(struct site_feed_build *b, struct bytes field)
+{
+    const struct collection *c = open_collection(b);
+    uint8_t score_bytes[SCORE_BYTES];
+    struct element e = {0};
+    double score;
+    bool exists;
+
+    if (b->key.type == ITEM_ZSET) {
+        exists = collection_score(c, field, &score);
+        if (exists) score_store(score_bytes, score);
+        e.value = (struct bytes){score_bytes, sizeof score_bytes};
+    } else {
+        exists = tree_find(&c->tree, field, &e);
+    }
+    e.key = field;
+    if (exists)
+        put_stored_element(b, &e);
+    else
+        put_change(b, element_change(b, FEED_REMOVE, field));
+}
+
+/* Reports the elements of the open collection from the tree key `from` on. Returns whether
+ * the last element was reached. A sorted set is read by name, because a write moves a member
+ * in the order by score. A sorted set without an index by name has only one page. */
+static bool put_elements(struct site_feed_build *b, struct bytes from)
+{
+    const struct collection *c = open_collection(b);
+    const bool is_by_score = b->key.type == ITEM_ZSET && !c->both;
+    const uint8_t part = is_by_score                ? PART_SCORES
+                         : b->key.type == ITEM_LIST ? PART_LIST
+                                                    : PART_FIELDS;
+    struct tree_walk walk;
+    struct element e;
+    bool is_complete = true;
+
+    if (is_by_score || from.len == 0 || from.at[0] != part)
+        from = (struct bytes){&part, 1};
+    tree_seek(&walk, &c->tree, from);
+    for (bool is_first = true; tree_next(&walk, &e) && e.key.at[0] == part;
+         is_first = false) {
+        if (!is_first && !is_by_score && !site_feed_has_room(b)) {
+            pause_key(b, e.key);
+            is_complete = false;
+            break;
+        }
+        put_stored_element(b, &e);
+        b->units--;
+    }
+    tree_walk_end(&walk);
+    return is_complete;
+}
+
+/* ---- whole keys ---- */
+
+/* Reports the whole open key. `replaces` means that the reader may hold an older value. */
+static void put_key(struct site_feed_build *b, bool replaces)
+{
+    const struct bytes none = {NULL, 0};
+    struct item item;
+
+    note_reported(b, name_hash(b->key.name, none));
+    if (b->key.type == ITEM_STRING && find_string(b, &item)) {
+        (void)put_string(b, &item, 0);
+        return;
+    }
+    if (replaces)
+        put_change(b, (struct feed_change){.op = FEED_DELETE,
+                                           .expired = b->key.type == ITEM_STRING});
+    if (b->key.is_collection) (void)put_elements(b, none);
+}
+
+void site_feed_put_found(struct site_feed_build *b, struct bytes key)
+{
+    if (!may_read(b, key)) return;
+    open_key(b, key);
+    put_key(b, false);
+    site_feed_close_key(b);
+}
+
+/* If the key has changed its type or become shorter, the rest is omitted. The log entry
+ * with that change is still to be reported. */
+void site_feed_continue_key(struct site_feed_build *b)
+{
+    struct site_feed_large *large = &b->cursor.large;
+    bool is_complete = true;
+    struct item item;
+
+    open_key(b, buf_bytes(&large->key));
+    if (b->key.type == large->type && may_read(b, b->key.name)) {
+        if (b->key.is_collection)
+            is_complete = put_elements(b, buf_bytes(&large->position));
+        else if (find_string(b, &item) && load_u64le(large->position.at) < item.value.len)
+            is_complete = put_string(b, &item, load_u64le(large->position.at));
+    }
+    site_feed_close_key(b);
+    if (!is_complete) return;
+    large->type = ITEM_NONE;
+    large->position.len = 0;
+}
+
+/* ---- effects ---- */
+
+/* Returns whether the reader gets the result of the log entry `dot` for this key in another
+ * way, or must not get it. */
+static bool may_omit(const struct site_feed_build *b, struct bytes key, struct dot dot)
+{
+    const struct site_feed_cursor *c = &b->cursor;
+
+    if (c->scan.is_active && key_place_of(key).v > c->scan.place.v) return true;
+    if (c->large.is_set && vector_sees(&c->large.began, dot) &&
+        bytes_equal(buf_bytes(&c->large.key), key))
+        return true;
+    return was_reported(b, name_hash(key, (struct bytes){NULL, 0})) || !may_read(b, key);
+}
+
+/* Returns whether `e` changes only one element, or the TTL, of the open key. */
+static bool is_confined(const struct site_feed_key *k, const struct effect *e)
+{
+    struct write unused = {0};
+
+    return k->is_collection && !k->has_other_types && !site_is_mass(e) &&
+           site_cell_name(e, &unused).type == k->type;
+}
+
+void site_feed_put_effect(struct site_feed_build *b, const struct effect *e,
+                          struct dot dot)
+{
+    if ((e->flags & EFFECT_SYSTEM) != 0 || may_omit(b, e->key, dot)) return;
+    open_key(b, e->key);
+    if (!is_confined(&b->key, e)) {
+        put_key(b, true);
+    } else if (e->field.len == 0) {
+        b->key.owes_expiry = true;
+    } else if (!was_reported(b, name_hash(e->key, e->field))) {
+        note_reported(b, name_hash(e->key, e->field));
+        put_element(b, e->field);
+    }
+}

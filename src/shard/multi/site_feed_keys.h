@@ -1,0 +1,58 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Reports the current state of keys and elements in one entry of the MODE multi change feed
+ * (site_feed.h).
+ *
+ * A write to an element is reported as a change of that element only. That is correct only
+ * if the reader holds the collection that clients see now, but concurrent writes can give a
+ * key several types. So the whole key is reported again if the effect belongs to another
+ * type than the visible one, if the key has several types, or if the effect is a mass write
+ * (crdt/mass.h). The write that changes the visible type always meets one of these rules.
+ *
+ * Collections are reported regardless of their expiry time, until the site removes their
+ * elements. The reader therefore still has the elements if another site extends the TTL. */
+#pragma once
+
+#include "shard/multi/site.h"
+#include "shard/multi/site_feed.h"
+#include "shard/multi/site_feed_cursor.h"
+
+/* The state of building one feed entry. */
+struct site_feed_build {
+    struct shard *shard;
+    struct feed_filter filter;
+    struct site_feed_cursor cursor;
+    struct buf *changes;
+    /* The work that the entry may still do, in effects, keys and elements. */
+    int64_t units;
+    /* The hashes of the keys and elements that the entry has reported. */
+    struct hmap reported;
+    struct buf scratch;
+
+    /* The key that is being reported. `name` points into a log entry or the store. */
+    struct site_feed_key {
+        bool is_open, is_collection;
+        struct bytes name;
+        struct store_crdt_collection stored; /* Open only if `is_collection` is set. */
+        /* The type that is reported, or ITEM_NONE if the key is deleted. */
+        enum item_type type;
+        bool has_other_types;
+        int64_t expire_at_ms;
+        bool owes_expiry; /* An `expire` must follow the changes of the key's elements. */
+    } key;
+};
+
+/* Returns whether the entry may do more work. */
+bool site_feed_has_room(const struct site_feed_build *b);
+/* Returns whether a large key is reported in part. Nothing else may be reported until
+ * site_feed_continue_key() has completed that key. */
+bool site_feed_is_inside_key(const struct site_feed_cursor *c);
+/* Reports the key or element that the effect `e` of the log entry `dot` has changed. Call
+ * site_feed_close_key() after the last effect. */
+void site_feed_put_effect(struct site_feed_build *b, const struct effect *e,
+                          struct dot dot);
+/* Completes the changes of the key that was reported last. */
+void site_feed_close_key(struct site_feed_build *b);
+/* Reports a key that a snapshot has found, unless the key is deleted. */
+void site_feed_put_found(struct site_feed_build *b, struct bytes key);
+/* Reports the next part of the large key that is reported in part. */
+void site_feed_continue_key(struct site_feed_build *b);

@@ -139,6 +139,9 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(scored, "collection writes acknowledged in MODE multi")                         \
     MARK(merged, "writes with a merge rule")                                             \
     MARK(restored, "expired elements that a concurrent TTL extension restored")          \
+    MARK(multi_feed_current, "MODE multi feed entries that matched the site's state")    \
+    MARK(multi_feed_partial, "MODE multi feed entries that left the reader behind")      \
+    MARK(multi_feed_gaps, "MODE multi feed cursors rejected with GONE or LOST")          \
     MARK(mass_removals, "collections removed by one mass write")                         \
     MARK(mass_hides, "expired collections hidden by one mass write")                     \
     MARK(mass_scans, "reads during a scan for the survivors of a mass write")            \

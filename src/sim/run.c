@@ -28,6 +28,7 @@
 #include "sim/workloads/job_queues.h"
 #include "sim/workloads/locks.h"
 #include "sim/workloads/multi_collections.h"
+#include "sim/workloads/multi_feed_reader.h"
 #include "sim/workloads/multi_master.h"
 #include "sim/workloads/outage_probe.h"
 #include "sim/workloads/pubsub.h"
@@ -141,6 +142,7 @@ static void run_fault_phase(struct world *w)
     caching_clients_begin(w);
     pubsub_clients_begin(w);
     multi_clients_begin(w);
+    multi_feed_readers_begin(w);
     cross_shard_begin(w);
     workload_begin(w);
     reshard_operator_begin(w);
@@ -215,6 +217,7 @@ static void run_quiet_period(struct world *w)
     /* Wait for the replicas to converge before the final reads, so that even reads under
      * READ any return the final values. */
     wait_converged(w, calm_ns, "in the quiet period");
+    multi_feed_readers_catch_up(w, calm_ns);
     clients_finish(w);
     wait_clients(w, clients_finished, calm_ns,
                  "in the quiet period, a key cannot be read");

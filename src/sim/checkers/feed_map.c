@@ -459,7 +459,7 @@ static void load_tree(struct feed_key *k, struct store *store, const struct item
     collection_close(&s.collection);
 }
 
-static void load_item(struct feed_map *map, struct store *store, struct bytes name,
+void feed_map_load_item(struct feed_map *map, struct store *store, struct bytes name,
                       const struct item *item)
 {
     struct feed_key *k = key_new(map->keys.mem, name,
@@ -480,7 +480,7 @@ void feed_map_load_key(struct feed_map *map, struct store *store, struct bytes n
     struct item item;
 
     if (store_find(store, name, &item) && item.type != ITEM_MARK)
-        load_item(map, store, name, &item);
+        feed_map_load_item(map, store, name, &item);
     else
         key_free(key_take(map, name));
 }
@@ -493,7 +493,7 @@ void feed_map_load(struct feed_map *map, struct store *store)
 
     feed_map_clear(map);
     for (uint32_t skip = 0; store_walk(store, from, skip, &place, &name, &item);) {
-        load_item(map, store, name, &item);
+        feed_map_load_item(map, store, name, &item);
         skip = place.v == from.v ? skip + 1 : 1;
         from = place;
     }

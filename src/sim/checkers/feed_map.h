@@ -41,6 +41,9 @@ MUST_USE const char *feed_map_apply(struct feed_map *map, struct bytes change);
 /* Copies the keys of `from` that are in the given hash slots. */
 void feed_map_copy(struct feed_map *map, const struct feed_map *from, uint16_t slot_first,
                    uint16_t slot_last);
+/* Replaces a key with `item`, whose pages and large value are in `store`. */
+void feed_map_load_item(struct feed_map *map, struct store *store, struct bytes name,
+                        const struct item *item);
 /* Replaces a key with its state in the store of a shard of MODE raft or primary. */
 void feed_map_load_key(struct feed_map *map, struct store *store, struct bytes name);
 /* Replaces all keys with those of the store of a shard of MODE raft or primary. */

@@ -219,6 +219,24 @@ static const struct plan plans[] = {
         .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
     },
     {
+        .name = "feed-multi",
+        .about = "the change feed of MODE multi, in entries so small that collections "
+                 "take several, during partitions and power cuts",
+        .machines = 3, .shards = 1, .faults_ms = 10000, .crdt_clients = true, .merges = true,
+        .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_LONG_LOGS, .feed_reader = true,
+        .multi_work_max = 12,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_CUT_BOTH, 2, 4, 500, 4000, 0, 0}, {FAULT_KILL, 0, 2, 100, 3000, 0, 0},
+            {FAULT_POWER, 1, 3, 50, 2000, 0, 0},
+        },
+        .marks = {MARK_multi_feed_current, MARK_multi_feed_partial, MARK_mass_removals,
+                  MARK_clashes},
+        .n_marks = 4,
+        .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww",
+                     "MODE multi CONFLICT siblings", "MODE multi CONFLICT crdt DURABILITY memory"},
+    },
+    {
         .name = "multi-forwarded",
         .about = "MODE multi through servers without a replica, while replicas are "
                  "partitioned, killed and drained",

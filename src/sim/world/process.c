@@ -7,6 +7,7 @@
 
 #include "base/hash.h"
 #include "sim/checkers/checks.h"
+#include "sim/checkers/multi_feed_check.h"
 #include "sim/checkers/sites.h"
 #include "sim/faults/bootstrap.h"
 #include "sim/faults/disaster.h"
@@ -115,6 +116,7 @@ void world_start(struct world *w, uint32_t index)
         .mem = &l->mem,
         .mac = mac,
         .world = w,
+        .on_multi_feed = multi_feed_check_record,
     };
     secret_rotation_configure(m, &config);
     bootstrap_configure(w, &config);

@@ -288,6 +288,8 @@ struct world {
     struct multi_clients *multi_clients;
     struct cross_shard *cross_shard;
     struct crdt_clients *crdt_clients;
+    struct multi_feed_readers *multi_feed_readers;
+    struct multi_feed_check *multi_feed_check;
     struct sites *sites;
     struct reshard_check *reshard_check;
     struct reshard_faults *reshard_faults;

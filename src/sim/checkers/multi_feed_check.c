@@ -1,0 +1,265 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the checks of multi_feed_check.h. */
+#include "sim/checkers/multi_feed_check.h"
+
+#include "context/context.h"
+#include "shard/corruption.h"
+#include "shard/multi/site.h"
+#include "shard/multi/site_feed_cursor.h"
+#include "sim/checkers/reshard_check.h"
+#include "sim/faults/flipped_byte.h"
+#include "sim/workloads/json_reader.h"
+#include "sim/workloads/workload.h"
+
+enum { STATES = 64 };
+
+/* The keys that a site showed at the time `at`. */
+struct site_state {
+    uint64_t id_hash;
+    struct wall at;
+    struct feed_map map;
+};
+
+struct multi_feed_check {
+    struct wall latest;
+    struct site_state states[STATES]; /* A ring of the last `current` entries. */
+    uint64_t n_states;
+};
+
+/* ---- a reader's copy ---- */
+
+struct multi_feed_copy multi_feed_copy_new(struct mem *mem)
+{
+    return (struct multi_feed_copy){feed_map_new(mem), hmap_new(mem)};
+}
+
+void multi_feed_copy_set(struct multi_feed_copy *to, const struct multi_feed_copy *from)
+{
+    uint64_t key;
+    void *time;
+
+    feed_map_clear(&to->map);
+    feed_map_copy(&to->map, &from->map, 0, SLOTS - 1);
+    hmap_free(&to->rereads);
+    for (uint64_t at = 0; hmap_next(&from->rereads, &at, &key, &time);)
+        (void)hmap_put(&to->rereads, key, time);
+}
+
+static void note_reread(struct multi_feed_copy *copy, struct bytes change,
+                        struct buf *key)
+{
+    const int64_t reread_at_ms = json_get_int(change, "reread_at_ms", 0);
+
+    if (json_get_is(change, "op", "flush")) hmap_free(&copy->rereads);
+    if (!json_get_bytes(change, "key", key) || json_get(change, "field").len > 0 ||
+        json_get(change, "field_base64").len > 0)
+        return;
+    if (reread_at_ms == 0)
+        (void)hmap_remove(&copy->rereads, hash64(buf_bytes(key)));
+    else
+        (void)hmap_put(&copy->rereads, hash64(buf_bytes(key)),
+                       (void *)(uintptr_t)reread_at_ms);
+}
+
+void multi_feed_copy_apply(struct multi_feed_copy *copy, struct bytes changes)
+{
+    struct buf key = buf_new(copy->rereads.mem);
+    struct bytes change;
+
+    for (struct cursor in = json_children(changes); json_next(&in, NULL, &change);) {
+        note_reread(copy, change, &key);
+        if (feed_map_apply(&copy->map, change) == NULL) continue;
+        /* The map has dropped a key of another type, which this put replaces. */
+        if (json_get_is(change, "op", "put"))
+            check(feed_map_apply(&copy->map, change) == NULL);
+        else
+            check(json_get_is(change, "op", "expire"));
+    }
+    buf_free(&key);
+}
+
+/* ---- the state of a site ---- */
+
+static struct multi_feed_check *check_of(struct world *w)
+{
+    if (w->multi_feed_check == NULL) {
+        w->multi_feed_check = mem_zero(&w->mem, sizeof *w->multi_feed_check);
+        for (uint32_t i = 0; i < STATES; i++)
+            w->multi_feed_check->states[i].map = feed_map_new(&w->mem);
+    }
+    return w->multi_feed_check;
+}
+
+/* Reads the keys as commands would see them at the time state->at. */
+static void load_state(struct site_state *state, struct shard *s)
+{
+    struct key_place from = {0}, place;
+    struct bytes key;
+    struct item item;
+
+    feed_map_clear(&state->map);
+    evaluation_close(s);
+    site_begin(s, state->at);
+    for (uint32_t skip = 0; store_walk(s->store, from, skip, &place, &key, &item);) {
+        site_show(s, key, &item);
+        feed_map_load_item(&state->map, s->store, key, &item);
+        skip = place.v == from.v ? skip + 1 : 1;
+        from = place;
+    }
+}
+
+void multi_feed_check_record(void *world, struct shard *site,
+                             const struct site_feed_entry *entry, struct wall now)
+{
+    struct world *w = world;
+    struct multi_feed_check *c = check_of(w);
+
+    if (now.ms > c->latest.ms) c->latest = now;
+    /* The checker must not be the first to read a corrupt record. */
+    if (!entry->is_current || flipped_byte_is_planned(w->plan)) return;
+    struct site_state *state = &c->states[c->n_states++ % STATES];
+    state->id_hash = hash64(buf_bytes(&entry->id));
+    state->at = c->latest;
+    load_state(state, site);
+}
+
+/* ---- comparing ---- */
+
+static const struct feed_key *find_visible(const struct feed_map *map, uint64_t hash,
+                                           struct wall at)
+{
+    const struct feed_key *k = hmap_find(&map->keys, hash);
+
+    if (k == NULL || (k->expire_at_ms != 0 && k->expire_at_ms < at.ms)) return NULL;
+    return k->type == ITEM_STRING || k->elements.count > 0 ? k : NULL;
+}
+
+static bool is_same(const struct multi_feed_copy *copy, const struct site_state *state,
+                    uint64_t hash)
+{
+    const int64_t reread_at_ms = (int64_t)(uintptr_t)hmap_find(&copy->rereads, hash);
+    const struct feed_key *a = find_visible(&copy->map, hash, state->at),
+                          *b = find_visible(&state->map, hash, state->at);
+
+    if (reread_at_ms != 0 && reread_at_ms < state->at.ms) return true;
+    if (a == NULL || b == NULL) return a == b;
+    return a->type == b->type && a->expire_at_ms == b->expire_at_ms &&
+           a->content_hash == b->content_hash;
+}
+
+static _Noreturn void fail_at_key(struct world *w, const struct feed_map *const maps[2],
+                                  uint64_t hash, const char *rule)
+{
+    struct feed_map only[2] = {feed_map_new(&w->mem), feed_map_new(&w->mem)};
+    struct buf why = buf_new(&w->mem);
+
+    for (uint32_t i = 0; i < 2; i++) {
+        void *key = hmap_find(&maps[i]->keys, hash);
+        if (key != NULL) (void)hmap_put(&only[i].keys, hash, key);
+    }
+    feed_map_describe_difference(&only[0], &only[1], &why);
+    world_fail(w, "a reader of the MODE multi feed differs from a site (%s): %.*s", rule,
+               (int)why.len, why.at);
+}
+
+static void compare(struct world *w, const struct multi_feed_copy *copy,
+                    const struct site_state *state, const char *rule)
+{
+    const struct feed_map *const maps[] = {&copy->map, &state->map};
+    uint64_t hash;
+    void *key;
+
+    for (uint32_t i = 0; i < 2; i++)
+        for (uint64_t at = 0; hmap_next(&maps[i]->keys, &at, &hash, &key);)
+            if (!is_same(copy, state, hash)) fail_at_key(w, maps, hash, rule);
+}
+
+/* The state of an entry that a stalled reader receives late may no longer be known. */
+void multi_feed_check_current(struct world *w, const struct multi_feed_copy *copy,
+                              struct bytes id)
+{
+    const struct multi_feed_check *c = check_of(w);
+
+    for (uint64_t age = 1; age <= STATES && age <= c->n_states; age++) {
+        const struct site_state *state = &c->states[(c->n_states - age) % STATES];
+        if (state->id_hash != hash64(id)) continue;
+        compare(w, copy, state, "FM1");
+        w->report.marks[MARK_multi_feed_current]++;
+        return;
+    }
+}
+
+/* ---- errors ---- */
+
+/* Returns whether a fault can have removed a site's disk or a site. */
+static bool may_have_lost_site(const struct world *w)
+{
+    for (uint32_t i = 0; i < w->schedule.n; i++) {
+        const enum fault_kind kind = w->schedule.faults[i].kind;
+        if (!w->schedule.left_out[i] &&
+            (kind == FAULT_LOST || kind == FAULT_COPY || kind == FAULT_EMPTY_DISK ||
+             kind == FAULT_SERVER || kind == FAULT_OUTCAST || kind == FAULT_REPLICAS ||
+             kind == FAULT_DISASTER))
+            return true;
+    }
+    return flipped_byte_is_planned(w->plan);
+}
+
+bool multi_feed_check_error(struct world *w, struct bytes reply)
+{
+    const bool is_gone = reply_begins(reply, "-GONE");
+    const bool is_lost = reply_begins(reply, "-LOST") || reply_begins(reply, "-FUTURE");
+    const bool has_short_logs = (w->plan->traits & PLAN_LONG_LOGS) == 0;
+
+    if (reply_begins(reply, "-ERR") ||
+        ((is_lost || (is_gone && !has_short_logs)) && !may_have_lost_site(w)))
+        world_fail(w, "no fault explains a reply of the MODE multi feed (FM2): %.*s",
+                   (int)reply.len, reply.at);
+    w->report.marks[MARK_multi_feed_gaps] += is_gone || is_lost;
+    return is_gone || is_lost;
+}
+
+/* ---- the end of a run ---- */
+
+static struct shard *site_on(const struct machine *m, const struct meta_shard *shard)
+{
+    if (m->process == NULL || m->outcast ||
+        !meta_server_has(shard, m->process->server->identity.server))
+        return NULL;
+    return world_replica(m, shard->group);
+}
+
+static bool has_vector(const struct shard *s, const struct vector *v)
+{
+    const struct vector *own = causal_vector(s->site->causal);
+
+    return !site_is_applying(s) && !s->open && vector_covers(own, v) &&
+           vector_covers(v, own);
+}
+
+bool multi_feed_check_final(struct world *w, struct group_id group,
+                            const struct multi_feed_copy *copy, struct bytes id)
+{
+    const struct meta *meta = reshard_newest_meta(w);
+    const struct meta_shard *shard = meta == NULL ? NULL : meta_shard(meta, group);
+    struct site_feed_cursor cursor = site_feed_cursor_new(&w->mem);
+    struct site_state state = {.at = check_of(w)->latest, .map = feed_map_new(&w->mem)};
+    bool is_final = shard != NULL;
+
+    check(site_feed_cursor_parse(id, group, &cursor));
+    for (uint32_t i = 0; is_final && i < w->plan->machines; i++) {
+        const struct shard *s = site_on(&w->machines[i], shard);
+        if (s == NULL) continue;
+        is_final = has_vector(s, &cursor.done);
+        if (s->wall.ms > state.at.ms) state.at = s->wall;
+    }
+    for (uint32_t i = 0; is_final && i < w->plan->machines; i++) {
+        struct shard *s = site_on(&w->machines[i], shard);
+        if (s == NULL || shard_is_corrupt(s)) continue;
+        load_state(&state, s);
+        compare(w, copy, &state, "FM3");
+    }
+    feed_map_clear(&state.map);
+    site_feed_cursor_free(&cursor);
+    return is_final;
+}

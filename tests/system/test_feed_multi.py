@@ -322,7 +322,6 @@ def test_a_value_of_a_lost_write_is_reported_even_if_the_cursor_lags():
         write(c, k, ("SET", 0, "lost"))
         assert reader.read(c)[0]["value"] == "lost" and "current" not in reader.fields
         c.kill9()
-        cluster.heal()
         assert reader.error(a).startswith("STALE")
         cluster.wait_writes(a)
         done = run("cluster", "remove", c.name, "--server", f"127.0.0.1:{a.port}", timeout=90)

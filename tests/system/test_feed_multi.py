@@ -324,7 +324,8 @@ def test_a_value_of_a_lost_write_is_reported_even_if_the_cursor_lags():
         c.kill9()
         assert reader.error(a).startswith("STALE")
         cluster.wait_writes(a)
-        done = run("cluster", "remove", c.name, "--server", f"127.0.0.1:{a.port}", timeout=90)
+        done = run("cluster", "remove", c.name, "--shrink", "--server", f"127.0.0.1:{a.port}",
+                   timeout=90)
         assert done.returncode == 0, done.stderr
         wait_until(lambda: reader.error(a).startswith("LOST"))
         reader.cursor = "0"

@@ -17,7 +17,7 @@ from terminal import on_a_terminal
 from wire import Conn
 
 SUBCOMMANDS = ["server", "up", "status", "keyspace", "cluster", "recover", "backup", "restore",
-               "import", "probe", "bench", "cert", "feed"]
+               "import", "probe", "bench", "cert", "feed", "mirror"]
 
 
 def test_version_and_help():

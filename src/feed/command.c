@@ -71,7 +71,7 @@ enum error_code feed_stream_open(const struct server *s, const struct client_ctx
     if (feed_name_is_foreign(&s->meta, name)) return ERROR_FEED_FOREIGN;
     *shard = feed_name_shard(&s->meta, name);
     if (*shard == NULL)
-        return feed_name_is_resharded(&s->meta, name) ? ERROR_FEED_GONE
+        return feed_name_is_resharded(&s->meta, name) ? ERROR_FEED_RESHARDED
                                                       : ERROR_FEED_UNKNOWN;
     const struct meta_keyspace *k = meta_keyspace_named(&s->meta, name->keyspace);
     if (k->policy.mode == MODE_PAXOS) return ERROR_FEED_MODE;

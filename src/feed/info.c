@@ -45,7 +45,7 @@ enum feed_step feed_info_step(struct server *s, struct feed_job *job)
     if (!is_confirmed) return FEED_STEP_WAITS;
     struct log_index start = feed_reshard_first(job, shard_log_start(job->shard, s->wal));
     const struct log_index end = feed_reshard_last(job);
-    if (start.v > end.v) return feed_job_fail(job, ERROR_FEED_GONE);
+    if (start.v > end.v) return feed_job_fail(job, ERROR_FEED_RESHARDED);
     /* The start of a new shard's log has no term, and the next entry has no changes. */
     if (feed_id_at(job->shard, start).term.v == 0) start.v++;
     feed_info_put_common(s, job, feed_id_format(feed_id_at(job->shard, start), first),

@@ -267,7 +267,7 @@ static enum feed_step read_from_now(struct server *s, struct feed_job *job)
     char id[FEED_ID_MAX];
 
     if (!feed_job_is_confirmed(s, job)) return FEED_STEP_WAITS;
-    if (feed_reshard_has_ended(job)) return feed_job_fail(job, ERROR_FEED_GONE);
+    if (feed_reshard_has_ended(job)) return feed_job_fail(job, ERROR_FEED_RESHARDED);
     feed_job_put_empty(
         job, feed_id_format(feed_id_at(job->shard, last_deliverable(s, job)), id), NULL);
     return FEED_STEP_DONE;

@@ -32,18 +32,30 @@ struct log_index feed_reshard_last(const struct feed_job *job)
     return final.v != 0 && final.v < applied.v ? final : applied;
 }
 
-/* Replaces the cursor 1-0. Returns false after setting `step` if the start is unavailable. */
-static bool find_start(struct feed_job *job, struct feed_id *cursor, enum feed_step *step)
+/* Replaces the cursor 1-0. Returns false after setting `step` if the job ends instead. If no
+ * entry follows the start, the reader gets the start's own id, as for the id $. */
+static bool find_start(const struct server *s, struct feed_job *job,
+                       struct feed_id *cursor, enum feed_step *step)
 {
     struct log_index start;
+    char text[FEED_ID_MAX];
 
     if (!shard_reshard_start(job->shard, &start)) {
         *step = feed_job_fail(job, ERROR_FEED_LOST);
         return false;
     }
+    if (s->config.mutant == MUTANT_feed_destination_late &&
+        start.v < shard_applied(job->shard).v)
+        start.v++;
     *cursor = feed_id_at(job->shard, start);
-    if (cursor->term.v == 0) *step = feed_job_pass_on(job, FEED_LOG_SHORT);
-    return cursor->term.v != 0;
+    if (cursor->term.v == 0) {
+        *step = feed_job_pass_on(job, FEED_LOG_SHORT);
+        return false;
+    }
+    if (start.v != shard_applied(job->shard).v) return true;
+    feed_job_put_empty(job, feed_id_format(*cursor, text), NULL);
+    *step = FEED_STEP_DONE;
+    return false;
 }
 
 bool feed_reshard_check_cursor(struct server *s, struct feed_job *job,
@@ -54,7 +66,7 @@ bool feed_reshard_check_cursor(struct server *s, struct feed_job *job,
 
     if (bytes_equal(job->query.id, BYTES_OF(START_ID)) &&
         meta_reshard_origin(&s->meta, job->group, &origin) &&
-        !find_start(job, cursor, step))
+        !find_start(s, job, cursor, step))
         return false;
     if (feed_reshard_first(job, cursor->index).v > cursor->index.v) {
         *step = feed_job_fail(job, ERROR_FEED_GONE);

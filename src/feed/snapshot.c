@@ -198,7 +198,7 @@ static enum feed_step start(struct server *s, struct feed_job *job)
     if (job->chunk_id >> 32 >= UINT32_MAX - DAY_S)
         return feed_job_fail(job, ERROR_FEED_FUTURE);
     if (!feed_job_is_confirmed(s, job)) return FEED_STEP_WAITS;
-    if (feed_reshard_has_ended(job)) return feed_job_fail(job, ERROR_FEED_GONE);
+    if (feed_reshard_has_ended(job)) return feed_job_fail(job, ERROR_FEED_RESHARDED);
     if (s->n_backups >= BACKUPS_MAX)
         return waited_ns < server_request_timeout_ns(s)
                    ? FEED_STEP_WAITS

@@ -367,9 +367,6 @@ uint64_t wal_backlog(const struct wal *wal);
 /* Declares that the group no longer needs entries with index <= `upto`. This is not
  * persisted, so the caller must repeat the call after a restart. */
 void wal_release(struct wal *wal, struct group_id group, struct log_index upto);
-/* Returns whether the log still has the group's entry `index`, which must have been
- * appended. The entry may have been released. */
-bool wal_has_entry(const struct wal *wal, struct group_id id, struct log_index index);
 /* Requests the group's entries `from` to `upto` inclusive, limited to about `bytes_max`
  * bytes. The result arrives later in wal_out.reads. */
 void wal_read(struct wal *wal, uint64_t tag, struct group_id group, struct log_index from,

@@ -9,17 +9,6 @@ struct wal_group *wal_group_find(const struct wal *wal, struct group_id id)
     return hmap_find(&wal->groups, id.v);
 }
 
-bool wal_has_entry(const struct wal *wal, struct group_id id, struct log_index index)
-{
-    const struct wal_group *group = wal_group_find(wal, id);
-
-    /* The sparse index has the group's first entry in each segment. */
-    for (size_t i = group == NULL ? 0 : group->n_places; i > 0; i--)
-        if (group->places[i - 1].index <= index.v)
-            return group->places[i - 1].lsn >= wal->segments[0].base;
-    return false;
-}
-
 static struct wal_group *group_of(struct wal *wal, struct group_id id, uint64_t seq)
 {
     struct wal_group *group = wal_group_find(wal, id);

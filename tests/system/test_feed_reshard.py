@@ -182,6 +182,7 @@ def test_the_ends_of_the_streams(three):
     assert code_of(read(server, source.replace(name, "default"), before)) == "NOKEYSPACE"
 
     for stream in destinations:
+        assert read(server, stream, "1-0")[-1][0] == info(server, stream)["last-generated-id"]
         for cursor in ("1-0", info(server, stream)["first-id"]):
             assert all(fields["changes"] == b"[]" for _, fields in read(server, stream, cursor))
         assert code_of(read(server, stream, "1-1")) == "GONE"

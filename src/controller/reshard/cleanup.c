@@ -140,9 +140,9 @@ static void visit_former_shards(struct server *s)
                          (shard = meta_shard_of(&s->meta, KEYSPACE_FORMER, i)) != NULL;
          i++) {
         struct group_state *gs = server_group_state_find(s, shard->group);
-        if (!group_state_leads(gs) || !step_replaced(s, gs) ||
-            wal_has_entry(s->wal, gs->group, shard_reshard_final(gs->shard)))
-            continue;
+        if (!group_state_leads(gs) || !step_replaced(s, gs)) continue;
+        const struct log_index first = wal_first_index(s->wal, gs->group);
+        if (first.v != 0 && first.v <= shard_reshard_final(gs->shard).v) continue;
         reshard_report_expired(s, gs->group);
         n_reports++;
     }

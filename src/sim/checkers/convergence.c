@@ -6,6 +6,7 @@
 #include <stdio.h>
 
 #include "context/context.h"
+#include "meta/former.h"
 #include "sim/checkers/checks_state.h"
 #include "sim/workloads/client.h"
 
@@ -97,6 +98,22 @@ static bool is_under_test(struct world *w, int leader, struct group_id group)
     return shard != NULL && first != NULL && shard->keyspace == first->keyspace;
 }
 
+/* A former shard keeps the members that it had, even those that have left the cluster. */
+static bool former_converged(struct world *w, const struct meta *meta,
+                             struct group_id group, const struct raft_info *info,
+                             struct buf *why)
+{
+    const struct raft_members *c = &info->config;
+
+    for (uint32_t i = 0; i < (uint32_t)c->n_voters + c->n_learners; i++) {
+        const struct server_id id = i < c->n_voters ? c->voters[i]
+                                                    : c->learners[i - c->n_voters];
+        if (meta_server(meta, id) != NULL && !member_is_up(w, group, id, info, why))
+            return false;
+    }
+    return true;
+}
+
 static bool group_converged(struct world *w, struct group_id group, struct buf *why)
 {
     const int leader = world_leader(w, group);
@@ -114,6 +131,10 @@ static bool group_converged(struct world *w, struct group_id group, struct buf *
     if (info.commit.v != info.last.v || info.applied.v != info.last.v)
         return tell(why, "group %u: the leader has committed %" PRIu64 " of %" PRIu64,
                     group.v, info.commit.v, info.last.v);
+    const struct meta *meta = &w->machines[leader].process->server->meta;
+    const struct meta_shard *record = meta_shard(meta, group);
+    if (record != NULL && meta_is_former(record))
+        return former_converged(w, meta, group, &info, why);
     const uint32_t servers = machines_started(w);
     const bool one = is_under_test(w, leader, group) && clients_one_voter(w);
     const uint32_t wanted = servers < 3 || one ? 1 : 3;

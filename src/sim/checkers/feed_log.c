@@ -64,6 +64,17 @@ static void classify(struct feed_log_entry *entry)
     }
 }
 
+/* Returns whether the payload is the final entry of a resharded source. That entry deletes the
+ * source's keys, but a reader keeps them for the destinations. */
+static bool is_final(struct bytes payload)
+{
+    struct cursor in = entry_effects(payload, NULL);
+    struct effect e;
+
+    return effect_decode(&in, &e) == EFFECT_OK && (e.flags & EFFECT_SYSTEM) != 0 &&
+           e.key.len == 2 && e.key.at[0] == SYSTEM_RESHARD;
+}
+
 static void add_entry(struct feed_log *log, const struct raft *raft,
                       struct log_index index)
 {
@@ -78,7 +89,7 @@ static void add_entry(struct feed_log *log, const struct raft *raft,
     e->has_state = index.v == 1; /* A new shard has an empty checkpoint at index 1. */
     if (index.v > 1 && raft_entry_at(raft, index, &logged)) {
         e->has_state = e->previous != NULL && e->previous->has_state;
-        if (logged.kind == RAFT_COMMAND)
+        if (logged.kind == RAFT_COMMAND && !is_final(logged.payload))
             buf_put(&e->payload, logged.payload.at, logged.payload.len);
         classify(e);
     }

@@ -82,6 +82,17 @@ static const struct plan plans[] = {
         .n_marks = 3,
     },
     {
+        .name = "reshard-feed",
+        .about = "readers of the change feed follow reshardings, with a fault at each step",
+        .machines = 3, .shards = 1, .faults_ms = 6000, LAN, .feed_reader = true,
+        .traits = PLAN_TRANSACTIONS | PLAN_LONG_LOGS | PLAN_ANY_POLICY,
+        .reshard = {.keyspaces = {"own", "own", "fill"}},
+        .faults = {OUTAGES(1, 3), ACTIONS(ACTION_CANCEL, 0, 1)},
+        .marks = {MARK_splits, MARK_merges, MARK_adoptions, MARK_feed_successors},
+        .n_marks = 4,
+        .policies = {"MODE raft", "MODE primary ACK 1 SHARDS 2 READ lease"},
+    },
+    {
         .name = "reshard-links",
         .about = "the leaders of sources receive late replies, repeat batches and miss rounds",
         .machines = 5, .shards = 1, .faults_ms = 10000, LAN, .is_long = true,

@@ -67,6 +67,7 @@ ON_ALL_KEYS = {
     "": "flushall flushdb backup|next",
     "0 1": "swapdb",
     "1": "backup|begin",
+    "other 1 1 1": "mirror|apply",
     "other": "keyspace|cancel keyspace|drop keyspace|flush",
     "other READ any": "keyspace|alter",
     "another MODE raft": "keyspace|create",

@@ -208,7 +208,8 @@ def test_a_cursor_survives_the_move_of_the_only_replica(make_cluster):
 @pytest.mark.long
 def test_a_forced_failover_reports_rolled_back_entries_as_lost(make_cluster):
     cluster = make_cluster(5)
-    keyspace, name = create(cluster, "MODE", "primary", "ACK", 1, "DURABILITY", "fsync", "REPLICAS", 3)
+    keyspace, name = create(cluster, "MODE", "primary", "ACK", 1, "DURABILITY", "fsync",
+                            "REPLICAS", 3)
     leader = cluster.wait_leader(keyspace)
     holders = {row["name"] for row in cluster.shard_rows(leader, keyspace)}
     behind, second = [s for s in cluster.others(leader) if s.name in holders]

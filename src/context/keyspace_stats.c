@@ -6,12 +6,13 @@
 #include "context/context.h"
 
 const char *const error_labels[ERROR_LABELS] = {
-    "BADPOLICY",  "BUSYGROUP", "BUSYKEY",   "CLOCKSKEW", "CORRUPT",  "CROSSSLOT",
-    "DONE",       "ERR",       "EXECABORT", "FENCED",    "FULL",     "INVALIDOBJ",
-    "KEYSEXIST",  "LOST",      "MODE",      "MOVED",     "NOAUTH",   "NOGROUP",
-    "NOKEYSPACE", "NOLEADER",  "NOPERM",    "NOPROTO",   "NOQUORUM", "NOSCRIPT",
-    "NOTBUSY",    "OOM",       "READONLY",  "STALE",     "TRYAGAIN", "TXNABORT",
-    "UNBLOCKED",  "UNCERTAIN", "WRONGPASS", "WRONGTYPE", "(other)",
+    "BADPOLICY", "BUSYGROUP",  "BUSYKEY",    "CLOCKSKEW", "CORRUPT",   "CROSSSLOT",
+    "DONE",      "ERR",        "EXECABORT",  "FENCED",    "FULL",      "FUTURE",
+    "GONE",      "INVALIDOBJ", "KEYSEXIST",  "LOST",      "MODE",      "MOVED",
+    "NOAUTH",    "NOGROUP",    "NOKEYSPACE", "NOLEADER",  "NOPERM",    "NOPROTO",
+    "NOQUORUM",  "NOSCRIPT",   "NOTBUSY",    "OOM",       "READONLY",  "STALE",
+    "TRYAGAIN",  "TXNABORT",   "UNBLOCKED",  "UNCERTAIN", "WRONGPASS", "WRONGTYPE",
+    "(other)",
 };
 
 const struct keyspace_stats *keyspace_stats_of(const struct server *s, uint32_t keyspace)

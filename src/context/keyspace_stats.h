@@ -19,7 +19,7 @@
 
 struct server;
 
-enum { KEYSPACE_LABELS_MAX = 200, ERROR_LABELS = 35 };
+enum { KEYSPACE_LABELS_MAX = 200, ERROR_LABELS = 37 };
 
 /* The error codes that the server uses, sorted. The last label is "(other)", for the
  * codes that scripts invent. */

@@ -390,7 +390,8 @@ static void next(struct server *s, struct client_ctx *c)
 
 static bool is_too_old(const struct server *s, const struct backup *b)
 {
-    const uint64_t due_ns = b->given / BACKUP_RATE_BYTES_S * SEC_NS + BACKUP_GRACE_MS * MS_NS;
+    const uint64_t due_ns = b->given / BACKUP_RATE_BYTES_S * SEC_NS +
+                            BACKUP_GRACE_MS * MS_NS;
 
     if (b->used.ns == 0 || b->ended) return false;
     return (b->source != NULL && s->now.ns - b->opened.ns > due_ns) ||

@@ -385,7 +385,9 @@ static uint64_t wal_retention_s(const struct server *s)
 {
     const int64_t since_ms = s->wal != NULL ? wal_retained_since_ms(s->wal) : 0;
 
-    return since_ms != 0 && since_ms < s->wall.ms ? (uint64_t)(s->wall.ms - since_ms) / 1000 : 0;
+    return since_ms != 0 && since_ms < s->wall.ms
+               ? (uint64_t)(s->wall.ms - since_ms) / 1000
+               : 0;
 }
 
 /* Writes the lines of the Keyspace section. `keys` includes uncommitted changes and the

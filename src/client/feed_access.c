@@ -31,8 +31,8 @@ static struct request *exists_request(struct server *s, struct group_id group,
     struct request *r = request_new(s, FORWARD_COMMANDS, group, 2);
     const struct bytes args[] = {BYTES_OF("EXISTS"), key};
 
-    forward_encode(&r->body,
-                   &(struct forward){.kind = FORWARD_COMMANDS, .resp = 2, .n_commands = 1});
+    forward_encode(&r->body, &(struct forward){
+                                 .kind = FORWARD_COMMANDS, .resp = 2, .n_commands = 1});
     forward_put_command(&r->body, args, 2);
     r->reads_only = true;
     r->read = READ_LINEARIZABLE;
@@ -50,7 +50,8 @@ static bool lookup_step(struct server *s, struct task *t)
         return false;
     }
     if (t->n_calls == 2) {
-        if (!reply_read_int(t->last.bytes, &found)) return lookup_finish(t, ERROR_NOLEADER);
+        if (!reply_read_int(t->last.bytes, &found))
+            return lookup_finish(t, ERROR_NOLEADER);
         return lookup_finish(t, found > 0 ? ERROR_NONE : ERROR_FEED_UNKNOWN);
     }
     t->deadline = t->last.deadline;
@@ -97,7 +98,8 @@ static enum feed_access classify_list(struct server *s, struct client *c,
                                       const struct command *command,
                                       const struct bytes *args, uint32_t n_args)
 {
-    if (c->multi || permission_lacks(s, c, command, args, n_args)) return FEED_ACCESS_NONE;
+    if (c->multi || permission_lacks(s, c, command, args, n_args))
+        return FEED_ACCESS_NONE;
     if (c->lookup == LOOKUP_DONE || meta_keyspace_named(&s->meta, args[2]) != NULL)
         return FEED_ACCESS_READS;
     return lookup_start(s, c, BYTES_OF(""));
@@ -113,7 +115,8 @@ enum feed_access feed_access_classify(struct server *s, struct client *c,
 
     if (!c->client_ctx.authenticated || !command_arity_ok(command, n_args))
         return FEED_ACCESS_NONE;
-    if (command->id == COMMAND_KEYSPACE_FEED) return classify_list(s, c, command, args, n_args);
+    if (command->id == COMMAND_KEYSPACE_FEED)
+        return classify_list(s, c, command, args, n_args);
     for (uint32_t at = 0; (at = command_next_key(command, at, args, n_args)) != 0;) {
         if (!feed_name_read(args[at], &name)) continue;
         if (feed_name_shard(&s->meta, &name) != NULL)

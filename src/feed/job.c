@@ -144,7 +144,8 @@ static bool enter(struct server *s, struct feed_job *job)
     job->gs = server_group_state_find(s, job->group);
     job->shard = group_state_replica(job->gs);
     job->record = meta_shard(&s->meta, job->group);
-    if (job->shard == NULL || job->record == NULL || job->group.v == META_GROUP) return false;
+    if (job->shard == NULL || job->record == NULL || job->group.v == META_GROUP)
+        return false;
     if (shard_reshard_is_importing(job->shard)) return false;
     if ((job->query.flags & FEED_QUERY_ANY_REPLICA) == 0) {
         if (job->term.v == 0) job->term = shard_term(job->shard);
@@ -254,5 +255,7 @@ struct instant feed_wake(const struct server *s)
 {
     const struct heap_node *node = heap_min(&s->feed->timers);
 
-    return (struct instant){node == NULL ? 0 : node->key < s->now.ns ? s->now.ns : node->key};
+    return (struct instant){node == NULL            ? 0
+                            : node->key < s->now.ns ? s->now.ns
+                                                    : node->key};
 }

@@ -51,8 +51,8 @@ struct feed_job {
     struct far far;
 
     struct shard_watermark watermark; /* For XINFO STREAM. */
-    struct feed_multi *multi; /* The state of multi.c, or NULL. */
-    struct feed_tail *tail; /* The state of log.c, or NULL. */
+    struct feed_multi *multi;         /* The state of multi.c, or NULL. */
+    struct feed_tail *tail;           /* The state of log.c, or NULL. */
     /* For a snapshot: the second number of the id after which the job continues, and when
      * the job last requested a checkpoint. */
     uint64_t chunk_id;

@@ -26,7 +26,7 @@ enum {
 struct feed_tail {
     struct feed_id cursor;
     struct log_reader reader;
-    struct log_index upto; /* The last entry to read. */
+    struct log_index upto;  /* The last entry to read. */
     struct log_index final; /* The final entry of a resharded source, or 0. */
     uint64_t read_bytes;
 
@@ -59,9 +59,11 @@ void feed_log_on_load(struct feed_job *job, const struct wal_read_done *done)
 }
 
 /* Returns the last log entry that readers may receive. */
-static struct log_index last_deliverable(const struct server *s, const struct feed_job *job)
+static struct log_index last_deliverable(const struct server *s,
+                                         const struct feed_job *job)
 {
-    if (s->config.mutant == MUTANT_feed_before_commit) return shard_status(job->shard).last;
+    if (s->config.mutant == MUTANT_feed_before_commit)
+        return shard_status(job->shard).last;
     return shard_applied(job->shard);
 }
 
@@ -143,7 +145,8 @@ static void put_entry(struct feed_job *job)
     const struct bytes changes = buf_bytes(&t->changes);
     struct block *block = changes.len >= BLOCK_BYTES_MIN ? block_take(&t->changes) : NULL;
     feed_job_put_entry(job, feed_id_format(t->id, id),
-                       block != NULL ? buf_bytes(&block->bytes) : changes, block, &fields);
+                       block != NULL ? buf_bytes(&block->bytes) : changes, block,
+                       &fields);
     block_unref(block);
 }
 
@@ -155,7 +158,8 @@ static bool end_entry(struct server *s, struct feed_job *job)
 
     feed_encoder_end(&t->encoder, &t->changes);
     if (!fits(job, t->changes.len)) return false;
-    if (is_last || t->encoder.n_changes > 0 || feed_transaction_is_found(&t->transaction)) {
+    if (is_last || t->encoder.n_changes > 0 ||
+        feed_transaction_is_found(&t->transaction)) {
         put_entry(job);
         if (UNLIKELY(s->feed->snapshots != NULL))
             feed_snapshots_follow(s, job, t->cursor.index, t->id.index);
@@ -202,9 +206,10 @@ static enum feed_step read_entries(struct server *s, struct feed_job *job)
             begin_entry(s, job);
         }
         const enum feed_result result = encode(s, job);
-        const enum error_code o = result == FEED_GAP         ? ERROR_FEED_GAP
-                                  : result == FEED_MALFORMED ? ERROR_FEED_CORRUPT
-                                                             : feed_size_error(s, &t->changes);
+        const enum error_code o = result == FEED_GAP ? ERROR_FEED_GAP
+                                  : result == FEED_MALFORMED
+                                      ? ERROR_FEED_CORRUPT
+                                      : feed_size_error(s, &t->changes);
         if (o != ERROR_NONE) return feed_job_fail(job, o);
         if (result == FEED_DONE && !end_entry(s, job)) return FEED_STEP_DONE;
     }
@@ -214,7 +219,8 @@ static enum feed_step read_entries(struct server *s, struct feed_job *job)
 static enum feed_step start_reading(struct server *s, struct feed_job *job,
                                     struct feed_id cursor)
 {
-    if (!mem_room(s->mem, 2 * FEED_REPLY_BYTES)) return feed_job_fail(job, ERROR_FEED_MEMORY);
+    if (!mem_room(s->mem, 2 * FEED_REPLY_BYTES))
+        return feed_job_fail(job, ERROR_FEED_MEMORY);
     struct feed_tail *t = job->tail = mem_zero(s->mem, sizeof *t);
 
     t->cursor = cursor;
@@ -230,7 +236,8 @@ static enum feed_step start_reading(struct server *s, struct feed_job *job,
 
 /* Handles a cursor that names no applied entry of this leader. The cursor was either rolled
  * back, or never issued. */
-static enum feed_step reject(struct server *s, struct feed_job *job, struct feed_id cursor)
+static enum feed_step reject(struct server *s, struct feed_job *job,
+                             struct feed_id cursor)
 {
     const uint32_t epoch = term_epoch(job->term), cursor_epoch = term_epoch(cursor.term);
 
@@ -249,7 +256,8 @@ static enum feed_step read_after(struct server *s, struct feed_job *job,
     const struct log_index applied = last_deliverable(s, job);
     const struct term term = feed_id_at(job->shard, cursor.index).term;
     const bool term_matches = term.v == cursor.term.v ||
-                              (term.v != 0 && s->config.mutant == MUTANT_feed_ignores_term);
+                              (term.v != 0 &&
+                               s->config.mutant == MUTANT_feed_ignores_term);
     const bool is_valid = cursor.index.v <= applied.v && term_matches;
 
     if (is_valid && cursor.index.v < applied.v) return start_reading(s, job, cursor);

@@ -54,7 +54,8 @@ static struct shard *leader_of(const struct server *s, const struct feed_snapsho
 {
     const struct group_state *gs = server_group_state_find(s, p->group);
 
-    return group_state_leads(gs) && shard_term(gs->shard).v == p->term.v ? gs->shard : NULL;
+    return group_state_leads(gs) && shard_term(gs->shard).v == p->term.v ? gs->shard
+                                                                         : NULL;
 }
 
 /* Makes the group's replica retain the log that its snapshots need. */
@@ -128,16 +129,19 @@ static struct feed_snapshot *find(const struct server *s, const struct feed_job 
 
 /* Returns a new base for ids above `requested`. A requested id that is far ahead of the clock
  * does not affect later snapshots. */
-static uint64_t next_base_id(struct server *s, const struct feed_job *job, uint64_t requested)
+static uint64_t next_base_id(struct server *s, const struct feed_job *job,
+                             uint64_t requested)
 {
     const int64_t clock = s->wall.ms / 1000 - EPOCH_2020_S;
     const uint64_t now = clock > 0 ? (uint64_t)clock : 0;
-    const uint64_t term_hash = (job->term.v + UINT64_C(101) * term_epoch(job->term)) % 256;
+    const uint64_t term_hash = (job->term.v + UINT64_C(101) * term_epoch(job->term)) %
+                               256;
     uint64_t second = requested >> 32;
 
     if (second < s->feed->snapshot_second) second = s->feed->snapshot_second;
     if (second < now) second = now;
-    const bool is_near = second - s->feed->snapshot_second < DAY_S || second - now < DAY_S;
+    const bool is_near = second - s->feed->snapshot_second < DAY_S ||
+                         second - now < DAY_S;
     do
         second++;
     while (find(s, job, second << 32 | term_hash << CHUNK_BITS) != NULL);
@@ -145,7 +149,8 @@ static uint64_t next_base_id(struct server *s, const struct feed_job *job, uint6
     return second << 32 | term_hash << CHUNK_BITS;
 }
 
-static void snapshot_new(struct server *s, struct feed_job *job, struct store_export *source)
+static void snapshot_new(struct server *s, struct feed_job *job,
+                         struct store_export *source)
 {
     const struct store_base base = store_export_base(source);
 
@@ -179,7 +184,8 @@ static bool has_checkpoint(struct server *s, struct feed_job *job)
     struct store *store = shard_store(job->shard);
     struct term term;
 
-    if (store_base(store).index.v >= job->barrier.index.v && store_mixed(store, &term).v == 0)
+    if (store_base(store).index.v >= job->barrier.index.v &&
+        store_mixed(store, &term).v == 0)
         return true;
     if (shard_busy(job->shard) ||
         s->now.ns < job->checkpoint_at.ns + CHECKPOINT_AGAIN_MS * MS_NS)
@@ -218,7 +224,8 @@ static enum feed_step start(struct server *s, struct feed_job *job)
 static enum error_code read_piece(struct server *s, struct feed_snapshot *p)
 {
     const enum export_effects result = store_export_effects(
-        p->source, s->config.limits.feed_chunk_bytes / PIECES_PER_CHUNK + 1, &s->feed->budget, &p->piece);
+        p->source, s->config.limits.feed_chunk_bytes / PIECES_PER_CHUNK + 1,
+        &s->feed->budget, &p->piece);
 
     if (result == EXPORT_EFFECTS_CORRUPT) return ERROR_FEED_CORRUPT;
     if (result == EXPORT_EFFECTS_MORE) return feed_size_error(s, &p->piece);
@@ -254,7 +261,8 @@ static enum error_code encode_piece(struct server *s, struct feed_snapshot *p)
     if (p->changes.len == before) p->given_bytes += p->piece.len;
     p->piece.len = 0;
     p->phase = CHUNK_READING;
-    if (p->is_last_piece || p->changes.len >= s->config.limits.feed_chunk_bytes || p->n_pieces == PIECES_MAX)
+    if (p->is_last_piece || p->changes.len >= s->config.limits.feed_chunk_bytes ||
+        p->n_pieces == PIECES_MAX)
         end_chunk(s, p);
     return ERROR_NONE;
 }
@@ -283,8 +291,8 @@ static void put_chunk(struct feed_job *job, const struct feed_snapshot *p)
     char id[FEED_ID_MAX];
 
     if (p->n_chunks == 1) feed_fields_add(&fields, "snapshot", BYTES_OF("begin"));
-    feed_job_put_entry(job, feed_id_format(chunk, id), buf_bytes(&p->last->bytes), p->last,
-                       &fields);
+    feed_job_put_entry(job, feed_id_format(chunk, id), buf_bytes(&p->last->bytes),
+                       p->last, &fields);
 }
 
 static void put_end(struct server *s, struct feed_job *job, const struct feed_snapshot *p)
@@ -336,7 +344,8 @@ enum feed_step feed_snapshot_step(struct server *s, struct feed_job *job, uint64
         if (after == p->n_chunks) return FEED_STEP_MORE;
     }
     if (after < p->n_chunks) put_chunk(job, p);
-    if (p->source == NULL && job->n < job->query.count && job->far.len < FEED_REPLY_BYTES) {
+    if (p->source == NULL && job->n < job->query.count &&
+        job->far.len < FEED_REPLY_BYTES) {
         put_end(s, job, p);
         p->has_ended = true;
         p->has_caught_up |= p->position.index.v == shard_applied(job->shard).v;
@@ -355,8 +364,9 @@ void feed_snapshots_follow(struct server *s, const struct feed_job *job,
     struct feed_snapshot *found = NULL;
 
     for (struct feed_snapshot *p = s->feed->snapshots; p != NULL; p = p->next)
-        if (p->group.v == job->group.v && p->has_ended && !p->has_caught_up && p->floor.v <= cursor.v &&
-            cursor.v <= p->delivered.v && (found == NULL || p->floor.v > found->floor.v))
+        if (p->group.v == job->group.v && p->has_ended && !p->has_caught_up &&
+            p->floor.v <= cursor.v && cursor.v <= p->delivered.v &&
+            (found == NULL || p->floor.v > found->floor.v))
             found = p;
     if (found == NULL) return;
     found->used = s->now;
@@ -376,7 +386,8 @@ static bool is_too_slow(const struct server *s, const struct feed_snapshot *p)
                             BACKUP_GRACE_MS * MS_NS;
 
     if (s->now.ns - p->used.ns > BACKUP_IDLE_MS * MS_NS) return true;
-    return p->source != NULL ? s->now.ns - p->opened.ns > due_ns : s->now.ns > p->expires.ns;
+    return p->source != NULL ? s->now.ns - p->opened.ns > due_ns
+                             : s->now.ns > p->expires.ns;
 }
 
 void feed_snapshots_sweep(struct server *s)
@@ -392,8 +403,9 @@ void feed_snapshots_sweep(struct server *s)
                                 store_base(shard_store(leader)).index.v > p->floor.v;
         if (leader != NULL && !blocks_log && !is_too_slow(s, p)) continue;
         if (leader != NULL && p->source != NULL)
-            server_log(s, LOG_WARNING, "feed snapshot of shard %u aborted: %s", p->group.v,
-                       blocks_log ? "the disk is full" : "the reader was idle or too slow");
+            server_log(
+                s, LOG_WARNING, "feed snapshot of shard %u aborted: %s", p->group.v,
+                blocks_log ? "the disk is full" : "the reader was idle or too slow");
         snapshot_free(s, p);
     }
 }

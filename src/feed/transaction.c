@@ -44,8 +44,8 @@ bool feed_transaction_step(struct feed_transaction *t, size_t *budget)
 
     while (*budget > 0 && !t->is_found && effect_decode(&t->effects, &e) == EFFECT_OK) {
         *budget -= *budget < EFFECT_COST_BYTES ? *budget : EFFECT_COST_BYTES;
-        if (UNLIKELY(e.flags & EFFECT_SYSTEM) && e.kind == EFFECT_PUT && e.value.len > 0 &&
-            txn_read_key(e.key, &t->id, &part))
+        if (UNLIKELY(e.flags & EFFECT_SYSTEM) && e.kind == EFFECT_PUT &&
+            e.value.len > 0 && txn_read_key(e.key, &t->id, &part))
             take_part(t, e.value, part);
     }
     return *budget > 0;

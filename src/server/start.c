@@ -187,7 +187,8 @@ static int64_t time_of_entry(void *ctx, const struct wal_record *record)
     const int64_t day_ms = 86400000, oldest_ms = s->wall.ms - 3650 * day_ms;
 
     if (s->wal_open) return s->wall.ms;
-    const int64_t ms = record->tag == RAFT_COMMAND ? entry_time_of(record->body).time_ms : 0;
+    const int64_t ms = record->tag == RAFT_COMMAND ? entry_time_of(record->body).time_ms
+                                                   : 0;
     return ms > oldest_ms && ms < s->wall.ms + day_ms ? ms : 0;
 }
 

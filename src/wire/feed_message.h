@@ -35,11 +35,12 @@ struct feed_query {
 };
 
 enum feed_status {
-    FEED_ENTRIES = 1, /* `bytes` has `n` stream entries, or `n` fields for XINFO, in RESP. */
-    FEED_EMPTY,       /* No entry follows the id. */
-    FEED_FAILED,      /* `bytes` is a RESP error. */
-    FEED_REFUSED,     /* The server cannot serve the query. `leader` may be able to. */
-    FEED_LOG_SHORT,   /* The replica's log does not have the entry after the id. */
+    FEED_ENTRIES =
+        1,        /* `bytes` has `n` stream entries, or `n` fields for XINFO, in RESP. */
+    FEED_EMPTY,   /* No entry follows the id. */
+    FEED_FAILED,  /* `bytes` is a RESP error. */
+    FEED_REFUSED, /* The server cannot serve the query. `leader` may be able to. */
+    FEED_LOG_SHORT, /* The replica's log does not have the entry after the id. */
     FEED_STATUS_END,
 };
 
@@ -52,7 +53,7 @@ struct feed_outcome {
 
 struct feed_message {
     enum feed_message_kind kind;
-    uint64_t serial; /* Identifies the query on the server that sent it. */
+    uint64_t serial;             /* Identifies the query on the server that sent it. */
     struct feed_query query;     /* Only in FEED_MESSAGE_QUERY. */
     struct feed_outcome outcome; /* Only in FEED_MESSAGE_RESULT. */
 };

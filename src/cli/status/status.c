@@ -142,7 +142,9 @@ static void put_server(struct grid *g, const struct cluster_snapshot *snap,
               time_text(snapshot_info_number(s, "uptime_in_seconds") * 1000, text));
     const uint64_t log_s = snapshot_info_number(s, "wal_retention_seconds");
     grid_putf(g, TONE_PLAIN, "%s",
-              snapshot_info_text(s, "wal_retention_seconds").len > 0 ? time_text(log_s * 1000, text) : "");
+              snapshot_info_text(s, "wal_retention_seconds").len > 0
+                  ? time_text(log_s * 1000, text)
+                  : "");
     put_count(g, s, "locks_held", TONE_PLAIN);
     put_count(g, s, "locks_waiting", TONE_PLAIN);
     put_count(g, s, "transactions_in_doubt", TONE_WARN);

@@ -98,9 +98,10 @@ struct bytes txn_bug_prepared_effects(struct bytes payload)
         if ((e.flags & EFFECT_SYSTEM) != 0 && item_id(e.key, &id, &part) && part == 0 &&
             get_u8(&in, &format) && format == FORMAT_NARROW && get_u8(&in, &state) &&
             state == TXN_PREPARED && get_u32(&in, &parts) && parts == 1 &&
-            get_u8(&in, &n_groups) && get_bytes(&in, n_groups * sizeof(uint32_t), &skipped) &&
-            get_u32(&in, &n) && get_bytes(&in, n * sizeof(uint64_t), &skipped) &&
-            get_u32(&in, &n) && get_bytes(&in, n, &skipped))
+            get_u8(&in, &n_groups) &&
+            get_bytes(&in, n_groups * sizeof(uint32_t), &skipped) && get_u32(&in, &n) &&
+            get_bytes(&in, n * sizeof(uint64_t), &skipped) && get_u32(&in, &n) &&
+            get_bytes(&in, n, &skipped))
             return (struct bytes){in.at, cursor_left(&in)};
     }
     return payload;

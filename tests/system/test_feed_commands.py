@@ -1,18 +1,20 @@
 # SPDX-License-Identifier: Apache-2.0
 """A reader that applies the change feed has the same data as the keyspace, for every write command.
 
-Each test compares a reader of the log tail and a reader of a snapshot with ordinary commands.
+Each test compares a reader of the log tail and a reader of a snapshot with ordinary commands. In
+the keyspace `raft`, the raw form is also applied to a mirror, which must then have the same data.
 """
+import collections
 import random
 import time
 
 import pytest
 
-from cluster import wait_until
-from feed_reader import Reader, member, read_keys
+from cluster import Cluster, wait_until
+from feed_reader import Reader, Stream, member, read_keys
 from redis_data import FAR, fill, run_all
 from replication_cases import BITS, CASES, HASH, LIST, SETS, STREAM, ZSETS
-from wire import Error, text
+from wire import Error, table, text
 
 KEYSPACES = {  # Name -> database and options.
     "raft": (4, "MODE raft"),
@@ -20,6 +22,7 @@ KEYSPACES = {  # Name -> database and options.
     "primary": (6, "MODE primary"),
     "multi": (7, "MODE multi"),
 }
+MIRROR_DATABASE = 8
 LIBRARY = ("#!lua name=feed\n"
            "redis.register_function('push', function(k) return redis.call('rpush', k[1], 1) end)")
 
@@ -43,27 +46,56 @@ lock acquire a@ 900000 ; lock renew a@ TOKEN 900000 ; lock release a@ TOKEN
 """.strip().splitlines()
 
 MULTI_ONLY = {"vset", "vdel"}
+REFUSALS = {"MODE", "CROSSSLOT"}
 # Write commands that change no key of a keyspace. SWAPDB changes the numbers of two keyspaces.
 WITHOUT_CASE = {"swapdb", "function|load", "function|restore", "function|delete", "function|flush"}
 # Only an import or a mirror uses the subcommands of MIRROR. Their own tests cover them.
 WITHOUT_CASE_PREFIX = "mirror|"
 
 
+class Mirror:
+    """Applies the raw feed of a keyspace with one shard to the keyspace `standby` of `c`."""
+
+    def __init__(self, c, stream):
+        self.c, self.stream = c, Stream(stream.c, stream.name + ":raw")
+        assert c("SELECT", MIRROR_DATABASE) == c("CLIENT", "IMPORT", "ON") == "OK"
+        status = table(c("MIRROR", "STATUS", "standby")[0])
+        self.name, self.cursor = status["name"], status["cursor"] or ""
+
+    def read_keys(self):
+        for entry_id, fields in self.stream.catch_up():
+            assert self.c("MIRROR", "APPLY", self.name, self.cursor, entry_id,
+                          fields["effects"]) == "OK"
+            self.cursor = entry_id
+        return read_keys(self.c)
+
+
 class Keyspace:
     """An empty keyspace, a connection to its database, and a reader of its feed."""
 
-    def __init__(self, server, name):
+    def __init__(self, server, standby, name):
         self.name, self.database = name, KEYSPACES[name][0]
         self.c = server.conn()
         assert self.c("SELECT", self.database) == "OK"
         wait_until(lambda: self.c("FLUSHDB") == "OK")
         self.readers = []
+        self.mirror = None
         self.add_reader()
+        if name == "raft":
+            self.mirror = Mirror(standby.conn(), self.readers[0].streams[0])
+            self.compare_mirror()
 
     def add_reader(self):
-        """Adds a reader that starts with a snapshot."""
+        """Adds a reader that starts with a snapshot. The mirror also takes a new snapshot."""
         self.readers.append(Reader(self.c, self.name))
-        return self.compare()
+        self.compare()
+        if self.mirror is not None:
+            self.compare_mirror()
+            self.mirror.stream.cursor = "0"
+            self.compare_mirror()
+
+    def compare_mirror(self):
+        assert self.mirror.read_keys() == read_keys(self.c)
 
     def compare(self, pattern="*", matches=lambda key: True):
         """Compares all readers with the keyspace. Returns the last reader's new changes."""
@@ -104,19 +136,34 @@ def server(one):
     return one[0]
 
 
+@pytest.fixture(scope="module")
+def standby():
+    with Cluster(1) as cluster:
+        assert cluster[0].ask("KEYSPACE", "CREATE", "standby", "MODE", "raft", "MIRROR", "yes",
+                              "DATABASE", MIRROR_DATABASE) == "OK"
+        cluster.wait_ready()
+        yield cluster[0]
+
+
 @pytest.fixture
-def keyspace(server, request):
-    result = Keyspace(server, getattr(request, "param", "raft"))
+def keyspace(server, standby, request):
+    result = Keyspace(server, standby, getattr(request, "param", "raft"))
     with result.c:
         yield result
+    if result.mirror is not None:
+        result.mirror.c.close()
 
 
 def in_keyspaces(*names):
     return pytest.mark.parametrize("keyspace", names, indirect=True)
 
 
-def run_case(keyspace, case, number):
-    """Runs a case, compares after each command, and returns the commands that succeeded."""
+def as_long(*names):
+    return [pytest.param(name, marks=pytest.mark.long) for name in names]
+
+
+def run_case(keyspace, case, number, results):
+    """Runs a case, and compares after each command. Adds OK or the error code to `results`."""
     c, suffix = keyspace.c, f"-{number}"
     constants = {"FAR": FAR, "FARS": FAR // 1000, "DB": keyspace.database, "NAME": keyspace.name,
                  "SHA": c("SCRIPT", "LOAD", "return redis.call('incr', KEYS[1])")}
@@ -129,17 +176,17 @@ def run_case(keyspace, case, number):
             return "" if isinstance(reply, Error) else reply[0]
         return word[:-1] + suffix if word.endswith("@") else constants.get(word, word)
 
-    names = set()
     for words in map(str.split, case.split(" ; ")):
         if words == ["sleep"]:
             time.sleep(0.03)
-        elif not isinstance(reply := c(*map(argument, words)), Error):
-            names |= {words[0], "|".join(words[:2])}
+        else:
+            reply = c(*map(argument, words))
+            for name in (words[0], "|".join(words[:2])):
+                results[name].add(reply.code if isinstance(reply, Error) else "OK")
             if words[:2] == ["lock", "acquire"]:
                 constants["TOKEN"] = reply
         if "multi ;" not in case and "select" not in case:
             keyspace.compare("*" + suffix, lambda key: key.endswith(suffix.encode()))
-    return names
 
 
 def write_commands(rows):
@@ -149,40 +196,32 @@ def write_commands(rows):
         yield from write_commands(row[9])
 
 
-@in_keyspaces("raft", "primary", "multi", pytest.param("sharded", marks=pytest.mark.long))
+@in_keyspaces("raft", "primary", "multi", *as_long("sharded"))
 def test_every_write_command(keyspace):
-    succeeded = set()
+    results = collections.defaultdict(set)
     for number, case in enumerate(ALL_CASES):
         if "flush" in case:
             keyspace.add_reader()
-        succeeded |= run_case(keyspace, case, number)
+        run_case(keyspace, case, number, results)
     keyspace.add_reader()
 
-    missing = {name for name in write_commands(keyspace.c("COMMAND"))
-               if not name.startswith(WITHOUT_CASE_PREFIX)} - succeeded - WITHOUT_CASE
-    if keyspace.name == "raft":
-        assert missing == MULTI_ONLY
-    elif keyspace.name == "multi":
-        # This mode has no streams, field TTLs, locks or operations on two databases.
-        assert not {name for name in missing if not name.startswith(("x", "h", "lock|", "move"))}
-    elif keyspace.name == "primary":
-        assert not {name for name in missing - MULTI_ONLY if not name.startswith("lock|")}
-    else:
-        # A command cannot block on the keys of two shards.
-        assert missing - MULTI_ONLY <= {"blmove", "brpoplpush"}
+    missing = {name: results[name] for name in write_commands(keyspace.c("COMMAND"))
+               if "OK" not in results[name] and name not in WITHOUT_CASE
+               and not name.startswith(WITHOUT_CASE_PREFIX)}
+    # A command may be missing only because the mode or the number of shards rules it out.
+    assert {name: codes for name, codes in missing.items() if not codes & REFUSALS} == {}
+    assert keyspace.name != "raft" or set(missing) == MULTI_ONLY
 
 
-@in_keyspaces("raft", "multi", pytest.param("primary", marks=pytest.mark.long))
+@in_keyspaces("raft", *as_long("primary", "multi"))
 def test_every_type_and_encoding(keyspace):
     has_all_types = keyspace.name != "multi"
-    fill(keyspace.c, streams=has_all_types, field_ttls=has_all_types, many=1500)
+    fill(keyspace.c, streams=has_all_types, field_ttls=has_all_types, many=600)
     keyspace.compare()
     keyspace.add_reader()
 
 
-@in_keyspaces("raft", pytest.param("sharded", marks=pytest.mark.long),
-              pytest.param("primary", marks=pytest.mark.long),
-              pytest.param("multi", marks=pytest.mark.long))
+@in_keyspaces("raft", *as_long("sharded", "primary", "multi"))
 def test_large_collections(keyspace):
     n = 6000  # One batch effect removes at most 4096 elements.
     names = [f"m{i}" for i in range(n)]

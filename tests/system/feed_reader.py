@@ -138,6 +138,8 @@ class Model:
             self._expect(field in key.elements, change)
             key.elements.pop(field, None)
             key.field_expiry.pop(field, None)
+        if not key.elements and key.kind not in ("string", "stream") and not self.strict:
+            del self.keys[name]
 
     def _remove(self, change, name):
         if self._expect(name in self.keys, change):

@@ -205,14 +205,27 @@ static bool may_have_lost_site(const struct world *w)
     return flipped_byte_is_planned(w->plan);
 }
 
+/* Under DURABILITY memory, a power cut can remove log entries that a checkpoint includes. */
+static bool may_have_short_logs(struct world *w)
+{
+    const struct meta *meta = reshard_newest_meta(w);
+
+    if ((w->plan->traits & PLAN_LONG_LOGS) == 0 || meta == NULL) return true;
+    for (uint32_t i = 0; i < meta->n_keyspaces; i++) {
+        const struct policy *p = &meta->keyspaces[i]->policy;
+        if (p->mode == MODE_MULTI && p->durability == DURABILITY_MEMORY)
+            return w->report.marks[MARK_power_cuts] > 0;
+    }
+    return false;
+}
+
 bool multi_feed_check_error(struct world *w, struct bytes reply)
 {
     const bool is_gone = reply_begins(reply, "-GONE");
     const bool is_lost = reply_begins(reply, "-LOST") || reply_begins(reply, "-FUTURE");
-    const bool has_short_logs = (w->plan->traits & PLAN_LONG_LOGS) == 0;
 
     if (reply_begins(reply, "-ERR") ||
-        ((is_lost || (is_gone && !has_short_logs)) && !may_have_lost_site(w)))
+        ((is_lost || (is_gone && !may_have_short_logs(w))) && !may_have_lost_site(w)))
         world_fail(w, "no fault explains a reply of the MODE multi feed (FM2): %.*s",
                    (int)reply.len, reply.at);
     w->report.marks[MARK_multi_feed_gaps] += is_gone || is_lost;

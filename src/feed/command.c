@@ -32,6 +32,12 @@ void feed_list_streams(struct server *s, struct client_ctx *c, struct bytes keys
         reply_mode_error(s, c, keyspace);
         return;
     }
+    /* A keyspace that is being created has no shards yet. After an empty list, the client
+     * would read nothing forever. */
+    if (meta_shard_of(&s->meta, k->id, 0) == NULL) {
+        client_ctx_error_code(s, c, ERROR_CLOSED);
+        return;
+    }
     struct buf names = buf_new(s->mem);
     const struct meta_shard *shard;
     uint32_t n = 0;

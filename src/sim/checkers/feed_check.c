@@ -6,6 +6,8 @@
 #include <stdio.h>
 
 #include "base/hash.h"
+#include "context/context.h"
+#include "shard/feed_source.h"
 #include "shard/keyspace_error.h"
 #include "sim/checkers/checks.h"
 #include "sim/checkers/reshard_check.h"
@@ -169,8 +171,8 @@ static bool is_in_a_log(const struct world *w, struct group_id group,
         if (m->started && (m->process == NULL || !m->process->ready)) in_all = false;
         if (m->damaged) return false;
         if (s == NULL) continue;
-        const struct raft_info info = shard_status(s);
-        const bool reaches = info.base.v <= cursor.v && cursor.v <= info.commit.v;
+        const bool reaches = shard_log_start(s, m->process->server->wal).v <= cursor.v &&
+                             cursor.v < shard_applied(s).v;
         in_any = in_any || reaches;
         in_all = in_all && reaches;
     }
@@ -210,10 +212,11 @@ bool feed_check_error(struct world *w, struct group_id group,
                     !reply_begins(error, "-UNCERTAIN");
         is_final = false;
     }
-    if (!has_cause)
-        world_fail(w, "feed of group %u, cursor %s: no fault explains %.*s (FD6)",
-                   group.v, p->id, (int)error.len - 2, error.at);
-    return is_final;
+    if (has_cause) return is_final;
+    struct buf state = buf_new(&w->mem);
+    checks_describe(w, &state);
+    world_fail(w, "feed of group %u, cursor %s: no fault explains %.*s (FD6)\n%.*s",
+               group.v, p->id, (int)error.len - 2, error.at, (int)state.len, state.at);
 }
 
 /* ---- the end of a run ---- */

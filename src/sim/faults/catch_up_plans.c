@@ -15,12 +15,14 @@ static const struct plan plans[] = {
         .name = "catch-up",
         .about = "a distant replica that the log no longer covers receives only the "
                  "difference",
+        .no_feed_reader = "the plan measures traffic",
         CATCH_UP, .traits = PLAN_ANY_POLICY | PLAN_SNAPSHOTS,
         .policies = {"MODE raft", "MODE primary ACK 1"},
     },
     {
         .name = "multi-catch-up",
         .about = "a distant MODE multi replica receives only the difference",
+        .no_feed_reader = "the plan measures traffic",
         CATCH_UP, .traits = PLAN_SNAPSHOTS,
         .policies = {"MODE multi", "MODE multi CONFLICT crdt"},
     },

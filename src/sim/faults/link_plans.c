@@ -12,6 +12,7 @@ static const struct plan plans[] = {
     {
         .name = "slow-link",
         .about = "a burst at 4 Mbit/s causes no election, error or slow write elsewhere",
+        .no_feed_reader = "the plan measures traffic",
         BURST, .faults_ms = 28000, .regions = "abc", .link = {.rtt_ms = 80, .mbit = 4},
         .traits = PLAN_ANY_POLICY | PLAN_LONG_LOGS,
         .policies = {"MODE raft SHARDS 4", "MODE raft SHARDS 8", "MODE primary ACK all SHARDS 8"},
@@ -19,6 +20,7 @@ static const struct plan plans[] = {
     {
         .name = "slow-link-shared",
         .about = "several connections share a link of 10 Mbit/s during a burst",
+        .no_feed_reader = "the plan measures traffic",
         BURST, .faults_ms = 25000, .regions = "abb", .link = {.rtt_ms = 80, .mbit = 10},
         .traits = PLAN_ANY_POLICY | PLAN_LONG_LOGS,
         .policies = {"MODE raft", "MODE raft SHARDS 4", "MODE primary ACK all SHARDS 3"},
@@ -26,18 +28,21 @@ static const struct plan plans[] = {
     {
         .name = "slow-link-multi",
         .about = "a burst at 10 Mbit/s in MODE multi",
+        .no_feed_reader = "the plan measures traffic",
         BURST, .faults_ms = 15000, .regions = "abc", .link = {.rtt_ms = 80, .mbit = 10},
         .traits = PLAN_LONG_LOGS, .policies = {"MODE multi SHARDS 4"},
     },
     {
         .name = "slow-link-paxos",
         .about = "a burst at 10 Mbit/s in MODE paxos",
+        .no_feed_reader = "the plan measures traffic",
         BURST, .faults_ms = 15000, .regions = "abc", .link = {.rtt_ms = 80, .mbit = 10},
         .traits = PLAN_LONG_LOGS, .policies = {"MODE paxos"},
     },
     {
         .name = "long-fast-link",
         .about = "backpressure does not hold back a burst on a fast link of 250 ms",
+        .no_feed_reader = "the plan measures throughput",
         BURST, .faults_ms = 10000, .regions = "abc", .link = {.rtt_ms = 250},
         .traits = PLAN_LONG_LOGS | PLAN_LARGE, .policies = {"MODE raft"},
     },

@@ -46,6 +46,7 @@ static const struct plan plans[] = {
     {
         .name = "paxos-missed",
         .about = "distant MODE paxos replicas read keys that were written while they were down",
+        .no_feed_reader = "the plan measures latency",
         .machines = 3, .shards = 1, .faults_ms = 40000, .workload = &workload_paxos_missed,
         .regions = "abc", .link = {.rtt_ms = 250}, LATENCIES,
         .faults = {{FAULT_KILL, 6, 9, 2000, 6000, 0, 0}},

@@ -44,6 +44,7 @@ static const struct plan plans[] = {
         .name = "relay",
         .about = "MODE multi with three sites in each of two regions: each write crosses "
                  "the link once",
+        .no_feed_reader = "the plan measures traffic and latency",
         .machines = 6, .regions = "ababab", .link = {.rtt_ms = 80, .mbit = 100}, .shards = 1, .faults_ms = 2000,
         .workload = &workload_multi_relay, .traits = PLAN_LONG_LOGS, LATENCIES,
         .marks = {MARK_held},
@@ -54,6 +55,7 @@ static const struct plan plans[] = {
         .name = "relay-faults",
         .about = "MODE multi in two regions: sites, often relays, are killed or their "
                  "disks hang",
+        .no_feed_reader = "the plan measures traffic and latency",
         .machines = 6, .regions = "ababab", .link = {.rtt_ms = 250, .mbit = 100}, .shards = 1, .faults_ms = 2000,
         .workload = &workload_multi_relay, .traits = PLAN_LONG_LOGS, LATENCIES,
         .faults = {{FAULT_AWAY, 1, 1, 7000, 8000, 0, 0}, {FAULT_DISK_STALL, 1, 1, 7000, 8000, 0, 0}},

@@ -29,6 +29,7 @@ static const struct plan plans[] = {
     {
         .name = "repair-diverged",
         .about = "a replica has a wrong value with a valid checksum",
+        .no_feed_reader = "the leader may hold the wrong value",
         CLUSTER, REPAIRS, .workload = &workload_divergence,
         .policies = {"MODE raft READ any", "MODE primary ACK 1",
                      "MODE primary ACK all FAILOVER manual"},
@@ -65,6 +66,7 @@ static const struct plan plans[] = {
     {
         .name = "repair-none",
         .about = "the same record is corrupt on all replicas",
+        .no_feed_reader = "no replica can supply a snapshot",
         CLUSTER, .workload = &workload_total_loss,
         .marks = {MARK_flips, MARK_data_checks}, .n_marks = 2,
         .policies = {"MODE raft", "MODE multi CONFLICT lww", "MODE paxos"},

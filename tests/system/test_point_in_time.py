@@ -214,6 +214,15 @@ def test_bad_times_and_options_are_refused(source, history, tmp_path):
     assert b"never" not in source.ask("KEYSPACE", "LIST")
 
 
+def test_a_user_who_cannot_read_all_keys_is_refused(source, tmp_path):
+    write(source, "KEYSPACE CREATE part MODE raft", "ACL SETUSER part on >pw +@all ~part:a*")
+    (tmp_path / "password").write_text("pw")
+    refused(run("backup", "--server", f"127.0.0.1:{source.port}", "--follow", "--keyspace", "part",
+                "--user", "part", "--password-file", tmp_path / "password", tmp_path / "backup"),
+            "NOPERM")
+    refused(run("backup", "--list", tmp_path / "backup"), "cannot be restored yet")
+
+
 def flip(file):
     with open(file, "r+b") as f:
         f.seek(os.path.getsize(file) // 3)
@@ -277,6 +286,7 @@ def test_the_backup_resumes_after_a_kill_and_a_full_disk(source, tmp_path):
     assert restored(source, path, "log") == contents(source, "log")
 
 
+@pytest.mark.long
 def test_full_backups_repeat_without_a_gap_and_old_ones_are_deleted(source, tmp_path):
     path = tmp_path / "backup"
     write(source, "KEYSPACE CREATE kept MODE raft", "SET kept:a 1")

@@ -175,9 +175,13 @@ static void take_info(struct recorder *r, uint32_t shard, const struct value *ma
     record.slot_last = (uint64_t)number_of(map, "last-slot");
     if (record.slot_first != s->slot_first || record.slot_last != s->slot_last)
         (void)recorder_append(r, &record);
-    horizon_note_info(&r->horizon, shard,
-                      &(struct horizon_info){number_of(map, "time"), last.index,
-                                             (uint64_t)number_of(map, "prepared-index")});
+    const struct horizon_info info = {
+        .time_ms = number_of(map, "time"),
+        .last_index = last.index,
+        .prepared_index = (uint64_t)number_of(map, "prepared-index"),
+        .is_empty = bytes_equal(value_text(value_of(map, "first-id")),
+                                value_text(value_of(map, "last-generated-id")))};
+    horizon_note_info(&r->horizon, shard, &info);
 }
 
 static void take_failure(struct recorder *r, const struct feed_event *e)
@@ -211,6 +215,7 @@ static void take_event(struct recorder *r, const struct feed_event *e)
     case FEED_ENTRIES:
         for (uint32_t i = 0; i < e->n_entries && r->state == RECORDER_RUNS; i++)
             take_entry(r, e->stream->shard, &e->entries[i]);
+        if (e->n_entries == 0) horizon_note_idle(&r->horizon, e->stream->shard);
         e->stream->context = NULL;
         ask_for_info(r, e->stream);
         break;

@@ -77,6 +77,15 @@ void horizon_note_entry(struct horizon *h, uint32_t shard, uint64_t index,
     if (time_ms > h->newest_ms) h->newest_ms = time_ms;
 }
 
+/* A successor's start id has the index 0, and stands for the end of the copied data. Until the
+ * successor's first write, no entry reports the index of that end. */
+void horizon_note_idle(struct horizon *h, uint32_t shard)
+{
+    struct horizon_stream *s = stream_of(h, shard);
+
+    if (s->has_snapshot && s->read == 0) s->read = s->empty_index;
+}
+
 void horizon_finish(struct horizon *h, uint32_t shard)
 {
     stream_of(h, shard)->is_finished = true;
@@ -108,6 +117,7 @@ void horizon_note_info(struct horizon *h, uint32_t shard, const struct horizon_i
 {
     struct horizon_stream *s = stream_of(h, shard);
 
+    if (info->is_empty) s->empty_index = info->last_index;
     /* A shard without a watermark may have successors that the round does not know yet. */
     if (info->time_ms == 0) return;
     if (info->time_ms > h->newest_ms) h->newest_ms = info->time_ms;

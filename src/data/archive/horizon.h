@@ -29,6 +29,7 @@ struct horizon_info {
     int64_t time_ms; /* The watermark, or 0 if the shard cannot report one. */
     uint64_t last_index;
     uint64_t prepared_index; /* Of the oldest unresolved transaction, or 0. */
+    bool is_empty;           /* The stream has no entries: its first id is its last. */
 };
 
 enum horizon_step {
@@ -48,6 +49,7 @@ struct horizon_stream {
     enum horizon_step step;
     bool has_snapshot, is_finished;
     uint64_t read, awaited;
+    uint64_t empty_index; /* The last index of the last reply with `is_empty`. */
 };
 
 struct horizon {
@@ -73,6 +75,8 @@ void horizon_remove(struct horizon *h, uint32_t shard);
 /* Records an entry after the snapshot, or the snapshot's last entry. */
 void horizon_note_entry(struct horizon *h, uint32_t shard, uint64_t index,
                         int64_t time_ms);
+/* Records that XREAD has returned no entries. */
+void horizon_note_idle(struct horizon *h, uint32_t shard);
 /* Records that a resharding has ended the stream. Add the successors first. */
 void horizon_finish(struct horizon *h, uint32_t shard);
 

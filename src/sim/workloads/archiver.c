@@ -114,7 +114,7 @@ static void take_info(struct archiver_stream *s, struct bytes reply)
     struct cursor in = cursor_of(reply);
     struct horizon_info info = {0};
     struct bytes name, value;
-    uint64_t term;
+    uint64_t term, first_index = 0;
     int64_t n;
 
     check(reply_read_head(&in, '*', &n));
@@ -127,7 +127,10 @@ static void take_info(struct archiver_stream *s, struct bytes reply)
         if (bytes_equal(name, BYTES_OF("last-generated-id")) &&
             reply_read_bulk(&text, &value))
             feed_reply_split_id(value, &term, &info.last_index);
+        if (bytes_equal(name, BYTES_OF("first-id")) && reply_read_bulk(&text, &value))
+            feed_reply_split_id(value, &term, &first_index);
     }
+    info.is_empty = first_index == info.last_index;
     horizon_note_info(&s->archiver->horizon, s->shard, &info);
 }
 
@@ -147,6 +150,7 @@ static void replied(void *ctx, struct bytes reply)
         take_info(s, reply);
         return;
     }
+    if (feed_reply_open(reply).left == 0) horizon_note_idle(&a->horizon, s->shard);
     for (struct feed_reply r = feed_reply_open(reply); feed_reply_next(&r, &entry);)
         take_entry(s, &entry);
 }

@@ -77,11 +77,11 @@ static void a_round_waits_for_prepared_transactions_and_their_entries(void **sta
     horizon_add(&h, 1, true, 5);
     h.from_ms = 10;
     horizon_begin_round(&h);
-    assert_false(advance_with(&h, (struct horizon_info){0, 5, 0}));
-    assert_false(advance_with(&h, (struct horizon_info){T, 5, 0}));
-    assert_false(advance_with(&h, (struct horizon_info){T + 1, 6, 6}));
+    assert_false(advance_with(&h, (struct horizon_info){0, 5, 0, false}));
+    assert_false(advance_with(&h, (struct horizon_info){T, 5, 0, false}));
+    assert_false(advance_with(&h, (struct horizon_info){T + 1, 6, 6, false}));
     assert_true(horizon_wants_info(&h, 1));
-    assert_false(advance_with(&h, (struct horizon_info){T + 2, 8, 7}));
+    assert_false(advance_with(&h, (struct horizon_info){T + 2, 8, 7, false}));
     assert_false(horizon_wants_info(&h, 1));
     horizon_note_entry(&h, 1, 8, T + 2);
     assert_true(horizon_advance(&h));

@@ -326,7 +326,7 @@ static bool has_feed(const struct meta *meta, const struct meta_keyspace *k)
 
 static void reader_start(struct feed_readers *all, struct reader *r, const char *keyspace)
 {
-    snprintf(r->keyspace, sizeof r->keyspace, "%s", keyspace);
+    snprintf(r->keyspace, sizeof r->keyspace, "%.*s", META_NAME_MAX, keyspace);
     r->must_list = true;
     if (r->all != NULL) return;
     r->all = all;

@@ -9,6 +9,7 @@ static const struct plan plans[] = {
     {
         .name = "heavy",
         .about = "commands keep the servers of a healthy cluster busy for seconds",
+        .no_feed_reader = "the simulator's tiny chunks make a snapshot take minutes",
         .machines = 4, .shards = 1, .faults_ms = 20000, .workload = &workload_heavy,
         .work_us = 4000, .traits = PLAN_ANY_POLICY | PLAN_LEASE,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -30,6 +31,7 @@ static const struct plan plans[] = {
     {
         .name = "heavy-hangs",
         .about = "busy servers are paused, or stay busy beyond busy-timeout",
+        .no_feed_reader = "the simulator's tiny chunks make a snapshot take minutes",
         .machines = 3, .shards = 1, .faults_ms = 30000, .workload = &workload_heavy,
         .work_us = 4000, .endless_commands = true, .traits = PLAN_LEASE,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
@@ -41,6 +43,7 @@ static const struct plan plans[] = {
     {
         .name = "heavy-crashes",
         .about = "servers are killed and partitioned while they apply large entries",
+        .no_feed_reader = "the simulator's tiny chunks make a snapshot take minutes",
         .machines = 3, .shards = 1, .faults_ms = 20000, .workload = &workload_heavy,
         .work_us = 4000, .traits = PLAN_LEASE | PLAN_SNAPSHOTS,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,

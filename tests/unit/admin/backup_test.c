@@ -533,7 +533,7 @@ static void who_does_not_lead_says_where_to_ask(void **state)
     assert_true(strstr(r->error, "no such shard") != NULL);
     command(r, 0, COMMAND_BACKUP_BEGIN, "0");
     assert_true(strstr(r->error, "no such shard") != NULL);
-    assert_int_equal(r->s.admin->n_backups, 0);
+    assert_int_equal(r->s.n_backups, 0);
     rig_free(r);
 }
 
@@ -689,7 +689,7 @@ static void a_client_that_leaves_takes_its_copy_with_it(void **state)
     backup_end(&r->s, &r->clients[2]);
     backup_end(&r->s, &r->clients[2]);
     assert_int_equal(r->n_freed, 2);
-    assert_int_equal(r->s.admin->n_backups, 0);
+    assert_int_equal(r->s.n_backups, 0);
     rig_free(r);
 }
 

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests when controller/keyspace.c replies to a client that waits for a KEYSPACE ALTER to
  * take effect. */
+#include "controller/promotion.h"
 #include "controller/reshard/space.h"
 #include "mem_test_alloc.h"
 #include "route/reroute.h"
@@ -118,6 +119,26 @@ void client_ctx_resume(struct server *s, struct client_ctx *c)
 }
 
 void reroute_transaction_ended(struct server *s, struct client_ctx *c)
+{
+    (void)s, (void)c;
+}
+
+/* No command of these tests promotes a mirror. */
+bool promotion_check_begin(struct server *s, struct promotion_check *c, uint8_t resp,
+                           const struct bytes *args, uint32_t n_args)
+{
+    (void)s, (void)c, (void)resp, (void)args, (void)n_args;
+    return false;
+}
+
+bool promotion_check_step(struct server *s, struct promotion_check *c, struct task *t)
+{
+    (void)s, (void)c, (void)t;
+    fail();
+    return true;
+}
+
+void promotion_check_end(struct server *s, struct promotion_check *c)
 {
     (void)s, (void)c;
 }

@@ -8,6 +8,7 @@
 #include "client/multi.h"
 #include "context/audit.h"
 #include "context/users.h"
+#include "feed/feed.h"
 #include "mem_test_alloc.h"
 #include "route/authorize.h"
 #include "route/source_positions.h"
@@ -295,6 +296,14 @@ bool blocked_end(struct server *s, struct client_ctx *c, enum unblock why)
 void blocked_free(struct server *s)
 {
     (void)s;
+}
+
+bool feed_unblock(struct server *s, struct client_ctx *c, enum unblock why)
+{
+    (void)s;
+    (void)c;
+    (void)why;
+    return false;
 }
 
 void source_positions_cancel(struct client_ctx *c)

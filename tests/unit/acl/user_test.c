@@ -151,7 +151,9 @@ static void cluster_commands_are_admin_and_dangerous(void **state)
     (void)state;
     for (uint32_t id = COMMAND_KEYSPACE; id <= COMMAND_BACKUP_DONE; id++) {
         const struct command *c = command_row((enum command_id)id);
+        /* Readers of the change feed need KEYSPACE FEED. */
         const bool is_admin = !(c->flags & (CF_HELP | CF_CONTAINER)) &&
+                              id != COMMAND_KEYSPACE_FEED &&
                               strcmp(c->group, "cluster") == 0;
         assert_int_equal(command_in_category(c, CATEGORY_ADMIN), is_admin);
         assert_int_equal(command_in_category(c, CATEGORY_DANGEROUS), is_admin);

@@ -12,6 +12,8 @@ static void each_command_that_writes_keys_has_a_row(void **state)
 #include "data/event.def"
 #undef EVENT
         [COMMAND_XACK] = true, /* Redis sends no notification for XACK. */
+        /* An event names a command, which a mirror does not know. */
+        [COMMAND_MIRROR_APPLY] = true,
     };
 
     (void)state;

@@ -100,7 +100,9 @@ static bool step(struct server *s, struct group_id group)
 
     if (record == NULL || meta_is_former(record) || !group_state_leads(gs)) return true;
     if (meta_reshard_is_staged(&s->meta, record)) {
-        if (!step_replaced(s, gs)) return false;
+        /* `sennit recover` replaces a lost source with an empty shard, which is dropped. */
+        const bool is_source = meta_reshard_cutover_from(&s->meta, group) != NULL;
+        if (is_source && !step_replaced(s, gs)) return false;
     } else {
         if (shard_reshard_restore_seal(gs->shard)) group_state_touch(s, gs);
         const struct bytes prefix = adopted_prefix(s, gs);

@@ -164,11 +164,14 @@ bool shard_reshard_log_final(struct shard *s)
     static const uint8_t format = SEAL_FORMAT;
     struct shard_reply_condition condition;
     struct shard_seal seal;
+    const struct meta_cutover *c = meta_reshard_cutover_from(s->config.meta,
+                                                             s->config.group);
 
-    if (!s->ready || shard_reshard_final(s).v != 0) return false;
-    /* `sennit recover` may have continued from a log that ends before the seal. */
+    if (!s->ready || c == NULL || shard_reshard_final(s).v != 0) return false;
+    /* `sennit recover` may have continued from a log that ends before the seal. It also
+     * skips rounds, and a seal for the current round would count as abandoned. */
     if (!shard_reshard_seal(s, &seal) || seal.prefix.len > 0)
-        return log_seal(s, s->config.meta->reshard.round, BYTES_OF("")).v != 0;
+        return log_seal(s, c->round, BYTES_OF("")).v != 0;
 
     struct buf effects = buf_new(s->config.mem);
     effect_encode(&effects, &(struct effect){.kind = EFFECT_PUT,

@@ -172,6 +172,10 @@ bool shard_reshard_log_final(struct shard *s)
      * skips rounds, and a seal for the current round would count as abandoned. */
     if (!shard_reshard_seal(s, &seal) || seal.prefix.len > 0)
         return log_seal(s, c->round, BYTES_OF("")).v != 0;
+    /* Such a log can also have prepared transactions, whose commits still write keys. */
+    uint32_t n_prepared;
+    (void)shard_n_open(s, &n_prepared);
+    if (n_prepared > 0) return false;
 
     struct buf effects = buf_new(s->config.mem);
     effect_encode(&effects, &(struct effect){.kind = EFFECT_PUT,

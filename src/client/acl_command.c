@@ -10,6 +10,7 @@
 #include "context/users.h"
 #include "context/users_check.h"
 #include "data/category.h"
+#include "meta/feed_name.h"
 
 enum {
     GENPASS_BITS_DEFAULT = 256,
@@ -122,6 +123,16 @@ static void genpass(const struct server *s, struct reply *r, const struct bytes 
     }
 }
 
+/* Returns whether the denial concerns only the name of a feed stream, which is no key. The
+ * feed leaves out the keys that the user may not read. */
+static bool reads_feed(const struct server *s, const struct command *c,
+                       const struct acl_denial *denial)
+{
+    return (c->id == COMMAND_XREAD || c->id == COMMAND_XINFO_STREAM) &&
+           denial->reason == ACL_DENIED_KEY &&
+           feed_name_is_live(&s->meta, denial->object);
+}
+
 static void dryrun(const struct server *s, struct reply *r, const struct bytes *args,
                    uint32_t n_args)
 {
@@ -138,7 +149,8 @@ static void dryrun(const struct server *s, struct reply *r, const struct bytes *
         reply_error_about(r, "Command", args, n_args, 3, " not found");
     } else if (!command_arity_ok(c, n_call)) {
         reply_errorf(r, error_row(ERROR_ARITY)->text, c->name);
-    } else if (users_check(s, user, c, call, n_call, &denial)) {
+    } else if (users_check(s, user, c, call, n_call, &denial) ||
+               reads_feed(s, c, &denial)) {
         reply_ok(r);
     } else {
         struct buf text = buf_new(s->mem);

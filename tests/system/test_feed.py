@@ -270,6 +270,8 @@ def test_a_user_sees_only_readable_keys_on_every_server(three, feed):
     admin = three[0].conn()
     assert admin("ACL", "SETUSER", "part", "on", ">pw", "+@read", f"%R~{keyspace}:open*",
                  f"%W~{keyspace}:secret*") == "OK"
+    assert admin("ACL", "DRYRUN", "part", "XREAD", "STREAMS", name, "0") == "OK"
+    assert b"no permissions" in admin("ACL", "DRYRUN", "part", "XLEN", name)
     admin("MSET", f"{keyspace}:open1", 1, f"{keyspace}:secret1", 1)
     readers = [Stream(login(server, "part"), name) for server in three.servers]
     seen = [reader.catch_up() for reader in readers]

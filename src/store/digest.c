@@ -253,17 +253,17 @@ struct kv_job *store_digest(struct store *s, struct cells *cells, bool agreed)
     struct kv_reader *reader = s->config.kv.ops->reader_open(s->config.kv.engine);
     if (reader == NULL) return NULL;
     struct kv_job *kv = job_begin(s, JOB_DIGEST, digest_run);
-    s->job.reader = reader;
-    s->job.source = mem_alloc(s->config.mem, sizeof *s->job.source);
-    *s->job.source = (struct checkpoint_reader){
+    s->job->reader = reader;
+    s->job->source = mem_alloc(s->config.mem, sizeof *s->job->source);
+    *s->job->source = (struct checkpoint_reader){
         .ops = s->config.kv.ops, .reader = reader, .gen = s->root.gen};
     if (store_checkpoint_is_tainted(s))
-        ekey_kind(&s->job.source->corrupt, 'Q', s->root.gen);
-    s->job.cells = cells;
-    s->job.agreed = agreed;
-    s->job.digest_mem = (struct mem){.resize = s->config.mem->resize,
-                                     .ctx = s->config.mem->ctx};
-    root_copy(&s->job.root, s->config.mem, &s->root);
+        ekey_kind(&s->job->source->corrupt, 'Q', s->root.gen);
+    s->job->cells = cells;
+    s->job->agreed = agreed;
+    s->job->digest_mem = (struct mem){.resize = s->config.mem->resize,
+                                      .ctx = s->config.mem->ctx};
+    root_copy(&s->job->root, s->config.mem, &s->root);
     return kv;
 }
 
@@ -282,22 +282,22 @@ static uint64_t position_of(const struct job *job)
 
 void digest_done(struct store *s, int error)
 {
-    s->config.kv.ops->reader_close(s->config.kv.engine, s->job.reader);
-    s->job.reader = NULL;
+    s->config.kv.ops->reader_close(s->config.kv.engine, s->job->reader);
+    s->job->reader = NULL;
     s->digest = (struct digest){0};
-    const struct ekey corrupt = s->job.source->corrupt;
-    mem_free(s->config.mem, s->job.source, sizeof *s->job.source);
-    s->job.source = NULL;
+    const struct ekey corrupt = s->job->source->corrupt;
+    mem_free(s->config.mem, s->job->source, sizeof *s->job->source);
+    s->job->source = NULL;
     if (corrupt.len > 0) {
         (void)store_report_corrupt(s, ekey_bytes(&corrupt));
         return;
     }
     if (error != 0) return;
     s->digest = (struct digest){
-        .index = s->job.root.index,
-        .position = position_of(&s->job),
-        .hash = s->job.digest,
-        .keys = s->job.root.keys,
+        .index = s->job->root.index,
+        .position = position_of(s->job),
+        .hash = s->job->digest,
+        .keys = s->job->root.keys,
     };
 }
 

@@ -397,8 +397,8 @@ void quarantine_begin_save(struct store *s)
         buf_put_u64(&q->encoded, q->at[i].place);
         buf_put_blob(&q->encoded, name_bytes(&q->at[i].suffix));
     }
-    s->job.quarantine = buf_bytes(&q->encoded);
-    s->job.saves_quarantine = true;
+    s->job->quarantine = buf_bytes(&q->encoded);
+    s->job->saves_quarantine = true;
 }
 
 int quarantine_write(const struct job *job, const struct batch *b)

@@ -75,7 +75,7 @@ struct kv_job *store_scrub_job(struct store *s)
     }
     struct kv_job *kv = job_begin(s, JOB_SCRUB, step_run);
     kv->writes = rewrites;
-    s->job.scrub = &scrub->step;
+    s->job->scrub = &scrub->step;
     return kv;
 }
 
@@ -85,7 +85,7 @@ void store_scrub_job_done(struct store *s)
     struct scrub_step *step = &scrub->step;
     struct bytes key;
 
-    if (s->job.kv.writes) {
+    if (s->job->kv.writes) {
         step->rewrites.len = 0;
     } else {
         scrub_step_close(step, s->config.kv);

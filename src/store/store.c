@@ -140,7 +140,6 @@ void store_free(struct store *s)
     fills_free(s);
     ttl_scan_free(s);
     store_scrub_free(s);
-    if (s->job.source != NULL) mem_free(mem, s->job.source, sizeof *s->job.source);
     quarantine_free(s);
     hand_close(s);
     page_undo_free(s);
@@ -161,8 +160,7 @@ void store_free(struct store *s)
     buf_free(&s->due_at);
     root_free(&s->root, mem);
     root_free(&s->frozen_root, mem);
-    root_free(&s->job.root, mem);
-    root_free(&s->job.before, mem);
+    job_free(s);
     mem_free(mem, s, sizeof *s);
 }
 

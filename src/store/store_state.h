@@ -347,7 +347,7 @@ struct store {
     bool next_known, next_any;
     int64_t next_ms;
 
-    struct job job;
+    struct job *job; /* NULL while no job runs, which saves memory in idle shards. */
     struct install install;
     struct taken taken;
     bool installed;
@@ -567,6 +567,8 @@ void ttl_scan_free(struct store *s);
  * already. */
 struct kv_job *job_begin(struct store *s, enum job_kind kind,
                          int (*run)(struct kv_job *job, struct kv_txn *txn));
+/* Frees s->job, if there is one. */
+void job_free(struct store *s);
 /* Frees the frozen memtable (the one set aside for a checkpoint), if there is one. */
 void frozen_drop(struct store *s);
 /* Discards all state in memory. The store then contains exactly the checkpoint on disk

@@ -160,7 +160,7 @@ void ttl_scan_free(struct store *s)
 void ttl_count_clear(struct store *s)
 {
     s->ttls = (struct ttl_sum){0};
-    if (s->job.kind == JOB_COUNT_TTLS)
+    if (s->job != NULL && s->job->kind == JOB_COUNT_TTLS)
         s->ttl_scan->is_obsolete = true;
     else
         ttl_scan_free(s);
@@ -196,7 +196,7 @@ struct kv_job *store_count_ttls(struct store *s)
     if (s->ttl_scan == NULL || store_busy(s)) return NULL;
 
     struct kv_job *kv = job_begin(s, JOB_COUNT_TTLS, scan_run);
-    s->job.ttl_scan = s->ttl_scan;
+    s->job->ttl_scan = s->ttl_scan;
     s->ttl_scan->found = (struct ttl_sum){0};
     return kv;
 }

@@ -169,8 +169,8 @@ void store_verify(const struct store *s)
     if (s->frozen != NULL) verify_frozen(s);
     /* The frozen memtable stays the same while a checkpoint job writes it, and a finished
      * job has no read transaction (S3 in store_state.h). */
-    if (s->job.kind == JOB_CHECKPOINT) check(s->job.frozen == s->frozen);
-    if (s->job.kind == JOB_NONE) check(s->job.reader == NULL);
+    if (s->job != NULL && s->job->kind == JOB_CHECKPOINT)
+        check(s->job->frozen == s->frozen);
     /* A shard that has no data in the storage engine (generation 0) counts no keys there
      * (S4 in store_state.h). */
     check((s->root.gen != 0) || (s->root.keys == 0));

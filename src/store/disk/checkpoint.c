@@ -22,18 +22,17 @@ enum { SPARSE_PART = 8, SPARSE_TIMES = 8 };
 
 bool store_busy(const struct store *s)
 {
-    return s->job.kind != JOB_NONE;
+    return s->job != NULL && s->job->kind != JOB_NONE;
 }
 
 struct kv_job *job_begin(struct store *s, enum job_kind kind,
                          int (*run)(struct kv_job *job, struct kv_txn *txn))
 {
     /* A store has at most one background job at a time (S3 in store_state.h). */
-    check(!store_busy(s));
+    check(s->job == NULL);
 
-    root_free(&s->job.root, s->config.mem);
-    root_free(&s->job.before, s->config.mem);
-    s->job = (struct job){
+    s->job = mem_alloc(s->config.mem, sizeof *s->job);
+    *s->job = (struct job){
         .kv = {.run = run,
                .writes = kind != JOB_DIGEST && kind != JOB_COUNT_TTLS,
                .is_checkpoint = kind == JOB_CHECKPOINT,
@@ -45,7 +44,19 @@ struct kv_job *job_begin(struct store *s, enum job_kind kind,
         .gen_spared = s->install.gen,
         .bug_part_is_whole = s->config.bug_part_is_whole,
     };
-    return &s->job.kv;
+    return &s->job->kv;
+}
+
+void job_free(struct store *s)
+{
+    struct mem *mem = s->config.mem;
+
+    if (s->job == NULL) return;
+    if (s->job->source != NULL) mem_free(mem, s->job->source, sizeof *s->job->source);
+    root_free(&s->job->root, mem);
+    root_free(&s->job->before, mem);
+    mem_free(mem, s->job, sizeof *s->job);
+    s->job = NULL;
 }
 
 static struct batch batch_of(const struct job *job, struct kv_txn *txn)
@@ -186,15 +197,15 @@ struct kv_job *store_checkpoint(struct store *s, const struct store_base *base)
 
     store_freeze(s, base);
     struct kv_job *kv = job_begin(s, JOB_CHECKPOINT, checkpoint_run);
-    s->job.frozen = s->frozen;
-    root_copy(&s->job.root, s->config.mem, &s->frozen_root);
+    s->job->frozen = s->frozen;
+    root_copy(&s->job->root, s->config.mem, &s->frozen_root);
     if (s->quarantine != NULL) quarantine_begin_save(s);
     if (!store_wants_parts(s)) return kv;
-    s->job.from = s->frozen_next;
-    s->job.keys_max = part_keys(s);
-    root_copy(&s->job.before, s->config.mem, &s->root);
-    s->job.before.towards = s->frozen_root.index;
-    s->job.before.towards_term = s->frozen_root.term;
+    s->job->from = s->frozen_next;
+    s->job->keys_max = part_keys(s);
+    root_copy(&s->job->before, s->config.mem, &s->root);
+    s->job->before.towards = s->frozen_root.index;
+    s->job->before.towards_term = s->frozen_root.term;
     return kv;
 }
 
@@ -350,9 +361,9 @@ struct kv_job *store_take_place(struct store *s, const struct store *old)
     check(s->root.gen != 0 && !store_busy(old));
 
     struct kv_job *kv = job_begin(s, JOB_TAKE_PLACE, take_place_run);
-    s->job.place_of = old->config;
-    s->job.gen_old = old->root.gen;
-    root_copy(&s->job.root, s->config.mem, &s->root);
+    s->job->place_of = old->config;
+    s->job->gen_old = old->root.gen;
+    root_copy(&s->job->root, s->config.mem, &s->root);
     return kv;
 }
 
@@ -362,14 +373,14 @@ static void checkpoint_done(struct store *s, int error)
 {
     /* If the checkpoint failed, keep its memtable (s->frozen) for the next attempt. */
     if (error != 0) return;
-    if (s->job.next != 0) {
-        s->frozen_next = s->job.next;
-        root_copy(&s->root, s->config.mem, &s->job.before);
+    if (s->job->next != 0) {
+        s->frozen_next = s->job->next;
+        root_copy(&s->root, s->config.mem, &s->job->before);
         return;
     }
 
     const uint32_t gen = s->root.gen;
-    root_copy(&s->root, s->config.mem, &s->job.root);
+    root_copy(&s->root, s->config.mem, &s->job->root);
     if (s->quarantine != NULL) quarantine_end_save(s, s->root.gen != gen);
     if (s->root.gen == gen)
         due_take_over(s);
@@ -382,10 +393,10 @@ static void checkpoint_done(struct store *s, int error)
 void store_job_done(struct store *s, struct kv_job *kv, int error)
 {
     check(store_busy(s));
-    check(kv == &s->job.kv);
+    check(kv == &s->job->kv);
 
-    const enum job_kind kind = s->job.kind;
-    s->job.kind = JOB_NONE;
+    const enum job_kind kind = s->job->kind;
+    s->job->kind = JOB_NONE;
     store_renew(s);
     switch (kind) {
     case JOB_CHECKPOINT: checkpoint_done(s, error); break;
@@ -399,10 +410,11 @@ void store_job_done(struct store *s, struct kv_job *kv, int error)
     case JOB_SCRUB: store_scrub_job_done(s); break;
     case JOB_TAKE_PLACE:
         if (error != 0) break;
-        s->config = s->job.place_of;
+        s->config = s->job->place_of;
         s->owner = NULL;
         break;
     case JOB_NONE: check(kind != JOB_NONE);
     }
+    job_free(s);
     due_renew(s);
 }

@@ -24,7 +24,7 @@ static void clear(struct store *s)
     buf_free(&last);
     root_free(&s->install.root, s->config.mem);
     s->install = (struct install){.number = s->install.number, .in = in, .last = last};
-    if (s->job.kind != JOB_INSTALL) drop_taken(s);
+    if (s->job == NULL || s->job->kind != JOB_INSTALL) drop_taken(s);
 }
 
 void install_free(struct store *s)
@@ -283,9 +283,9 @@ struct kv_job *store_install_job(struct store *s)
         in->checked = 0;
     }
     struct kv_job *kv = job_begin(s, JOB_INSTALL, install_run);
-    s->job.taken = buf_bytes(&taken->records);
-    s->job.last = taken->last;
-    root_copy(&s->job.root, s->config.mem, &in->root);
+    s->job->taken = buf_bytes(&taken->records);
+    s->job->last = taken->last;
+    root_copy(&s->job->root, s->config.mem, &in->root);
     return kv;
 }
 
@@ -299,11 +299,11 @@ void install_done(struct store *s, int error)
         return;
     }
     drop_taken(s);
-    if (!given_up) in->gen = s->job.gen_new;
-    if (!s->job.last) return;
+    if (!given_up) in->gen = s->job->gen_new;
+    if (!s->job->last) return;
     /* Use the snapshot even if the install was abandoned while the job ran, because the
      * job has already replaced the shard's data on disk. */
-    state_replace(s, &s->job.root);
+    state_replace(s, &s->job->root);
     s->installed = true;
     if (!given_up) clear(s);
 }

@@ -431,7 +431,8 @@ def test_unfinished_handshakes_lock_nobody_out(mutual, many_files):
         with peer_context.wrap_socket(connect(server.peer_port), server_hostname="localhost") as s:
             s.sendall(b"not a frame")
             assert b"not a sennit peer frame" in s.recv(1000)
-        assert count(server, "tls_handshakes_unfinished") <= 150 + 128 + 640 + 64
+        # Each I/O thread closes its stalled handshakes by itself, long before their timeout.
+        wait_until(lambda: count(server, "tls_handshakes_unfinished") <= 150 + 128 + 640 + 64, 4)
     wait_until(lambda: count(server, "tls_handshakes_unfinished") == 0)
 
 

@@ -460,7 +460,7 @@ static void load_tree(struct feed_key *k, struct store *store, const struct item
 }
 
 void feed_map_load_item(struct feed_map *map, struct store *store, struct bytes name,
-                      const struct item *item)
+                        const struct item *item)
 {
     struct feed_key *k = key_new(map->keys.mem, name,
                                  item_is_string(item->type) ? ITEM_STRING : item->type);

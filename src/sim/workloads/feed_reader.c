@@ -320,7 +320,8 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
 
 static bool has_feed(const struct meta *meta, const struct meta_keyspace *k)
 {
-    return k != NULL && k->state == KEYSPACE_ACTIVE && meta->cluster.feature >= META_FEATURE_FEED &&
+    return k != NULL && k->state == KEYSPACE_ACTIVE &&
+           meta->cluster.feature >= META_FEATURE_FEED &&
            (k->policy.mode == MODE_RAFT || k->policy.mode == MODE_PRIMARY);
 }
 

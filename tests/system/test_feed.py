@@ -191,7 +191,11 @@ def test_a_reply_ends_at_count_or_one_megabyte_but_never_splits_an_entry(three, 
     writer("MSET", f"{keyspace}:large", large, f"{keyspace}:beside", 1)
     for server in (three.wait_leader(keyspace), three.followers(keyspace)[0]):
         stream = Stream(server.conn(), name, start)
-        assert [len(stream.read(count=n)) for n in (1, 100, 100, 100)] == [1, 10, 1, 1]
+        sizes = [len(stream.read(count=1))]
+        while sum(sizes) < 13 and sizes[-1] > 0:
+            sizes.append(len(stream.read(count=100)))
+        # Ten entries fit. A reply is shorter if its entries are no longer in memory.
+        assert sizes[0] == sizes[-1] == 1 and 1 < max(sizes) <= 10 and sum(sizes) == 13
         assert stream.model.contents() == read_keys(writer, f"{keyspace}:*")
 
 

@@ -482,7 +482,7 @@ static void play(uint64_t seed)
 static void collections_outlive_crashes(void **state)
 {
     (void)state;
-    for (uint64_t seed = 1; seed <= 6; seed++)
+    for (uint64_t seed = 1; seed <= unit_seeds(6); seed++)
         play(seed);
 }
 
@@ -544,7 +544,7 @@ static uint32_t lead_with_lag(struct world *w, struct world *plain)
 static void checkpoints_omit_uncommitted_edits(void **state)
 {
     (void)state;
-    for (uint64_t seed = 1; seed <= 3; seed++) {
+    for (uint64_t seed = 1; seed <= unit_seeds(3); seed++) {
         struct world *w = world_new(seed), *plain = world_new(seed);
 
         entries_new(w);

@@ -402,7 +402,7 @@ static void test_as_a_sorted_array(void **state)
     (void)state;
     for (uint32_t kind = 0; kind < 4; kind++) {
         play(kind, kind, 3000, 50);
-        play(10 + kind, kind, 12000, 10000);
+        play(10 + kind, kind, unit_is_quick() ? 4000 : 12000, 10000);
     }
 }
 

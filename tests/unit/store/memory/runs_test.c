@@ -52,7 +52,7 @@ static void they_are_in_order_however_they_came(void **state)
     struct runs_item *sorted = malloc(MOST * sizeof *sorted);
     struct runs_item *batch = malloc(MOST * sizeof *batch);
 
-    for (uint32_t round = 0; round < 60; round++) {
+    for (uint32_t round = 0; round < 60; round += unit_is_quick() ? 14 : 1) {
         struct runs r = {.mem = &mem, .tie = the_greater_first};
         const uint32_t shift = (uint32_t)prng_below(&rng, 64);
         uint32_t n = 0;

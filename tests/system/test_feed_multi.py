@@ -279,7 +279,9 @@ def test_forged_ids_get_an_entry_or_an_error(three):
                 body[chance.randrange(shown_end + 1, len(body))] = chance.randrange(128)
                 forged = forge(reader.cursor.split("-")[0], body, reader.stream)
                 reply = c("XREAD", "STREAMS", reader.stream, forged)
-                assert getattr(reply, "code", None) in (None, "ERR", "GONE"), forged
+                # A changed version vector can name writes that no site has.
+                assert getattr(reply, "code", None) in (
+                    None, "ERR", "GONE", "STALE", "LOST", "FUTURE"), forged
     reader.check(a)
 
 

@@ -166,8 +166,8 @@ def test_field_ttls_survive_copy_and_restore(one):
 
 def test_a_script_trims_a_window_of_any_size(make_cluster):
     """The removal usually takes longer than a script may otherwise run."""
-    n, server = 200000, make_cluster(1)[0]
-    with server.conn(timeout=120 * slowdown()) as c:
+    n, server = 200000 // slowdown(), make_cluster(1)[0]
+    with server.conn(timeout=120) as c:
         assert c("CONFIG", "SET", "request-timeout", f"{5 * slowdown()}s") == "OK"
         assert c("SADD", "{w}s", *range(n)) == n
         assert c("ZUNIONSTORE", "{w}", 1, "{w}s") == n

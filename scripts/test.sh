@@ -322,7 +322,7 @@ run_fuzzers() {
 load_under_tsan() {
     local port=$((12000 + RANDOM % 9000)) dir=$work/threads up i status
     export TSAN_OPTIONS=halt_on_error=1:second_deadlock_stack=1
-    SENNIT_IO_THREADS=4 build-tsan/sennit up --nodes 3 --dir "$dir" --port "$port" --http off &
+    build-tsan/sennit up --nodes 3 --dir "$dir" --port "$port" --http off &
     up=$!
     for ((i = 0; i < 300; i++)); do
         redis-cli -p $((port + 2)) SET ready yes 2>/dev/null | grep -qx OK && break

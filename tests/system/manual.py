@@ -31,14 +31,14 @@ import sys
 import tempfile
 import time
 
-from cluster import ROOT, SENNIT
+from cluster import ROOT, SENNIT, slowdown
 
 UNSHARE = ["unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
 PART = re.compile(r"^ *<!-- example: (.*?) -->$|^( *)```(\w*)\n(.*?)^ *```$", re.M | re.S)
 PROMPT = re.compile(r"127\.0\.0\.1:(\d+)(?:\[\d+\])?(?:\(TX\))?> (.*)")
 PROGRAMS = {"python": "/usr/bin/python3", "javascript": "node"}
 NOT_COMMANDS = ("text", "mermaid", "lua", "ini")
-PATIENCE_S = 30
+PATIENCE_S = 30 * slowdown()
 
 # redis-cli formats replies as it does on a terminal, unless a pipe or $(...) reads them.
 PRELUDE = f"""

@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """At --memory, writers wait, and reads and deletes keep working."""
 import concurrent.futures
-import re
 import time
 
 import pytest
@@ -14,11 +13,6 @@ MEMORY_MB = 64
 ARGS = ["--memory", f"{MEMORY_MB}mb"]
 TARGET_BYTES = (MEMORY_MB * 5 // 4 + 32) * MB
 SCRIPT = "return redis.pcall(unpack(ARGV))"
-
-
-def anonymous_bytes(server):
-    with open(f"/proc/{server.pid}/status") as f:
-        return int(re.search(r"RssAnon:\s*(\d+)", f.read())[1]) << 10
 
 
 def batch(path, tag, count, value):
@@ -48,7 +42,7 @@ def write_fast(servers, paths, value_bytes, total_mb):
     with concurrent.futures.ThreadPoolExecutor(len(paths)) as pool:
         writers = [pool.submit(write, i) for i in range(len(paths))]
         while not all(writer.done() for writer in writers):
-            peak = max(peak, *map(anonymous_bytes, servers))
+            peak = max(peak, *(server.rss_bytes() for server in servers))
             time.sleep(0.02)
         for writer in writers:
             writer.result()
@@ -108,7 +102,7 @@ def test_a_command_that_can_never_fit_is_skipped(make_cluster):
         c.send_raw(command)
         assert c.read().code == "FULL"
         assert c("EXEC").code == "EXECABORT"
-    assert anonymous_bytes(server) < 32 * MB
+    assert server.rss_bytes() < 32 * MB
 
 
 def test_a_stalled_upload_does_not_hold_other_clients(make_cluster):

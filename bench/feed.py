@@ -3,6 +3,7 @@
 import contextlib
 import os
 import shutil
+import statistics
 import subprocess
 import threading
 import time
@@ -17,6 +18,7 @@ from systems import Cluster, Sennit, Server, fail, redis_client
 
 FLAGS = ("--wal-keep", "4gb")  # The catch-up reads all writes of the part.
 LOADS = tuple(Load(f"SET, pipeline {depth}", "set", 50, depth) for depth in (1, 16))
+RUNS_PER_ROUND = 8
 DELAY_RATE = 2000  # Other writes per second while the delay is measured.
 RATE_TARGET_PERCENT, DELAY_TARGET_MS, READ_TARGET, ITERATION_TARGET_MS = 90, 5, 200_000, 10
 PUT = b'"op":"put"'
@@ -57,6 +59,20 @@ def start_baseline(run: Run, program: str) -> Cluster:
         Sennit.program = current
 
 
+def measure_round(variants: dict[str, Cluster], load: Load, keys: int,
+                  requests: int) -> dict[str, dict[str, float]]:
+    """Returns each variant's medians of several short runs. The variants alternate, because a
+    checkpoint slows the writes more than a reader does, and would distort a single long run."""
+    results: dict[str, list[dict[str, float]]] = {name: [] for name in variants}
+    for number in range(RUNS_PER_ROUND):
+        for name in list(variants)[::-1 if number % 2 else 1]:
+            with (tail(variants[name], subprocess.DEVNULL) if name == "sennit"
+                  else contextlib.nullcontext()):
+                results[name].append(benchmark(variants[name], load, keys, requests))
+    return {name: {what: statistics.median(result[what] for result in found)
+                   for what in ("ops", "cpu")} for name, found in results.items()}
+
+
 def measure_writes(run: Run) -> None:
     """With --baseline, also compares the writes without a reader with an earlier sennit."""
     cluster = run.systems["sennit"]
@@ -66,13 +82,9 @@ def measure_writes(run: Run) -> None:
         fill(variants["baseline"], run.keys)
     for load in LOADS:
         n = int(benchmark(cluster, load, run.keys, 40 * load.clients * load.at_once)["ops"]
-                * run.times(0.5, 2)) + load.clients * load.at_once
-        turns: dict[str, list[dict[str, float]]] = {name: [] for name in variants}
-        for number in range(run.rounds):
-            for name in list(variants)[::-1 if number % 2 else 1]:
-                with (tail(cluster, subprocess.DEVNULL) if name == "sennit"
-                      else contextlib.nullcontext()):
-                    turns[name].append(benchmark(variants[name], load, run.keys, n))
+                * run.times(0.1, 0.5)) + load.clients * load.at_once
+        rounds = [measure_round(variants, load, run.keys, n) for _ in range(run.rounds)]
+        turns = {name: [found[name] for found in rounds] for name in variants}
         pairs = {"one reader": {"sennit": turns["sennit"], "no reader": turns["no reader"]}}
         if "baseline" in turns:
             pairs["no reader"] = {"sennit": turns["no reader"], "baseline": turns["baseline"]}

@@ -63,7 +63,9 @@ static int open_noting(int dir, const char *path, int flags, mode_t mode)
     const int error = errno;
     const int is_new = (flags & O_CREAT) != 0 && faccessat(dir, path, F_OK, 0) != 0;
     errno = error;
-    const int fd = REAL(openat)(dir, path, flags, mode);
+    /* ThreadSanitizer learns of a new descriptor from open(), but not from openat(). */
+    const int fd = dir == AT_FDCWD ? REAL(open)(path, flags, mode)
+                                   : REAL(openat)(dir, path, flags, mode);
 
     if (fd >= 0 && is_new) note('+', dir, path);
     return fd;

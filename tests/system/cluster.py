@@ -2,6 +2,7 @@
 """Servers as processes: start them, join them, hurt them, and always end them."""
 import base64
 import collections
+import contextlib
 import functools
 import http.client
 import os
@@ -92,6 +93,19 @@ def uses_thread_sanitizer():
 def slowdown():
     """Returns the factor by which time limits grow for a server with the thread sanitizer."""
     return 8 if uses_thread_sanitizer() else 1
+
+
+@contextlib.contextmanager
+def scaled_script_limit(servers):
+    """Multiplies the default time limit of scripts by slowdown()."""
+    def set_limit(ms):
+        for s in servers:
+            assert s.ask("CONFIG", "SET", "busy-reply-threshold", ms) == "OK"
+    set_limit(400 * slowdown())
+    try:
+        yield
+    finally:
+        set_limit(400)
 
 
 def copy_data(source, target):

@@ -9,7 +9,7 @@ from collections import deque
 
 import pytest
 
-from cluster import IO_THREAD_FILES, SENNIT, run, slowdown, wait_until
+from cluster import IO_THREAD_FILES, SENNIT, run, wait_until
 from load import fill
 from wire import Conn, Error, encode
 
@@ -68,9 +68,10 @@ def test_what_is_sent_before_answers_are_read_takes_a_part_of_memory(make_cluste
     """One that never reads is read from no more before it takes what others need."""
     s = make_cluster(1, args=["--memory", "128mb"])[0]
     assert s.ask("SET", "value", b"x" * 10000) == "OK"
-    with Conn(s.port, receive_bytes=4096, timeout=2 * slowdown()) as c:
+    with Conn(s.port, receive_bytes=4096, timeout=2) as c:
         with pytest.raises(TimeoutError):
-            c.send_raw(encode("GET", "value") * 10000000)
+            for _ in range(1000):  # The timeout applies to each call.
+                c.send_raw(encode("GET", "value") * 10000)
         kept = int(s.info()["client_recent_max_input_buffer"])
         print(f"{kept / MB:.0f} MB are kept")
         assert 20 * MB < kept < 64 * MB

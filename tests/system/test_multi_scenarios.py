@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import pytest
 
-from cluster import Cluster
+from cluster import Cluster, slowdown
 from sites import ARGS, alone, create, let_time_pass, meet, outlive_logs
 from wire import Error, text
 
@@ -129,6 +129,8 @@ class Site:
         """As they are sent, with the keys of that row."""
         words = [f"{keys}:{w}" if w in KEYS else self.contexts[keys] if w == "ctx" else
                  "" if w == "''" else w for w in words]
+        if words[0] == "EXPIRE" or words[-2] == "EX":  # The TTL must outlast a slow run.
+            words[-1] = int(words[-1]) * slowdown()
         if words[0] != "MULTI":
             return [words]
         return [["MULTI"], *(one.split() for one in " ".join(words[1:]).split(", ")), ["EXEC"]]
@@ -156,7 +158,7 @@ class Site:
                 assert (value is None) == (ttl == -2) == (values == []), (name, value, ttl, values)
                 if value is not None:
                     said = " ".join(map(word, values)) if keyspace == "siblings" else word(value)
-                    lives = f" EX {-(-ttl // 100) * 100}" if ttl > 0 else ""
+                    lives = f" EX {-(-ttl // (100 * slowdown())) * 100}" if ttl > 0 else ""
                     shown.append(f"{key} {said}{lives}".removeprefix("k "))
         return ", ".join(shown) or NONE
 

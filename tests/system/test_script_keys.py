@@ -3,7 +3,7 @@
 import pytest
 
 import sites
-from cluster import Cluster
+from cluster import Cluster, scaled_script_limit
 from wire import Conn
 
 KEYS = "local keys = redis.call('KEYS', ARGV[1]) table.sort(keys) return keys"
@@ -76,7 +76,7 @@ def test_replies_and_errors_are_those_of_redis(one, redis_port):
 
 
 def test_one_call_lists_more_keys_than_a_client_gets_in_one_part(one):
-    with one[0].conn() as c:
+    with scaled_script_limit(one), one[0].conn() as c:
         assert c("MSET", *(word for i in range(10000) for word in (f"big:{i}", 1))) == "OK"
         assert c("EVAL", "return #redis.call('KEYS', 'big:*')", 0) == 10000
         assert c("EVAL", "local r = redis.call('SCAN', 0, 'MATCH', 'big:*', 'COUNT', 1e5) "

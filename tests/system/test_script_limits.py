@@ -3,7 +3,7 @@
 import pytest
 
 import sites
-from cluster import Cluster
+from cluster import Cluster, scaled_script_limit, slowdown
 
 STOPPED = "ERR the script was stopped, and nothing is applied: "
 EMPTY_STRINGS = "local t = {} for i = 1, 2e5 do t[i] = '' end "
@@ -64,12 +64,13 @@ def test_one_call_cannot_shift_billions_of_elements(strict):
 @pytest.mark.parametrize("script,expected", CHEAP.values(), ids=CHEAP)
 def test_cheap_work_is_not_stopped(one, script, expected):
     document = ",".join(f'{{"id":{i},"name":"user{i}","ok":true}}' for i in range(8000))
-    assert one[0].ask("EVAL", script, 0, f"[{document}]") == expected
+    with scaled_script_limit(one):
+        assert one[0].ask("EVAL", script, 0, f"[{document}]") == expected
 
 
 def test_similar_long_strings_do_not_collide(make_cluster):
     """Lua's own hash function skips the bytes in which these jobs differ, and takes over 4 s."""
-    server = make_cluster(1, args=["--busy-reply-threshold", "1500"])[0]
+    server = make_cluster(1, args=["--busy-reply-threshold", str(1500 * slowdown())])[0]
     jobs = [f'{{"class":"SendMail","queue":"default","args":[{100000 + i}],"note":"{"x" * 174}"}}'
             for i in range(30000)]
     assert server.ask("RPUSH", "jobs", *jobs) == 30000
@@ -137,5 +138,5 @@ def test_a_merge_function_that_loops_around_upper_is_stopped(make_cluster):
     sites.meet(cluster, ["m"])
     before = cluster[0].cpu_s()
     assert cluster[0].ask("GET", "m:k") == cluster[1].ask("GET", "m:k")
-    assert cluster[0].cpu_s() - before < 1
+    assert cluster[0].cpu_s() - before < slowdown()
     assert "too many steps" in str(cluster[0].ask("CONFLICTS", "m"))

@@ -6,7 +6,7 @@ import time
 import pytest
 
 import sites
-from cluster import wait_until
+from cluster import scaled_script_limit, wait_until
 from load import Workers
 from wire import Closed, Conn, Error
 
@@ -179,9 +179,10 @@ CALLS = [
 @pytest.mark.parametrize("where,entry,resp", [("one", 0, 2), ("one", 0, 3), ("three", 0, 2),
                                               ("three", 1, 3), ("three", 2, 2)])
 def test_scripts_are_answered_as_redis_answers_them(request, redis_port, where, entry, resp):
-    server = request.getfixturevalue(where)[entry]
+    cluster = request.getfixturevalue(where)
     differ = []
-    with Conn(redis_port, resp, exact=True) as theirs, server.conn(resp, exact=True) as ours:
+    with scaled_script_limit(cluster), Conn(redis_port, resp, exact=True) as theirs, \
+            cluster[entry].conn(resp, exact=True) as ours:
         calls = [["EVAL", s, "2", "{s}a", "{s}b", "1", "two"] for s in SCRIPTS]
         for call in [["FLUSHALL"], ["SCRIPT", "FLUSH"], *calls, *CALLS]:
             wanted, got = theirs(*call), ours(*call)

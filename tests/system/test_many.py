@@ -70,11 +70,14 @@ def many_shards(cluster, shards, within_s):
         assert per_shard < SHARD_BYTES
 
     # R114: nothing is said for each of them.  Beats, their answers, sweeps and this are turns.
-    turns, cpu_s = number(cluster[0], "loop_turns"), cluster[0].cpu_s()
-    time.sleep(10)
-    share = (cluster[0].cpu_s() - cpu_s) / 10
-    print(f"{100 * share:.1f} % of a core for {shards} idle shards")
-    assert number(cluster[0], "loop_turns") - turns < 10 * 200 and share < IDLE_SHARE
+    def is_idle():
+        turns, cpu_s = number(cluster[0], "loop_turns"), cluster[0].cpu_s()
+        time.sleep(10)
+        share = (cluster[0].cpu_s() - cpu_s) / 10
+        print(f"{100 * share:.1f} % of a core for {shards} idle shards")
+        return number(cluster[0], "loop_turns") - turns < 10 * 200 and share < IDLE_SHARE
+    # The servers are still reporting the new shards for a while after the shards are idle.
+    wait_until(is_idle, within_s / 4, "the server uses almost no CPU time")
 
     write_everywhere(cluster[1], made, "1", within_s)
     wait_until(lambda: all_silent(cluster.servers), within_s, "silent again", 0.5)

@@ -288,8 +288,18 @@ def test_the_promotion_is_not_acknowledged_while_a_leader_accepts_the_import(mak
     promote = ("KEYSPACE", "ALTER", "lone", "MIRROR", "no")
     with importer(leader) as c:
         cluster.isolate(leader)
-        wait_until(lambda: "not yet in effect" in other.ask(*promote), 60)
+        # The promotion cannot ask the shard whether its snapshot is complete.
+        assert other.ask(*promote).code in ("NOLEADER", "NOQUORUM")
         assert c("INCR", "lone:n") == 1
         cluster.heal()
         wait_until(lambda: other.ask(*promote) == "OK", 60)
         assert is_read_only(c("INCR", "lone:n"))
+
+    # The opposite change asks no shard, so it is committed, but is not acknowledged either.
+    demote = ("KEYSPACE", "ALTER", "lone", "MIRROR", "yes")
+    cluster.isolate(leader)
+    wait_until(lambda: "not yet in effect" in other.ask(*demote), 60)
+    assert leader.ask("INCR", "lone:n") == 2
+    cluster.heal()
+    wait_until(lambda: other.ask(*demote) == "OK", 60)
+    assert is_read_only(leader.ask("INCR", "lone:n"))

@@ -234,6 +234,17 @@ static enum feed_step start_reading(struct server *s, struct feed_job *job,
 
 /* ---- cursors ---- */
 
+/* Returns whether a FAILOVER FORCE may have started this epoch. A server that knows no meta
+ * leader may have missed that command, and may itself be the leader that was replaced. */
+static bool may_be_forced(const struct server *s, struct group_id group, uint32_t epoch)
+{
+    const struct group_state *meta = server_group_state_find(
+        s, (struct group_id){META_GROUP});
+
+    return epoch <= meta_shard(&s->meta, group)->epoch ||
+           (meta != NULL && meta->shard != NULL && shard_leader(meta->shard).v == 0);
+}
+
 /* Handles a cursor that names no applied entry of this leader. The cursor was either rolled
  * back, or never issued. */
 static enum feed_step reject(struct server *s, struct feed_job *job,
@@ -241,7 +252,7 @@ static enum feed_step reject(struct server *s, struct feed_job *job,
 {
     const uint32_t epoch = term_epoch(job->term), cursor_epoch = term_epoch(cursor.term);
 
-    if (cursor_epoch > epoch && cursor_epoch <= meta_shard(&s->meta, job->group)->epoch)
+    if (cursor_epoch > epoch && may_be_forced(s, job->group, cursor_epoch))
         return feed_job_pass_on(job, FEED_REFUSED);
     const bool is_beyond = cursor.index.v > last_deliverable(s, job).v;
     const bool may_be_lost = cursor.term.v < job->term.v &&

@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from cluster import run, wait_until
+from cluster import run, slowdown, wait_until
 from wire import Closed, Error, table, text
 
 MINUTE = 60000
@@ -93,7 +93,8 @@ def test_a_client_that_has_gone_holds_up_nobody(three):
     leader = three.leader()
     with leader.conn() as c:
         token = acquire(c, "left")
-        for server in three.servers:
+        # The leader is last, because it removes its own waiter while the next one is counted.
+        for server in [*three.others(leader), leader]:
             with Line([server], "left", 1):
                 pass
         wait_until(lambda: waiting(leader, "left") == 2)
@@ -254,11 +255,11 @@ def test_a_thousand_that_wait_cost_nothing(make_cluster):
         def write():
             for i in range(300):
                 assert c("SET", "x", i) == "OK"
-        token = acquire(c, "job")
+        token = acquire(c, "job", ttl=MINUTE * slowdown())
         alone = cost(write)
         conns = [server.conn() for _ in range(1000)]
         for conn in conns:
-            conn.send("LOCK", "ACQUIRE", "job", MINUTE, "WAIT", MINUTE)
+            conn.send("LOCK", "ACQUIRE", "job", MINUTE, "WAIT", MINUTE * slowdown())
         wait_until(lambda: waiting(server, "job") == 1000)
         assert server.info()["locks_waiting"] == "1000"
         assert cost(lambda: time.sleep(3)) < 0.15

@@ -151,12 +151,11 @@ def history(source, tmp_path_factory):
         step("KEYSPACE FLUSH shop", "MSET shop:{a}2 1 shop:{b}2 2")
         write(source, "KEYSPACE DROP shop", "KEYSPACE CREATE shop MODE primary ACK async")
         wait_until(lambda: len(spans(path)) > 1 and "no longer" in follower.output(), PATIENCE_S)
-        gaps = follower.output().count("gap in the backup")
+        wait_until(lambda: "gap in the backup" in follower.output(), PATIENCE_S)
         write(source, "SET shop:new 1")
         wait_until(lambda: restorable(path, source, follower), PATIENCE_S)
         step("SET shop:new 2")
         follower.stop()
-    assert gaps > 0
     return str(path), states
 
 

@@ -93,7 +93,7 @@ def test_a_client_that_has_gone_holds_up_nobody(three):
     leader = three.leader()
     with leader.conn() as c:
         token = acquire(c, "left")
-        # The leader is last, because it removes its own waiter while the next one is counted.
+        # The leader is last. It removes a disconnected waiter, which would upset a later count.
         for server in [*three.others(leader), leader]:
             with Line([server], "left", 1):
                 pass

@@ -295,7 +295,7 @@ def test_the_promotion_is_not_acknowledged_while_a_leader_accepts_the_import(mak
         wait_until(lambda: other.ask(*promote) == "OK", 60)
         assert is_read_only(c("INCR", "lone:n"))
 
-    # The opposite change asks no shard, so it is committed, but is not acknowledged either.
+    # MIRROR yes needs no check, so the change is committed. The reply still waits for the leader.
     demote = ("KEYSPACE", "ALTER", "lone", "MIRROR", "yes")
     cluster.isolate(leader)
     wait_until(lambda: "not yet in effect" in other.ask(*demote), 60)

@@ -168,8 +168,9 @@ bool shard_reshard_log_final(struct shard *s)
                                                              s->config.group);
 
     if (!s->ready || c == NULL || shard_reshard_final(s).v != 0) return false;
-    /* `sennit recover` may have continued from a log that ends before the seal. It also
-     * skips rounds, and a seal for the current round would count as abandoned. */
+    /* `sennit recover` may have continued from a log that ends before the seal. The new
+     * seal uses the cutover's round, because recovery advances the current round, and a seal
+     * for that round would count as abandoned. */
     if (!shard_reshard_seal(s, &seal) || seal.prefix.len > 0)
         return log_seal(s, c->round, BYTES_OF("")).v != 0;
     /* Such a log can also have prepared transactions, whose commits still write keys. */

@@ -77,7 +77,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: sennit
-          image: sennit:0.3.0
+          image: sennit:0.4.0
           env:
             - name: SENNIT_NAME
               valueFrom:
@@ -168,7 +168,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: init
-          image: sennit:0.3.0
+          image: sennit:0.4.0
           args: [cluster, init, --wait, --server, "sennit-0.sennit-peers:6379",
                  --password-file, /etc/sennit/password]
           securityContext:

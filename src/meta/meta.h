@@ -46,7 +46,7 @@ enum {
     META_NAME_MAX = 64,
     META_ADDRESS_MAX = 255,
     META_GROUP = 0,
-    META_FEATURE = 4, /* Highest feature level that this version supports. */
+    META_FEATURE = 5, /* Highest feature level that this version supports. */
     /* A cluster may use a feature only once all its servers support the feature. Each
      * META_FEATURE_* constant is the lowest cluster feature level that allows one
      * feature. META_FEATURE_MULTI is for MODE multi. */

@@ -230,10 +230,20 @@ static SSL_CTX *context_new(const struct load *l, enum tls_role role,
                                    &l->identity, &l->authorities, c->tls_cert_file, why);
 
     if (ctx == NULL) return NULL;
-    if (c->tls_protocols == TLS_1_3_ONLY)
-        check(SSL_CTX_set_min_proto_version(ctx, TLS1_3_VERSION) == 1);
-    if (c->tls_protocols == TLS_1_2_ONLY)
-        check(SSL_CTX_set_max_proto_version(ctx, TLS1_2_VERSION) == 1);
+    const long oldest = c->tls_protocols == TLS_1_3_ONLY ? TLS1_3_VERSION
+                                                         : TLS1_2_VERSION;
+    const long newest = c->tls_protocols == TLS_1_2_ONLY ? TLS1_2_VERSION
+                                                         : TLS1_3_VERSION;
+    if (!tls_context_limit_versions(ctx, oldest, newest)) {
+        SSL_CTX_free(ctx);
+        config_refuse(why,
+                      "tls-protocols allows only %s, which the system's OpenSSL "
+                      "configuration rules out; "
+                      "remove tls-protocols, or change MinProtocol, MaxProtocol or "
+                      "CipherString in openssl.cnf",
+                      newest == TLS1_2_VERSION ? "TLSv1.2" : "TLSv1.3");
+        return NULL;
+    }
     SSL_CTX_set_verify(ctx, verify_mode(c, role),
                        role == TLS_ACCEPT_PEER ? verify_peer_is_server : NULL);
     X509_VERIFY_PARAM_set_hostflags(SSL_CTX_get0_param(ctx), CERTIFICATE_HOST_FLAGS);

@@ -3,6 +3,8 @@
 #include "host/tls/identity.h"
 
 #include <openssl/err.h>
+#include <stdio.h>
+#include <string.h>
 #include <time.h>
 
 #include "host/os/allocation.h"
@@ -11,6 +13,7 @@
 
 /* OpenSSL's level 2 demands 112 bits of security: no SHA-1, and RSA keys of 2048 bits. */
 enum { SECURITY_LEVEL = 2 };
+enum { CIPHER_LIST_MAX = 512 };
 
 /* ---- identities ---- */
 
@@ -109,7 +112,42 @@ void tls_authorities_free(struct tls_authorities *authorities)
 
 /* ---- contexts ---- */
 
-/* Sessions are never resumed. A resumed session skips the verification of certificates,
+bool tls_context_limit_versions(SSL_CTX *ctx, long oldest, long newest)
+{
+    const long min = SSL_CTX_get_min_proto_version(ctx),
+               max = SSL_CTX_get_max_proto_version(ctx);
+
+    if (min > oldest) oldest = min;
+    if (max != 0 && max < newest) newest = max;
+    return oldest <= newest && SSL_CTX_set_min_proto_version(ctx, oldest) == 1 &&
+           SSL_CTX_set_max_proto_version(ctx, newest) == 1;
+}
+
+/* Keeps those of the system's ciphers for TLS 1.2 that have forward secrecy and
+ * authenticated encryption. Returns false if no such cipher is left. */
+static bool limit_ciphers(SSL_CTX *ctx)
+{
+    const STACK_OF(SSL_CIPHER) *all = SSL_CTX_get_ciphers(ctx);
+    char list[CIPHER_LIST_MAX] = "";
+    size_t len = 0;
+
+    for (int i = 0; i < sk_SSL_CIPHER_num(all); i++) {
+        const SSL_CIPHER *cipher = sk_SSL_CIPHER_value(all, i);
+        const char *name = SSL_CIPHER_get_name(cipher);
+        const int encryption = SSL_CIPHER_get_cipher_nid(cipher);
+        if (SSL_CIPHER_get_kx_nid(cipher) == NID_kx_ecdhe &&
+            (encryption == NID_aes_128_gcm || encryption == NID_aes_256_gcm ||
+             encryption == NID_chacha20_poly1305) &&
+            len + strlen(name) + 1 < sizeof list)
+            len += (size_t)snprintf(list + len, sizeof list - len, "%s:", name);
+    }
+    return len > 0 && SSL_CTX_set_cipher_list(ctx, list) == 1;
+}
+
+/* A new context has the limits of the system's OpenSSL configuration. The options here only
+ * make those limits stricter.
+ *
+ * Sessions are never resumed. A resumed session skips the verification of certificates,
  * so a certificate could outlive its expiry time or the removal of its authority. */
 static bool set_options(SSL_CTX *ctx)
 {
@@ -120,8 +158,8 @@ static bool set_options(SSL_CTX *ctx)
     if (SSL_CTX_get_security_level(ctx) < SECURITY_LEVEL)
         SSL_CTX_set_security_level(ctx, SECURITY_LEVEL);
     return SSL_CTX_set_num_tickets(ctx, 0) == 1 &&
-           SSL_CTX_set_min_proto_version(ctx, TLS1_2_VERSION) == 1 &&
-           SSL_CTX_set_cipher_list(ctx, "ECDHE+AESGCM:ECDHE+CHACHA20") == 1;
+           tls_context_limit_versions(
+               ctx, limit_ciphers(ctx) ? TLS1_2_VERSION : TLS1_3_VERSION, TLS1_3_VERSION);
 }
 
 static bool present(SSL_CTX *ctx, const struct tls_identity *identity)
@@ -152,7 +190,9 @@ SSL_CTX *tls_context_new(const SSL_METHOD *method, const struct tls_identity *id
     ERR_clear_error();
     if (ok) return ctx;
     SSL_CTX_free(ctx);
-    if (reason == NULL) reason = "unknown error";
+    if (reason == NULL)
+        reason = has_options ? "unknown error"
+                             : "no allowed version and cipher is secure enough";
     if (has_options)
         config_refuse(why,
                       "%.400s cannot be used: %s; use an ECDSA key or an RSA key of at "

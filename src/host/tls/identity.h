@@ -49,3 +49,6 @@ void tls_authorities_free(struct tls_authorities *authorities);
 SSL_CTX *tls_context_new(const SSL_METHOD *method, const struct tls_identity *identity,
                          const struct tls_authorities *authorities, const char *cert_file,
                          struct config_error *why);
+/* Removes the versions outside a range, such as TLS1_2_VERSION to TLS1_3_VERSION, from those
+ * that the context allows. Returns false if no version would be left. */
+MUST_USE bool tls_context_limit_versions(SSL_CTX *ctx, long oldest, long newest);

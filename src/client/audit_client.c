@@ -88,7 +88,7 @@ static void put_list(struct buf *fields, const struct command *command,
             n_omitted++;
         else
             audit_put_name(fields, NULL,
-                           is_admin ? redact_argument(args, n_args, at) : args[at]);
+                           is_admin ? redact_audit_argument(args, n_args, at) : args[at]);
     }
     json_close(fields, ']');
     if (n_omitted > 0) json_pair_uint(fields, "omitted", n_omitted);

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Hides the arguments that may be passwords. See redact.h. */
+/* Hides the arguments that may be passwords, tokens or values. See redact.h. */
 #include "context/redact.h"
 
 #include "context/setting.h"
-#include "data/command.h"
+#include "data/category.h"
 
 static bool is_one_of(struct bytes word, const char *const *names)
 {
@@ -154,15 +154,88 @@ static bool is_secret_in_unknown(const struct bytes *args, uint32_t i)
     return false;
 }
 
-static bool is_secret(const struct bytes *args, uint32_t n_args, uint32_t i)
+/* Returns whether no argument of the command is a value or a credential, apart from the
+ * passwords that is_secret() recognizes. */
+static bool is_harmless(const struct command *command)
+{
+    static const bool harmless[COMMAND_END] = {
+        [COMMAND_ACL_DELUSER] = true,
+        [COMMAND_ACL_DRYRUN] = true,
+        [COMMAND_ACL_GETUSER] = true,
+        [COMMAND_ACL_LOG] = true,
+        [COMMAND_ACL_SETUSER] = true,
+        [COMMAND_BACKUP_BEGIN] = true,
+        [COMMAND_BACKUP_HOLD] = true,
+        [COMMAND_CLIENT_IMPORT] = true,
+        [COMMAND_CLIENT_KILL] = true,
+        [COMMAND_CLIENT_LIST] = true,
+        [COMMAND_CLIENT_NO_EVICT] = true,
+        [COMMAND_CLIENT_PAUSE] = true,
+        [COMMAND_CLIENT_UNBLOCK] = true,
+        [COMMAND_CONFIG_GET] = true,
+        [COMMAND_CONFIG_SET] = true,
+        [COMMAND_CONFLICTS] = true,
+        [COMMAND_FAILOVER] = true,
+        [COMMAND_KEYSPACE_ALTER] = true,
+        [COMMAND_KEYSPACE_CANCEL] = true,
+        [COMMAND_KEYSPACE_CHECK] = true,
+        [COMMAND_KEYSPACE_CREATE] = true,
+        [COMMAND_KEYSPACE_DIGEST] = true,
+        [COMMAND_KEYSPACE_DROP] = true,
+        [COMMAND_KEYSPACE_FEED] = true,
+        [COMMAND_KEYSPACE_FLUSH] = true,
+        [COMMAND_KEYSPACE_HEALTH] = true,
+        [COMMAND_KEYSPACE_INFO] = true,
+        [COMMAND_LATENCY_HISTOGRAM] = true,
+        [COMMAND_LATENCY_HISTORY] = true,
+        [COMMAND_LATENCY_RESET] = true,
+        [COMMAND_LOCK_LIST] = true,
+        [COMMAND_MIRROR_RESET] = true,
+        [COMMAND_MIRROR_STATUS] = true,
+        [COMMAND_MIRROR_SWAPDB] = true,
+        [COMMAND_MIRROR_WRITTEN] = true,
+        [COMMAND_SENTINEL_GET_MASTER_ADDR_BY_NAME] = true,
+        [COMMAND_SENTINEL_MASTER] = true,
+        [COMMAND_SENTINEL_REPLICAS] = true,
+        [COMMAND_SENTINEL_SENTINELS] = true,
+        [COMMAND_SENTINEL_SLAVES] = true,
+        [COMMAND_SERVER_ACTIVATE] = true,
+        [COMMAND_SERVER_DRAIN] = true,
+        [COMMAND_SERVER_REMOVE] = true,
+        [COMMAND_SERVER_REPLACE] = true,
+        [COMMAND_SHARD_LIST] = true,
+        [COMMAND_SHUTDOWN] = true,
+        [COMMAND_SLOWLOG_GET] = true,
+    };
+
+    return harmless[command->id];
+}
+
+/* Returns whether args[i] is a part of the command's name, or a key at a fixed position. */
+static bool is_name_or_key(const struct command *command, uint32_t n_args, uint32_t i)
+{
+    const int64_t first = command->first_key;
+    const int64_t last = command->last_key +
+                         (command->last_key < 0 ? (int64_t)n_args : 0);
+
+    if (i == 0 || (i == 1 && command_is_subcommand(command))) return true;
+    return first > 0 && command_arity_ok(command, n_args) && i >= first && i <= last &&
+           (i - first) % command->step == 0;
+}
+
+static bool is_secret(const struct bytes *args, uint32_t n_args, uint32_t i,
+                      bool hides_values)
 {
     const struct command *container, *command = command_find(args, n_args, &container);
 
+    if (command == NULL && hides_values) return true;
     /* The name of an unknown subcommand is judged by itself. */
     if (command == NULL && container != NULL && i == 1)
         return is_secret_in_unknown(args + 1, 0);
     if (command == NULL) return is_secret_in_unknown(args, i);
     if (i == 0) return false;
+    if ((hides_values || command_is_own(command)) && !is_harmless(command))
+        return !is_name_or_key(command, n_args, i);
     if (command->id == COMMAND_AUTH) return true;
     if (command->id == COMMAND_HELLO) return i > 1 || args[1].len > 1;
     if (command->id == COMMAND_CONFIG_SET) return is_secret_in_config_set(args, i);
@@ -182,7 +255,8 @@ static uint32_t inner_command_at(const struct bytes *args, uint32_t n_args)
                                                                                      : 0;
 }
 
-struct bytes redact_argument(const struct bytes *args, uint32_t n_args, uint32_t i)
+static struct bytes redact(const struct bytes *args, uint32_t n_args, uint32_t i,
+                           bool hides_values)
 {
     uint32_t from = inner_command_at(args, n_args);
 
@@ -190,7 +264,18 @@ struct bytes redact_argument(const struct bytes *args, uint32_t n_args, uint32_t
     if (i < from) from = 0;
     const bool is_nested_twice = from > 0 &&
                                  inner_command_at(args + from, n_args - from) > 0;
-    return is_nested_twice || is_secret(args + from, n_args - from, i - from)
+    return is_nested_twice ||
+                   is_secret(args + from, n_args - from, i - from, hides_values)
                ? BYTES_OF(REDACTED)
                : args[i];
+}
+
+struct bytes redact_argument(const struct bytes *args, uint32_t n_args, uint32_t i)
+{
+    return redact(args, n_args, i, false);
+}
+
+struct bytes redact_audit_argument(const struct bytes *args, uint32_t n_args, uint32_t i)
+{
+    return redact(args, n_args, i, true);
 }

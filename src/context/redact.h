@@ -1,15 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Decides which arguments of a command may be passwords. Every text that quotes arguments
- * uses this: SLOWLOG (and so the dashboard), MONITOR, the audit log and error replies.
+/* Decides which arguments of a command are hidden. Every text that quotes arguments uses
+ * this: SLOWLOG (and so the dashboard), MONITOR, the audit log and error replies.
  *
- * The decision depends only on the arguments, so that it also covers unknown and malformed
- * commands. A mistyped command can have its password anywhere, so a command that takes
- * passwords shows only the arguments that are recognized as something else. */
+ * Possible passwords are always hidden. The decision depends only on the arguments, so that
+ * it also covers unknown and malformed commands. A mistyped command can have its password
+ * anywhere, so a command that takes passwords shows only the arguments that are recognized
+ * as something else.
+ *
+ * Other arguments may be values, tokens or serialized users. A command shows only its name
+ * and keys, unless redact.c lists the command as harmless. As an exception, Redis' commands
+ * show their values in SLOWLOG and MONITOR, as they do in Redis. */
 #pragma once
 
 #include "base/bytes.h"
 
 #define REDACTED "(redacted)"
 
-/* Returns args[i], or REDACTED if that argument may be or contain a password. */
+/* Returns args[i], or REDACTED if SLOWLOG, MONITOR and errors must hide that argument. */
 struct bytes redact_argument(const struct bytes *args, uint32_t n_args, uint32_t i);
+/* Works like redact_argument(), but also hides the values in Redis' commands. */
+struct bytes redact_audit_argument(const struct bytes *args, uint32_t n_args, uint32_t i);

@@ -39,6 +39,16 @@ const char *category_name(enum category category);
 enum category category_find(struct bytes name);
 /* Returns the categories of a command as a bit set: bit n stands for category n. */
 uint32_t command_categories(const struct command *c);
+/* Returns the categories whose rule "-@category" denies the command. These are more than
+ * command_categories() for sennit's own administrative commands: "+@write" must not grant
+ * MIRROR APPLY to an application, but "-@write" must deny that command. */
+uint32_t command_denying_categories(const struct command *c);
+
+/* Returns whether the command is sennit's own, and not one that Redis defines. */
+static inline bool command_is_own(const struct command *c)
+{
+    return c->since[0] == 's';
+}
 
 /* Returns whether the command belongs to the category. */
 static inline bool command_in_category(const struct command *c, enum category category)

@@ -91,7 +91,8 @@ uint32_t acl_keyspace_argument(const struct command *c, uint32_t *access)
     case COMMAND_KEYSPACE_DROP:
     case COMMAND_KEYSPACE_FLUSH:
     case COMMAND_KEYSPACE_CHECK:
-    case COMMAND_KEYSPACE_DIGEST: return 2;
+    case COMMAND_KEYSPACE_DIGEST:
+    case COMMAND_MIRROR_RESET: return 2;
     }
     return 0;
 }
@@ -105,6 +106,7 @@ static uint32_t all_keys_access(const struct call *call)
     case COMMAND_FLUSHALL:
     case COMMAND_FLUSHDB:
     case COMMAND_MIRROR_APPLY:
+    case COMMAND_MIRROR_SWAPDB:
     case COMMAND_SWAPDB: return ACL_WRITE;
     case COMMAND_BACKUP_BEGIN:
     case COMMAND_BACKUP_HOLD:
@@ -257,8 +259,40 @@ bool acl_check(const struct acl_user *user, const struct command *c,
     return check_selectors(user, c, args, n_args, denial);
 }
 
-/* Returns whether the selector permits `c` with some first argument. */
-static bool may_run(const struct acl_selector *s, const struct command *c)
+bool acl_check_with_key(const struct acl_user *user, const struct command *c,
+                        const struct bytes *args, uint32_t n_args,
+                        const struct bytes *key, uint32_t access)
+{
+    const struct call call = {c, args, n_args};
+    struct failure unused;
+
+    for (uint32_t i = 0; i < user->n_selectors; i++) {
+        const struct acl_selector *s = &user->selectors[i];
+        if ((key != NULL ? pattern_set_matches(&s->keys, *key, access)
+                         : pattern_set_matches_all(&s->keys, access)) &&
+            (user->n_selectors == 1 || permits(s, &call, &unused)))
+            return true;
+    }
+    return false;
+}
+
+bool acl_check_feed(const struct acl_user *user, const struct command *c,
+                    const struct bytes *args, uint32_t n_args, struct acl_denial *denial)
+{
+    const struct call call = {c, args, n_args};
+    const struct command *missing = c, *feed = command_row(COMMAND_KEYSPACE_FEED);
+
+    for (uint32_t i = 0; i < user->n_selectors; i++) {
+        if (!permits_command(&user->selectors[i], &call)) continue;
+        if (selector_may_run(&user->selectors[i], feed)) return true;
+        missing = feed;
+    }
+    *denial = (struct acl_denial){ACL_DENIED_COMMAND, bytes_of_str(missing->name),
+                                  missing == feed ? ACL_FEED : ACL_ONE_KEY};
+    return false;
+}
+
+bool selector_may_run(const struct acl_selector *s, const struct command *c)
 {
     if (c == NULL || s->grants[c->id] != 0) return true;
     for (uint32_t i = 0; i < s->n_rules; i++)
@@ -271,7 +305,8 @@ bool acl_key_allowed(const struct acl_user *user, const struct command *c,
 {
     for (uint32_t i = 0; i < user->n_selectors; i++) {
         const struct acl_selector *s = &user->selectors[i];
-        if (may_run(s, c) && pattern_set_matches(&s->keys, key, access)) return true;
+        if (selector_may_run(s, c) && pattern_set_matches(&s->keys, key, access))
+            return true;
     }
     return false;
 }
@@ -280,29 +315,37 @@ bool acl_all_keys(const struct acl_user *user, const struct command *c, uint32_t
 {
     for (uint32_t i = 0; i < user->n_selectors; i++) {
         const struct acl_selector *s = &user->selectors[i];
-        if (may_run(s, c) && pattern_set_matches_all(&s->keys, access)) return true;
+        if (selector_may_run(s, c) && pattern_set_matches_all(&s->keys, access))
+            return true;
     }
     return false;
 }
 
-static bool reads_prefix(const struct acl_user *user, struct bytes prefix)
+static bool reads_keyspace(const struct acl_selector *s, struct bytes name)
 {
-    for (uint32_t i = 0; i < user->n_selectors; i++)
-        if (pattern_set_matches(&user->selectors[i].keys, prefix,
-                                ACL_READ | PATTERN_OPEN_ENDED))
-            return true;
-    return false;
-}
-
-bool acl_keyspace_readable(const struct acl_user *user, struct bytes name)
-{
+    const uint32_t access = ACL_READ | PATTERN_OPEN_ENDED;
     uint8_t tagged[KEYSPACE_NAME_MAX + 2] = {'{'};
 
+    if (pattern_set_matches_all(&s->keys, ACL_READ)) return true;
     if (name.len == 0 || name.len > KEYSPACE_NAME_MAX) return false;
     memcpy(tagged + 1, name.at, name.len);
     tagged[name.len + 1] = ':';
-    return reads_prefix(user, (struct bytes){tagged + 1, name.len + 1}) &&
-           reads_prefix(user, (struct bytes){tagged, name.len + 2});
+    return pattern_set_matches(&s->keys, (struct bytes){tagged + 1, name.len + 1},
+                               access) &&
+           pattern_set_matches(&s->keys, (struct bytes){tagged, name.len + 2}, access);
+}
+
+bool acl_feed_is_unfiltered(const struct acl_user *user, const struct command *c,
+                            struct bytes prefix)
+{
+    for (uint32_t i = 0; i < user->n_selectors; i++) {
+        const struct acl_selector *s = &user->selectors[i];
+        if (selector_may_run(s, c) &&
+            selector_may_run(s, command_row(COMMAND_KEYSPACE_FEED)) &&
+            reads_keyspace(s, prefix))
+            return true;
+    }
+    return false;
 }
 
 bool acl_channel_allowed(const struct acl_user *user, struct bytes channel,
@@ -321,8 +364,12 @@ void acl_denial_text(const struct acl_user *user, const struct command *c,
     const struct bytes object = denial->object;
 
     if (denial->reason == ACL_DENIED_COMMAND) {
-        buf_putf(out, "User %s has no permissions to run the '%s' command", name,
-                 c->name);
+        buf_putf(out, "User %s has no permissions to run the '%.*s' command", name,
+                 (int)object.len, (const char *)object.at);
+        if (denial->scope == ACL_FEED)
+            buf_putf(out,
+                     "; the change feed needs +keyspace|feed and +%s in one selector",
+                     c->name);
         return;
     }
     if (verbose) {

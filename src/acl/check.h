@@ -11,8 +11,8 @@
 enum { ACL_READ = 1, ACL_WRITE = 2 };
 
 enum acl_reason { ACL_DENIED_COMMAND = 1, ACL_DENIED_KEY, ACL_DENIED_CHANNEL };
-/* What a command needed when the reason is ACL_DENIED_KEY. */
-enum acl_scope { ACL_ONE_KEY = 0, ACL_KEYSPACE, ACL_ALL_KEYS };
+/* The data that a denied command would have used. */
+enum acl_scope { ACL_ONE_KEY = 0, ACL_KEYSPACE, ACL_ALL_KEYS, ACL_FEED };
 
 struct acl_denial {
     enum acl_reason reason;
@@ -28,14 +28,30 @@ struct acl_denial {
 bool acl_check(const struct acl_user *user, const struct command *c,
                const struct bytes *args, uint32_t n_args, struct acl_denial *denial);
 
+/* Returns whether one selector permits the command, which acl_check() has accepted, and also
+ * grants `access` to `key`, or to all keys if `key` is NULL. */
+bool acl_check_with_key(const struct acl_user *user, const struct command *c,
+                        const struct bytes *args, uint32_t n_args,
+                        const struct bytes *key, uint32_t access);
+/* Works like acl_check() for an XREAD or XINFO STREAM of the change feed. One selector must
+ * permit both the command and KEYSPACE FEED. The names of the streams need no permission. */
+bool acl_check_feed(const struct acl_user *user, const struct command *c,
+                    const struct bytes *args, uint32_t n_args, struct acl_denial *denial);
+
 /* Returns whether a selector grants `access` to a key that is not an argument, such as a
  * result of SCAN. Unless `c` is NULL, the same selector must permit the command `c`. */
 bool acl_key_allowed(const struct acl_user *user, const struct command *c,
                      struct bytes key, uint32_t access);
 /* Works like acl_key_allowed(), but asks for every possible key. */
 bool acl_all_keys(const struct acl_user *user, const struct command *c, uint32_t access);
-/* Returns whether the user may read every key that begins with "name:" or "{name:". */
-bool acl_keyspace_readable(const struct acl_user *user, struct bytes name);
+/* Returns whether one selector permits `c` and KEYSPACE FEED, and may read every key that
+ * begins with "prefix:" or "{prefix:". An empty `prefix` stands for all keys. */
+bool acl_feed_is_unfiltered(const struct acl_user *user, const struct command *c,
+                            struct bytes prefix);
+/* Works like acl_user_encode(), but keeps only the key patterns of the selectors that permit
+ * `c` and, unless it is NULL, `also`. The encoded user may run every command on those keys. */
+void acl_user_encode_keys(const struct acl_user *user, const struct command *c,
+                          const struct command *also, struct buf *out);
 /* Returns whether a selector grants the channel. As in Redis, a pattern of PSUBSCRIBE must
  * be equal to one of the selector's patterns. */
 bool acl_channel_allowed(const struct acl_user *user, struct bytes channel,

@@ -20,12 +20,17 @@ static void put_rule(struct buf *out, const char *sign, struct bytes text)
     buf_put(out, text.at, text.len);
 }
 
-static void put_selector(struct buf *out, const struct acl_selector *s)
+static void put_key_rules(struct buf *out, const struct acl_selector *s)
 {
     for (uint32_t i = 0; i < s->keys.n; i++) {
         const struct pattern *p = &s->keys.patterns[i];
         put_rule(out, selector_key_sign(s, p), p->text);
     }
+}
+
+static void put_selector(struct buf *out, const struct acl_selector *s)
+{
+    put_key_rules(out, s);
     for (uint32_t i = 0; i < s->channels.n; i++)
         put_rule(out, "&", s->channels.patterns[i].text);
     if (s->from_all) put_rule(out, "+", BYTES_OF("@all"));
@@ -44,6 +49,21 @@ void acl_user_encode(const struct acl_user *user, struct buf *out)
         buf_put(out, user->passwords[i], ACL_HASH_BYTES);
     for (uint32_t i = 0; i < user->n_selectors; i++)
         put_selector(out, &user->selectors[i]);
+}
+
+void acl_user_encode_keys(const struct acl_user *user, const struct command *c,
+                          const struct command *also, struct buf *out)
+{
+    buf_put_u8(out, FLAG_ENABLED);
+    buf_put_varint(out, 0);
+    for (uint32_t i = 0; i < user->n_selectors; i++) {
+        const struct acl_selector *s = &user->selectors[i];
+        if (selector_may_run(s, c) && selector_may_run(s, also)) {
+            put_key_rules(out, s);
+            put_rule(out, "+", BYTES_OF("@all"));
+        }
+        buf_put_u8(out, 0);
+    }
 }
 
 static bool get_head(struct cursor *in, struct acl_user *user)

@@ -222,16 +222,22 @@ uint32_t selector_size(const struct acl_selector *s)
 /* The rules are read from last to first, so the first verdict on a command is final. */
 struct verdicts {
     uint8_t sign[COMMAND_END]; /* '+', '-', or 0 if no rule has covered the command. */
-    uint32_t categories[COMMAND_END]; /* A cache of command_categories(); 0 if unknown. */
+    /* A cache of the categories that deny ([0]) and grant ([1]) a command; 0 if unknown. */
+    uint32_t categories[2][COMMAND_END];
 };
 
 static void cover_category(struct verdicts *v, enum category category, uint8_t sign)
 {
+    uint32_t *known = v->categories[sign == '+'];
+
     for (uint32_t id = 1; id < COMMAND_END; id++) {
         if (v->sign[id] != 0) continue;
-        if (v->categories[id] == 0)
-            v->categories[id] = command_categories(command_row((enum command_id)id));
-        if (v->categories[id] >> category & 1) v->sign[id] = sign;
+        if (known[id] == 0) {
+            const struct command *c = command_row((enum command_id)id);
+            known[id] = sign == '+' ? command_categories(c)
+                                    : command_denying_categories(c);
+        }
+        if (known[id] >> category & 1) v->sign[id] = sign;
     }
 }
 

@@ -75,6 +75,8 @@ const char *selector_key_sign(const struct acl_selector *s, const struct pattern
 
 /* Returns the entry of `grants` for a command that the selector permits (check.c). */
 uint8_t selector_grant(const struct command *c);
+/* Returns whether `c` is NULL or the selector permits `c` with some first argument. */
+bool selector_may_run(const struct acl_selector *s, const struct command *c);
 
 /* ---- For building a user (user.c) ---- */
 

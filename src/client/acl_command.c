@@ -123,14 +123,13 @@ static void genpass(const struct server *s, struct reply *r, const struct bytes 
     }
 }
 
-/* Returns whether the denial concerns only the name of a feed stream, which is no key. The
- * feed leaves out the keys that the user may not read. */
+/* Returns whether the command reads a stream of the change feed. */
 static bool reads_feed(const struct server *s, const struct command *c,
-                       const struct acl_denial *denial)
+                       const struct bytes *args, uint32_t n_args)
 {
-    return (c->id == COMMAND_XREAD || c->id == COMMAND_XINFO_STREAM) &&
-           denial->reason == ACL_DENIED_KEY &&
-           feed_name_is_live(&s->meta, denial->object);
+    if (c->id != COMMAND_XREAD && c->id != COMMAND_XINFO_STREAM) return false;
+    const uint32_t at = command_next_key(c, 0, args, n_args);
+    return at != 0 && feed_name_is_live(&s->meta, args[at]);
 }
 
 static void dryrun(const struct server *s, struct reply *r, const struct bytes *args,
@@ -149,8 +148,9 @@ static void dryrun(const struct server *s, struct reply *r, const struct bytes *
         reply_error_about(r, "Command", args, n_args, 3, " not found");
     } else if (!command_arity_ok(c, n_call)) {
         reply_errorf(r, error_row(ERROR_ARITY)->text, c->name);
-    } else if (users_check(s, user, c, call, n_call, &denial) ||
-               reads_feed(s, c, &denial)) {
+    } else if (reads_feed(s, c, call, n_call)
+                   ? acl_check_feed(user, c, call, n_call, &denial)
+                   : users_check(s, user, c, call, n_call, &denial)) {
         reply_ok(r);
     } else {
         struct buf text = buf_new(s->mem);

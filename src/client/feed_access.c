@@ -105,6 +105,17 @@ static enum feed_access classify_list(struct server *s, struct client *c,
     return lookup_start(s, c, BYTES_OF(""));
 }
 
+/* Returns whether the client's user may not run the command with any keys. */
+static bool lacks_command(const struct client *c, const struct command *command,
+                          const struct bytes *args, uint32_t n_args)
+{
+    struct acl_denial denial;
+
+    return c->client_ctx.restricted &&
+           !acl_check(c->client_ctx.user, command, args, n_args, &denial) &&
+           denial.reason == ACL_DENIED_COMMAND;
+}
+
 enum feed_access feed_access_classify(struct server *s, struct client *c,
                                       const struct command *command,
                                       const struct bytes *args, uint32_t n_args)
@@ -126,8 +137,7 @@ enum feed_access feed_access_classify(struct server *s, struct client *c,
     }
     if (c->multi || (command->id != COMMAND_XREAD && command->id != COMMAND_XINFO_STREAM))
         return any_live ? FEED_ACCESS_MISUSES : FEED_ACCESS_NONE;
-    if ((!any_live && unknown.len == 0) ||
-        !feed_command_is_permitted(&c->client_ctx, command, args, n_args))
+    if ((!any_live && unknown.len == 0) || lacks_command(c, command, args, n_args))
         return FEED_ACCESS_NONE;
     if (unknown.len == 0) return FEED_ACCESS_READS;
     if (c->lookup == LOOKUP_DONE)

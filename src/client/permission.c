@@ -76,7 +76,7 @@ void permission_user_changed(struct server *s, struct client *c)
      * check, because their user is unchanged. */
     if (c->multi) c->queue_has_steps = true;
     /* The client may have cached keys whose changes are now hidden from it. */
-    if (ctx->tracker != NULL && !client_may_see_all(ctx))
+    if (ctx->tracker != NULL && !client_may_see_all(ctx, COMMAND_NONE))
         tracking_invalidate_all(s, ctx->tracker);
     blocked_authorize(s, ctx);
     if (!authorize_pending(s, ctx))
@@ -121,11 +121,13 @@ static bool is_visible(const struct client_ctx *c, const struct acl_log_entry *e
     const struct bytes object = buf_bytes(&e->object);
 
     if (e->reason != ACL_LOG_KEY && e->reason != ACL_LOG_CHANNEL) return true;
-    if (client_may_see_all(c) || bytes_equal(buf_bytes(&e->username), c->user->name))
+    if (client_may_see_all(c, COMMAND_ACL_LOG) ||
+        bytes_equal(buf_bytes(&e->username), c->user->name))
         return true;
     if (object.len == ACL_LOG_TEXT_MAX) return false;
-    return e->reason == ACL_LOG_KEY ? client_may_see(c, object, EXPOSES_NAME)
-                                    : notify_is_visible(c, object, NULL);
+    return e->reason == ACL_LOG_KEY
+               ? client_may_see(c, COMMAND_ACL_LOG, object, EXPOSES_NAME)
+               : notify_is_visible(c, COMMAND_ACL_LOG, object, NULL);
 }
 
 static void reply_entry(const struct server *s, const struct acl_log_entry *e,

@@ -19,7 +19,9 @@ static inline bool users_check(const struct server *s, const struct acl_user *us
     const uint32_t at = acl_keyspace_argument(c, &access);
     const struct meta_keyspace *k = at != 0 ? meta_keyspace_named(&s->meta, args[at])
                                             : NULL;
-    if (k == NULL || !k->policy.numbered || acl_all_keys(user, c, access)) return true;
+    if (k == NULL || !k->policy.numbered ||
+        acl_check_with_key(user, c, args, n_args, NULL, access))
+        return true;
     *denial = (struct acl_denial){ACL_DENIED_KEY, BYTES_OF("*"), ACL_ALL_KEYS};
     return false;
 }

@@ -18,9 +18,12 @@ struct caller {
      * adds the denial to the ACL log and appends the reason to `why`. */
     bool (*may_run)(const struct caller *caller, const struct command *command,
                     const struct bytes *args, uint32_t n_args, struct buf *why);
-    /* Returns whether a reply may reveal the name or the value of `key`. */
-    bool (*may_see)(const struct caller *caller, struct bytes key,
-                    enum key_exposure exposure);
+    /* Returns whether the reply to `command` may reveal the name or the value of `key`. */
+    bool (*may_see)(const struct caller *caller, const struct command *command,
+                    struct bytes key, enum key_exposure exposure);
+    /* Returns whether the call may read `key` in addition to the keys in its arguments. */
+    bool (*may_also_read)(const struct caller *caller, const struct command_call *call,
+                          struct bytes key);
 };
 
 /* Returns whether the evaluation of a command depends on the caller's permissions. */
@@ -29,10 +32,11 @@ static inline bool command_asks_caller(const struct command *c)
     return command_reaches_keys(c) || (c->flags & CF_FANOUT) != 0;
 }
 
-/* Returns whether a reply may reveal the name or the value of `key`. `caller` is NULL for
- * an unrestricted user. */
-static inline bool caller_may_see(const struct caller *caller, struct bytes key,
+/* Returns whether the reply to `command` may reveal the name or the value of `key`. `caller`
+ * is NULL for an unrestricted user. */
+static inline bool caller_may_see(const struct caller *caller,
+                                  const struct command *command, struct bytes key,
                                   enum key_exposure exposure)
 {
-    return caller == NULL || caller->may_see(caller, key, exposure);
+    return caller == NULL || caller->may_see(caller, command, key, exposure);
 }

@@ -64,7 +64,8 @@ static const struct {
     [COMMAND_CONFLICTS] = {.added = IN(KEYSPACE)},
     [COMMAND_LOCK_ACQUIRE] = {.added = IN(BLOCKING)},
     [COMMAND_KEYSPACE_FLUSH] = {.added = IN(KEYSPACE) | IN(ADMIN)},
-    [COMMAND_KEYSPACE_FEED] = {.added = IN(READ) | IN(STREAM)},
+    /* The feed returns values of every type, so it has the categories of DUMP. */
+    [COMMAND_KEYSPACE_FEED] = {.added = IN(READ) | IN(KEYSPACE)},
     [COMMAND_KEYSPACE_LIST] = {.added = IN(ADMIN)},
     [COMMAND_KEYSPACE_INFO] = {.added = IN(ADMIN)},
     [COMMAND_KEYSPACE_HEALTH] = {.added = IN(ADMIN)},
@@ -93,7 +94,7 @@ enum category category_find(struct bytes name)
     return (enum category)i;
 }
 
-uint32_t command_categories(const struct command *c)
+uint32_t command_denying_categories(const struct command *c)
 {
     uint32_t set = (c->flags & CF_FAST) ? IN(FAST) : IN(SLOW);
 
@@ -110,4 +111,12 @@ uint32_t command_categories(const struct command *c)
     set = (set | exceptions[c->id].added) & ~exceptions[c->id].removed;
     if ((c->flags & CF_DANGEROUS) || (set & IN(ADMIN))) set |= IN(DANGEROUS);
     return set;
+}
+
+uint32_t command_categories(const struct command *c)
+{
+    const uint32_t set = command_denying_categories(c);
+
+    if (!command_is_own(c) || (set & IN(ADMIN)) == 0) return set;
+    return set & (IN(ADMIN) | IN(DANGEROUS) | IN(SLOW));
 }

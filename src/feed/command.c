@@ -52,25 +52,19 @@ void feed_list_streams(struct server *s, struct client_ctx *c, struct bytes keys
     buf_free(&names);
 }
 
-bool feed_command_is_permitted(const struct client_ctx *c, const struct command *command,
-                               const struct bytes *args, uint32_t n_args)
+static bool may_read_keyspace(const struct client_ctx *c, const struct command *command,
+                              const struct meta_keyspace *k)
 {
-    struct acl_denial denial;
+    const bool has_prefix = k->id != KEYSPACE_DEFAULT && !k->policy.numbered;
 
-    return !c->restricted || acl_check(c->user, command, args, n_args, &denial) ||
-           denial.reason == ACL_DENIED_KEY;
-}
-
-static bool may_read_keyspace(const struct client_ctx *c, const struct meta_keyspace *k)
-{
-    if (client_may_see_all(c)) return true;
-    return k->id != KEYSPACE_DEFAULT && !k->policy.numbered &&
-           acl_keyspace_readable(c->user, bytes_of_str(k->name.at));
+    return !c->restricted ||
+           acl_feed_is_unfiltered(c->user, command,
+                                  has_prefix ? bytes_of_str(k->name.at) : BYTES_OF(""));
 }
 
 enum error_code feed_stream_open(const struct server *s, const struct client_ctx *c,
-                                 struct bytes text, struct feed_name *name,
-                                 const struct meta_shard **shard)
+                                 const struct command *command, struct bytes text,
+                                 struct feed_name *name, const struct meta_shard **shard)
 {
     if (!feed_name_read(text, name)) return ERROR_FEED_MIXED;
     if (s->meta.cluster.feature < META_FEATURE_FEED) return ERROR_FEED_VERSION;
@@ -82,7 +76,8 @@ enum error_code feed_stream_open(const struct server *s, const struct client_ctx
     const struct meta_keyspace *k = meta_keyspace_named(&s->meta, name->keyspace);
     if (k->policy.mode == MODE_PAXOS) return ERROR_FEED_MODE;
     if (name->is_raw && k->policy.mode == MODE_MULTI) return ERROR_FEED_RAW_MODE;
-    return name->is_raw && !may_read_keyspace(c, k) ? ERROR_FEED_RAW_DENIED : ERROR_NONE;
+    return name->is_raw && !may_read_keyspace(c, command, k) ? ERROR_FEED_RAW_DENIED
+                                                             : ERROR_NONE;
 }
 
 static enum error_code parse_option(struct bytes name, struct bytes value,
@@ -116,9 +111,29 @@ static enum error_code parse_read(const struct bytes *args, uint32_t n_args,
                                                                    : ERROR_NONE;
 }
 
+/* Returns whether the client's user may read the feed, and replies with NOPERM if not. */
+static bool check_permission(struct server *s, struct client_ctx *c,
+                             const struct command *command, const struct bytes *args,
+                             uint32_t n_args)
+{
+    if (!c->restricted) return true;
+    struct buf text = buf_new(s->mem);
+
+    buf_putf(&text, "NOPERM ");
+    const bool is_permitted = authorize_feed(s, c, command, args, n_args, &text);
+    if (!is_permitted) {
+        buf_put_u8(&text, 0);
+        client_ctx_error(s, c, (const char *)text.at);
+        c->denied = true;
+    }
+    buf_free(&text);
+    return is_permitted;
+}
+
 void feed_command(struct server *s, struct client_ctx *c, const struct command *command,
                   const struct bytes *args, uint32_t n_args)
 {
+    if (!check_permission(s, c, command, args, n_args)) return;
     const uint32_t first = command_next_key(command, 0, args, n_args);
     struct feed_call call = {.command = command,
                              .names = args + first,
@@ -133,7 +148,7 @@ void feed_command(struct server *s, struct client_ctx *c, const struct command *
     struct feed_name name = {0};
 
     for (uint32_t i = 0; o == ERROR_NONE && i < call.n_streams; i++)
-        o = feed_stream_open(s, c, call.names[i], &name, &shard);
+        o = feed_stream_open(s, c, command, call.names[i], &name, &shard);
     if (o == ERROR_NONE)
         feed_read_start(s, c, &call);
     else if (o == ERROR_FEED_MODE)

@@ -33,10 +33,6 @@ void feed_list_streams(struct server *s, struct client_ctx *c, struct bytes keys
 /* Executes XREAD or XINFO STREAM, of whose keys at least one is a well-formed feed name. */
 void feed_command(struct server *s, struct client_ctx *c, const struct command *command,
                   const struct bytes *args, uint32_t n_args);
-/* Returns whether the client's user may run such a command. The user needs no permission for
- * the stream names as keys. */
-bool feed_command_is_permitted(const struct client_ctx *c, const struct command *command,
-                               const struct bytes *args, uint32_t n_args);
 
 /* ---- read.c ---- */
 /* Ends the client's blocked read of a feed, as blocked_end() does for other commands. Returns

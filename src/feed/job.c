@@ -134,7 +134,7 @@ bool feed_job_is_confirmed(struct server *s, struct feed_job *job)
 
 static bool shows_key(void *ctx, struct bytes key)
 {
-    return caller_may_see(ctx, key, EXPOSES_VALUE);
+    return caller_may_see(ctx, command_row(COMMAND_KEYSPACE_FEED), key, EXPOSES_VALUE);
 }
 
 /* Sets the fields that are valid during a step. Returns false if the local replica cannot

@@ -2,6 +2,7 @@
 /* Runs a client's read of feed streams. See read.h. */
 #include "feed/read.h"
 
+#include "acl/check.h"
 #include "feed/job.h"
 #include "route/authorize.h"
 #include "route/nearby.h"
@@ -152,6 +153,8 @@ static struct feed_query query_of(struct server *s, struct feed_read *r, bool is
     const struct client_ctx *c = r->task.answer->client_ctx;
     const uint64_t left_ns = r->block_end.ns > s->now.ns ? r->block_end.ns - s->now.ns
                                                          : 0;
+    const bool is_filtered = !is_raw && c->restricted &&
+                             !acl_feed_is_unfiltered(c->user, r->command, BYTES_OF(""));
 
     r->renews = left_ns > WAIT_MS_MAX * MS_NS;
     return (struct feed_query){
@@ -162,7 +165,9 @@ static struct feed_query query_of(struct server *s, struct feed_read *r, bool is
         .count = r->count,
         .wait_ms = r->renews ? WAIT_MS_MAX : (uint32_t)((left_ns + MS_NS - 1) / MS_NS),
         .id = current_stream(r).id,
-        .caller = is_raw || client_may_see_all(c) ? BYTES_OF("") : caller_encode(s, c),
+        .caller = is_filtered ? caller_encode_keys(s, c, r->command,
+                                                   command_row(COMMAND_KEYSPACE_FEED))
+                              : BYTES_OF(""),
     };
 }
 
@@ -339,7 +344,7 @@ static bool ask(struct server *s, struct feed_read *r)
     const struct meta_shard *shard;
     struct feed_name name;
     bool has_candidates = true;
-    const enum error_code o = feed_stream_open(s, r->task.answer->client_ctx,
+    const enum error_code o = feed_stream_open(s, r->task.answer->client_ctx, r->command,
                                                current_stream(r).name, &name, &shard);
 
     if (o != ERROR_NONE) return fail(r, o);
@@ -430,8 +435,8 @@ void feed_authorize(struct server *s, struct client_ctx *c)
     const struct bytes read[] = {BYTES_OF("XREAD"), BYTES_OF("STREAMS"), stream.name,
                                  stream.id};
     const struct bytes info[] = {BYTES_OF("XINFO"), BYTES_OF("STREAM"), stream.name};
-    if (!feed_command_is_permitted(c, r->command, is_info(r) ? info : read,
-                                   is_info(r) ? 3 : 4))
+    if (!authorize_feed(s, c, r->command, is_info(r) ? info : read, is_info(r) ? 3 : 4,
+                        NULL))
         (void)task_fail(&r->task, ERROR_FEED_REVOKED);
     cancel_query(s, r);
     task_wake(s, &r->task);

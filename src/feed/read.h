@@ -33,5 +33,5 @@ void feed_reads_sweep(struct server *s);
 /* Returns the error for the client's access to the stream `text`, or ERROR_NONE after setting
  * `name` and `shard`. */
 enum error_code feed_stream_open(const struct server *s, const struct client_ctx *c,
-                                 struct bytes text, struct feed_name *name,
-                                 const struct meta_shard **shard);
+                                 const struct command *command, struct bytes text,
+                                 struct feed_name *name, const struct meta_shard **shard);

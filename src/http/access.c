@@ -74,7 +74,7 @@ static bool may_view(const struct acl_user *user)
 
     return acl_check(user, command_row(COMMAND_INFO), info, 1, &denial) &&
            acl_check(user, command_row(COMMAND_SLOWLOG_GET), slowlog, 2, &denial) &&
-           acl_all_keys(user, NULL, ACL_READ);
+           acl_all_keys(user, command_row(COMMAND_SLOWLOG_GET), ACL_READ);
 }
 
 /* Returns the user that the request's Authorization field logs in, or NULL. An empty user

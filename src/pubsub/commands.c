@@ -257,6 +257,8 @@ struct listing {
 static void list(struct listing *l, const struct subscriptions *r,
                  const struct subscriptions *const *before, uint32_t n_before)
 {
+    const enum command_id via = l->kind == CHANNEL_SHARD ? COMMAND_PUBSUB_SHARDCHANNELS
+                                                         : COMMAND_PUBSUB_CHANNELS;
     struct channel *c = NULL;
     uint64_t at = 0;
 
@@ -268,7 +270,7 @@ static void list(struct listing *l, const struct subscriptions *r,
                                                             channel_name(c));
             seen = same != NULL && same->n > 0;
         }
-        if (seen || !notify_is_visible(l->reader, channel_name(c), NULL)) continue;
+        if (seen || !notify_is_visible(l->reader, via, channel_name(c), NULL)) continue;
         if (l->out != NULL) reply_bulk(l->out, channel_name(c));
         l->n++;
     }

@@ -170,6 +170,9 @@ static void deliver_to(struct server *s, const struct channel *channel,
                        (channel->kind == CHANNEL_PATTERN ? channel_name(channel).len : 0);
     const bool is_small = len < LARGE_BYTES;
     const bool is_shared = is_small ? channel->n > 1 : d->payload.len > 0;
+    const enum command_id via = channel->kind == CHANNEL_PATTERN ? COMMAND_PSUBSCRIBE
+                                : channel->kind == CHANNEL_SHARD ? COMMAND_SSUBSCRIBE
+                                                                 : COMMAND_SUBSCRIBE;
     struct far frames[2] = {{0}, {0}};
     uint64_t at = 0, key;
     void *value;
@@ -177,7 +180,7 @@ static void deliver_to(struct server *s, const struct channel *channel,
     while (hmap_next(&channel->here, &at, &key, &value)) {
         const struct listener *l = value;
         struct client_ctx *c = l->client_ctx;
-        if (UNLIKELY(c->restricted) && !notify_is_visible(c, d->name, &d->payload))
+        if (UNLIKELY(c->restricted) && !notify_is_visible(c, via, d->name, &d->payload))
             continue;
         struct pending_reply *a = l->confirmed ? channel_push(s, c, len) : NULL;
         if (a == NULL) continue;

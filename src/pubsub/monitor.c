@@ -81,7 +81,7 @@ void monitor_deliver(struct server *s, struct bytes lines)
     void *monitor;
 
     while (hmap_next(&s->channel->monitors, &at, &conn, &monitor))
-        if (client_may_see_all(monitor)) send_lines(s, monitor, lines);
+        if (client_may_see_all(monitor, COMMAND_MONITOR)) send_lines(s, monitor, lines);
 }
 
 void monitor_show(struct server *s, const struct client_ctx *c,
@@ -97,7 +97,8 @@ void monitor_show(struct server *s, const struct client_ctx *c,
     put_head(&line, s, c->database, c->address);
     put_args(&line, args, n_args);
     while (hmap_next(&s->channel->monitors, &at, &conn, &monitor))
-        if (monitor != c && client_may_see_command(monitor, args, n_args))
+        if (monitor != c &&
+            client_may_see_command(monitor, COMMAND_MONITOR, args, n_args))
             send_lines(s, monitor, buf_bytes(&line));
     buf_free(&line);
 }

@@ -76,14 +76,14 @@ static bool is_event_channel(struct bytes channel, struct bytes prefix,
     return true;
 }
 
-bool notify_is_visible(const struct client_ctx *c, struct bytes channel,
-                       const struct bytes *message)
+bool notify_is_visible(const struct client_ctx *c, enum command_id via,
+                       struct bytes channel, const struct bytes *message)
 {
     struct bytes rest;
 
     if (is_event_channel(channel, BYTES_OF("__keyspace@"), &rest))
-        return client_may_see(c, rest, EXPOSES_NAME);
+        return client_may_see(c, via, rest, EXPOSES_NAME);
     return message == NULL ||
            !is_event_channel(channel, BYTES_OF("__keyevent@"), &rest) ||
-           client_may_see(c, *message, EXPOSES_NAME);
+           client_may_see(c, via, *message, EXPOSES_NAME);
 }

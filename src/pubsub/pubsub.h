@@ -134,10 +134,10 @@ void notify_follow(struct server *s);
  * last call. */
 void notify_shard(struct server *s, struct shard *shard);
 /* Returns whether the client may see this message. The result is false only for a keyspace
- * event of a key that the client's user may not access. `message` is NULL to check only the
+ * event of a key that the client's user may not access with the command `via`. `message` is NULL to check only the
  * channel's name. */
-bool notify_is_visible(const struct client_ctx *c, struct bytes channel,
-                       const struct bytes *message);
+bool notify_is_visible(const struct client_ctx *c, enum command_id via,
+                       struct bytes channel, const struct bytes *message);
 
 /* ---- monitor.c ---- */
 /* Executes MONITOR. */

@@ -54,9 +54,10 @@ static void push(struct server *s, const struct tracker *t, const struct bytes *
         return;
     }
     if (c->resp == 2 && (t->redirect == 0 || c->listeners == NULL)) return;
-    /* The receiver may belong to another user, or the user may have lost the key. */
-    if (key != NULL && (!client_may_see(c, *key, EXPOSES_NAME) ||
-                        !client_may_see(t->client_ctx, *key, EXPOSES_NAME)))
+    /* The receiver may belong to another user, or the user may have lost the key. Every
+     * selector counts, because the client may have read and cached the key through any. */
+    if (key != NULL && (!client_may_see(c, COMMAND_NONE, *key, EXPOSES_NAME) ||
+                        !client_may_see(t->client_ctx, COMMAND_NONE, *key, EXPOSES_NAME)))
         key = NULL;
     struct pending_reply *a = channel_push(s, c, 0);
     if (a == NULL) return;
@@ -261,7 +262,7 @@ void tracking_changed(struct server *s, struct bytes key, uint64_t writer)
     while (hmap_next(&all->broadcast, &at, &id, &value)) {
         struct tracker *t = value;
         if (!is_own(t, writer) && has_prefix_of(t, key) &&
-            client_may_see(t->client_ctx, key, EXPOSES_NAME))
+            client_may_see(t->client_ctx, COMMAND_NONE, key, EXPOSES_NAME))
             invalidate(s, t, &key, t->last_read);
     }
 }

@@ -34,29 +34,37 @@ struct cached_user {
 struct caller_cache {
     struct principal current; /* Of the request that is being evaluated. */
     struct buf outgoing;      /* The result of caller_encode(). */
-    /* Decoding rules costs more than most commands do. The index is a hash of the name. */
+    /* Decoding rules costs more than most commands do. The index is a hash of the encoding. */
     struct cached_user users[CACHED_USERS];
 };
 
 /* ---- the check ---- */
 
-static bool is_permitted(const struct principal *p, enum acl_log_context context,
-                         const struct command *command, const struct bytes *args,
-                         uint32_t n_args, struct buf *why)
+/* Records a denial in the ACL log and the audit log, and appends its text to `why`. */
+static void report_denial(const struct principal *p, enum acl_log_context context,
+                          const struct command *command, const struct acl_denial *denial,
+                          struct buf *why)
 {
     static const char *const reasons[] = {[ACL_DENIED_COMMAND] = "command",
                                           [ACL_DENIED_KEY] = "key",
                                           [ACL_DENIED_CHANNEL] = "channel"};
+
+    acl_log_add(p->server, p->client_ctx, (enum acl_log_reason)denial->reason, context,
+                denial->object, p->user->name);
+    audit_denial(p->server, p->user->name,
+                 p->client_ctx != NULL ? p->client_ctx->address : NULL, command,
+                 reasons[denial->reason], denial->object);
+    acl_denial_text(p->user, command, denial, false, why);
+}
+
+static bool is_permitted(const struct principal *p, enum acl_log_context context,
+                         const struct command *command, const struct bytes *args,
+                         uint32_t n_args, struct buf *why)
+{
     struct acl_denial denial;
 
     if (users_check(p->server, p->user, command, args, n_args, &denial)) return true;
-    if (why == NULL) return false;
-    acl_log_add(p->server, p->client_ctx, (enum acl_log_reason)denial.reason, context,
-                denial.object, p->user->name);
-    audit_denial(p->server, p->user->name,
-                 p->client_ctx != NULL ? p->client_ctx->address : NULL, command,
-                 reasons[denial.reason], denial.object);
-    acl_denial_text(p->user, command, &denial, false, why);
+    if (why != NULL) report_denial(p, context, command, &denial, why);
     return false;
 }
 
@@ -67,6 +75,19 @@ bool authorize_command(struct server *s, const struct client_ctx *c,
     const struct principal p = {.server = s, .user = c->user, .client_ctx = c};
 
     return !c->restricted || is_permitted(&p, context, command, args, n_args, why);
+}
+
+bool authorize_feed(struct server *s, const struct client_ctx *c,
+                    const struct command *command, const struct bytes *args,
+                    uint32_t n_args, struct buf *why)
+{
+    const struct principal p = {.server = s, .user = c->user, .client_ctx = c};
+    struct acl_denial denial;
+
+    if (!c->restricted || acl_check_feed(c->user, command, args, n_args, &denial))
+        return true;
+    if (why != NULL) report_denial(&p, ACL_LOG_TOPLEVEL, command, &denial, why);
+    return false;
 }
 
 bool authorize_encoded(struct server *s, const struct client_ctx *c, struct forward f,
@@ -147,27 +168,32 @@ bool authorize_pending(struct server *s, struct client_ctx *c)
 
 /* ---- what a client may see ---- */
 
-static bool user_may_see(const struct acl_user *user, struct bytes key,
-                         enum key_exposure exposure)
+static bool user_may_see(const struct acl_user *user, const struct command *via,
+                         struct bytes key, enum key_exposure exposure)
 {
-    return acl_key_allowed(user, NULL, key, exposure == EXPOSES_VALUE ? ACL_READ : 0);
+    return acl_key_allowed(user, via, key, exposure == EXPOSES_VALUE ? ACL_READ : 0);
 }
 
-bool client_may_see(const struct client_ctx *c, struct bytes key,
+static const struct command *row_or_null(enum command_id id)
+{
+    return id != COMMAND_NONE ? command_row(id) : NULL;
+}
+
+bool client_may_see(const struct client_ctx *c, enum command_id via, struct bytes key,
                     enum key_exposure exposure)
 {
-    return !c->restricted || user_may_see(c->user, key, exposure);
+    return !c->restricted || user_may_see(c->user, row_or_null(via), key, exposure);
 }
 
-bool client_may_see_all(const struct client_ctx *c)
+bool client_may_see_all(const struct client_ctx *c, enum command_id via)
 {
-    return !c->restricted || acl_all_keys(c->user, NULL, ACL_READ);
+    return !c->restricted || acl_all_keys(c->user, row_or_null(via), ACL_READ);
 }
 
-bool client_may_see_command(const struct client_ctx *c, const struct bytes *args,
-                            uint32_t n_args)
+bool client_may_see_command(const struct client_ctx *c, enum command_id via,
+                            const struct bytes *args, uint32_t n_args)
 {
-    if (client_may_see_all(c)) return true;
+    if (client_may_see_all(c, via)) return true;
     const struct command *container, *command = command_find(args, n_args, &container);
 
     /* TXRESULT has a whole command among its arguments. */
@@ -176,7 +202,7 @@ bool client_may_see_command(const struct client_ctx *c, const struct bytes *args
         return false;
     uint32_t at = command_next_key(command, 0, args, n_args);
     if (at == 0) return false;
-    while (at != 0 && client_may_see(c, args[at], EXPOSES_VALUE))
+    while (at != 0 && client_may_see(c, via, args[at], EXPOSES_VALUE))
         at = command_next_key(command, at, args, n_args);
     return at == 0;
 }
@@ -194,10 +220,17 @@ static bool may_run(const struct caller *caller, const struct command *command,
     return is_permitted(principal_of(caller), ACL_LOG_LUA, command, args, n_args, why);
 }
 
-static bool may_see(const struct caller *caller, struct bytes key,
-                    enum key_exposure exposure)
+static bool may_see(const struct caller *caller, const struct command *command,
+                    struct bytes key, enum key_exposure exposure)
 {
-    return user_may_see(principal_of(caller)->user, key, exposure);
+    return user_may_see(principal_of(caller)->user, command, key, exposure);
+}
+
+static bool may_also_read(const struct caller *caller, const struct command_call *call,
+                          struct bytes key)
+{
+    return acl_check_with_key(principal_of(caller)->user, call->command, call->args,
+                              call->n_args, &key, ACL_READ);
 }
 
 static struct caller_cache *cache_of(struct server *s)
@@ -214,7 +247,7 @@ static const struct caller *caller_of(struct server *s, const struct client_ctx 
 {
     struct principal *p = &cache_of(s)->current;
 
-    *p = (struct principal){{may_run, may_see}, s, user, c};
+    *p = (struct principal){{may_run, may_see, may_also_read}, s, user, c};
     return &p->caller;
 }
 
@@ -236,6 +269,18 @@ struct bytes caller_encode(struct server *s, const struct client_ctx *c)
     return buf_bytes(out);
 }
 
+struct bytes caller_encode_keys(struct server *s, const struct client_ctx *c,
+                                const struct command *command, const struct command *also)
+{
+    if (!c->restricted) return (struct bytes){NULL, 0};
+    struct buf *out = &cache_of(s)->outgoing;
+
+    out->len = 0;
+    buf_put_blob(out, c->user->name);
+    acl_user_encode_keys(c->user, command, also, out);
+    return buf_bytes(out);
+}
+
 static void cached_user_free(struct cached_user *cached)
 {
     if (cached->user == NULL) return;
@@ -249,7 +294,7 @@ const struct caller *caller_decode(struct server *s, const struct client_ctx *c,
     struct cursor in = cursor_of(encoded);
     struct bytes name = BYTES_OF("");
     const bool has_name = get_blob(&in, &name);
-    struct cached_user *cached = &cache_of(s)->users[hash64(name) % CACHED_USERS];
+    struct cached_user *cached = &cache_of(s)->users[hash64(encoded) % CACHED_USERS];
 
     if (cached->user == NULL || !bytes_equal(buf_bytes(&cached->encoded), encoded)) {
         const struct bytes rules = {in.at, cursor_left(&in)};

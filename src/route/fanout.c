@@ -243,7 +243,8 @@ static void part_submit(struct server *s, struct fanout *f, const struct bytes *
                            .n_commands = 1};
 
     if (f->kind != FAN_FLUSH && f->kind != FAN_DBSIZE)
-        head.caller = caller_encode(s, f->task.answer->client_ctx);
+        head.caller = caller_encode_keys(s, f->task.answer->client_ctx,
+                                         command_row(f->command), NULL);
     forward_encode(&r->body, &head);
     forward_put_command(&r->body, args, n_args);
     r->writes = (command_row(f->command)->flags & CF_WRITE) != 0;
@@ -564,7 +565,7 @@ static bool randomkey_step(struct server *s, struct fanout *f)
         part_begin(s, f);
         return false;
     }
-    if (!client_may_see_all(f->task.answer->client_ctx)) {
+    if (!client_may_see_all(f->task.answer->client_ctx, COMMAND_RANDOMKEY)) {
         /* Each shard has examined only a sample, which may have had no permitted key. */
         f->walks = true;
         f->at = 0;

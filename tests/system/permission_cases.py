@@ -66,9 +66,10 @@ ON_ALL_KEYS = {
     "mine 1 1 1": "mirror|apply",
     "": "flushall flushdb backup|next",
     "0 1": "swapdb",
+    "0 1 other": "mirror|swapdb",
     "1": "backup|begin",
     "other 1 1 1": "mirror|apply",
-    "other": "keyspace|cancel keyspace|drop keyspace|flush",
+    "other": "keyspace|cancel keyspace|drop keyspace|flush mirror|reset",
     "other READ any": "keyspace|alter",
     "another MODE raft": "keyspace|create",
 }
@@ -98,8 +99,7 @@ WITHOUT_KEYS = {
     "other": "keyspace|check keyspace|digest keyspace|feed keyspace|info "
              "sentinel|get-master-addr-by-name "
              "sentinel|master sentinel|replicas sentinel|sentinels sentinel|slaves "
-             "mirror|written mirror|reset mirror|status",
-    "0 1 other": "mirror|swapdb",
+             "mirror|written mirror|status",
     "*": "keys config|get",
     "-1": "slowlog|get",
     "0": "select",

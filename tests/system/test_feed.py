@@ -294,8 +294,8 @@ def test_a_user_sees_only_readable_keys_on_every_server(three, feed):
     stolen = readers[0].c("XREAD", "STREAMS", name, f"0-{int(chunk[2:]) - 1}")
     assert "open3" in repr(stolen) and "secret" not in repr(stolen)
 
-    assert admin("ACL", "SETUSER", "whole", "on", ">pw", "+xread", f"~{keyspace}:*",
-                 f"~{{{keyspace}:*") == "OK"
+    assert admin("ACL", "SETUSER", "whole", "on", ">pw", "+xread", "+keyspace|feed",
+                 f"~{keyspace}:*", f"~{{{keyspace}:*") == "OK"
     raw = Stream(login(three[1], "whole"), name + ":raw").read()
     assert b"secret1" in raw[0][1]["effects"]
 
@@ -304,7 +304,8 @@ def test_new_rules_apply_to_a_blocked_reader(three, feed):
     keyspace, name = feed
     server = three.followers(keyspace)[0]
     admin = server.conn()
-    assert admin("ACL", "SETUSER", "changing", "on", ">pw", "+xread", "~*") == "OK"
+    assert admin("ACL", "SETUSER", "changing", "on", ">pw", "+xread", "+keyspace|feed",
+                 "~*") == "OK"
     stream = tail(login(server, "changing"), name)
     stream.c.send("XREAD", "BLOCK", 0, "STREAMS", name, stream.cursor)
     wait_blocked(server)

@@ -13,6 +13,8 @@ import urllib.request
 import pytest
 
 from cluster import ROOT, Cluster, free_port, run, wait_until
+from live_migration import Import, run_import
+from redis_servers import DEBIAN, Redis
 from wire import Error
 
 PAGE = pathlib.Path(ROOT, "docs/operations/harden.md")
@@ -148,6 +150,24 @@ def test_backup_and_restore(hardened, make_cluster, tmp_path):
         for mode in MODES:
             wait_until(lambda m=mode: c("GET", f"{m}:text") == c("HGET", f"{m}:hash", "f") == b"1")
         assert c.pipeline([("FCALL", "one", 0), ("SELECT", 3), ("GET", "k")]) == [1, "OK", b"1"]
+
+
+def test_the_restore_user_imports_a_file_and_with_admin_follows_redis(make_cluster):
+    from_file, live = Hardened(make_cluster(1)), Hardened(make_cluster(1))
+    assert live.server.ask("ACL", "SETUSER", "restore", "+@admin") == "OK"
+    login = ["--user", "restore", "--password-file", live.directory / "restore.password"]
+    with Redis(DEBIAN) as redis:
+        assert redis.ask("SET", "k", 1) == "OK"
+        done = run("import", redis.save(), "--server", f"127.0.0.1:{from_file.server.port}",
+                   "--user", "restore", "--password-file", from_file.directory / "restore.password")
+        assert done.returncode == 0, done.stderr
+        with Import(redis, live.server, "--follow", *login):
+            wait_until(lambda: live.server.ask("GET", "k") == b"1")
+            assert redis.ask("SWAPDB", 0, 1) == "OK"
+            run_import(redis, live.server, "--switch", *login)
+    assert from_file.server.ask("GET", "k") == b"1" and live.denials() == []
+    with live.server.conn() as c:
+        assert c.pipeline([("SELECT", 1), ("GET", "k")]) == ["OK", b"1"]
 
 
 def test_no_user_of_the_page_can_do_more_than_its_job(hardened):

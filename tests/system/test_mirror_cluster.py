@@ -248,3 +248,6 @@ def test_each_side_has_its_own_tls_options_and_user(make_cluster, tmp_path):
     assert b.ask("ACL", "SETUSER", "to", "allkeys") == "OK"
     assert a.ask("ACL", "SETUSER", "from", "resetkeys", "%R~orders:1*") == "OK"
     assert "NOPERM" in run_mirror(a, b, "orders", *flags, code=1)
+    assert a.ask("ACL", "SETUSER", "from", "resetkeys", *rules["from"].split(), "~orders:*",
+                 "+keyspace|alter") == "OK"
+    assert "switched over" in run_mirror(a, b, "orders", *flags, "--switch", code=0)

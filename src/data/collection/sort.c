@@ -142,7 +142,7 @@ static bool text_of_element(struct sort *s, const struct elements *e,
 static bool may_read(const struct command_call *call, enum option option,
                      struct bytes key)
 {
-    if (!caller_may_see(call->caller, key, EXPOSES_VALUE))
+    if (call->caller != NULL && !call->caller->may_also_read(call->caller, call, key))
         return eval_refused(call,
                             option == BY ? ERROR_SORT_BY_DENIED : ERROR_SORT_GET_DENIED);
     const enum error_code o = call->view->touch(call->view->ctx, key, false);

@@ -62,7 +62,7 @@ static bool is_permitted(const struct command_call *call, struct bytes key)
     const struct view *view = call->view;
 
     if (UNLIKELY(view->has_left != NULL) && view->has_left(view->ctx, key)) return false;
-    return caller_may_see(call->caller, key, EXPOSES_NAME);
+    return caller_may_see(call->caller, call->command, key, EXPOSES_NAME);
 }
 
 struct scan {

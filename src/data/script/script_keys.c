@@ -72,10 +72,13 @@ static void scan_once(struct script_run *r, const struct command_call *call,
         l->type != NULL ? *l->type : BYTES_OF(""),
     };
     struct command_call part = *call;
+    /* The row keeps the id of the script's command, whose permissions select the keys. */
+    struct command as_scan = *call->command;
     struct bytes place;
     int64_t n, from;
 
-    part.command = command_row(COMMAND_SCAN);
+    as_scan.eval = command_row(COMMAND_SCAN)->eval;
+    part.command = &as_scan;
     part.args = args;
     part.n_args = l->type != NULL ? 8 : 6;
     command_run(&part);

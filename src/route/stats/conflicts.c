@@ -190,10 +190,12 @@ static bool step(struct server *s, struct task *t)
         {(const uint8_t *)text, format_i64(text, c->count)},
     };
     struct request *r = request_new(s, FORWARD_COMMANDS, c->groups[c->at], 2);
-    const struct forward head = {.kind = FORWARD_COMMANDS,
-                                 .resp = 2,
-                                 .caller = caller_encode(s, t->answer->client_ctx),
-                                 .n_commands = 1};
+    const struct forward head = {
+        .kind = FORWARD_COMMANDS,
+        .resp = 2,
+        .caller = caller_encode_keys(s, t->answer->client_ctx,
+                                     command_row(COMMAND_CONFLICTS), NULL),
+        .n_commands = 1};
     forward_encode(&r->body, &head);
     forward_put_command(&r->body, args, 2);
     r->reads_only = true;

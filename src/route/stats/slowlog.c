@@ -7,6 +7,7 @@
 
 #include "base/text.h"
 #include "context/redact.h"
+#include "data/category.h"
 #include "route/authorize.h"
 #include "route/route.h"
 
@@ -48,7 +49,7 @@ void slowlog_words(struct buf *out, const struct command *command,
     /* AUTH and HELLO contain passwords. */
     if (command->flags & CF_NOAUTH) return;
     /* This shortcut matters, because most writes that wait for a commit come here. */
-    const bool is_data = (command->flags & CF_SHARD) != 0;
+    const bool is_data = (command->flags & CF_SHARD) != 0 && !command_is_own(command);
     const uint32_t whole = n_args <= WORDS_MAX ? n_args : WORDS_MAX - 1;
     for (uint32_t i = 0; i < whole; i++)
         word_put(out, is_data ? args[i] : redact_argument(args, n_args, i));
@@ -140,17 +141,19 @@ static void reply_slow(struct reply *r, const struct slow_call *slow)
 
 /* Returns whether the client may see the entry. The keys of a truncated command cannot be
  * checked, so only a client that may read all keys sees such a command. */
-static bool is_visible(const struct client_ctx *c, const struct slow_call *slow)
+static bool is_visible(const struct client_ctx *c, enum command_id via,
+                       const struct slow_call *slow)
 {
     struct cursor in = cursor_of((struct bytes){slow->words, slow->words_len});
     const struct command *container;
     struct bytes words[WORDS_MAX];
     uint32_t n = 0, at = 0;
 
-    if (client_may_see_all(c)) return true;
+    if (client_may_see_all(c, via)) return true;
     while (n < WORDS_MAX && get_blob(&in, &words[n]))
         n++;
-    if (n == 0 || n == WORDS_MAX || !client_may_see_command(c, words, n)) return false;
+    if (n == 0 || n == WORDS_MAX || !client_may_see_command(c, via, words, n))
+        return false;
     const struct command *command = command_find(words, n, &container);
     while ((at = command_next_key(command, at, words, n)) != 0)
         if (words[at].len > WORD_BYTES_MAX) return false;
@@ -159,24 +162,24 @@ static bool is_visible(const struct client_ctx *c, const struct slow_call *slow)
 
 /* Returns the number of entries that the client may see, but at most `most`. */
 static uint32_t count_visible(const struct calls *calls, const struct client_ctx *c,
-                              uint32_t most)
+                              enum command_id via, uint32_t most)
 {
     uint32_t n = 0;
 
     for (const struct slow_call *slow = calls->newest; slow != NULL && n < most;
          slow = slow->older)
-        n += is_visible(c, slow);
+        n += is_visible(c, via, slow);
     return n;
 }
 
 static void reply_last(const struct calls *calls, const struct client_ctx *c,
                        uint32_t most, struct reply *r)
 {
-    uint32_t left = count_visible(calls, c, most);
+    uint32_t left = count_visible(calls, c, COMMAND_SLOWLOG_GET, most);
 
     reply_array(r, left);
     for (const struct slow_call *slow = calls->newest; left > 0; slow = slow->older) {
-        if (!is_visible(c, slow)) continue;
+        if (!is_visible(c, COMMAND_SLOWLOG_GET, slow)) continue;
         reply_slow(r, slow);
         left--;
     }
@@ -206,7 +209,7 @@ void slowlog_command(struct server *s, const struct client_ctx *c,
     if (command->id == COMMAND_SLOWLOG_GET) {
         get(s, c, args, n_args, r);
     } else if (command->id == COMMAND_SLOWLOG_LEN) {
-        reply_int(r, count_visible(&s->route->calls, c, UINT32_MAX));
+        reply_int(r, count_visible(&s->route->calls, c, command->id, UINT32_MAX));
     } else {
         slowlog_free(s);
         reply_ok(r);

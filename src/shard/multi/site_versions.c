@@ -324,7 +324,8 @@ static bool may_see_conflict(const struct shard *s, const struct site_conflict *
     uint8_t policy;
 
     return get_u8(&in, &policy) && get_blob(&in, &key) &&
-           caller_may_see(s->request->caller, key, EXPOSES_VALUE);
+           caller_may_see(s->request->caller, command_row(COMMAND_CONFLICTS), key,
+                          EXPOSES_VALUE);
 }
 
 static void conflicts(void *ctx, uint64_t count, struct reply *reply)

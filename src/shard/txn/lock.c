@@ -742,7 +742,7 @@ static enum error_code list(struct shard *s, const struct shard_request *q,
     at.v = (uint64_t)place > first ? (uint64_t)place : first;
     for (before = at; (more = next_lock(s, &at, &skip, &name, &lock)); before = at) {
         if (looked++ >= LISTED && at.v != before.v) break;
-        if (!caller_may_see(call->caller, name, EXPOSES_VALUE)) continue;
+        if (!caller_may_see(call->caller, call->command, name, EXPOSES_VALUE)) continue;
         reply_lock_info(s, q, name, &lock, &told);
         n++;
     }

@@ -474,15 +474,17 @@ bool users_require_login(const struct server *s)
     return false;
 }
 
-bool client_may_see_all(const struct client_ctx *c)
+bool client_may_see_all(const struct client_ctx *c, enum command_id via)
 {
+    (void)via;
     (void)c;
     return true;
 }
 
-bool client_may_see_command(const struct client_ctx *c, const struct bytes *args,
-                            uint32_t n_args)
+bool client_may_see_command(const struct client_ctx *c, enum command_id via,
+                            const struct bytes *args, uint32_t n_args)
 {
+    (void)via;
     (void)c;
     (void)args;
     (void)n_args;

@@ -11,6 +11,7 @@ from cluster import ROOT
 
 LEVEL_1 = "0e4bdefdedb5b84f28b24710171cc0949ad98c9f"
 LEVEL_3 = "4e1c9e570a2a738f2309dab67297a6611b520d05"
+LEVEL_4 = "2e9f217c3e0c16c5412022238522add5910ca5e1"
 
 
 def build_release(commit, source, *options):
@@ -50,3 +51,11 @@ def level_3(tmp_path_factory):
     if given:
         return os.path.abspath(given)
     return released(LEVEL_3, tmp_path_factory, "-Dwhole=false")
+
+
+def level_4(tmp_path_factory):
+    """Returns the program of the release with feature level 4."""
+    given = os.environ.get("SENNIT_LEVEL_4")
+    if given:
+        return os.path.abspath(given)
+    return released(LEVEL_4, tmp_path_factory, "-Dwhole=false", "-Dtests=false")

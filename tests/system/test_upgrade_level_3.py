@@ -68,6 +68,31 @@ class Collections:
                         assert c("HMGET", f"{keyspace}:hash{n}", "a", "b") == [b"2", b"1"]
 
 
+def replace_under_load(collections, server, binary):
+    """Restarts the server with another program while clients write in every mode."""
+    cluster = collections.cluster
+    with contextlib.ExitStack() as stack:
+        loads = [stack.enter_context(Load(cluster.servers, threads=2, pause_s=0.01,
+                                          prefix=f"{name}:{len(collections.added)}w"))
+                 for name in ("raft", "primary", "paxos")]
+        work = stack.enter_context(Work(cluster.servers, f"multi:{len(collections.added)}",
+                                        pause_s=0.01))
+        assert server.terminate() == 0
+        server.binary = binary
+        server.start()
+        wait_until_safe(server)
+        for load in loads:
+            load.wait_acked(20)
+    collections.add_at_every_server()
+    collections.check()
+    for load in loads:
+        assert set(load.errors) <= AT_A_RESTART, load.errors
+        load.check(server)
+    work.check(cluster, "multi")
+    for keyspace in ("raft", "primary"):
+        cluster.wait_equal_digests(keyspace)
+
+
 def test_a_rolling_upgrade_under_load_keeps_all_data(make_cluster, old):
     cluster = make_cluster(3, binary=old)
     wait_until(lambda: all(level_of(cluster, s) == 3 for s in cluster))
@@ -79,34 +104,12 @@ def test_a_rolling_upgrade_under_load_keeps_all_data(make_cluster, old):
     collections = Collections(cluster)
     collections.add_at_every_server()
 
-    def replace(server, binary):
-        with contextlib.ExitStack() as stack:
-            loads = [stack.enter_context(Load(cluster.servers, threads=2, pause_s=0.01,
-                                              prefix=f"{name}:{len(collections.added)}w"))
-                     for name in ("raft", "primary", "paxos")]
-            work = stack.enter_context(Work(cluster.servers, f"multi:{len(collections.added)}",
-                                            pause_s=0.01))
-            assert server.terminate() == 0
-            server.binary = binary
-            server.start()
-            wait_until_safe(server)
-            for load in loads:
-                load.wait_acked(20)
-        collections.add_at_every_server()
-        collections.check()
-        for load in loads:
-            assert set(load.errors) <= AT_A_RESTART, load.errors
-            load.check(server)
-        work.check(cluster, "multi")
-        for keyspace in ("raft", "primary"):
-            cluster.wait_equal_digests(keyspace)
-
-    replace(cluster[0], SENNIT)
-    replace(cluster[0], old)  # A downgrade works until the last server is upgraded.
+    replace_under_load(collections, cluster[0], SENNIT)
+    replace_under_load(collections, cluster[0], old)  # A downgrade is still possible.
     for server in cluster:
         assert {level_of(cluster, s) for s in cluster} == {3}
         assert cluster[0].ask("HSET", "paxos:hash", "f", "v").code == "MODE"
-        replace(server, SENNIT)
+        replace_under_load(collections, server, SENNIT)
     wait_until(lambda: all(level_of(cluster, s) > 3 for s in cluster))
     wait_until_safe(cluster[0])
     collections.add_at_every_server()

@@ -7,7 +7,8 @@
 #include <stdlib.h>
 
 #include "cli/backup/log_end.h"
-#include "cli/status/cluster_snapshot.h"
+#include "cli/status/reshard_status.h"
+#include "meta/meta.h"
 
 enum {
     DIRECT_TIMEOUT_MS = 2000, /* Timeout for querying one specific server. */
@@ -204,6 +205,32 @@ static void check_shard(struct safe_stop *s, const struct value *servers,
     }
 }
 
+/* Records a running resharding as a reason not to stop a server. SHARD LIST omits the new
+ * shards, so their replicas cannot be checked. */
+static void check_resharding(struct safe_stop *s, struct link *link,
+                             const struct value *shards)
+{
+    char name[META_NAME_MAX + 1] = "", progress[RESHARD_TEXT_MAX];
+
+    for (struct shard_rows shard = {0}; next_shard(shards, &shard);) {
+        if (field_is(shard.first, "keyspace", name) ||
+            row_number(shard.first, "shard") == META_GROUP)
+            continue;
+        snprintf(name, sizeof name, "%.*s", FIELD(shard.first, "keyspace"));
+        const struct value *info = link_ask(
+            link, 3, (const char *const[]){"KEYSPACE", "INFO", name});
+        if (info == NULL)
+            messages_add(link->open ? &s->warnings : &s->obstacles,
+                         "the check for a running resharding failed: %s", link->error);
+        else if (reshard_describe(info, progress))
+            messages_add(&s->obstacles, "keyspace %.*s is being resharded: %s",
+                         FIELD(info, "reshard_keyspace"), progress);
+        else
+            continue;
+        return;
+    }
+}
+
 /* ---- catching up ---- */
 
 /* Returns the log index that the replicas of a shard must reach to count as caught up. If
@@ -350,6 +377,7 @@ static enum safe_stop_result evaluate(struct safe_stop *s, struct link *link,
         return SAFE_STOP_UNSAFE;
     }
     s->n_baseline = 0;
+    check_resharding(s, link, shards);
     warn_of_outages(s, link);
     for (const struct value *row = servers + 1; row != end_of(servers); row += row->span)
         if (!field_is(row, "state", "drained")) check_links_of(s, link, row);

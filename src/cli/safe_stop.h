@@ -4,7 +4,7 @@
  * A stop is safe when the cluster has all the redundancy that its policies provide:
  *
  *    1. Every server that is not drained replies, and reaches every other such server.
- *    2. No replica reports a problem, and no membership change is in progress.
+ *    2. No replica reports a problem, and no membership change or resharding is running.
  *    3. MODE raft and primary: each shard has a leader that all of its replicas follow.
  *       MODE paxos: each acceptor reaches the other voters.
  *    4. Every replica has caught up.

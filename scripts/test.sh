@@ -175,6 +175,7 @@ run_model() {
     model=tests/model/reshard
     expect "each rule of resharding is needed" /usr/bin/python3 $model/cases.py
     expect "all short reshardings pass" /usr/bin/python3 $model/exhaustive.py
+    expect "a new leader continues a resharding" /usr/bin/python3 $model/resume.py
     model=tests/model/paxos
     expect "each rule of Paxos keyspaces is needed" /usr/bin/python3 $model/cases.py
     expect "random MODE paxos histories pass" /usr/bin/python3 $model/search.py "${model_search[@]}"

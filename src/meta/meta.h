@@ -117,10 +117,11 @@ enum {
     /* The region of a server, the REGIONS option, and more than
      * META_REPLICAS_LEVEL_3_MAX servers in a list of a shard's record. */
     META_FEATURE_REGIONS = 4,
-    META_FEATURE_EVICT = 4,   /* The keyspace options MAXMEMORY and EVICT. */
-    META_FEATURE_MIRROR = 4,  /* The keyspace option MIRROR. */
-    META_FEATURE_FEED = 4,    /* The change feed and MESSAGE_FEED. */
-    META_FEATURE_RESHARD = 4, /* Online resharding (reshard_record.h). */
+    META_FEATURE_EVICT = 4,          /* The keyspace options MAXMEMORY and EVICT. */
+    META_FEATURE_MIRROR = 4,         /* The keyspace option MIRROR. */
+    META_FEATURE_FEED = 4,           /* The change feed and MESSAGE_FEED. */
+    META_FEATURE_RESHARD = 4,        /* Online resharding (reshard_record.h). */
+    META_FEATURE_RESHARD_RESUME = 5, /* Stream positions (shard/reshard/resume.h). */
     /* The maximum number of servers. Every server is a member of the Raft group that
      * stores the cluster metadata, so the limit is that of a Raft group. */
     META_SERVERS_MAX = RAFT_PEERS_MAX,

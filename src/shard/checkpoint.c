@@ -225,8 +225,7 @@ struct log_index log_floor(const struct shard *s)
     struct log_index base = store_base(s->store).index;
 
     if (UNLIKELY(s->feed_floor.v != 0) && s->feed_floor.v < base.v) base = s->feed_floor;
-    if (UNLIKELY(s->reshard.source != NULL)) return source_log_floor(s, base);
-    return s->site == NULL ? base : site_log_floor(s, base);
+    return s->site == NULL ? source_log_floor(s, base) : site_log_floor(s, base);
 }
 
 static void checkpoint_made(struct shard *s)

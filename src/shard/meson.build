@@ -69,6 +69,7 @@ core_sources += files(
     'reshard/copy.c',
     'reshard/destination.c',
     'reshard/replica.c',
+    'reshard/resume.c',
     'reshard/route.c',
     'reshard/seal.c',
     'reshard/source.c',

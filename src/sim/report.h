@@ -111,6 +111,7 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(adoptions, "cutovers of ADOPT")                                                 \
     MARK(rounds_abandoned, "sealing rounds abandoned")                                   \
     MARK(attempts_restarted, "reshardings restarted")                                    \
+    MARK(copies_resumed, "copies that a source's new leader continued")                  \
     MARK(cancellations, "reshardings cancelled")                                         \
     MARK(prefixes_reopened, "adopted prefixes that returned to default")                 \
     MARK(late_destinations, "iterations of a replica without END after the cutover")     \

@@ -374,8 +374,6 @@ void elements_rename(struct store *s, struct log_index index, const struct effec
 
 /* ---- deleted collections ---- */
 
-enum { DEAD_KEY_BYTES = 1 + 8 + 4 };
-
 void elements_bury(struct store *s, struct log_index index, struct bytes key)
 {
     struct tree_id ids[ITEM_TREES_MAX];
@@ -386,19 +384,26 @@ void elements_bury(struct store *s, struct log_index index, struct bytes key)
         elements_bury_tree(s, index, ids[i]);
 }
 
+struct effect store_dead_effect(uint8_t key[STORE_DEAD_KEY_BYTES], struct tree_id id)
+{
+    uint8_t page[PAGE_KEY_BYTES];
+
+    page_key(page, id, 0);
+    key[0] = SYSTEM_DEAD;
+    memcpy(key + 1, page, STORE_DEAD_KEY_BYTES - 1);
+    return (struct effect){.kind = EFFECT_PUT,
+                           .flags = EFFECT_CREATED | EFFECT_SYSTEM,
+                           .type = ITEM_STRING,
+                           .key = {key, STORE_DEAD_KEY_BYTES}};
+}
+
 void elements_bury_tree(struct store *s, struct log_index index, struct tree_id id)
 {
-    uint8_t at[PAGE_KEY_BYTES], dead[DEAD_KEY_BYTES] = {SYSTEM_DEAD};
+    uint8_t key[STORE_DEAD_KEY_BYTES];
+    const struct effect e = store_dead_effect(key, id);
 
-    page_key(at, id, 0);
-    memcpy(dead + 1, at, sizeof dead - 1);
-    s->dead_max++;
-    s->dead_at = system_place_of((struct bytes){dead, sizeof dead});
-    store_stage(s, index,
-                &(struct effect){.kind = EFFECT_PUT,
-                                 .flags = EFFECT_CREATED | EFFECT_SYSTEM,
-                                 .type = ITEM_STRING,
-                                 .key = {dead, sizeof dead}});
+    s->dead_at = system_place_of(e.key);
+    store_stage(s, index, &e);
 }
 
 static bool dead_from(struct store *s, struct key_place from, struct bytes *key)
@@ -440,7 +445,7 @@ void elements_sweep(struct store *s, struct log_index index, struct bytes dead)
     uint32_t n = 0, skip = 0;
     bool more;
 
-    if (dead.len != DEAD_KEY_BYTES || !store_find_system(s, dead, &item)) return;
+    if (dead.len != STORE_DEAD_KEY_BYTES || !store_find_system(s, dead, &item)) return;
     memcpy(key, dead.at + 1, dead.len - 1);
     const uint64_t first = page_place_of(page).v;
     from.v = item.value.len == sizeof next ? load_u64le(item.value.at) : first;

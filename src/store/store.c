@@ -700,6 +700,8 @@ static void run_staging(const void *arg)
     const struct staging *a = arg;
 
     if (is_of_elements(a->e) && stage_elements(a->s, a->index, a->e, a->is_final)) return;
+    if (UNLIKELY(a->e->flags == (EFFECT_SYSTEM | EFFECT_CREATED)))
+        a->s->dead_max += a->e->key.at[0] == SYSTEM_DEAD;
     struct node *n = make_node(a->s, a->index, a->e, place_of(a->e));
     if (n != NULL) stage(a->s, a->index, n);
 }

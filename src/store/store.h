@@ -197,6 +197,10 @@ bool store_find_system(struct store *s, struct bytes key, struct item *out);
  * uncommitted changes. */
 uint64_t store_count_system(const struct store *s);
 
+enum { STORE_DEAD_KEY_BYTES = 1 + 8 + 4 };
+/* Returns the effect that lists the collection `id` as deleted, so that its pages get removed.
+ * The effect's key is written to `key`. */
+struct effect store_dead_effect(uint8_t key[STORE_DEAD_KEY_BYTES], struct tree_id id);
 /* Finds a deleted collection whose B+tree pages are not all removed yet. Sets *key to the
  * key that an EFFECT_SWEEP effect needs to remove those pages. Returns false if there is
  * no such collection. */

@@ -32,7 +32,7 @@ static void check_batch(const struct reshard_batch *batch, struct buf *encoded)
     check(cursor_left(&in) == 0);
 
     stream_record_put(encoded, &batch->record);
-    check(encoded->len == BATCH_HEAD_BYTES);
+    check(encoded->len == batch_head_bytes(&batch->record));
     check(reshard_batch_decode(buf_bytes(encoded), &again));
     check(again.record.id == batch->record.id &&
           again.record.sequence == batch->record.sequence &&

@@ -306,7 +306,7 @@ def test_killed_leaders_cause_no_gap(make_cluster):
     count(server, name)
     leader.kill9()
     cluster.restart(leader)
-    wait_until(lambda: state().get("reshard_attempt", 0) > 1, 60, "a restart")
+    wait_until(lambda: state().get("reshard_progress"), 60, "the next leader's progress")
     for each in cluster.servers:
         assert each.ask("CONFIG", "SET", "transfer-rate", "0") == "OK"
     wait_until(lambda: state().get("shards") == 3 and "reshard_phase" not in state(), 120)

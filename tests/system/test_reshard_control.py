@@ -191,19 +191,6 @@ def test_a_disk_that_fills_during_the_copy_cancels(make_cluster, small_disk):  #
     cluster.wait_equal_digests()
 
 
-def lose_the_leader(cluster):
-    cluster.wait_leader("a").kill9()
-
-
-def restart_all(cluster):
-    for server in cluster.servers:
-        server.kill9()
-    for server in cluster.servers:
-        server.start()
-    cluster.wait_writes(key="a:ready")
-    cluster.wait_ready()
-
-
 def flush(cluster):
     assert cluster[0].ask("FLUSHALL") == "OK"
     fill(cluster[0], "a")
@@ -215,8 +202,6 @@ def force_a_failover(cluster):
 
 @pytest.mark.parametrize("failure,cause", [
     pytest.param(flush, "a source shard was flushed", id="flush"),
-    pytest.param(lose_the_leader, "the leader", id="leader"),
-    pytest.param(restart_all, "the leader", id="all"),
     pytest.param(force_a_failover, "FAILOVER", id="force")])
 @pytest.mark.long_except("flush")
 def test_a_failure_restarts_the_resharding(make_cluster, failure, cause):

@@ -280,6 +280,17 @@ static uint32_t first_unended(const struct server *s, const struct reshard_leade
     return l->n_sources;
 }
 
+/* Returns whether a source's new leader waits for the running round to be abandoned
+ * (shard/reshard/resume.h). */
+static bool has_new_source_leader(const struct reshard_leader *l)
+{
+    for (uint32_t i = 0; i < l->n_sources; i++)
+        if (l->sources[i].last_end != l->round &&
+            l->sources[i].report.state == RESHARD_STATE_COPYING)
+            return true;
+    return false;
+}
+
 static void step_sealing(struct server *s, struct reshard_leader *l,
                          struct meta_change *change)
 {
@@ -290,6 +301,8 @@ static void step_sealing(struct server *s, struct reshard_leader *l,
 
     if (unended == l->n_sources) {
         meta_reshard_cut_over(&s->meta, &judge, change);
+    } else if (has_new_source_leader(l)) {
+        meta_reshard_abandon(&s->meta, change);
     } else if (has_passed(s, l->phase_at, limit_ns)) {
         server_log(
             s, LOG_WARNING,

@@ -42,6 +42,7 @@ static void send_not_leader(struct server *s, struct confirmation *c,
 {
     c->reply.status = BATCH_NOT_LEADER;
     c->reply.sequence = 0;
+    c->reply.has_position = false;
     if (replica != NULL) c->reply.leader = shard_leader(replica);
     send_reply(s, c);
 }
@@ -93,6 +94,8 @@ void reshard_receive_batch(struct server *s, struct server_id from,
     c.import = shard_import(replica, batch, block, has_space(s, gs, batch));
     c.reply.status = c.import.status;
     c.reply.sequence = c.import.sequence;
+    c.reply.has_position = c.import.has_position;
+    c.reply.position = c.import.position;
     if (c.reply.status == BATCH_REFUSED && s->wal_full != 0)
         c.reply.status = BATCH_NO_SPACE;
     if (c.reply.status != BATCH_COMMITTED) {

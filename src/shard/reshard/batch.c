@@ -6,8 +6,36 @@
 #include "data/collection/hash_order.h"
 #include "shard/reshard/reshard.h"
 
-enum { STREAM_FORMAT = 1 };
+enum { FORMAT_PLAIN = 1, FORMAT_POSITION };
+enum { POSITION_HAS_PARTIAL_TREE = 1, POSITION_HAS_GAPS = 2, POSITION_FLAGS_ALL = 3 };
+enum { RECORD_BYTES = 1 + 7 * 8 + 1, POSITION_BYTES = 6 * 8 + 1 };
 enum { KIND_BATCH = 1, KIND_REPLY };
+
+/* ---- the stream position ---- */
+
+static void put_position(uint8_t out[POSITION_BYTES], const struct stream_position *p)
+{
+    const uint64_t numbers[] = {p->next_place, p->key_hash, p->index.v,
+                                p->offset,     p->term.v,   p->trees};
+
+    for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++)
+        store_u64le(out + i * sizeof *numbers, numbers[i]);
+    out[POSITION_BYTES - 1] = (p->has_partial_tree ? POSITION_HAS_PARTIAL_TREE : 0) |
+                              (p->has_gaps ? POSITION_HAS_GAPS : 0);
+}
+
+static bool get_position(struct cursor *in, struct stream_position *out)
+{
+    uint8_t flags;
+
+    if (!get_u64(in, &out->next_place) || !get_u64(in, &out->key_hash) ||
+        !get_u64(in, &out->index.v) || !get_u64(in, &out->offset) ||
+        !get_u64(in, &out->term.v) || !get_u64(in, &out->trees) || !get_u8(in, &flags))
+        return false;
+    out->has_partial_tree = (flags & POSITION_HAS_PARTIAL_TREE) != 0;
+    out->has_gaps = (flags & POSITION_HAS_GAPS) != 0;
+    return (flags & ~POSITION_FLAGS_ALL) == 0;
+}
 
 /* ---- the stream record ---- */
 
@@ -25,34 +53,54 @@ bool stream_record_decode(struct bytes key, struct bytes value, struct stream_re
 
     if (key.len != STREAM_KEY_BYTES || key.at[0] != SYSTEM_RESHARD) return false;
     out->source.v = load_u32le(key.at + 1);
-    return value.len == STREAM_VALUE_BYTES && get_u8(&in, &format) &&
-           format == STREAM_FORMAT && get_u64(&in, &out->id) &&
-           get_u64(&in, &out->sequence) && get_u64(&in, &out->round) &&
-           get_u64(&in, &out->index.v) && get_u64(&in, &out->term.v) &&
-           get_u64(&in, &out->requests) && get_u64(&in, &out->token) &&
-           get_u8(&in, &out->flags) && out->sequence > 0 &&
-           (out->flags & ~STREAM_FLAGS_ALL) == 0;
+    if (!get_u8(&in, &format) || (format != FORMAT_PLAIN && format != FORMAT_POSITION))
+        return false;
+    out->has_position = format == FORMAT_POSITION;
+    out->position = (struct stream_position){0};
+    return get_u64(&in, &out->id) && get_u64(&in, &out->sequence) &&
+           get_u64(&in, &out->round) && get_u64(&in, &out->index.v) &&
+           get_u64(&in, &out->term.v) && get_u64(&in, &out->requests) &&
+           get_u64(&in, &out->token) && get_u8(&in, &out->flags) && out->sequence > 0 &&
+           (out->flags & ~STREAM_FLAGS_ALL) == 0 &&
+           (!out->has_position || get_position(&in, &out->position)) &&
+           cursor_left(&in) == 0;
+}
+
+static size_t value_bytes(const struct stream_record *record)
+{
+    return RECORD_BYTES + (record->has_position ? POSITION_BYTES : 0);
+}
+
+/* The effect has 14 bytes besides the key and the value. */
+size_t batch_head_bytes(const struct stream_record *record)
+{
+    return 14 + STREAM_KEY_BYTES + value_bytes(record);
 }
 
 static uint8_t head_flags(const struct stream_record *record)
 {
-    return EFFECT_SYSTEM | (record->sequence == 1 ? EFFECT_CREATED : 0);
+    const bool is_new = record->sequence == 1 &&
+                        (record->flags & STREAM_IS_TAKEOVER) == 0;
+
+    return EFFECT_SYSTEM | (is_new ? EFFECT_CREATED : 0);
 }
 
 void stream_record_put(struct buf *out, const struct stream_record *r)
 {
     const uint64_t numbers[] = {r->id,     r->sequence, r->round, r->index.v,
                                 r->term.v, r->requests, r->token};
-    uint8_t key[STREAM_KEY_BYTES], value[STREAM_VALUE_BYTES] = {STREAM_FORMAT};
+    uint8_t key[STREAM_KEY_BYTES], value[RECORD_BYTES + POSITION_BYTES];
 
+    value[0] = r->has_position ? FORMAT_POSITION : FORMAT_PLAIN;
     for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++)
         store_u64le(value + 1 + i * sizeof *numbers, numbers[i]);
-    value[STREAM_VALUE_BYTES - 1] = r->flags;
+    value[RECORD_BYTES - 1] = r->flags;
+    put_position(value + RECORD_BYTES, &r->position);
     effect_encode(out, &(struct effect){.kind = EFFECT_PUT,
                                         .flags = head_flags(r),
                                         .type = ITEM_STRING,
                                         .key = stream_record_key(key, r->source),
-                                        .value = {value, sizeof value}});
+                                        .value = {value, value_bytes(r)}});
 }
 
 void batch_set_head(struct buf *batch, const struct stream_record *record)
@@ -60,7 +108,7 @@ void batch_set_head(struct buf *batch, const struct stream_record *record)
     struct buf head = buf_new(batch->mem);
 
     stream_record_put(&head, record);
-    check(head.len == BATCH_HEAD_BYTES && batch->len >= head.len);
+    check(head.len == batch_head_bytes(record) && batch->len >= head.len);
     memcpy(batch->at, head.at, head.len);
     buf_free(&head);
 }
@@ -147,6 +195,8 @@ void reshard_message_put_reply(struct buf *out, const struct batch_reply *reply)
     buf_put_u8(out, (uint8_t)reply->status);
     buf_put_u64(out, reply->sequence);
     buf_put_u32(out, reply->leader.v);
+    if (reply->has_position)
+        put_position(buf_extend(out, POSITION_BYTES), &reply->position);
 }
 
 static bool get_reply(struct cursor *in, struct batch_reply *out)
@@ -157,7 +207,9 @@ static bool get_reply(struct cursor *in, struct batch_reply *out)
         return false;
     if (status < BATCH_COMMITTED || status >= BATCH_STATUS_END) return false;
     out->status = (enum batch_status)status;
-    return get_u64(in, &out->sequence) && get_u32(in, &out->leader.v) &&
+    if (!get_u64(in, &out->sequence) || !get_u32(in, &out->leader.v)) return false;
+    out->has_position = cursor_left(in) > 0;
+    return (!out->has_position || get_position(in, &out->position)) &&
            cursor_left(in) == 0;
 }
 

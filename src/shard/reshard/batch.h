@@ -10,47 +10,74 @@
  *     same system item, so the destination merges these effects with its own state.
  *
  *    stream record  key    u8 SYSTEM_RESHARD, u32 source
- *                   value  u8 format 1, then the fields of struct stream_record from `id`
- *                          on: seven u64 and u8 flags
+ *                   value  u8 format, then the fields of struct stream_record from `id`
+ *                          on: seven u64 and u8 flags. Format 2 adds a stream position.
+ *    stream position  the fields of struct stream_position: six u64 and u8 flags
  *
  * The body of a MESSAGE_RESHARD, whose group is the destination, is one of:
  *
  *    u8 1, u32 pass, a batch
- *    u8 2, u32 pass, u32 source, u64 stream id, u8 status, u64 sequence, u32 leader
+ *    u8 2, u32 pass, u32 source, u64 stream id, u8 status, u64 sequence, u32 leader, and
+ *          a stream position if the reply confirms a first batch of format 2
  *
  * A "pass" counts how often the sender has gone back to resend batches. A reply repeats the
  * pass, so that the sender reacts only once to the refusals of one pass. */
 #pragma once
 
 #include "base/ids.h"
-#include "data/effect.h"
+#include "data/item.h"
 
 enum stream_flag {
     STREAM_IS_END = 1,           /* This batch is the END of `round`. */
     STREAM_HAS_WRITE_RECORD = 2, /* The source has a write record (shard/mirror.h). */
     STREAM_CLIENT_WROTE = 4,     /* MIRROR WRITTEN would return 1 in the source. */
-    STREAM_FLAGS_ALL = 7,
+    STREAM_IS_TAKEOVER = 8,      /* This first batch has replaced an earlier stream. */
+    STREAM_FLAGS_ALL = 15,
+};
+
+/* The value of stream_position.next_place after the copy. */
+#define ALL_PLACES UINT64_MAX
+
+/* What a destination has received from one source. See resume.h. */
+struct stream_position {
+    /* The destination has the items before this place (struct key_place), and no others. */
+    uint64_t next_place;
+    uint64_t key_hash; /* A hash of the last copied key. */
+    /* These items have all effects of the entries before `index`, and the effects of that
+     * entry that begin before `offset`. */
+    struct log_index index;
+    uint64_t offset;
+    struct term
+        term; /* The term of entry `index`, or of the previous one if `offset` is 0. */
+    uint64_t trees; /* The number in the tree id of the last collection (copy.c). */
+    bool has_partial_tree; /* That collection has pages, but no record yet. */
+    bool has_gaps;         /* Some keys before `next_place` are missing. */
 };
 
 struct stream_record {
     struct group_id source;
     uint64_t id;       /* A random number that identifies the stream. */
     uint64_t sequence; /* The number of the batch, from 1. */
-    /* The other fields describe the last END, and are 0 before the first. */
+    /* The next five fields describe the last END, and are 0 before the first. A record with
+     * a position always has `term`. */
     uint64_t round;
     struct log_index index; /* The stream includes the source's log up to this entry. */
     struct term term;       /* The term of the source's leader. */
     uint64_t requests;      /* An upper limit for the source's number of request ids. */
     uint64_t token;         /* The source's last fencing token, or 0. */
     uint8_t flags;
+    bool has_position; /* The record has format 2. */
+    struct stream_position position;
 };
 
-enum {
-    STREAM_KEY_BYTES = 1 + 4,
-    STREAM_VALUE_BYTES = 1 + 7 * 8 + 1,
-    /* The size of section 1, which has 14 bytes besides the key and the value. */
-    BATCH_HEAD_BYTES = 14 + STREAM_KEY_BYTES + STREAM_VALUE_BYTES,
-};
+enum { STREAM_KEY_BYTES = 1 + 4 };
+
+/* Returns the destination's id for the collection with the given number in the copy of
+ * `source`. No log entry creates 2^31 collections, so the id is unique. */
+static inline struct tree_id imported_tree_id(struct group_id source, uint64_t number)
+{
+    return (struct tree_id){number, UINT32_C(1) << 31 | source.v};
+}
 
 /* Writes the key of the stream record for `source` to `out`, and returns that key. */
 struct bytes stream_record_key(uint8_t out[STREAM_KEY_BYTES], struct group_id source);
@@ -59,7 +86,9 @@ MUST_USE bool stream_record_decode(struct bytes key, struct bytes value,
                                    struct stream_record *out);
 /* Appends the effect that stores `record`. */
 void stream_record_put(struct buf *out, const struct stream_record *record);
-/* Overwrites the first BATCH_HEAD_BYTES of `batch` with section 1. */
+/* Returns the size of section 1 with this record. */
+size_t batch_head_bytes(const struct stream_record *record);
+/* Overwrites the first batch_head_bytes() of `batch` with section 1. */
 void batch_set_head(struct buf *batch, const struct stream_record *record);
 
 struct reshard_batch {
@@ -78,7 +107,7 @@ enum batch_status {
      * because of a gap or a lack of resources. */
     BATCH_REFUSED,
     BATCH_NOT_LEADER, /* `leader` is the destination's leader, or 0 if unknown. */
-    BATCH_CONFLICT,   /* The destination has another stream of the same source. */
+    BATCH_CONFLICT,   /* The destination has another stream that cannot be continued. */
     BATCH_NO_SPACE,   /* The disk is full. */
     BATCH_STATUS_END,
 };
@@ -90,6 +119,8 @@ struct batch_reply {
     enum batch_status status;
     uint64_t sequence;
     struct server_id leader;
+    bool has_position;
+    struct stream_position position;
 };
 
 struct reshard_message {

@@ -5,14 +5,12 @@
  * tailed effects apply unchanged. The record follows the pages, so the destination never has
  * a key with missing pages. Pages of deleted collections have no record and are not copied.
  *
- * A tree id is unique only within its shard, so each collection gets a new id. Its `nth` is
- * 2^31 plus the source's group id, which no log entry reaches, and its `entry` counts the
- * collections of the source. */
+ * A tree id is unique only within its shard, so each collection gets a new id
+ * (imported_tree_id()). */
 #include "data/collection/collection.h"
-#include "shard/reshard/source_state.h"
+#include "shard/reshard/resume.h"
 #include "shard/shard_internal.h"
 
-#define IMPORTED_NTH (UINT32_C(1) << 31)
 enum {
     ITEM_WORK_BYTES = 16, /* The work for each item, besides its key and its value. */
     PAYMENT_BYTES = 4096, /* The amount that is taken from the rate limit at a time. */
@@ -28,12 +26,14 @@ void source_copy_end(struct source_copy *copy)
 
 /* Adds an effect to the stream of the current key, or saves an effect with a large value
  * for copy_large(). */
-static void put(struct source_copy *copy, const struct effect *e)
+static void put(struct source_copy *copy, const struct effect *e,
+                struct stream_position after)
 {
     if (e->value.len <= STORE_PIECE_BYTES) {
-        reshard_stream_put(copy->to, e);
+        reshard_stream_put(copy->to, e, after);
         return;
     }
+    copy->after_large = after;
     copy->large = *e;
     copy->large_key.len = 0;
     buf_put(&copy->large_key, e->key.at, e->key.len);
@@ -49,7 +49,9 @@ static void copy_collection(struct shard *s, const struct stored_item *item)
 
     check(collection_id(item->value, &copy->old_id, &has_pages));
     check(get_varint(&rest, &entry) && get_varint(&rest, &nth));
-    copy->new_id = (struct tree_id){++copy->trees, IMPORTED_NTH | s->config.group.v};
+    copy->new_id = imported_tree_id(s->config.group, ++copy->trees);
+    copy->after_record = resume_after_item(s, copy->to, item->place, item->key);
+    copy->after_record.trees = copy->trees;
     if (s->config.reshard_bugs.keeps_tree_ids) copy->new_id = copy->old_id;
 
     struct buf *value = &s->scratch;
@@ -66,7 +68,17 @@ static void copy_collection(struct shard *s, const struct stored_item *item)
     if (has_pages)
         effect_encode(&copy->record, &e);
     else
-        reshard_stream_put(copy->to, &e);
+        reshard_stream_put(copy->to, &e, copy->after_record);
+}
+
+static void copy_system_item(struct shard *s, struct key_place place,
+                             const struct effect *e)
+{
+    uint32_t n;
+
+    for (struct reshard_stream *x = source_system_streams(s, e, &n); n > 0; n--, x++)
+        if (!resume_has_item(s, x, place, e->key))
+            reshard_stream_put(x, e, resume_after_item(s, x, place, e->key));
 }
 
 static enum item_read copy_item(struct shard *s)
@@ -84,17 +96,17 @@ static enum item_read copy_item(struct shard *s)
                        .value = item.value};
     if (key_place_is_system(item.place)) {
         e.flags |= EFFECT_SYSTEM;
-        (void)source_put_system(s, &e);
+        copy_system_item(s, item.place, &e);
         return ITEM_READ_OK;
     }
     copy->keys_read++;
     struct reshard_stream *to = source_stream_of(s, item.key);
-    if (to == NULL) return ITEM_READ_OK;
+    if (to == NULL || resume_has_item(s, to, item.place, item.key)) return ITEM_READ_OK;
     copy->to = to;
     if (item_has_fields(item.type))
         copy_collection(s, &item);
     else
-        put(copy, &e);
+        put(copy, &e, resume_after_item(s, to, item.place, item.key));
     return ITEM_READ_OK;
 }
 
@@ -107,17 +119,22 @@ static enum item_read copy_page(struct source_copy *copy)
                                                         &page);
 
     if (result == ITEM_READ_OK) {
+        struct stream_position after = copy->to->record.position;
+        after.trees = copy->trees;
+        after.has_partial_tree = true;
         page_key(key, copy->new_id,
                  load_u64be(page.key.at + PAGE_KEY_BYTES - sizeof(uint64_t)));
-        put(copy, &(struct effect){.kind = EFFECT_IMPORT,
-                                   .type = page.type,
-                                   .key = {key, sizeof key},
-                                   .value = page.value});
+        put(copy,
+            &(struct effect){.kind = EFFECT_IMPORT,
+                             .type = page.type,
+                             .key = {key, sizeof key},
+                             .value = page.value},
+            after);
     } else if (result == ITEM_READ_END) {
         struct cursor in = cursor_of(buf_bytes(&copy->record));
         struct effect record;
         check(effect_decode(&in, &record) == EFFECT_OK);
-        reshard_stream_put(copy->to, &record);
+        reshard_stream_put(copy->to, &record, copy->after_record);
         copy->record.len = 0;
     }
     return result == ITEM_READ_CORRUPT ? result : ITEM_READ_OK;
@@ -153,7 +170,8 @@ enum source_pause source_copy(struct shard *s, int64_t *budget_bytes)
         if (!pay(s, copy)) return PAUSE_TIMER;
         if (!is_large || copy->to->missing_bytes == 0) {
             if (source_is_full(src)) return PAUSE_EVENT;
-            if (is_large && !source_begin_large(s, copy->to, &copy->large))
+            if (is_large &&
+                !source_begin_large(s, copy->to, &copy->large, copy->after_large))
                 return PAUSE_TIMER;
         }
         const uint64_t before = src->totals.queued_bytes;
@@ -161,10 +179,8 @@ enum source_pause source_copy(struct shard *s, int64_t *budget_bytes)
                                       : copy->record.len > 0 ? copy_page(copy)
                                                              : copy_item(s);
         if (result == ITEM_READ_END) return PAUSE_DONE;
-        if (result == ITEM_READ_CORRUPT) {
-            src->failure = RESHARD_FAILURE_CORRUPT;
-            return PAUSE_EVENT;
-        }
+        if (result == ITEM_READ_CORRUPT) src->failure = RESHARD_FAILURE_CORRUPT;
+        if (src->failure != RESHARD_FAILURE_NONE) return PAUSE_EVENT;
         copy->unpaid_bytes += src->totals.queued_bytes - before;
         *budget_bytes -= (int64_t)(ITEM_WORK_BYTES + src->totals.queued_bytes - before);
     }

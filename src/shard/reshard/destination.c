@@ -226,6 +226,44 @@ static void log_batch(struct shard *s, const struct reshard_batch *batch,
     evaluation_end(s, READ_ANY, &condition);
 }
 
+/* Logs the first batch of a new leader's stream in place of the stream `old`, whose position
+ * stays (resume.h). Returns the new stream record. */
+static struct stream_record log_takeover(struct shard *s, const struct stream_record *old,
+                                         const struct stream_record *first)
+{
+    struct stream_record record = *first;
+    struct shard_reply_condition condition;
+    struct buf head = buf_new(s->config.mem);
+    uint8_t key[STORE_DEAD_KEY_BYTES];
+
+    record.flags = STREAM_IS_TAKEOVER;
+    record.position = old->position;
+    record.position.has_partial_tree = false;
+    stream_record_put(&head, &record);
+    if (old->position.has_partial_tree && !s->config.reshard_bugs.keeps_partial_tree) {
+        const struct effect dead = store_dead_effect(
+            key, imported_tree_id(old->source, old->position.trees));
+        effect_encode(&head, &dead);
+    }
+    evaluation_begin(s, s->wall);
+    stage_unchanged(s, buf_bytes(&head), NULL);
+    evaluation_end(s, READ_ANY, &condition);
+    buf_free(&head);
+    return record;
+}
+
+/* Returns why the batch `next` of another stream cannot replace the stream of `last`, or
+ * BATCH_COMMITTED if it can. A deposed leader is only refused, because BATCH_CONFLICT would
+ * restart the attempt. */
+static enum batch_status check_takeover(const struct stream_record *last,
+                                        const struct stream_record *next)
+{
+    if (!last->has_position || !next->has_position) return BATCH_CONFLICT;
+    if (next->term.v < last->term.v) return BATCH_REFUSED;
+    return next->term.v > last->term.v && next->sequence == 1 ? BATCH_COMMITTED
+                                                              : BATCH_CONFLICT;
+}
+
 struct shard_import shard_import(struct shard *s, const struct reshard_batch *batch,
                                  struct block *block, bool has_space)
 {
@@ -237,7 +275,12 @@ struct shard_import shard_import(struct shard *s, const struct reshard_batch *ba
     if (!s->ready) return (struct shard_import){.status = BATCH_NOT_LEADER};
     if (!s->reshard.importing) destination_update(s);
     (void)destination_find_stream(s, next->source, &last, &change);
-    if (last.id != next->id) return (struct shard_import){.status = BATCH_CONFLICT};
+    const bool takes_over = last.id != next->id;
+    if (takes_over) {
+        const enum batch_status status = check_takeover(&last, next);
+        if (status != BATCH_COMMITTED) return (struct shard_import){.status = status};
+        last.sequence = 0;
+    }
     const bool bug_repeats = s->config.reshard_bugs.batch_twice && next->sequence > 1 &&
                              next->sequence <= last.sequence;
     if (next->sequence > last.sequence || bug_repeats) {
@@ -246,12 +289,17 @@ struct shard_import shard_import(struct shard *s, const struct reshard_batch *ba
             shard_may_write(s, &none) != SHARD_TAKEN)
             return (struct shard_import){.status = BATCH_REFUSED,
                                          .sequence = last.sequence};
-        log_batch(s, batch, block);
-        last = *next;
+        if (!takes_over) log_batch(s, batch, block);
+        last = takes_over ? log_takeover(s, &last, next) : *next;
         change = s->next_index;
     }
-    return (struct shard_import){BATCH_COMMITTED, last.sequence, s->lead_term, change,
-                                 (last.flags & STREAM_IS_END) != 0};
+    return (struct shard_import){.status = BATCH_COMMITTED,
+                                 .sequence = last.sequence,
+                                 .term = s->lead_term,
+                                 .index = change,
+                                 .is_end = (last.flags & STREAM_IS_END) != 0,
+                                 .has_position = last.has_position && last.sequence == 1,
+                                 .position = last.position};
 }
 
 /* Returns whether as many followers have the entry as the keyspace's ACK option requires

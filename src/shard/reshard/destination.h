@@ -15,6 +15,9 @@ struct shard_import {
     struct term term;
     struct log_index index;
     bool is_end; /* That batch is an END. */
+    /* If that batch is the first and has format 2: where the stream continues. */
+    bool has_position;
+    struct stream_position position;
 };
 
 /* Logs the batch as one entry if the batch is the next one of its stream and `has_space` is

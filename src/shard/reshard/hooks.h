@@ -65,7 +65,7 @@ void source_end_if_over(struct shard *s);
  * flush only after the whole copy. */
 void source_note_flush(struct shard *s);
 /* Returns the index up to which the log may be truncated, given that the last checkpoint
- * is at `base`. */
+ * is at `base`. The result is `base` unless the shard is a source. */
 struct log_index source_log_floor(const struct shard *s, struct log_index base);
 /* Implements view.will_separate. `ctx` is the shard. */
 bool source_will_separate(void *ctx, struct bytes a, struct bytes b);

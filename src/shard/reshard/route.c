@@ -25,33 +25,33 @@ bool source_will_separate(void *ctx, struct bytes a, struct bytes b)
 
 /* A request id names no key, so every destination receives it. Destinations remove old ids
  * by themselves. */
-size_t source_put_system(struct shard *s, const struct effect *e)
+struct reshard_stream *source_system_streams(const struct shard *s,
+                                             const struct effect *e, uint32_t *n)
 {
     const struct reshard_source *src = s->reshard.source;
 
-    if (!batch_takes_system_effect(e)) return 0;
+    *n = 0;
+    if (!batch_takes_system_effect(e)) return NULL;
     if (e->key.at[0] == SYSTEM_REQUEST) {
-        if (s->config.reshard_bugs.omits_requests) return 0;
-        for (uint32_t i = 0; i < src->n_streams; i++)
-            reshard_stream_put(&src->streams[i], e);
-        return src->n_streams * (e->key.len + e->value.len);
+        if (!s->config.reshard_bugs.omits_requests) *n = src->n_streams;
+        return src->streams;
     }
     if (e->key.at[0] == SYSTEM_LOCK && s->config.meta->planned.policy.mode != MODE_RAFT)
-        return 0;
+        return NULL;
     struct reshard_stream *to = source_stream_of(
         s, (struct bytes){e->key.at + 1, e->key.len - 1});
-    if (to != NULL) reshard_stream_put(to, e);
-    return e->key.len + e->value.len;
+    *n = to != NULL;
+    return to;
 }
 
 /* The read cache shrinks as other memory is used, so it counts as free. */
 bool source_begin_large(struct shard *s, struct reshard_stream *to,
-                        const struct effect *e)
+                        const struct effect *e, struct stream_position after)
 {
     const uint64_t cached = s->config.kept != NULL ? s->config.kept->bytes : 0;
 
     if (!mem_room(s->config.mem, e->value.len > cached ? e->value.len - cached : 0))
         return false;
-    reshard_stream_put_head(to, e);
+    reshard_stream_put_head(to, e, after);
     return true;
 }

@@ -4,7 +4,7 @@
 #include "shard/corruption.h"
 #include "shard/mirror.h"
 #include "shard/reshard/hooks.h"
-#include "shard/reshard/source_state.h"
+#include "shard/reshard/resume.h"
 #include "shard/txn/lock_move.h"
 
 enum {
@@ -23,31 +23,44 @@ static struct log_index last_index(struct shard *s)
     return raft_last(s->raft);
 }
 
-static void begin(struct shard *s)
+static void begin_streams(struct shard *s, bool has_positions)
 {
-    const struct meta *m = s->config.meta;
-    const struct group_range to = meta_reshard_destinations(m, s->config.group);
+    const struct group_range to = meta_reshard_destinations(s->config.meta,
+                                                            s->config.group);
     const struct stream_record record = {.source = s->config.group,
-                                         .id = prng_next(&s->prng) ^ s->lead_term.v};
+                                         .id = prng_next(&s->prng) ^ s->lead_term.v,
+                                         .term = {has_positions ? s->lead_term.v : 0},
+                                         .has_position = has_positions};
     struct mem *mem = s->config.mem;
-    struct reshard_source *src = mem_zero(mem, sizeof *src);
+    struct reshard_source *src = s->reshard.source;
 
-    s->reshard.source = src;
-    src->staging = m->reshard.staging;
+    src->step = has_positions ? STEP_AWAITS_POSITIONS : STEP_AWAITS_TRANSACTIONS;
     src->awaited = last_index(s);
-    src->copy.large_key = buf_new(mem);
-    src->copy.record = buf_new(mem);
-    src->log = log_reader_new(mem, (struct log_index){0});
-    /* A round begins only after an earlier leader has sent its data. */
-    if (m->reshard.phase == RESHARD_SEALING) {
-        src->failure = RESHARD_FAILURE_LEADER_CHANGE;
-        return;
-    }
     src->n_streams = to.n;
     src->streams = mem_alloc(mem, to.n * sizeof *src->streams);
     for (uint32_t i = 0; i < to.n; i++)
         reshard_stream_begin(&src->streams[i], mem, (struct group_id){to.first.v + i},
                              &record, &src->totals);
+}
+
+static void begin(struct shard *s)
+{
+    const struct meta *m = s->config.meta;
+    struct mem *mem = s->config.mem;
+    struct reshard_source *src = mem_zero(mem, sizeof *src);
+
+    s->reshard.source = src;
+    src->staging = m->reshard.staging;
+    src->copy.large_key = buf_new(mem);
+    src->copy.record = buf_new(mem);
+    src->gaps = hmap_new(mem);
+    src->log = log_reader_new(mem, (struct log_index){0});
+    if (resume_is_enabled(s)) return;
+    /* A round begins only after an earlier leader has sent its data. */
+    if (m->reshard.phase == RESHARD_SEALING)
+        src->failure = RESHARD_FAILURE_LEADER_CHANGE;
+    else
+        begin_streams(s, false);
 }
 
 /* Frees everything but the status. */
@@ -59,6 +72,7 @@ static void release(struct shard *s, struct reshard_source *src)
     src->streams = NULL;
     src->n_streams = 0;
     source_copy_end(&src->copy);
+    hmap_free(&src->gaps);
     log_reader_free(&src->log);
     src->log = log_reader_new(s->config.mem, (struct log_index){0});
 }
@@ -85,13 +99,20 @@ void source_note_flush(struct shard *s)
 {
     struct reshard_source *src = s->reshard.source;
 
-    if (src != NULL && src->step == STEP_COPIES) src->failure = RESHARD_FAILURE_FLUSH;
+    if (src != NULL && (src->step == STEP_REPLAYS || src->step == STEP_COPIES))
+        src->failure = RESHARD_FAILURE_FLUSH;
 }
 
 struct log_index source_log_floor(const struct shard *s, struct log_index base)
 {
-    const struct log_index next = s->reshard.source->log.next;
+    const struct meta *m = s->config.meta;
 
+    if (m != NULL && meta_reshard_is_copying(m) && resume_is_enabled(s) &&
+        meta_reshard_role(m, s->config.group) == RESHARD_ROLE_SOURCE)
+        return s->released;
+    if (s->reshard.source == NULL) return base;
+
+    const struct log_index next = s->reshard.source->log.next;
     return next.v != 0 && next.v <= base.v ? (struct log_index){next.v - 1} : base;
 }
 
@@ -100,7 +121,18 @@ struct log_index source_log_floor(const struct shard *s, struct log_index base)
 static enum source_pause open_checkpoint(struct shard *s, struct source_status *status)
 {
     struct reshard_source *src = s->reshard.source;
+    struct shard_seal seal;
 
+    if (src->step == STEP_AWAITS_UNSEAL) {
+        if (s->config.meta->reshard.phase == RESHARD_SEALING ||
+            shard_reshard_seal(s, &seal))
+            return PAUSE_TIMER;
+        begin_streams(s, true);
+    }
+    if (src->step == STEP_AWAITS_POSITIONS) {
+        if (!resume_check_positions(s)) return PAUSE_EVENT;
+        src->step = STEP_AWAITS_TRANSACTIONS;
+    }
     if (src->step == STEP_AWAITS_TRANSACTIONS) {
         if (!shard_settled(s, src->awaited)) return PAUSE_EVENT;
         if (seal_awaits_cleanup(s)) return PAUSE_TIMER;
@@ -120,18 +152,33 @@ static enum source_pause open_checkpoint(struct shard *s, struct source_status *
     src->copy.reader = item_reader_open(s->store);
     if (src->copy.reader == NULL) return PAUSE_TIMER;
     src->copy.keys_total = item_reader_keys(src->copy.reader);
-    src->log.next.v = item_reader_index(src->copy.reader).v + 1;
-    src->step = STEP_COPIES;
+    src->log.next = resume_first_entry(
+        s, (struct log_index){item_reader_index(src->copy.reader).v + 1});
+    src->step = STEP_REPLAYS;
     return PAUSE_DONE;
+}
+
+static enum source_pause replay_log(struct shard *s, int64_t *budget_bytes)
+{
+    struct reshard_source *src = s->reshard.source;
+    const enum source_pause pause = source_tail(s, item_reader_index(src->copy.reader),
+                                                budget_bytes);
+
+    if (pause == PAUSE_DONE && src->failure == RESHARD_FAILURE_NONE)
+        src->step = STEP_COPIES;
+    return pause;
 }
 
 static enum source_pause copy_checkpoint(struct shard *s, int64_t *budget_bytes)
 {
     struct reshard_source *src = s->reshard.source;
-    const enum source_pause pause = source_copy(s, budget_bytes);
+    const enum source_pause pause = resume_has_all_items(src)
+                                        ? PAUSE_DONE
+                                        : source_copy(s, budget_bytes);
 
     if (pause != PAUSE_DONE) return pause;
     source_copy_end(&src->copy);
+    resume_end_copy(s);
     src->step = STEP_TAILS;
     return PAUSE_DONE;
 }
@@ -219,8 +266,10 @@ static enum source_pause work(struct shard *s, struct source_turn *turn,
     struct reshard_source *src = s->reshard.source;
     enum source_pause pause = PAUSE_DONE;
 
+    src->window_bytes = turn->tail_window_bytes;
+    if (src->step < STEP_REPLAYS) pause = open_checkpoint(s, status);
+    if (src->step == STEP_REPLAYS) pause = replay_log(s, &turn->budget_bytes);
     src->window_bytes = turn->copy_window_bytes;
-    if (src->step < STEP_COPIES) pause = open_checkpoint(s, status);
     if (src->step == STEP_COPIES) pause = copy_checkpoint(s, &turn->budget_bytes);
     if (src->step != STEP_TAILS) return pause;
     src->window_bytes = turn->tail_window_bytes;
@@ -296,8 +345,8 @@ void shard_source_step(struct shard *s, struct source_turn *turn,
     status->has_checkpoint = src->copy.reader != NULL;
     status->round = src->round;
     status->keys_sent = src->copy.keys_read;
-    status->keys_total = src->step < STEP_COPIES ? store_count(s->store)
-                                                 : src->copy.keys_total;
+    status->keys_total = src->step < STEP_REPLAYS ? store_count(s->store)
+                                                  : src->copy.keys_total;
     status->bytes_sent = src->totals.committed_bytes;
     status->lag_bytes = lag_bytes(s);
 }

@@ -16,8 +16,8 @@
  *  4. In each sealing round, the source logs the seal, waits for prepared transactions,
  *     tails the rest of the log and sends END.
  *
- * The state exists only in the leader's memory. A new leader starts new streams, which a
- * destination refuses if it has an earlier one. The attempt must then restart. */
+ * The state exists only in the leader's memory. A new leader continues from what the
+ * destinations have (resume.h). Below feature level 5, the attempt restarts instead. */
 #pragma once
 
 #include "meta/reshard_record.h"

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The state of a source's leader, which source.c, copy.c and tail.c share. */
+/* The state of a source's leader, which the files of the source share. */
 #pragma once
 
+#include "base/hmap.h"
 #include "shard/reshard/source.h"
 #include "store/disk/item_reader.h"
 
@@ -14,10 +15,12 @@ struct source_copy {
      * kind is 0 if there is none. */
     struct effect large;
     struct buf large_key;
+    struct stream_position after_large;
     /* The collection whose pages are being copied: its ids in the source and in the
      * destination, and the encoded effect that creates its record after the last page. */
     struct tree_id old_id, new_id;
     struct buf record;
+    struct stream_position after_record;
     struct reshard_stream *to; /* The stream of the last user key that moves. */
     uint64_t unpaid_bytes;     /* Bytes that the rate limit has not covered yet. */
 };
@@ -25,12 +28,15 @@ struct source_copy {
 struct reshard_source {
     uint32_t staging; /* Identifies the attempt. */
     enum {
-        STEP_AWAITS_TRANSACTIONS = 0,
+        STEP_AWAITS_UNSEAL = 0, /* This step and the next are explained in resume.h. */
+        STEP_AWAITS_POSITIONS,
+        STEP_AWAITS_TRANSACTIONS,
         STEP_AWAITS_CHECKPOINT,
+        STEP_REPLAYS,
         STEP_COPIES,
         STEP_TAILS,
     } step;
-    struct log_index awaited; /* The index that the first two steps wait for. */
+    struct log_index awaited; /* The index that the current step waits for. */
     enum reshard_failure failure;
     bool is_caught_up;
 
@@ -39,6 +45,7 @@ struct reshard_source {
     struct stream_totals totals;
     uint64_t window_bytes; /* The current step's window in struct source_turn. */
     struct source_copy copy;
+    struct hmap gaps; /* The hashes of the keys that are gaps (resume.h). */
 
     struct log_reader log;
     size_t offset; /* The offset of the next effect in the entry log.next. */
@@ -65,12 +72,13 @@ enum source_pause {
 /* ---- route.c ---- */
 /* Returns the stream for a key or lock name, or NULL if the name stays in the source. */
 struct reshard_stream *source_stream_of(const struct shard *s, struct bytes name);
-/* Adds an effect on a system item to the streams that need it. Returns the bytes added. */
-size_t source_put_system(struct shard *s, const struct effect *e);
+/* Returns the streams that receive an effect on a system item, and sets `n` to their number. */
+struct reshard_stream *source_system_streams(const struct shard *s,
+                                             const struct effect *e, uint32_t *n);
 /* Starts a batch for an effect with a value above STORE_PIECE_BYTES, unless the server
  * lacks the memory for that batch. Returns whether the batch was started. */
 bool source_begin_large(struct shard *s, struct reshard_stream *to,
-                        const struct effect *e);
+                        const struct effect *e, struct stream_position after);
 /* Returns whether the streams hold as many bytes as the window allows. */
 static inline bool source_is_full(const struct reshard_source *src)
 {
@@ -84,6 +92,7 @@ enum source_pause source_copy(struct shard *s, int64_t *budget_bytes);
 void source_copy_end(struct source_copy *copy);
 
 /* ---- tail.c ---- */
-/* Adds the next effects of the entries up to `upto` to the streams. */
+/* Adds the next effects of the entries up to `upto` to the streams, for the tail or for the
+ * replay. */
 enum source_pause source_tail(struct shard *s, struct log_index upto,
                               int64_t *budget_bytes);

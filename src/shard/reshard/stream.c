@@ -23,8 +23,10 @@ static size_t open_bytes(const struct reshard_stream *x)
 static void open_batch(struct reshard_stream *x)
 {
     if (x->open.len > 0) return;
-    memset(buf_extend(&x->open, BATCH_HEAD_BYTES), 0, BATCH_HEAD_BYTES);
-    x->totals->queued_bytes += BATCH_HEAD_BYTES;
+    const size_t head_bytes = batch_head_bytes(&x->record);
+
+    memset(buf_extend(&x->open, head_bytes), 0, head_bytes);
+    x->totals->queued_bytes += head_bytes;
 }
 
 static void close_batch(struct reshard_stream *x)
@@ -71,10 +73,19 @@ void reshard_stream_free(struct reshard_stream *x)
     buf_free(&x->open_system);
 }
 
-void reshard_stream_put(struct reshard_stream *x, const struct effect *e)
+void reshard_stream_advance(struct reshard_stream *x, struct stream_position after)
+{
+    if (!x->record.has_position) return;
+    open_batch(x);
+    x->record.position = after;
+}
+
+void reshard_stream_put(struct reshard_stream *x, const struct effect *e,
+                        struct stream_position after)
 {
     check(x->missing_bytes == 0);
     open_batch(x);
+    x->record.position = after;
 
     const size_t before = open_bytes(x);
     effect_encode((e->flags & EFFECT_SYSTEM) != 0 ? &x->open_system : &x->open, e);
@@ -83,13 +94,15 @@ void reshard_stream_put(struct reshard_stream *x, const struct effect *e)
 }
 
 /* The batch has no section 3, so the destination can log the batch without copying it. */
-void reshard_stream_put_head(struct reshard_stream *x, const struct effect *e)
+void reshard_stream_put_head(struct reshard_stream *x, const struct effect *e,
+                             struct stream_position after)
 {
     if (x->open.len > 0) close_batch(x);
     open_batch(x);
+    x->record.position = after;
     buf_reserve(&x->open, effect_size_max(e));
     effect_encode_head(&x->open, e);
-    x->totals->queued_bytes += x->open.len - BATCH_HEAD_BYTES;
+    x->totals->queued_bytes += x->open.len - batch_head_bytes(&x->record);
     x->missing_bytes = e->value.len;
 }
 
@@ -115,6 +128,8 @@ void reshard_stream_end(struct reshard_stream *x, const struct stream_record *en
     x->record.source = before.source;
     x->record.id = before.id;
     x->record.sequence = before.sequence;
+    x->record.has_position = before.has_position;
+    x->record.position = before.position;
     x->record.flags |= STREAM_IS_END;
     close_batch(x);
     x->record.flags &= (uint8_t)~STREAM_IS_END;
@@ -192,6 +207,8 @@ void reshard_stream_on_reply(struct reshard_stream *x, const struct batch_reply 
 {
     if (reply->sequence > x->record.sequence) return;
     if (reply->status == BATCH_COMMITTED) {
+        if (x->committed == 0 && reply->has_position)
+            x->inherited = x->record.position = reply->position;
         on_committed(x, reply->sequence, now);
     } else if (reply->pass != x->pass) {
         return;

@@ -30,9 +30,11 @@ struct stream_totals {
 struct reshard_stream {
     struct group_id destination;
     struct stream_totals *totals;
-    struct stream_record record; /* The head of the last closed batch. */
-    struct buf open;             /* Sections 1 and 2 of the open batch, or empty. */
-    struct buf open_system;      /* Section 3 of the open batch. */
+    /* The head of the last closed batch, but with the position after the open batch. */
+    struct stream_record record;
+    struct stream_position inherited; /* The position that the previous leader reached. */
+    struct buf open;                  /* Sections 1 and 2 of the open batch, or empty. */
+    struct buf open_system;           /* Section 3 of the open batch. */
     size_t missing_bytes; /* The open batch lacks this many bytes of a large value. */
     struct closed_batch *first, *last; /* The batches after `committed`. */
     uint64_t committed, sent;          /* Sequence numbers. */
@@ -57,10 +59,14 @@ void reshard_stream_begin(struct reshard_stream *x, struct mem *mem,
 void reshard_stream_free(struct reshard_stream *x);
 
 /* ---- filling ---- */
-/* Adds an effect to the open batch. */
-void reshard_stream_put(struct reshard_stream *x, const struct effect *e);
+/* Adds an effect to the open batch. `after` is the stream's position with that effect. */
+void reshard_stream_put(struct reshard_stream *x, const struct effect *e,
+                        struct stream_position after);
 /* Starts a batch with the effect `e`, whose value is passed to reshard_stream_fill() later. */
-void reshard_stream_put_head(struct reshard_stream *x, const struct effect *e);
+void reshard_stream_put_head(struct reshard_stream *x, const struct effect *e,
+                             struct stream_position after);
+/* Moves the stream to a new position without an effect. */
+void reshard_stream_advance(struct reshard_stream *x, struct stream_position after);
 /* Adds the next bytes of that value, and closes the batch after the last byte. */
 void reshard_stream_fill(struct reshard_stream *x, struct bytes part);
 /* Closes the open batch if it has effects and no earlier batch awaits its commit. */

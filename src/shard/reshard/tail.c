@@ -2,7 +2,7 @@
 /* Routes the effects in a source's log to the destinations of their keys. The effects of
  * one entry may end up in several batches, which is harmless because no client sees a
  * destination before END. */
-#include "shard/reshard/source_state.h"
+#include "shard/reshard/resume.h"
 #include "shard/shard_state.h"
 
 enum {
@@ -14,8 +14,9 @@ enum {
 static enum reshard_failure failure_of(struct shard *s, const struct effect *e)
 {
     if (e->kind == EFFECT_WIPE) return RESHARD_FAILURE_FLUSH;
-    /* Only an earlier leader can have logged such a RENAME. */
-    if (e->kind == EFFECT_RENAME && s->view.will_separate(s, e->key, e->value))
+    /* Only an earlier leader can have logged such a RENAME, which only a replay can handle. */
+    if (e->kind == EFFECT_RENAME && s->reshard.source->step != STEP_REPLAYS &&
+        s->view.will_separate(s, e->key, e->value))
         return RESHARD_FAILURE_LEADER_CHANGE;
     return RESHARD_FAILURE_NONE;
 }
@@ -27,7 +28,7 @@ static enum source_pause put_large(struct shard *s, struct reshard_stream *to,
 {
     if (to->missing_bytes == 0) {
         if (source_is_full(s->reshard.source)) return PAUSE_EVENT;
-        if (!source_begin_large(s, to, e)) return PAUSE_TIMER;
+        if (!source_begin_large(s, to, e, resume_after_effect(s, to))) return PAUSE_TIMER;
     }
     while (*budget_bytes > 0) {
         const size_t left = to->missing_bytes;
@@ -39,23 +40,44 @@ static enum source_pause put_large(struct shard *s, struct reshard_stream *to,
     return PAUSE_BUDGET;
 }
 
+/* Returns whether the stream must receive the effect. */
+static bool needs(struct shard *s, const struct reshard_stream *x, const struct effect *e)
+{
+    return x != NULL &&
+           (s->reshard.source->step != STEP_REPLAYS || resume_needs_effect(s, x, e));
+}
+
+static void put_small(struct shard *s, const struct effect *e)
+{
+    uint32_t n = 1;
+    struct reshard_stream *x = (e->flags & EFFECT_SYSTEM) != 0
+                                   ? source_system_streams(s, e, &n)
+                                   : source_stream_of(s, e->key);
+
+    for (uint32_t i = 0; x != NULL && i < n; i++)
+        if (needs(s, &x[i], e))
+            reshard_stream_put(&x[i], e, resume_after_effect(s, &x[i]));
+}
+
 /* Returns PAUSE_DONE if the effect needs no more work. */
 static enum source_pause put_effect(struct shard *s, const struct effect *e,
                                     int64_t *budget_bytes)
 {
     struct reshard_source *src = s->reshard.source;
-    const bool is_system = (e->flags & EFFECT_SYSTEM) != 0;
 
-    src->failure = failure_of(s, e);
+    if (src->failure == RESHARD_FAILURE_NONE) src->failure = failure_of(s, e);
     if (src->failure != RESHARD_FAILURE_NONE) return PAUSE_EVENT;
-    struct reshard_stream *to = is_system ? NULL : source_stream_of(s, e->key);
-    if (to != NULL && e->kind == EFFECT_PUT && e->value.len > STORE_PIECE_BYTES)
-        return put_large(s, to, e, budget_bytes);
+    if (e->kind == EFFECT_PUT && e->value.len > STORE_PIECE_BYTES) {
+        struct reshard_stream *to = source_stream_of(s, e->key);
+        if (needs(s, to, e)) return put_large(s, to, e, budget_bytes);
+    }
     if (source_is_full(src)) return PAUSE_EVENT;
 
     const uint64_t before = src->totals.queued_bytes;
-    if (is_system) source_put_system(s, e);
-    if (to != NULL) reshard_stream_put(to, e);
+    if (e->kind == EFFECT_RENAME && src->step == STEP_REPLAYS)
+        resume_replay_rename(s, e);
+    else
+        put_small(s, e);
     *budget_bytes -= (int64_t)(EFFECT_WORK_BYTES + src->totals.queued_bytes - before);
     return PAUSE_DONE;
 }

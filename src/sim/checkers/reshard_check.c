@@ -9,6 +9,7 @@
 #include "context/context.h"
 #include "meta/former.h"
 #include "meta/reshard.h"
+#include "shard/reshard/batch.h"
 #include "shard/reshard/reshard.h"
 #include "shard/txn/txn.h"
 #include "sim/checkers/reshard_content.h"
@@ -33,6 +34,7 @@ struct shard_check {
     bool is_importing; /* The shard is a destination that has not reached a cutover. */
     /* For a destination after its cutover: the index of the last END, else 0. */
     struct log_index end;
+    bool is_audited; /* The destination's pages were checked after its cutover. */
     struct observation seen;
     struct buf departures; /* A struct departure for each cutover of this source. */
 };
@@ -333,6 +335,11 @@ static void check_replica(struct reshard_check *c, const struct machine *m,
                        ", but the last END is at %" PRIu64 " (RS3)",
                        shard_group(s).v, m->name, shard_shown(s).v, shard->end.v);
     }
+    if (shard->end.v != 0 && !shard->is_audited && shard_leads(s) &&
+        shard_applied(s).v >= shard->end.v && !shard_is_applying(s)) {
+        shard->is_audited = true;
+        trees_audit_replica(m, s);
+    }
     for (size_t i = 0; shard_leads(s) && (d = departure_at(shard, i)) != NULL; i++)
         check_departure(m, s, d);
     if (c->record.phase == RESHARD_SEALING &&
@@ -373,6 +380,19 @@ void reshard_check_iteration(struct world *w, const struct machine *m)
     reshard_faults_inspect(m, &c->record);
 }
 
+/* Returns whether the entry is a new leader's first batch for an unfinished copy. */
+static bool resumes_a_copy(struct bytes payload)
+{
+    struct cursor in = entry_effects(payload, NULL);
+    struct stream_record record;
+    struct effect e;
+
+    return effect_decode(&in, &e) == EFFECT_OK && (e.flags & EFFECT_SYSTEM) != 0 &&
+           stream_record_decode(e.key, e.value, &record) &&
+           (record.flags & STREAM_IS_TAKEOVER) != 0 && record.position.next_place != 0 &&
+           record.position.next_place != ALL_PLACES;
+}
+
 void reshard_check_entry(struct world *w, struct group_id group,
                          const struct raft_entry *e)
 {
@@ -382,6 +402,7 @@ void reshard_check_entry(struct world *w, struct group_id group,
     struct effect effect;
 
     if (shard == NULL || e->kind != RAFT_COMMAND) return;
+    w->report.marks[MARK_copies_resumed] += resumes_a_copy(e->payload);
     for (size_t i = 0; (d = departure_at(shard, i)) != NULL; i++) {
         struct cursor in = entry_effects(e->payload, NULL);
         bool is_final = false;

@@ -7,7 +7,7 @@
  *         shard has synced the seal or END. Afterwards, a source neither accepts nor commits
  *         a write to a key that has moved.
  *    RS2  At the cutover, the destinations hold exactly the sources' keys, values and expiry
- *         times, and each collection has its own tree id.
+ *         times, and each collection has its own tree id. No page is left without an owner.
  *    RS3  A destination replica serves no read until it has applied every END of the final
  *         round.
  *    RS4  No transaction is prepared in a source of KEYSPACE ALTER at the cutover. The rules

@@ -190,6 +190,14 @@ static bool audit(const struct machine *m, struct shard *s, struct hmap *states)
     return tidy;
 }
 
+void trees_audit_replica(const struct machine *m, struct shard *s)
+{
+    struct hmap states = hmap_new(&m->world->mem);
+
+    (void)audit(m, s, &states);
+    hmap_free(&states);
+}
+
 bool trees_audit(struct world *w, struct hmap *states, struct bytes expiring_key)
 {
     bool tidy = true;

@@ -324,7 +324,9 @@ struct plan_reshard {
     const char *keyspaces[PLAN_RESHARD_KEYSPACES_MAX];
     /* The options of KEYSPACE CREATE ... ADOPT, or NULL for MODE raft. */
     const char *adopt_options;
-    uint32_t steps;         /* A bit for each step of FAULT_RESHARD, or 0 for all. */
+    uint32_t steps; /* A bit for each step of FAULT_RESHARD, or 0 for all. */
+    /* The servers' transfer-rate, or 0 for a random one. A low rate prolongs the copy. */
+    uint32_t transfer_bytes_per_s;
     bool may_flush_default; /* No checked client uses the keyspace `default`. */
 };
 

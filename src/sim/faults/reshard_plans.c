@@ -41,6 +41,19 @@ static const struct plan plans[] = {
         .n_marks = 4,
     },
     {
+        .name = "reshard-resume",
+        .about = "the leaders of the sources change, stop and crash during a slow copy",
+        .machines = 3, .shards = 1, .faults_ms = 10000, LAN, .first_feature = META_FEATURE,
+        .reshard = {.keyspaces = {"own"}, .transfer_bytes_per_s = 4 << 10},
+        .faults = {
+            {FAULT_FAILOVER, 16, 24, 0, 0, 0, 0}, {FAULT_STOP, 1, 2, 50, 500, 0, 0},
+            {FAULT_KILL, 0, 1, 50, 500, 0, 0}, ACTIONS(ACTION_TRANSFER, 2, 4),
+        },
+        .marks = {MARK_cutovers, MARK_copies_resumed},
+        .n_marks = 2,
+        .policies = {"MODE raft"},
+    },
+    {
         .name = "adopt",
         .about = "keyspaces adopt keys that are in use and are dropped again, with a fault at "
                  "each step",

@@ -210,6 +210,8 @@ static void draw_limits(struct world *w, struct machine *m)
     }
     if (plan_reshards(w->plan) && prng_chance(&p, 500))
         l->transfer_bytes_per_s = pick(&p, small + 2, 2);
+    if (w->plan->reshard.transfer_bytes_per_s != 0)
+        l->transfer_bytes_per_s = w->plan->reshard.transfer_bytes_per_s;
 }
 
 uint32_t world_first_feature(const struct world *w)

@@ -53,6 +53,20 @@ static void acknowledge_nearby(struct causal *c)
     c->seen_at.ns = c->now.ns + c->config.seen_ns;
 }
 
+static uint64_t summary_interval_ns(const struct causal *c)
+{
+    return causal_beat_ns(c) / 2;
+}
+
+uint64_t causal_acknowledgement_delay_ns(const struct causal *c,
+                                         const struct causal_peer *p, struct dot dot)
+{
+    const bool is_own = causal_server_of(dot.writer).v == c->config.self.v;
+
+    return c->uses_relays && p->is_distant && !is_own ? summary_interval_ns(c) + c->rtt_ns
+                                                      : 0;
+}
+
 static void acknowledge_distant(struct causal *c)
 {
     const bool sums_up = c->summary.n > 0 && causal_due(c, c->summary_at.ns);
@@ -71,7 +85,7 @@ static void acknowledge_distant(struct causal *c)
     }
     if (!sums_up) return;
     c->summary.n = 0;
-    c->summary_at.ns = c->now.ns + causal_beat_ns(c) / 2;
+    c->summary_at.ns = c->now.ns + summary_interval_ns(c);
 }
 
 void causal_acknowledge(struct causal *c)

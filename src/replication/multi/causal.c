@@ -215,7 +215,7 @@ static bool may_keep_writer(const struct causal *c)
     const uint64_t w = c->last_writer, n = vector_of(&c->vector, w);
     const uint64_t starts = causal_starts(c);
 
-    if (w == 0 || c->members == 0) return false;
+    if (w == 0 || c->members == 0 || c->config.needs_new_writer) return false;
     for (uint32_t i = 0; i < c->n_peers; i++) {
         const struct causal_peer *p = &c->peers[i];
         if (p->starts != starts || p->members != c->members) return false;
@@ -232,6 +232,11 @@ static uint64_t writer_of(const struct causal *c)
     if (c->writer != 0) return c->writer;
     if (may_keep_writer(c)) return c->last_writer;
     return c->config.bug_new_writer && c->last_writer != 0 ? c->last_writer : c->drawn;
+}
+
+void causal_require_new_writer(struct causal *c)
+{
+    c->config.needs_new_writer = true;
 }
 
 void causal_stamp(struct causal *c, struct wall wall, struct stamp *out)

@@ -131,6 +131,8 @@ struct causal_config {
      * ranges (spans) and records which writes each span contains (spans.c). A new span
      * starts after at most this many entries. */
     uint32_t mark_entries;
+    /* True if the replica has lost writes, and must not continue its old writer id. */
+    bool needs_new_writer;
 
     /* Delivers a new remote entry whose dependencies are all satisfied. The callback must
      * log and apply the entry, and call causal_logged(), before returning true. The
@@ -203,6 +205,8 @@ void causal_members(struct causal *c, uint64_t version, const struct server_id *
  * The id counts as used only once the header is passed to causal_logged(). `out` is valid
  * until the next call to the core. */
 void causal_stamp(struct causal *c, struct wall wall, struct stamp *out);
+/* Sets causal_config.needs_new_writer. Call this before the first local write. */
+void causal_require_new_writer(struct causal *c);
 /* Reports that the entry with header `s` was appended to the log at `index`, or was
  * replayed at startup. The caller must report every entry that has such a header, in log
  * order. */
@@ -328,6 +332,11 @@ struct log_index causal_own_durable(const struct causal *c);
 /* Returns the number of other replicas that have reported as durable the write with the
  * id `own`, a write that this replica made. */
 uint32_t causal_copies(const struct causal *c, struct dot own);
+/* Adds to `out` the version vectors that the other replicas have reported as durable. */
+void causal_join_peer_vectors(const struct causal *c, bool only_connected,
+                              struct vector *out);
+/* Returns the version vector that the `i`th other replica has reported as durable. */
+const struct vector *causal_peer_vector(const struct causal *c, uint32_t i);
 
 /* The replication status of one other replica (site). */
 struct causal_site {
@@ -346,7 +355,8 @@ struct causal_site {
      * server. */
     uint64_t to_come;
     /* How long the other replica has been missing a change that is durable on this
-     * server, or 0 if no change is missing. */
+     * server, or 0 if no change is missing. The time by which a distant replica may delay
+     * an acknowledgement does not count. */
     uint64_t behind_ns;
     uint64_t bytes_sent;
     struct instant heard;

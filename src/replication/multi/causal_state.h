@@ -435,6 +435,10 @@ bool causal_is_for(const struct causal *c, const struct causal_peer *p, uint64_t
 /* ---- acknowledge.c ---- */
 /* Queues the acknowledgements (SEEN) that are due. */
 void causal_acknowledge(struct causal *c);
+/* Returns how long after receiving the write `dot` peer `p` may report that in a summary, or
+ * 0 if the peer acknowledges the write promptly. */
+uint64_t causal_acknowledgement_delay_ns(const struct causal *c,
+                                         const struct causal_peer *p, struct dot dot);
 
 /* ---- message.c ---- */
 /* Returns the sum of the random process ids (causal_config.start) of all replicas, as far

@@ -42,6 +42,30 @@ uint32_t causal_copies(const struct causal *c, struct dot own)
     return copies;
 }
 
+void causal_join_peer_vectors(const struct causal *c, bool only_connected,
+                              struct vector *out)
+{
+    for (uint32_t i = 0; i < c->n_peers; i++)
+        if (c->peers[i].up || !only_connected) vector_join(out, &c->peers[i].vector);
+}
+
+const struct vector *causal_peer_vector(const struct causal *c, uint32_t i)
+{
+    return &c->peers[i].vector;
+}
+
+/* Returns how long peer `p` has been missing a write, beyond the delay that is normal for
+ * the acknowledgement of that write. */
+static uint64_t lag_ns(const struct causal *c, const struct causal_peer *p,
+                       struct instant now)
+{
+    if (p->lacks.dot.n == 0) return 0;
+    const uint64_t ns = now.ns - p->lacks.since.ns;
+    const uint64_t normal_ns = causal_acknowledgement_delay_ns(c, p, p->lacks.dot);
+
+    return ns > normal_ns ? ns - normal_ns : 0;
+}
+
 /* Returns the number of changes that the version vector `has` covers and `lacks` does
  * not. */
 static uint64_t count(const struct vector *has, const struct vector *lacks)
@@ -68,7 +92,7 @@ bool causal_site(const struct causal *c, uint32_t i, struct instant now,
         .relay = p->relay,
         .to_send = count(&c->on_disk, &p->vector),
         .to_come = count(&p->vector, &c->on_disk),
-        .behind_ns = p->lacks.dot.n > 0 ? now.ns - p->lacks.since.ns : 0,
+        .behind_ns = lag_ns(c, p, now),
         .bytes_sent = p->bytes_sent,
         .heard = p->heard,
     };

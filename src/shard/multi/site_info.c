@@ -3,13 +3,13 @@
  * replica of a MODE multi shard) for status output. */
 #include "shard/multi/site.h"
 
-/* Maximum number of log entries that written_us() searches backwards. */
+/* Maximum number of log entries that oldest_missing_us() searches backwards. */
 enum { LOOK_BACK = 4096 };
 
-/* Returns the time of the oldest of this replica's last `n` changes, or 0 if it is
- * unknown. If that change is too far back in the log, returns the time of a newer
- * change. */
-static int64_t written_us(struct shard *s, uint64_t n)
+/* Returns the time of this server's oldest write that the version vector `peer` lacks, or 0
+ * if there is none. If that write is too far back in the log, returns the time of a newer
+ * one. `n` is the number of changes that the peer lacks, of any writer. */
+static int64_t oldest_missing_us(struct shard *s, const struct vector *peer, uint64_t n)
 {
     struct log_index at = s->applied;
     struct raft_entry e;
@@ -22,8 +22,9 @@ static int64_t written_us(struct shard *s, uint64_t n)
         if (e.kind != RAFT_COMMAND) continue;
         (void)entry_effects(e.payload, &meta);
         if (meta.len == 0 || !stamp_decode(meta, &s->site->grew, &stamp)) continue;
-        if (stamp.dot.writer >> 32 != s->config.self.v) continue;
-        time = stamp.time;
+        if (vector_sees(peer, stamp_last(&stamp))) continue;
+        /* Another server's write may have been old when it arrived here. */
+        if (stamp.dot.writer >> 32 == s->config.self.v) time = stamp.time;
         n -= stamp.changes < n ? stamp.changes : n;
     }
     return time;
@@ -38,7 +39,8 @@ bool shard_site(struct shard *s, uint32_t i, struct instant now, struct wall wal
     if (s->site == NULL) return false;
     if (!causal_site(s->site->causal, i, now, out)) return false;
     if (out->to_send == 0 || !out->up) return true;
-    const int64_t since_us = written_us(s, out->to_send);
+    const int64_t since_us = oldest_missing_us(s, causal_peer_vector(s->site->causal, i),
+                                               out->to_send);
     const int64_t behind_ms = since_us == 0 ? 0 : wall.ms - since_us / 1000;
     if (behind_ms > 0 && (uint64_t)behind_ms * MS_NS > out->behind_ns)
         out->behind_ns = (uint64_t)behind_ms * MS_NS;

@@ -185,7 +185,10 @@ void raft_truncate(struct raft *raft, struct log_index last)
 
 bool raft_gives_way(const struct raft *raft, struct log_index index, struct term term)
 {
+    /* If one leader wrote both the last entry and the snapshot's, the snapshot includes the
+     * whole log. */
     return log_term_at(&raft->log, index).v != term.v &&
+           log_term_at(&raft->log, raft->log.last).v != term.v &&
            raft->log.last.v > raft->commit.v &&
            (raft_answers_early(raft) || !raft_elect_begun(raft));
 }
@@ -534,6 +537,15 @@ static bool note_is_due(const struct raft *raft)
             raft->now.ns >= raft->appended_at.ns + raft->settings.heartbeat_ns);
 }
 
+/* Returns true if the commit index should be added to a write of entries. MODE primary does
+ * that once per second, because a restarted replica may have to list every entry after the
+ * persisted index in rollback/. */
+static bool periodic_note_is_due(const struct raft *raft)
+{
+    return raft->now.ns >= raft->noted_at.ns + SEC_NS && raft_answers_early(raft) &&
+           noted_commit(raft).v > raft->state.commit.v;
+}
+
 /* Adds this iteration's disk write to `out`, if the state or the log has changed. */
 static void give_writes(struct raft *raft, struct raft_out *out)
 {
@@ -542,13 +554,15 @@ static void give_writes(struct raft *raft, struct raft_out *out)
     if (!raft->state_dirty && !notes && raft->unwritten.v == 0) return;
 
     out->mark = ++raft->mark;
-    if (raft->state_dirty || notes) {
+    const bool syncs_state = raft->state_dirty || notes;
+    if (syncs_state || periodic_note_is_due(raft)) {
         /* Outgoing messages must wait until a changed term, vote or need for repair
          * (state.trust) is on disk. They need not wait for a write that only updates the
          * commit index. */
         if (raft->state_dirty) raft->state_mark = out->mark;
         raft->state_dirty = raft->note_wanted = false;
         raft->state.commit = noted_commit(raft);
+        raft->noted_at = raft->now;
         out->write_state = true;
         out->state = raft->state;
     }
@@ -560,7 +574,7 @@ static void give_writes(struct raft *raft, struct raft_out *out)
     /* A configuration entry is always synced, even with DURABILITY memory. The entry
      * contains the DURABILITY setting, which note_boot() reads after a power loss to
      * decide whether unsynced entries may have been lost. */
-    out->lazy = raft_member_rules(raft)->memory && !out->write_state &&
+    out->lazy = raft_member_rules(raft)->memory && !syncs_state &&
                 raft_member_config_index(raft).v < out->append_from.v;
     write_push(raft, (struct raft_write){out->mark, out->append_upto, raft->now});
 }

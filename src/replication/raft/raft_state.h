@@ -265,6 +265,7 @@ struct raft {
     /* True if raft_note_commit() has requested that the next disk write persist the
      * commit index, which is stored in `state`. */
     bool note_wanted;
+    struct instant noted_at; /* When the commit index was last persisted. */
 
     enum raft_role role;
     struct server_id leader;

@@ -642,6 +642,8 @@ static void what_a_snapshot_takes_the_place_of_is_told(void **state)
     /* A new leader whose log is far ahead. */
     rig_append(&rig, 3, 5, 9, 4, NO_ENTRIES, 0);
     assert_false(raft_gives_way(rig.raft, (struct log_index){3}, (struct term){1}));
+    /* A later snapshot of the same leader includes all three entries. */
+    assert_false(raft_gives_way(rig.raft, (struct log_index){9}, (struct term){1}));
     assert_true(raft_gives_way(rig.raft, (struct log_index){9}, (struct term){4}));
     rig_step(&rig,
              (struct raft_event){

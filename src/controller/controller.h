@@ -48,6 +48,9 @@ struct controller_group { /* The controller's state for one Raft group. */
     /* Range of entries that must still be read from the write-ahead log and saved in
      * rollback/. */
     struct log_index keep_from, keep_upto;
+    /* For a MODE multi replica that has left its shard: when a member first reported its
+     * writes, or 0. */
+    struct instant members_reported;
     /* Number of rollback files that are still being written (rollback.c). */
     uint32_t n_keeping;
     /* The log index up to which the write-ahead log may drop this group's entries, once

@@ -236,6 +236,11 @@ struct integrity_status integrity_serve(struct server *s, struct group_state *gs
     status->corrupt_records = has_replica(gs)
                                   ? store_corruption(shard_store(gs->shard)).count
                                   : 0;
+    /* The leader repairs a corrupt Raft log without this module. */
+    if (status->state == INTEGRITY_HEALTHY && raft_is_damaged(shard_raft(gs->shard))) {
+        status->state = INTEGRITY_CORRUPT;
+        status->is_blocked = shard_leader(gs->shard).v == 0;
+    }
     return *status;
 }
 

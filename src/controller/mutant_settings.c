@@ -78,6 +78,8 @@ static const size_t flag_offsets[MUTANT_END] = {
     SETS(site_mass_unreset, bugs.mass_unreset),
     SETS(site_unwaited, bugs.unwaited),
     SETS(site_feed_skips, bugs.feed_skips),
+    SETS(acceptor_ignores_lost_log, bugs.ignores_lost_log),
+    SETS(site_serves_lost_log, bugs.ignores_lost_log),
     SETS(site_joins_early, bugs.joins_early),
     SETS(relay_nothing, causal.bug_relay_nothing),
     SETS(relay_unused, causal.bug_relay_unused),

@@ -11,6 +11,7 @@
 #include "controller/integrity.h"
 #include "meta/withdrawal.h"
 #include "route/outage.h"
+#include "shard/multi/site_recovery.h"
 
 enum {
     /* Leadership goes only to a replica that lacks at most this many entries. */
@@ -257,6 +258,21 @@ static void continue_rebuild(struct server *s, struct group_state *gs)
     }
 }
 
+/* Returns whether other replicas serve the clients of a MODE multi replica that is fetching
+ * the writes that its log has lost. Directly after a start, their servers get some time to
+ * connect. */
+static bool is_replaced_during_recovery(struct server *s, struct group_state *gs)
+{
+    const struct meta_shard *record = meta_shard(&s->meta, gs->group);
+    bool has_healthy = false;
+
+    for (uint8_t i = 0; record != NULL && i < record->n_voters; i++)
+        has_healthy |= record->voters[i].v != s->identity.server.v &&
+                       state_of(s, gs, record->voters[i]) == INTEGRITY_HEALTHY;
+    gs->controller->integrity->status.is_blocked = !has_healthy;
+    return has_healthy || s->now.ns < s->started.ns + integrity_patience_ns(s);
+}
+
 /* ---- all modes ---- */
 
 static void set_service(struct server *s, struct group_state *gs,
@@ -277,6 +293,12 @@ void repair_look(struct server *s, struct group_state *gs, enum integrity_state 
         in->status.is_blocked = false;
         in->source.v = 0;
         if (state == INTEGRITY_REBUILDING) continue_rebuild(s, gs);
+        if (gs->shard != NULL && shard_is_recovering(gs->shard)) {
+            set_service(s, gs,
+                        is_replaced_during_recovery(s, gs) ? SERVICE_WITHHELD
+                                                           : SERVICE_LAST_RESORT);
+            return;
+        }
         if (gs->shard == NULL || shard_service(gs->shard) == SERVICE_NORMAL) return;
         shard_await_snapshot(gs->shard, (struct server_id){0});
         set_service(s, gs, SERVICE_NORMAL);

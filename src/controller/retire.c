@@ -22,14 +22,25 @@
  * record lists the site until the other sites have its writes, or until an operator
  * removes its server. So the record alone decides, once the metadata is at least as new
  * as before the last restart. Writes that no other site is known to have are saved in
- * rollback/.
+ * rollback/. A site that seems to have such writes first asks the members for their version
+ * vectors, because it may have missed or forgotten their acknowledgements.
+ *
+ *    STATUS body: u8 kind (3 ask for the vector, 4 vector), and for kind 4 the vector.
  *
  * A removed replica leaves a tombstone (context/tombstone.h). */
 #include "context/tombstone.h"
 #include "controller/controller.h"
 #include "peer/idle_heartbeat.h"
+#include "shard/multi/site_recovery.h"
+#include "shard/multi/site_replicated.h"
 
-enum { STATUS_ASK = 1, STATUS_OUT = 2, ASK_MS = 2000, KEEP_BYTES = 1 << 20 };
+enum { STATUS_ASK = 1, STATUS_OUT, STATUS_ASK_VECTOR, STATUS_VECTOR };
+enum {
+    ASK_MS = 2000,
+    KEEP_BYTES = 1 << 20,
+    /* After the first member has reported its version vector, the others get this long. */
+    VECTORS_WAIT_MS = 3000,
+};
 
 struct tombstone_job {
     struct kv_job job;
@@ -92,6 +103,7 @@ static void end(struct server *s, struct group_state *gs)
     gs->withheld = gs->is_site_learner = false;
     gs->controller->keep_from.v = gs->controller->keep_upto.v =
         gs->controller->released.v = 0;
+    gs->controller->members_reported.ns = 0;
     gs->route->hint.v = 0;
     /* Recheck the replies that were waiting for this replica, now that the replica is
      * gone. */
@@ -134,7 +146,8 @@ void retire_loaded(struct server *s, struct group_state *gs,
     uint32_t n = 0;
 
     for (uint32_t i = 0; i < done->n_records; i++)
-        if (shard_entry(&done->records[i], &e) && e.kind == RAFT_COMMAND)
+        if (shard_entry(&done->records[i], &e) && e.kind == RAFT_COMMAND &&
+            !shard_is_replicated(gs->shard, &e))
             entries[n++] = e;
     if (n > 0) rollback_keep(s, gs, entries, n);
     mem_free(s->mem, entries, (done->n_records + 1) * sizeof *entries);
@@ -189,21 +202,21 @@ static void tell_unknown(struct server *s, struct group_state *gs, uint64_t upto
  * replica had yet to pass on. */
 static void keep_unreplicated(struct server *s, struct group_state *gs)
 {
-    const struct raft_info info = shard_status(gs->shard);
-    struct log_index told = info.base, end = info.last;
+    if (!shard_may_have_unreplicated(gs->shard)) return;
+    const struct raft_entry *orphans;
+    const uint32_t n_orphans = shard_end_recovery(gs->shard, &orphans);
+    bool is_complete;
+    struct log_index first = shard_first_unreplicated(gs->shard, &is_complete);
+    /* The write-ahead log has at least the entries after the checkpoint. */
+    struct log_index oldest = wal_first_index(s->wal, gs->group);
 
-    if (info.base.v > 1 && !shard_told(gs->shard, info.base))
-        tell_unknown(s, gs, info.base.v);
-    /* Find the last entry that another replica has. Binary search works, because a
-     * replica that has an entry also has all earlier entries. */
-    while (told.v < end.v) {
-        const struct log_index at = {end.v - (end.v - told.v) / 2};
-        if (shard_told(gs->shard, at))
-            told = at;
-        else
-            end.v = at.v - 1;
-    }
-    rollback_keep_behind(s, gs, told);
+    if (oldest.v == 0) oldest.v = shard_applied(gs->shard).v + 1;
+    if (!is_complete || first.v < oldest.v)
+        tell_unknown(s, gs, (first.v > oldest.v ? first.v : oldest.v) - 1);
+    if (first.v < oldest.v) first = oldest;
+    if (first.v <= shard_status(gs->shard).last.v)
+        rollback_keep_behind(s, gs, (struct log_index){first.v - 1});
+    if (n_orphans > 0) rollback_keep(s, gs, orphans, n_orphans);
 }
 
 /* Saves in rollback/ the entries that may exist only on this replica. Normally these are
@@ -360,8 +373,45 @@ static void answer_ask(struct server *s, struct group_state *gs, struct server_i
     say(s, from, gs->group, &out);
 }
 
+static void send_body(struct server *s, struct server_id to, struct group_id group,
+                      struct bytes message)
+{
+    size_t start;
+    struct buf *body = peer_say(s, to, group, MESSAGE_STATUS, &start);
+
+    if (body == NULL) return;
+    buf_put(body, message.at, message.len);
+    peer_said(s, to, start);
+}
+
+/* Handles the messages with which a site that has left learns the members' writes. */
+static bool on_vector_message(struct server *s, const struct heard *heard)
+{
+    struct group_state *gs = server_group_state_find(s, heard->group);
+    const struct bytes rest = {heard->body.at + 1, heard->body.len - 1};
+
+    if (gs == NULL || gs->shard == NULL || gs->controller->retiring != RETIRE_NOT)
+        return true;
+    if (heard->body.at[0] == STATUS_VECTOR) {
+        if (!shard_note_replicated(gs->shard, rest)) return false;
+        if (gs->controller->members_reported.ns == 0)
+            gs->controller->members_reported = s->now;
+        if (!shard_may_have_unreplicated(gs->shard)) s->controller->retire_at = s->now;
+        return true;
+    }
+    struct buf reply = buf_new(s->mem);
+    buf_put_u8(&reply, STATUS_VECTOR);
+    if (shard_put_durable_vector(gs->shard, &reply))
+        send_body(s, heard->from, gs->group, buf_bytes(&reply));
+    buf_free(&reply);
+    return rest.len == 0;
+}
+
 bool retire_message(struct server *s, const struct heard *heard)
 {
+    const uint8_t kind = heard->body.len > 0 ? heard->body.at[0] : 0;
+    if (kind == STATUS_ASK_VECTOR || kind == STATUS_VECTOR)
+        return on_vector_message(s, heard);
     const struct server_id from = heard->from;
     const struct group_id group = heard->group;
     struct status m;
@@ -398,6 +448,25 @@ static void ask(struct server *s, struct group_state *gs, const struct meta_shar
         say(s, target->voters[v], gs->group, &ask);
 }
 
+/* Removes a site that the shard's record no longer lists, once it is clear which of its
+ * writes the members have. */
+static void retire_site(struct server *s, struct group_state *gs,
+                        const struct meta_shard *target)
+{
+    const struct instant reported = gs->controller->members_reported;
+    const uint8_t ask_vector = STATUS_ASK_VECTOR;
+
+    if (!shard_may_have_unreplicated(gs->shard) ||
+        s->meta.cluster.feature < META_FEATURE_REPLICATED ||
+        (reported.ns != 0 && s->now.ns >= reported.ns + VECTORS_WAIT_MS * MS_NS) ||
+        s->config.mutant == MUTANT_site_rollback_unasked) {
+        retire_begin(s, gs);
+        return;
+    }
+    for (uint32_t v = 0; v < target->n_voters; v++)
+        send_body(s, target->voters[v], gs->group, (struct bytes){&ask_vector, 1});
+}
+
 /* Returns whether this server's copy of the cluster metadata is at least as new as before
  * the last restart. An older copy may lack the record that assigned a replica to this
  * server, and must not be used to remove replicas. */
@@ -421,7 +490,10 @@ void retire_on_iteration(struct server *s)
         if (gs->shard == NULL || gs->controller->retiring != RETIRE_NOT) continue;
         if (gs->group.v == META_GROUP) continue;
         const struct meta_shard *target = meta_shard(&s->meta, gs->group);
-        if (target != NULL && meta_server_has(target, s->identity.server)) continue;
+        if (target != NULL && meta_server_has(target, s->identity.server)) {
+            gs->controller->members_reported.ns = 0;
+            continue;
+        }
         all_placed = false;
         if (target == NULL) {
             if (gs->group.v < s->meta.cluster.next_group) retire_begin(s, gs);
@@ -429,7 +501,7 @@ void retire_on_iteration(struct server *s)
             ask(s, gs, target);
         } else if (!meta_server_may_have(target, s->identity.server) &&
                    view_is_regained(s)) {
-            retire_begin(s, gs);
+            retire_site(s, gs, target);
         }
     }
     if (all_placed) s->controller->retire_seen = s->meta.version;

@@ -32,6 +32,7 @@
 #include "data/collection/batch.h"
 #include "data/collection/field_ttl.h"
 #include "data/string/chunks.h"
+#include "shard/multi/site_replicated.h"
 
 static void put_text(struct buf *out, const char *name, struct bytes text)
 {
@@ -241,7 +242,8 @@ void rollback_keep_behind(struct server *s, struct group_state *gs, struct log_i
         if (!raft_entry_at(raft, (struct log_index){i}, &entries[n])) {
             gs->controller->keep_from.v = from.v + 1;
             gs->controller->keep_upto.v = i;
-        } else if (entries[n].kind == RAFT_COMMAND) {
+        } else if (entries[n].kind == RAFT_COMMAND &&
+                   !shard_is_replicated(gs->shard, &entries[n])) {
             n++;
         }
     }

@@ -291,6 +291,20 @@ static bool log_is_gone(struct server *s)
     return gone;
 }
 
+/* Returns whether the corrupt ranges of the log may have held a replica's last entries, or
+ * its vote. The replica notices a gap between entries itself. A MODE multi or paxos replica
+ * has no vote to lose, so an entry after the last range shows that its log has no lost end.
+ * Otherwise each restart would repair it again, until the corrupt segment is recycled. */
+static bool may_have_lost_records(const struct server *s, const struct group_state *gs,
+                                  const struct wal_out *out)
+{
+    for (uint32_t i = 0; i < out->n_damage; i++)
+        if (!shard_is_site(gs->shard) ||
+            !wal_has_entry_after(s->wal, gs->group, out->damage[i].upto))
+            return true;
+    return false;
+}
+
 static void opened(struct server *s, const struct wal_out *out)
 {
     s->wal_open = true;
@@ -310,7 +324,7 @@ static void opened(struct server *s, const struct wal_out *out)
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];
         if (gs->shard == NULL) continue;
-        if (out->n_damage > 0 || gone) shard_doubt(gs->shard);
+        if (gone || may_have_lost_records(s, gs, out)) shard_doubt(gs->shard);
         if (s->config.recover != RECOVER_NOT) continue;
         shard_begin(gs->shard, s->now);
         group_state_touch(s, gs);

@@ -42,7 +42,8 @@ struct site_bugs {
     /* Bug: a replica that fetches another replica's whole state loses the entries that
      * were added to its own log during that transfer. */
     bool unreplayed;
-    bool joins_early; /* Bug: a new replica serves before catching up. */
+    bool ignores_lost_log; /* Bug: a replica serves although its log lost entries. */
+    bool joins_early;      /* Bug: a new replica serves before catching up. */
     /* Bug: removing an expired element of a collection also removes concurrent writes to
      * that element. */
     bool sweeps_by_time;

@@ -8,8 +8,10 @@
  * to wait, because it chooses the index between two checkpoints. */
 #include "shard/repair.h"
 
+#include "meta/meta.h"
 #include "shard/corruption.h"
 #include "shard/multi/site.h"
+#include "shard/multi/site_recovery.h"
 #include "shard/shard_internal.h"
 
 #define CORRUPT_TEXT "the replica has corrupt records and awaits repair"
@@ -44,13 +46,22 @@ void repair_free(struct shard *s)
 
 /* ---- the condition of the data ---- */
 
+/* Returns whether a MODE multi or paxos replica is stopped because its log has lost entries.
+ * No Raft leader repairs such a log. A server without a cluster still serves reads. */
+static bool is_stopped_by_log(const struct shard *s)
+{
+    return shard_is_site(s) && raft_is_damaged(s->raft) && s->config.meta != NULL &&
+           s->config.meta->n_servers > 1;
+}
+
 enum integrity_state shard_integrity(const struct shard *s)
 {
     const enum raft_verdict verdict = raft_verdict(s->raft);
 
     if (verdict == RAFT_VERDICT_DIVERGED) return INTEGRITY_DIVERGED;
-    if (shard_is_halted(s)) return INTEGRITY_HALTED;
+    if (shard_is_halted(s) || is_stopped_by_log(s)) return INTEGRITY_HALTED;
     if (shard_is_corrupt(s)) return INTEGRITY_CORRUPT;
+    if (shard_is_recovering(s)) return INTEGRITY_REBUILDING;
     return verdict == RAFT_VERDICT_DISPUTED ? INTEGRITY_DISPUTED : INTEGRITY_HEALTHY;
 }
 

@@ -8,6 +8,8 @@
 #include "shard/evict/limit.h"
 #include "shard/mirror.h"
 #include "shard/multi/site.h"
+#include "shard/multi/site_recovery.h"
+#include "shard/multi/site_replicated.h"
 #include "shard/repair.h"
 #include "shard/reshard/hooks.h"
 
@@ -142,6 +144,15 @@ bool shard_entry(const struct wal_record *r, struct raft_entry *out)
     return true;
 }
 
+static void restore_entry(struct shard *s, const struct raft_entry *e)
+{
+    raft_restore(s->raft, e);
+    /* An entry of a term before the checkpoint's belongs to a recovery that is over. */
+    if (s->site != NULL && e->kind == RAFT_COMMAND && e->index.v > raft_last(s->raft).v &&
+        e->term.v >= s->applied_term.v)
+        site_recovery_add_orphan(s, e);
+}
+
 void shard_restore(struct shard *s, const struct wal_record *r)
 {
     check(r->group.v == s->config.group.v);
@@ -149,7 +160,7 @@ void shard_restore(struct shard *s, const struct wal_record *r)
     case WAL_ENTRY: {
         struct raft_entry e;
         if (shard_entry(r, &e))
-            raft_restore(s->raft, &e);
+            restore_entry(s, &e);
         else
             /* The record's checksum is valid, but this version of sennit never writes an
              * entry of this kind. The log now lacks the entry, so mark the replica for
@@ -171,6 +182,7 @@ void shard_restore(struct shard *s, const struct wal_record *r)
     case WAL_BASE: {
         const bool clears = r->body.len == 0 || r->body.at[0] != 0;
         raft_restore_base(s->raft, r->index, r->term, clears);
+        if (s->site != NULL) site_replicated_restore(s, r->body);
         return;
     }
     case WAL_FORGET:
@@ -181,10 +193,10 @@ void shard_restore(struct shard *s, const struct wal_record *r)
 
 void shard_doubt(struct shard *s)
 {
-    /* A MODE multi replica whose log lacks entries need not be marked for repair. The
-     * other replicas resend the lost writes, as they do after a restore of an old
-     * disk. */
-    if (s->site == NULL) raft_doubt(s->raft);
+    if (s->site != NULL)
+        site_recovery_begin(s);
+    else
+        raft_doubt(s->raft);
 }
 
 void shard_promises(const struct shard *s, struct buf *out)
@@ -225,7 +237,11 @@ static void restore_whole(struct shard *s)
     const struct log_index upto = store_mixed(s->store, &term);
 
     if (upto.v == 0) return;
-    if (!raft_restore_commit(s->raft, upto, term)) return;
+    if (!raft_restore_commit(s->raft, upto, term)) {
+        /* The log has lost those entries, and no leader will send them again. */
+        if (shard_is_site(s)) store_halt(s->store);
+        return;
+    }
     for (uint64_t i = s->applied.v + 1; s->site != NULL && i <= upto.v; i++) {
         struct raft_entry e;
         if (raft_entry_at(s->raft, (struct log_index){i}, &e)) site_note_writer(s, &e);
@@ -239,6 +255,7 @@ void shard_begin(struct shard *s, struct instant now)
     s->now = now;
     /* A halted replica without a checkpoint has lost its root record. */
     if (shard_lacks_log(s) || (shard_is_halted(s) && s->applied.v == 0)) shard_doubt(s);
+    if (s->acceptor != NULL && s->config.bugs.ignores_lost_log) raft_accept_loss(s->raft);
     raft_restored(s->raft);
     if (s->config.bug_verdict_unsaved) raft_set_verdict(s->raft, RAFT_VERDICT_NONE);
     restore_whole(s);
@@ -546,6 +563,7 @@ static void write_log(struct shard *s, const struct raft_out *r, struct wal *wal
             .group = s->config.group,
             .index = r->state.commit,
             .term = r->state.term,
+            .lazy = r->lazy,
             .body = buf_bytes(&s->scratch),
         };
         lsn = wal_append(wal, &record);
@@ -744,6 +762,7 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
                            (struct instant){now.ns + (settled ? APPLIED_MS * MS_NS : 0)});
     out->wake = sooner(out->wake, sooner(lock_wake(s), lock_carry_wake(s)));
     if (s->site != NULL) site_on_iteration(s, out);
+    if (s->site != NULL) site_replicated_save(s, wal, out);
     if (s->acceptor != NULL) corruption_acceptor_on_iteration(s, out);
 }
 
@@ -797,6 +816,9 @@ const char *shard_problem(const struct shard *s)
 {
     struct raft_info info;
     raft_info(s->raft, &info);
+    if (shard_integrity(s) == INTEGRITY_REBUILDING)
+        return "log is corrupt; the replica is fetching the missing writes from its "
+               "peers";
     if (shard_integrity(s) != INTEGRITY_HEALTHY) return shard_integrity_problem(s);
     if (info.rebooted)
         return "the machine lost power; the replica counts in no quorum until it has "

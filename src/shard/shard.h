@@ -649,10 +649,6 @@ void shard_sites(struct shard *s, uint64_t version, const struct server_id *ids,
 /* Returns whether this MODE multi replica has received all writes of the leaving server
  * `leaver`, and `leaver` accepts no new writes. */
 bool shard_has_all_of(const struct shard *s, struct server_id leaver);
-/* Returns whether another MODE multi replica has acknowledged this replica's log entry at
- * `index`. An entry that is no longer in memory is old enough to count as
- * acknowledged. */
-bool shard_told(struct shard *s, struct log_index index);
 /* Returns whether all MODE multi replicas in `ids` have caught up enough to serve.
  * Another replica counts as ready only if it also uses the list of replicas that was last
  * passed to shard_sites(). This replica counts as ready once it has caught up, even if

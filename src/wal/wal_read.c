@@ -113,6 +113,14 @@ struct log_index wal_first_index(const struct wal *wal, struct group_id id)
     return (struct log_index){0};
 }
 
+bool wal_has_entry_after(const struct wal *wal, struct group_id id, struct lsn lsn)
+{
+    const struct wal_group *group = wal_group_find(wal, id);
+
+    return group != NULL && group->n_places > 0 &&
+           group->places[group->n_places - 1].lsn >= lsn.v;
+}
+
 /* Returns the file offset at which the current wal_read() request can stop reading this
  * segment. Anything after that offset is either not requested or not yet written. */
 static uint64_t fetch_limit(const struct wal *wal, const struct wal_segment *segment,

@@ -536,6 +536,10 @@ void raft_restore_base(struct raft *raft, struct log_index index, struct term te
                        bool clears);
 /* Marks the replica as needing repair, because its log on disk may have lost entries. */
 void raft_doubt(struct raft *raft);
+/* Returns whether the replica has lost log entries and was not repaired yet. */
+bool raft_is_damaged(const struct raft *raft);
+/* Lets the only voter of a group continue with the entries that it still has. */
+void raft_accept_loss(struct raft *raft);
 /* Finishes recovery and sets the commit index from the restored state. If this replica is
  * the group's only voter, all restored entries are committed, even if later entries were
  * lost. */

@@ -40,6 +40,18 @@ void raft_doubt(struct raft *raft)
     raft_trust_move(raft, raft->found);
 }
 
+bool raft_is_damaged(const struct raft *raft)
+{
+    return raft->state.trust == RAFT_TRUST_DAMAGED;
+}
+
+void raft_accept_loss(struct raft *raft)
+{
+    raft->found = 0;
+    raft->once = raft->commit;
+    raft_trust_move(raft, RAFT_TRUST_ON_CLEARED);
+}
+
 /* A replica that rejoins the group starts with an empty log, and may not vote or campaign
  * until a leader has refilled that log. Otherwise the replica could install an old
  * snapshot that lists this replica as the only voter, and elect itself. */
@@ -160,11 +172,12 @@ void raft_restore(struct raft *raft, const struct raft_entry *entry)
         return;
     }
     if (raft->other_history || entry->term.v < raft->log.base_term.v) return;
+    /* Entries that replace those after a gap must get a higher term. */
+    raft_own_up_to_term(raft, entry->term);
     if (entry->index.v > raft->log.last.v + 1 || !sound) {
         raft_doubt(raft);
         return;
     }
-    raft_own_up_to_term(raft, entry->term);
     raft_truncate(raft, (struct log_index){entry->index.v - 1});
     raft_append(raft, entry->kind, entry->term, entry->payload, entry->block);
     raft->durable = raft->log.last;

@@ -7,6 +7,7 @@
 #include "base/hash.h"
 #include "meta/meta.h"
 #include "shard/corruption.h"
+#include "shard/multi/site_recovery.h"
 #include "shard/rtt.h"
 
 enum {
@@ -61,7 +62,7 @@ static struct site *site_new(struct shard *s, bool lww, struct bytes saved,
     check(site->causal != NULL);
     site->cell = cell_new(mem, lww);
     site->element = cell_new(mem, false);
-    site->grew = vector_new(mem);
+    site->grew = site->replicated.vector = vector_new(mem);
     site->whole = buf_new(mem);
     site->found_key = buf_new(mem);
     site->meta = buf_new(mem);
@@ -106,6 +107,7 @@ void site_free(struct shard *s)
     s->config.budget->n_links -= count_peers(s);
     s->config.budget->buffered -= site->remote.buffered;
     site_remote_free(s);
+    site_recovery_free(s);
     causal_free(site->causal);
     site_state_free(s);
     site_conflicts_free(s);
@@ -120,6 +122,7 @@ void site_free(struct shard *s)
     cell_free(&site->cell);
     cell_free(&site->element);
     vector_free(&site->grew);
+    vector_free(&site->replicated.vector);
     buf_free(&site->whole);
     buf_free(&site->found_key);
     buf_free(&site->meta);
@@ -247,6 +250,8 @@ void shard_sites(struct shard *s, uint64_t version, const struct server_id *ids,
     check(n <= CAUSAL_SITES_MAX);
     memmove(site->ids, ids, n * sizeof *ids);
     s->config.budget->n_links += count_peers(s);
+    site_recovery_on_sites(s);
+    site->replicated.may_have_changed = true;
     /* Add 1, because causal_members() reserves version 0 for "no list yet". */
     causal_members(site->causal, version + 1, ids, n, site->ready);
     for (uint32_t i = 0; i < n && s->config.meta != NULL; i++)
@@ -422,23 +427,6 @@ static struct dot dot_of(const struct shard_position *p)
 uint32_t site_copies(const struct shard *s, const struct shard_position *p)
 {
     return causal_copies(s->site->causal, dot_of(p));
-}
-
-bool shard_told(struct shard *s, struct log_index index)
-{
-    struct raft_entry e;
-    struct stamp stamp;
-    struct bytes meta = {NULL, 0};
-
-    if (s->site == NULL) return true;
-    while (index.v > 0 && site_entry(s, index, &e) && meta.len == 0) {
-        (void)entry_effects(e.payload, &meta);
-        /* If this entry has no replication header, it is not sent to other replicas, and
-         * the loop checks the entry before it instead. */
-        index.v--;
-    }
-    return meta.len == 0 || !stamp_decode(meta, &s->site->grew, &stamp) ||
-           causal_copies(s->site->causal, stamp.dot) > 0;
 }
 
 /* ---- tombstone removal ---- */
@@ -638,7 +626,8 @@ void site_on_iteration(struct shard *s, struct shard_out *out)
     struct wall due;
 
     causal_durable(site->causal, s->applied);
-    if (s->ready && !site->begun) {
+    /* A halted replica must still send its writes, or it could never leave the shard. */
+    if (!site->begun && (s->ready || (shard_is_halted(s) && s->wall.ms != 0))) {
         causal_begin(site->causal, s->now);
         site->begun = true;
     }
@@ -660,6 +649,7 @@ void site_on_iteration(struct shard *s, struct shard_out *out)
     give_letters(s, &c, out);
     count_flow(s, &c);
     out->progressed = out->progressed || c.progressed;
+    site->replicated.may_have_changed |= out->progressed;
     out->early = c.early;
     out->malformed = site->malformed;
     site->malformed.v = 0;
@@ -676,4 +666,5 @@ void site_on_iteration(struct shard *s, struct shard_out *out)
     out->wake = sooner(out->wake, c.wake);
     if (!shard_is_halted(s)) out->wake = sooner(out->wake, site_state_wake(s));
     out->wake = sooner(out->wake, expire_back(s));
+    site_recovery_on_iteration(s, out);
 }

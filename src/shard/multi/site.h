@@ -172,6 +172,14 @@ struct site {
     bool begun;
     /* A replica that sent malformed data, to be reported in shard_out.malformed. */
     struct server_id malformed;
+    struct site_recovery *recovery; /* See site_recovery.h. Normally NULL. */
+    /* The writes that another replica is known to have (site_replicated.h). */
+    struct site_replicated {
+        struct vector vector;
+        bool may_have_changed;
+        struct instant save_at;
+        uint64_t saved_hash; /* The hash of the last saved record, or 0. */
+    } replicated;
     struct site_remote remote;
     struct site_queued queued;
     /* The memtable contains the log entries up to this index, even if they are not yet

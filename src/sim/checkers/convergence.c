@@ -7,6 +7,7 @@
 
 #include "context/context.h"
 #include "meta/former.h"
+#include "shard/multi/site_recovery.h"
 #include "sim/checkers/checks_state.h"
 #include "sim/workloads/client.h"
 
@@ -166,6 +167,19 @@ static bool level_converged(const struct world *w, struct buf *why)
     return true;
 }
 
+/* Returns whether the machine has a MODE multi or paxos replica that has not been repaired
+ * after its log was corrupted. */
+static bool has_corrupt_site_log(const struct machine *m)
+{
+    const struct shard *s;
+
+    for (uint32_t at = 0; (s = server_shard(m->process->server, &at)) != NULL;)
+        if (shard_is_site(s) &&
+            (raft_is_damaged(shard_raft(s)) || shard_is_recovering(s)))
+            return true;
+    return false;
+}
+
 bool checks_converged(struct world *w, struct buf *why)
 {
     const struct checks *c = w->checks;
@@ -177,6 +191,8 @@ bool checks_converged(struct world *w, struct buf *why)
         if (!m->process->ready) return tell(why, "%s is not ready", m->name);
         if (server_self(m->process->server).v == 0)
             return tell(why, "%s has not joined", m->name);
+        if (has_corrupt_site_log(m))
+            return tell(why, "%s has not repaired a replica with a corrupt log", m->name);
         if (server_unsettled(m->process->server))
             return tell(why, "%s sees a keyspace whose creation or removal is unfinished",
                         m->name);

@@ -9,6 +9,8 @@
 #include "context/context.h"
 #include "crdt/rows.h"
 #include "shard/corruption.h"
+#include "shard/multi/site_recovery.h"
+#include "shard/repair.h"
 #include "sim/checkers/sites_state.h"
 #include "sim/workloads/client.h"
 
@@ -432,7 +434,9 @@ static void take_up(struct sites *s, uint32_t machine, const struct raft *raft,
                     : log->at[n - 1] == 0)
             break;
     }
-    if (n < log->n || log->put_back) cut(s, machine, n, s->in_memory || log->put_back);
+    const bool is_corrupt = s->world->machines[machine].damaged;
+    if (n < log->n || log->put_back)
+        cut(s, machine, n, s->in_memory || log->put_back || is_corrupt);
     log->put_back = false;
 }
 
@@ -543,6 +547,8 @@ static void begin_incarnation(struct sites *s, uint32_t machine,
         cut(s, machine, 0, false);
     }
     if (log->n == 0) log->birth = seen_by_all(s, machine);
+    log->before_corruption = (struct sight){{0}};
+    if (shard_is_recovering(shard)) log->before_corruption = seen_by_all(s, machine);
     log->shard = shard;
     take_up(s, machine, shard_raft(shard), info);
     log->process = process;
@@ -636,6 +642,13 @@ static void look_serving(struct sites *s, uint32_t machine)
                    " serves requests, but lacks writes that all other replicas "
                    "had when it joined (Y11)",
                    machine + 1);
+    if (shard_service(log->shard) != SERVICE_LAST_RESORT &&
+        !sight_covers(&log->seen, &log->before_corruption))
+        world_fail(
+            s->world,
+            "s%" PRIu32
+            " serves requests, but lacks writes that its corrupt log has lost (Y18)",
+            machine + 1);
 }
 
 void sites_after_job(struct world *w, uint32_t machine)
@@ -706,6 +719,27 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
     if (s->n_keys > 0)
         sites_look_at(s, machine, shard, (uint32_t)(log->turns++ % s->n_keys));
     return true;
+}
+
+void sites_check_rollback(struct world *w, uint32_t machine, struct group_id group,
+                          struct cursor entries)
+{
+    struct sites *s = w->sites;
+    const struct server *server = w->machines[machine].process->server;
+    struct raft_entry e = {.kind = RAFT_COMMAND};
+    struct came c;
+    uint32_t len;
+
+    if (s == NULL || group.v != s->group.v || server->removed) return;
+    if (server->meta.cluster.feature < META_FEATURE_REPLICATED) return;
+    const struct sight all = seen_by_all(s, machine);
+    while (get_u64(&entries, &e.term.v) && get_u64(&entries, &e.index.v) &&
+           get_u32(&entries, &len) && get_bytes(&entries, len, &e.payload))
+        if (!read_entry(s, &e, &c) || c.n <= all.n[c.writer])
+            world_fail(w,
+                       "s%" PRIu32 " saves entry %" PRIu64
+                       " in rollback/, although no replica lacks it (Y19)",
+                       machine + 1, e.index.v);
 }
 
 /* ---- describing the replicas ---- */

@@ -33,7 +33,10 @@
  *   Y15  No write uses feature level 4 while a server supports only level 3.
  *   Y16  In the quiet period, every site has reset the increments that a mass removal
  *        had seen, unless the removing site has lost data.
- *   Y17  In the quiet period, the pages of replaced collections are freed. */
+ *   Y17  In the quiet period, the pages of replaced collections are freed.
+ *   Y18  A site with a corrupt log serves no request until it has the writes that all other
+ *        sites had when it started, unless no healthy site is reachable.
+ *   Y19  A member of the cluster saves no write in rollback/ that all other sites have. */
 #pragma once
 
 #include "sim/checkers/oracle.h"
@@ -102,6 +105,9 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *s);
  * (state transfer), which changes the vector. The check cannot wait for the end of the
  * event loop iteration, because the replica may accept new writes before then. */
 void sites_after_job(struct world *w, uint32_t machine);
+/* Checks rule Y19 for the `entries` of a SERVER_ROLLBACK action. */
+void sites_check_rollback(struct world *w, uint32_t machine, struct group_id group,
+                          struct cursor entries);
 /* Records that the machine has lost its disk. */
 void sites_wiped(struct world *w, uint32_t machine);
 /* Records that the machine's disk was restored from an older image. */

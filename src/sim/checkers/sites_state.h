@@ -45,6 +45,8 @@ struct site_log {
     /* Version vector of the writes that all other replicas had when this replica was
      * created. This replica must have those writes before serving requests. */
     struct sight birth;
+    /* Likewise, the writes that they had when this replica started with a corrupt log. */
+    struct sight before_corruption;
     /* Log index of a checkpoint that is only partly written, or 0 if there is none. */
     struct log_index halved;
     bool given_up, put_back;

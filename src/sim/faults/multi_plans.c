@@ -268,6 +268,19 @@ static const struct plan plans[] = {
         .n_marks = 4,
         .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
     },
+    {
+        .name = "multi-drain-kills",
+        .about = "MODE multi on four servers that are often killed while they are drained",
+        .machines = 4, .shards = 1, .faults_ms = 15000, .traits = PLAN_SITES,
+        .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,
+        .faults = {
+            {FAULT_SERVER, 4, 8, 0, 0, META_COMMAND_DRAIN, META_COMMAND_ACTIVATE},
+            {FAULT_KILL, 12, 20, 50, 600, 0, 0},
+        },
+        .marks = {MARK_answered, MARK_server_orders, MARK_kills},
+        .n_marks = 3,
+        .policies = {"MODE multi CONFLICT crdt"},
+    },
 };
 /* clang-format on */
 const struct plan_table multi_plans = PLAN_TABLE(plans);

@@ -24,6 +24,15 @@
         {FAULT_POWER, 0, 1, 10, 800, 0, 0}, {FAULT_CUT_BOTH, 0, 2, 100, 2500, 0, 0},     \
     },                                                                                   \
     .marks = {MARK_flips}, .n_marks = 1
+#define WAL_FLIPS(more_traits)                                                           \
+    .machines = 3, .shards = 1, .faults_ms = 10000,                                      \
+    .traits = PLAN_ANY_POLICY | PLAN_ONE_VICTIM | (more_traits),                         \
+    .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,    \
+    .faults = {                                                                          \
+        {FAULT_FLIP, 1, 3, 100, 1500, 2, 8}, {FAULT_SHORTEN, 0, 1, 100, 1500, 0, 0},     \
+        {FAULT_KILL, 0, 3, 10, 1500, 0, 0}, {FAULT_CUT_BOTH, 0, 3, 100, 2500, 0, 0},     \
+    },                                                                                   \
+    .marks = {MARK_flips}, .n_marks = 1
 
 static const struct plan plans[] = {
     {
@@ -109,6 +118,18 @@ static const struct plan plans[] = {
         .name = "flips-multi",
         .about = "random stored bytes change in MODE multi",
         FLIPS(PLAN_SITES | PLAN_SNAPSHOTS), .crdt_clients = true,
+        .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
+    },
+    {
+        .name = "wal-flips-paxos",
+        .about = "bits are flipped in the WAL of one MODE paxos server, which is rebuilt",
+        WAL_FLIPS(PLAN_TRANSACTIONS),
+        .policies = {"MODE paxos"},
+    },
+    {
+        .name = "wal-flips-multi",
+        .about = "bits are flipped in the WAL of one MODE multi server, which catches up",
+        WAL_FLIPS(PLAN_SITES),
         .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
     },
 };

@@ -416,7 +416,9 @@ struct multi_clients *multi_clients_new(struct world *w)
     m->world = w;
     m->all_serve = w->plan->machines == 3 && !flipped_byte_is_planned(w->plan);
     for (uint32_t i = 0; i < PLAN_FAULTS_MAX; i++)
-        if (w->plan->faults[i].kind == FAULT_LOST) m->all_serve = false;
+        if (w->plan->faults[i].kind == FAULT_LOST ||
+            w->plan->faults[i].kind == FAULT_FLIP)
+            m->all_serve = false;
     for (uint32_t i = 0; i < CLIENTS; i++) {
         struct one *c = &m->list[i];
         c->all = m;

@@ -5,6 +5,8 @@
 
 #include <errno.h>
 
+#include "sim/checkers/sites.h"
+
 /* A write of discarded log entries to rollback/. As in the real host, the write shares a
  * thread with the storage engine's jobs. */
 struct rollback_job {
@@ -131,6 +133,7 @@ void machine_queue_rollback(struct machine *m, const struct server_action *a,
     rollback->lines = buf_new(&w->mem);
     const bool named = server_rollback_shard(&in, &shard);
     check(named && shard == a->group.v);
+    sites_check_rollback(w, m->index, a->group, in);
     while (server_rollback_lines(&in, shard, &rollback->lines))
         continue;
     world_log(w, "%s: rollback/%s", m->name, name);

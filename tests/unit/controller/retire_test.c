@@ -12,6 +12,8 @@
 #include "controller/rollback.h"
 #include "mem_test_alloc.h"
 #include "server/rooms.h"
+#include "shard/multi/site_recovery.h"
+#include "shard/multi/site_replicated.h"
 #include "unit.h"
 
 /* The values that the stubs return, and the calls that the stubs have recorded. */
@@ -36,6 +38,7 @@ static struct {
     /* Another MODE multi replica has the entries up to this index. 0 if no other replica
      * has any. */
     uint64_t told;
+    uint64_t also; /* The index of one later entry that another replica has. */
 } world;
 
 static struct group_state *open_world(void)
@@ -165,10 +168,57 @@ bool meta_has_sites(const struct meta *m, const struct meta_shard *shard)
     return world.sites;
 }
 
-bool shard_told(struct shard *s, struct log_index index)
+bool shard_is_replicated(struct shard *s, const struct raft_entry *entry)
 {
     (void)s;
-    return index.v <= world.told;
+    return world.sites && (entry->index.v <= world.told || entry->index.v == world.also);
+}
+
+bool shard_may_have_unreplicated(struct shard *s)
+{
+    (void)s;
+    return world.told < world.info.last.v;
+}
+
+struct log_index shard_first_unreplicated(struct shard *s, bool *is_complete)
+{
+    (void)s;
+    *is_complete = true;
+    return (struct log_index){world.told > 0 ? world.told + 1 : 2};
+}
+
+uint32_t shard_end_recovery(struct shard *s, const struct raft_entry **out)
+{
+    (void)s;
+    *out = NULL;
+    return 0;
+}
+
+bool shard_put_durable_vector(const struct shard *s, struct buf *out)
+{
+    (void)s;
+    (void)out;
+    return false;
+}
+
+bool shard_note_replicated(struct shard *s, struct bytes vector)
+{
+    (void)s;
+    world.told = vector.at[0];
+    return true;
+}
+
+struct log_index shard_applied(const struct shard *s)
+{
+    (void)s;
+    return world.info.last;
+}
+
+struct log_index wal_first_index(const struct wal *wal, struct group_id group)
+{
+    (void)wal;
+    (void)group;
+    return (struct log_index){world.info.base.v + 1};
 }
 
 bool shard_regained(const struct shard *s)
@@ -458,6 +508,8 @@ static void a_site_keeps_what_only_it_knows(void **state)
         world.info.base.v = cases[i].base;
         world.info.commit.v = world.info.last.v = 12;
         world.told = cases[i].told;
+        /* The last entry came from another replica, which says nothing about the others. */
+        world.also = 12;
         retire_begin(&world.s, gs);
         assert_true(gs->withheld);
         assert_int_equal(world.n_rollbacks, cases[i].kept_from != 0);
@@ -468,7 +520,7 @@ static void a_site_keeps_what_only_it_knows(void **state)
 }
 
 /* A leaving MODE multi replica serves no requests, but stays until up-to-date cluster
- * metadata no longer lists it. The replica does not need to ask other servers. */
+ * metadata no longer lists it. If its writes are known to be replicated, it asks no other server. */
 static void a_site_goes_once_its_record_has_it_nowhere(void **state)
 {
     struct group_state *gs = open_world();
@@ -501,6 +553,43 @@ static void a_site_goes_once_its_record_has_it_nowhere(void **state)
     assert_null(gs->shard);
     assert_false(gs->withheld);
     close_world();
+}
+
+/* A MODE multi replica that has left saves nothing before a member has reported its writes.
+ * The replica then saves only what the members lack. */
+static void a_site_asks_before_it_saves_writes(void **state)
+{
+    (void)state;
+    for (uint8_t reported = 10; reported <= 12; reported += 2) {
+        struct group_state *gs = open_world();
+        struct group_state meta = {.shard = gs->shard};
+        struct buf body = buf_new(&world.mem);
+        world.of_all[0] = gs;
+        world.s.all_groups = world.of_all;
+        world.s.n_slots = 1;
+        world.meta_slot = &meta;
+        world.s.meta.founded = world.sites = world.regained = true;
+        world.s.meta.version = 1;
+        world.s.meta.cluster.feature = META_FEATURE_REPLICATED;
+        world.info.base.v = 1;
+        world.info.last.v = 12;
+        for (uint32_t i = 0; i < 10; i++) {
+            world.s.now.ns += 2 * SEC_NS;
+            retire_on_iteration(&world.s);
+        }
+        assert_int_equal(gs->controller->retiring, RETIRE_NOT);
+        buf_put_u8(&body, 4); /* STATUS kind 4: a version vector. */
+        buf_put_u8(&body, reported);
+        assert_true(hears(gs, &body));
+        retire_on_iteration(&world.s);
+        assert_int_equal(gs->controller->retiring != RETIRE_NOT, reported == 12);
+        world.s.now.ns += 4 * SEC_NS;
+        retire_on_iteration(&world.s);
+        assert_int_equal(gs->controller->retiring, RETIRE_WAIT);
+        assert_int_equal(world.kept_from, reported == 12 ? 0 : 11);
+        buf_free(&body);
+        close_world();
+    }
 }
 
 static void a_replica_without_a_tail_waits_for_nothing(void **state)
@@ -588,6 +677,7 @@ int main(void)
         cmocka_unit_test(a_tail_that_is_committed_is_not_kept),
         cmocka_unit_test(what_nobody_can_compare_is_counted),
         cmocka_unit_test(a_site_keeps_what_only_it_knows),
+        cmocka_unit_test(a_site_asks_before_it_saves_writes),
         cmocka_unit_test(a_site_goes_once_its_record_has_it_nowhere),
         cmocka_unit_test(a_replica_without_a_tail_waits_for_nothing),
         cmocka_unit_test(what_is_read_back_is_kept_in_turn),

@@ -1,0 +1,154 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Recovers a MODE multi replica whose write-ahead log is corrupt. See site_recovery.h. */
+#include "shard/multi/site_recovery.h"
+
+#include "base/rtt.h"
+#include "crdt/rows.h"
+#include "shard/corruption.h"
+#include "shard/multi/site.h"
+#include "shard/multi/site_replicated.h"
+#include "shard/rtt.h"
+
+/* How long the recovery waits for the other peers after the first one has reported. */
+enum { PEERS_WAIT_MS = 3000, PEERS_WAIT_ROUND_TRIPS = 8 };
+
+struct site_recovery {
+    bool has_ended;
+    struct instant first_report;
+    /* The writes to wait for: those that `n_reports` connected peers had. */
+    struct vector target;
+    uint32_t n_reports;
+    /* Until the recovery ends, each orphan has only the length of its payload. */
+    struct raft_entry *orphans;
+    uint32_t n_orphans, orphans_cap;
+    struct buf payloads;
+};
+
+void site_recovery_begin(struct shard *s)
+{
+    struct site *site = s->site;
+
+    if (site->recovery != NULL) return;
+    site->recovery = mem_zero(s->config.mem, sizeof *site->recovery);
+    site->recovery->target = vector_new(s->config.mem);
+    site->recovery->payloads = buf_new(s->config.mem);
+    /* Clients and readers of the change feed may have seen the ids of the lost writes. */
+    s->config.causal.needs_new_writer = true;
+    causal_require_new_writer(site->causal);
+}
+
+void site_recovery_free(struct shard *s)
+{
+    struct site_recovery *r = s->site->recovery;
+
+    if (r == NULL) return;
+    vector_free(&r->target);
+    buf_free(&r->payloads);
+    mem_free(s->config.mem, r->orphans, r->orphans_cap * sizeof *r->orphans);
+    mem_free(s->config.mem, r, sizeof *r);
+    s->site->recovery = NULL;
+}
+
+void site_recovery_add_orphan(struct shard *s, const struct raft_entry *entry)
+{
+    site_recovery_begin(s);
+    struct site_recovery *r = s->site->recovery;
+
+    r->orphans = rows_open(s->config.mem, r->orphans, &r->n_orphans, &r->orphans_cap,
+                           r->n_orphans, sizeof *r->orphans);
+    r->orphans[r->n_orphans - 1] = (struct raft_entry){.index = entry->index,
+                                                       .term = entry->term,
+                                                       .kind = entry->kind,
+                                                       .payload.len = entry->payload.len};
+    buf_put(&r->payloads, entry->payload.at, entry->payload.len);
+}
+
+static bool is_active(const struct shard *s)
+{
+    return s->site != NULL && s->site->recovery != NULL && !s->site->recovery->has_ended;
+}
+
+bool site_has_orphans(const struct shard *s)
+{
+    return is_active(s) && s->site->recovery->n_orphans > 0;
+}
+
+bool shard_is_recovering(const struct shard *s)
+{
+    return is_active(s) && s->site->n_ids > 1;
+}
+
+void site_recovery_on_sites(struct shard *s)
+{
+    const bool has_peers = s->site->n_ids > 1;
+
+    if (raft_is_damaged(s->raft) && s->applied.v == 0) {
+        /* Without a checkpoint nothing can continue. The server creates the site again. */
+        s->site->ready = false;
+    } else if (!raft_is_damaged(s->raft)) {
+        if (!has_peers && !site_has_orphans(s)) site_recovery_free(s);
+    } else if (has_peers && !shard_is_halted(s)) {
+        site_recovery_begin(s);
+        raft_accept_loss(s->raft);
+    }
+}
+
+uint32_t shard_end_recovery(struct shard *s, const struct raft_entry **out)
+{
+    if (!is_active(s)) return 0;
+    struct site_recovery *r = s->site->recovery;
+    size_t offset = 0;
+    uint32_t n = 0;
+
+    for (uint32_t i = 0; i < r->n_orphans; i++) {
+        struct raft_entry e = r->orphans[i];
+        e.payload.at = r->payloads.at + offset;
+        offset += e.payload.len;
+        if (!shard_is_replicated(s, &e)) r->orphans[n++] = e;
+    }
+    r->has_ended = true;
+    *out = r->orphans;
+    return n;
+}
+
+/* Returns whether the site has the writes that its connected peers had. */
+static bool has_caught_up(struct shard *s, struct site_recovery *r, struct shard_out *out)
+{
+    const struct causal *core = s->site->causal;
+    struct causal_site peer;
+    uint32_t n_peers = 0, n_reports = 0;
+
+    for (; causal_site(core, n_peers, s->now, &peer); n_peers++)
+        n_reports += peer.up && peer.follows;
+    if (n_reports != r->n_reports) {
+        r->n_reports = n_reports;
+        r->target.n = 0;
+        causal_join_peer_vectors(core, true, &r->target);
+    }
+    if (n_reports == 0) return false;
+    if (r->first_report.ns == 0) r->first_report = s->now;
+    const struct instant until = {
+        r->first_report.ns +
+        rtt_timeout_ns(PEERS_WAIT_MS * MS_NS, PEERS_WAIT_ROUND_TRIPS, shard_rtt_ns(s))};
+    if (n_reports < n_peers && s->now.ns < until.ns) {
+        if (out->wake.ns == 0 || until.ns < out->wake.ns) out->wake = until;
+        return false;
+    }
+    return vector_covers(causal_durable_vector(core), &r->target);
+}
+
+void site_recovery_on_iteration(struct shard *s, struct shard_out *out)
+{
+    struct site_recovery *r = s->site->recovery;
+
+    if (LIKELY(r == NULL)) return;
+    if (r->has_ended) {
+        site_recovery_free(s);
+    } else if (s->ready && (s->site->n_ids == 1 || s->config.bugs.ignores_lost_log ||
+                            has_caught_up(s, r, out))) {
+        out->n_discarded = shard_end_recovery(s, &out->discarded);
+        /* After a checkpoint, a restart no longer finds the gap and the orphans. */
+        s->want_checkpoint = true;
+        out->wake = s->now;
+    }
+}

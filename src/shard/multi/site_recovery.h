@@ -1,0 +1,34 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Recovery of a MODE multi replica (site) whose write-ahead log is corrupt.
+ *
+ * The site's checkpoint and the entries before the corrupt record are a valid older state,
+ * like that of a restored disk (M1 and M13 in tests/model/README.md). The site continues from
+ * that state under a new writer id, and the other sites send it the missing writes.
+ * Meanwhile its server forwards requests (controller/repair.c).
+ *
+ * The intact entries after a corrupt one cannot be applied, because they may depend on it.
+ * They are "orphans". An orphan that no other site has is a lost write, and is saved in
+ * rollback/. A site with a gap in its log and without peers does not continue. */
+#pragma once
+
+#include "shard/shard.h"
+
+/* Returns whether a MODE multi replica is fetching the writes that its log has lost. */
+bool shard_is_recovering(const struct shard *s);
+/* Ends the recovery. Sets `*out` to the orphans that no other replica is known to have, and
+ * returns their number. They stay valid until the replica's next iteration. */
+uint32_t shard_end_recovery(struct shard *s, const struct raft_entry **out);
+
+/* ---- for use within src/shard ---- */
+/* Reports at startup that the log may have lost entries. */
+void site_recovery_begin(struct shard *s);
+/* Keeps a copy of `entry`, which follows a gap in the log. */
+void site_recovery_add_orphan(struct shard *s, const struct raft_entry *entry);
+/* Lets the site continue if it has peers. Call this after the list of sites has changed. */
+void site_recovery_on_sites(struct shard *s);
+/* Returns whether the site has orphans. */
+bool site_has_orphans(const struct shard *s);
+/* Ends the recovery once the site has caught up, and reports the lost writes in `out`. */
+void site_recovery_on_iteration(struct shard *s, struct shard_out *out);
+/* Frees the state of the recovery. */
+void site_recovery_free(struct shard *s);

@@ -1,0 +1,118 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Tracks which writes another MODE multi replica has. See site_replicated.h. */
+#include "shard/multi/site_replicated.h"
+
+#include "base/hash.h"
+#include "meta/meta.h"
+#include "shard/corruption.h"
+#include "shard/multi/site.h"
+#include "shard/multi/site_recovery.h"
+
+enum {
+    SAVE_EVERY_MS = 1000,
+    /* Every segment of the write-ahead log repeats the record, so its size is limited. */
+    SAVED_WRITERS_MAX = 256,
+};
+
+/* Returns whether every peer is connected and has reported its version vector. */
+static bool have_all_reported(const struct shard *s)
+{
+    struct causal_site peer;
+
+    for (uint32_t i = 0; causal_site(s->site->causal, i, s->now, &peer); i++)
+        if (!peer.up || !peer.follows) return false;
+    return s->site->n_ids > 0;
+}
+
+/* Returns the version vector of the writes that another replica is known to have. */
+static const struct vector *replicated_vector(struct shard *s)
+{
+    causal_join_peer_vectors(s->site->causal, false, &s->site->replicated.vector);
+    return &s->site->replicated.vector;
+}
+
+bool shard_is_replicated(struct shard *s, const struct raft_entry *entry)
+{
+    struct stamp stamp;
+    struct bytes meta;
+
+    if (s->site == NULL) return false;
+    const struct cursor effects = entry_effects(entry->payload, &meta);
+    /* An entry without a stamp is local work, such as the removal of tombstones. */
+    if (meta.len == 0 || cursor_left(&effects) == 0) return true;
+    return stamp_decode(meta, &s->site->grew, &stamp) &&
+           vector_sees(replicated_vector(s), stamp_last(&stamp));
+}
+
+bool shard_may_have_unreplicated(struct shard *s)
+{
+    /* In MODE paxos every acknowledged write is on a majority. */
+    if (s->site == NULL) return false;
+    return s->applied.v < raft_last(s->raft).v || site_has_orphans(s) ||
+           !vector_covers(replicated_vector(s), causal_vector(s->site->causal));
+}
+
+struct log_index shard_first_unreplicated(struct shard *s, bool *is_complete)
+{
+    const struct vector *replicated = replicated_vector(s);
+
+    causal_durable(s->site->causal, s->applied);
+    *is_complete = vector_covers(replicated, causal_before_log(s->site->causal));
+    return causal_first_unseen(s->site->causal, replicated);
+}
+
+bool shard_put_durable_vector(const struct shard *s, struct buf *out)
+{
+    if (s->site == NULL || !s->site->begun || shard_is_corrupt(s)) return false;
+    vector_encode(out, causal_durable_vector(s->site->causal));
+    return true;
+}
+
+bool shard_note_replicated(struct shard *s, struct bytes vector)
+{
+    struct vector decoded = vector_new(s->config.mem);
+    struct cursor in = cursor_of(vector);
+    const bool is_valid = vector_decode(&in, &decoded) && cursor_left(&in) == 0;
+
+    if (is_valid && s->site != NULL) vector_join(&s->site->replicated.vector, &decoded);
+    vector_free(&decoded);
+    return is_valid;
+}
+
+void site_replicated_restore(struct shard *s, struct bytes body)
+{
+    if (body.len <= 1) return;
+    s->site->replicated.vector.n = 0;
+    if (shard_note_replicated(s, (struct bytes){body.at + 1, body.len - 1}))
+        s->site->replicated.saved_hash = hash64(body);
+}
+
+void site_replicated_save(struct shard *s, struct wal *wal, struct shard_out *out)
+{
+    struct site_replicated *r = &s->site->replicated;
+    const struct meta *m = s->config.meta;
+
+    if (!r->may_have_changed || m == NULL || m->cluster.feature < META_FEATURE_REPLICATED)
+        return;
+    if (s->now.ns < r->save_at.ns) {
+        if (out->wake.ns == 0 || r->save_at.ns < out->wake.ns) out->wake = r->save_at;
+        return;
+    }
+    if (!wal_room(wal)) return;
+    r->may_have_changed = false;
+    r->save_at.ns = s->now.ns + SAVE_EVERY_MS * MS_NS;
+    /* Forget what only a former peer had, or what a peer has lost. */
+    if (have_all_reported(s)) r->vector.n = 0;
+    if (replicated_vector(s)->n > SAVED_WRITERS_MAX) return;
+    s->scratch.len = 0;
+    buf_put_u8(&s->scratch, 0);
+    vector_encode(&s->scratch, &r->vector);
+    const struct wal_record record = {.kind = WAL_BASE,
+                                      .group = s->config.group,
+                                      .lazy = true,
+                                      .body = buf_bytes(&s->scratch)};
+    const uint64_t hash = hash64(record.body);
+    if (hash == r->saved_hash || (r->saved_hash == 0 && r->vector.n == 0)) return;
+    r->saved_hash = hash;
+    wal_append(wal, &record);
+}

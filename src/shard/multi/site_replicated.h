@@ -1,0 +1,36 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Tracks which writes of a MODE multi replica (site) at least one other site has. When a site
+ * is removed, only its other writes belong in rollback/.
+ *
+ * The replication core forgets the peers' acknowledgements at a restart, and the peers ignore
+ * a site that is no longer a member. So this knowledge has two more sources:
+ *
+ *  - The site saves it in the write-ahead log, at most once per second. A server that was
+ *    removed from the cluster has no other source.
+ *  - A site that has left the shard asks the members for their version vectors
+ *    (controller/retire.c). */
+#pragma once
+
+#include "shard/shard.h"
+
+/* Returns whether `entry` of a MODE multi log has no write that the other replicas may lack.
+ * Returns false in the other modes. */
+bool shard_is_replicated(struct shard *s, const struct raft_entry *entry);
+/* Returns whether a MODE multi replica may have a write that no other replica has. */
+bool shard_may_have_unreplicated(struct shard *s);
+/* Returns a log index at or before the first such write, or the index after the log. Sets
+ * `*is_complete` to false if some such writes are not in the log. Call this only if
+ * shard_may_have_unreplicated() is true. */
+struct log_index shard_first_unreplicated(struct shard *s, bool *is_complete);
+/* Appends the version vector of a MODE multi replica's durable writes to `out`. Returns
+ * false if the replica is corrupt, or has not finished starting. */
+bool shard_put_durable_vector(const struct shard *s, struct buf *out);
+/* Records the output of another replica's shard_put_durable_vector(). Returns false if
+ * `vector` is malformed. */
+MUST_USE bool shard_note_replicated(struct shard *s, struct bytes vector);
+
+/* ---- for use within src/shard ---- */
+/* Restores the knowledge from the body of a WAL_BASE record. */
+void site_replicated_restore(struct shard *s, struct bytes body);
+/* Appends a WAL_BASE record if the knowledge has changed and a record is due. */
+void site_replicated_save(struct shard *s, struct wal *wal, struct shard_out *out);

@@ -1,0 +1,194 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A MODE multi or paxos replica with a corrupt write-ahead log is repaired without an operator."""
+import pytest
+
+import sites
+import walfile
+from cluster import Cluster, run, wait_until
+from load import rolled_back
+from wire import table, text
+
+MODES = ("multi", "paxos")
+WRITES = 40
+
+
+def create_keyspaces(cluster, suffix=""):
+    names = [mode + suffix for mode in MODES]
+    for mode, name in zip(MODES, names):
+        assert cluster[0].ask("KEYSPACE", "CREATE", name, "MODE", mode) == "OK"
+    cluster.wait_ready()
+    return names
+
+
+def group_of(cluster, name):
+    return int(cluster.shard_rows(None, name)[0]["shard"])
+
+
+def count_up(server, names):
+    """Increments a counter in each keyspace, and waits until all replicas have the writes."""
+    with server.conn(timeout=30) as c:
+        for _ in range(WRITES):
+            for name in names:
+                assert isinstance(c("INCR", f"{name}:n"), int)
+        assert c("WAIT", 2, 20000) == 2
+
+
+def kill_when_durable(server):
+    """Kills the server after a later record has shown that its entries are on disk. Recovery
+    takes a corrupt record without such a successor for an incomplete write."""
+    def is_marked():
+        records = walfile.all_records(server)
+        last = max(r.lsn for r in records if r.kind == walfile.ENTRY)
+        return records[-1].watermark > last
+    wait_until(is_marked, every_s=0.2)
+    server.kill9()
+
+
+def corrupt(server, group, place):
+    entries = walfile.entries(server, group)
+    states = [r for r in walfile.all_records(server)
+              if r.group == group and r.kind == walfile.STATE]
+    record, offset = {
+        "first entry": (entries[0], 48),
+        "entry header": (entries[len(entries) // 3], 40),
+        "entry body": (entries[len(entries) // 2], walfile.RECORD_HEAD + 3),
+        "last entry": (entries[-1], walfile.RECORD_HEAD + 1),
+        "first state": (states[0], walfile.RECORD_HEAD),
+        "last state": (states[-1], 8),
+    }.get(place, (None, 0))
+    if record is not None:
+        walfile.flip(record.path, record.offset + offset)
+    elif place == "many entries":
+        for r in entries[2::5]:
+            walfile.flip(r.path, r.offset + 17)
+
+
+def check(server, name):
+    with server.conn(timeout=90) as c:
+        return {text(row["name"]): text(row["result"])
+                for row in map(table, c("KEYSPACE", "CHECK", name))}
+
+
+def status(server):
+    return run("status", "--server", f"127.0.0.1:{server.port}")
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(3, args=("--request-timeout", "30s")) as c:
+        yield c
+
+
+@pytest.mark.parametrize("place", ["entry body", "last entry"] + [
+    pytest.param(place, marks=pytest.mark.long)
+    for place in ("first entry", "entry header", "first state", "last state", "many entries",
+                  "segment header")])
+def test_a_changed_byte_is_repaired_and_clients_get_no_error(cluster, place):
+    names = create_keyspaces(cluster, "-" + place.replace(" ", "-"))
+    groups = [group_of(cluster, name) for name in names]
+    victim = cluster[1]
+    count_up(victim, names)
+    kill_when_durable(victim)
+    for group in groups:
+        corrupt(victim, group, place)
+    if place == "segment header":
+        walfile.flip(walfile.segments(victim)[-1], 20)
+    cluster.restart(victim)
+    with victim.conn(timeout=60) as c:
+        for name in names:
+            assert c("INCR", f"{name}:n") == WRITES + 1
+    for name in names:
+        assert set(check(cluster[0], name).values()) <= {"healthy", "repaired"}
+        cluster.wait_equal_digests(name)
+        assert [s.ask("GET", f"{name}:n") for s in cluster] == [b"%d" % (WRITES + 1)] * 3
+    cluster.wait_ready()
+    assert victim.info()["rollback_files"] == "0"
+
+    # The corrupt record is still in the log, but needs no second repair.
+    victim.kill9()
+    cluster.restart(victim)
+    cluster.wait_ready()
+    assert victim.info()["replicas_repaired"] == "0"
+    for name in names:
+        assert cluster[0].ask("KEYSPACE", "DROP", name) == "OK"
+
+
+def test_a_replica_that_cannot_be_repaired_yet_is_reported(make_cluster):
+    """The acceptor is not counted as healthy, and makes no majority with one other server."""
+    cluster = make_cluster(5, args=("--request-timeout", "2s"))
+    assert cluster[0].ask("KEYSPACE", "CREATE", "paxos", "MODE", "paxos") == "OK"
+    cluster.wait_ready()
+    names = {row["name"] for row in cluster.shard_rows(None, "paxos")}
+    victim, down, healthy = [s for s in cluster if s.name in names]
+    group = group_of(cluster, "paxos")
+    count_up(victim, ["paxos"])
+    down.kill9()
+    kill_when_durable(victim)
+    corrupt(victim, group, "entry body")
+    cluster.restart(victim)
+    assert check(healthy, "paxos")[victim.name] == "unrepaired"
+    report = status(healthy)
+    assert report.returncode != 0 and "the replica is corrupt" in report.stdout
+    assert not isinstance(healthy.ask("INCR", "paxos:other"), int)
+    cluster.restart(down)
+    wait_until(lambda: victim.info()["replicas_repaired"] != "0", 60)
+    cluster.wait_equal_digests("paxos")
+    assert victim.ask("GET", "paxos:n") == b"%d" % WRITES
+
+
+def test_a_drain_finishes_after_the_log_was_corrupted(make_cluster):
+    cluster = make_cluster(3)
+    names = create_keyspaces(cluster)
+    groups = [group_of(cluster, name) for name in names]
+    victim = cluster[1]
+    count_up(victim, names)
+    kill_when_durable(victim)
+    for group in groups:
+        corrupt(victim, group, "entry body")
+    cluster.add()
+    wait_until(lambda: cluster[0].ask("SERVER", "DRAIN", victim.name) == "OK")
+    cluster.restart(victim)
+    for name, group in zip(names, groups):
+        wait_until(lambda: f"removed the replica of shard {group} " in victim.log_text(), 60)
+        wait_until(lambda: all(row["name"] != victim.name and row["settled"]
+                               for row in cluster.shard_rows(None, name)), 60)
+        assert victim.ask("GET", f"{name}:n") == b"%d" % WRITES
+    assert victim.info()["rollback_files"] == "0"
+
+
+def test_only_the_lost_writes_after_the_corrupt_record_are_listed(make_cluster):
+    cluster = make_cluster(3)
+    sites.create(cluster, "m")
+    group, victim = group_of(cluster, "m"), cluster[1]
+    count_up(victim, ["m"])
+    with victim.conn() as c:
+        assert c("SET", "m:replicated", "1") == "OK"
+        assert c("WAIT", 2, 20000) == 2
+    for server in cluster.others(victim):
+        server.kill9()
+    assert victim.ask("SET", "m:lost", "2") == "OK"
+    kill_when_durable(victim)
+    corrupt(victim, group, "entry body")
+    for server in cluster:
+        server.start()
+    wait_until(lambda: rolled_back(cluster), 60)
+    cluster.wait_ready()
+    assert rolled_back(cluster) == {"m:lost": {"2"}}
+    assert victim.info()["rollback_entries"] == "1"
+    cluster.wait_equal_digests("m")
+
+
+@pytest.mark.long
+def test_the_check_reports_the_corrupt_log_of_a_single_server(make_cluster):
+    cluster = make_cluster(1)
+    names, server = create_keyspaces(cluster) + ["default"], cluster[0]
+    groups = [group_of(cluster, name) for name in names]
+    for name in names * 20:
+        assert isinstance(server.ask("INCR", f"{name}:n"), int)
+    kill_when_durable(server)
+    for group in groups:
+        corrupt(server, group, "entry body")
+    cluster.restart(server)
+    for name in names:
+        assert check(server, name) == {server.name: "unrepaired"}
+    assert "sennit recover" in status(server).stdout

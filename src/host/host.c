@@ -51,7 +51,8 @@ struct host {
     struct mem mem;
     struct kv_lmdb *engine;
     struct loop *loop;
-    struct audit_file *audit; /* NULL without an audit log. */
+    struct audit_file *audit;     /* NULL without an audit log. */
+    struct members_file *members; /* NULL without --members-file. */
     uint32_t clients_max;
 };
 
@@ -330,6 +331,23 @@ static int serve(struct host *h, struct server *server)
     return 0;
 }
 
+/* Returns the addresses through which a server without data joins its cluster. If the result
+ * is empty, such a server creates a cluster. */
+static const char *join_addresses(const struct host *h)
+{
+    const struct config *c = h->config;
+
+    if (c->join[0] != 0 || h->members == NULL || h->dir.n_wal_files > 0) return c->join;
+    const char *addresses = members_file_addresses(h->members);
+    if (addresses[0] != 0)
+        log_linef(
+            &h->log, LOG_WARNING,
+            "rejoining the cluster at %s: this server has no data, but %s shows that "
+            "it was a member; to create a new cluster instead, remove that file",
+            addresses, c->members_file);
+    return addresses;
+}
+
 static int run_server(struct host *h, const char *version)
 {
     const struct config *c = h->config;
@@ -345,7 +363,7 @@ static int run_server(struct host *h, const char *version)
         .advertise_http = bytes_of_str(loop_advertised_http(h->loop)),
         .zone = bytes_of_str(c->zone),
         .region = bytes_of_str(c->region),
-        .join = bytes_of_str(c->join),
+        .join = bytes_of_str(join_addresses(h)),
         .password = secret_bytes(&h->secrets->password.first),
         .password_second = secret_bytes(&h->secrets->password.second),
         .secret = secret_bytes(&h->secrets->cluster.first),
@@ -393,6 +411,7 @@ static int run_loop(struct host *h, const char *version)
         .rollback_dir = h->dir.rollback,
         .audit = h->audit,
         .tls = h->tls,
+        .members = h->members,
     };
 
     h->loop = loop_new(&lc, why);
@@ -429,6 +448,16 @@ static int run_audited(struct host *h, const char *version)
     if (h->audit == NULL) return fail(h, 1, why);
     const int code = run_engine(h, version);
     audit_file_close(h->audit);
+    return code;
+}
+
+static int run_with_members_file(struct host *h, const char *version)
+{
+    if (h->config->members_file[0] == 0) return run_audited(h, version);
+    h->members = members_file_open(h->config->members_file, &h->log);
+    if (h->members == NULL) return 2;
+    const int code = run_audited(h, version);
+    members_file_close(h->members);
     return code;
 }
 
@@ -471,7 +500,7 @@ int host_run(const struct config *config, const struct config_secrets *secrets,
                   "created a new data directory, %s: this server starts without data",
                   h.dir.path);
     h.rewrite = config_rewrite_new(config, &h.log);
-    const int code = run_audited(&h, version);
+    const int code = run_with_members_file(&h, version);
     config_rewrite_free(h.rewrite);
     data_dir_close(&h.dir);
     return code;

@@ -413,6 +413,7 @@ static void end_iteration(struct loop *loop)
     if (!loop->exiting) record_iteration_time(loop);
     busy_thread_set_working(loop->busy, false);
     report_results(loop);
+    if (loop->members != NULL) members_file_update(loop->members, loop->server);
     if (!loop->exiting) notify_stage(&loop->systemd, server_stage(loop->server));
 }
 
@@ -684,6 +685,7 @@ struct loop *loop_new(const struct loop_config *config, char why[LOOP_ERROR_MAX]
     loop->io_fd = -1;
     loop->next_id = 1;
     loop->audit = config->audit;
+    loop->members = config->members;
     loop->reload = reload_new(config->settings, config->log, notify, loop);
     signal(SIGPIPE, SIG_IGN);
     init_handles(loop);

@@ -29,6 +29,7 @@
 #include "host/config/reload.h"
 #include "host/disk/data_dir.h"
 #include "host/disk/job_thread.h"
+#include "host/members_file.h"
 #include "host/os/audit_file.h"
 #include "host/os/log.h"
 #include "server/server.h"
@@ -64,8 +65,9 @@ struct loop_config {
     const char *wal_dir;
     struct job_engine engine;
     const char *rollback_dir;
-    struct audit_file *audit;    /* SIGHUP reopens it. NULL without an audit log. */
-    struct tls_credentials *tls; /* NULL if TLS is off. */
+    struct audit_file *audit;     /* SIGHUP reopens it. NULL without an audit log. */
+    struct tls_credentials *tls;  /* NULL if TLS is off. */
+    struct members_file *members; /* NULL without --members-file. */
 };
 
 struct loop;

@@ -99,7 +99,8 @@ struct loop {
     struct job_thread *jobs;
     struct busy_thread *busy;
     struct reload *reload;
-    struct audit_file *audit; /* NULL without an audit log. */
+    struct audit_file *audit;     /* NULL without an audit log. */
+    struct members_file *members; /* NULL without --members-file. */
     const char *rollback_dir;
     uint32_t rollback_files;
     /* List of failed rollback jobs, which the `rollback_again` timer retries. */

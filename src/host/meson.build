@@ -1,6 +1,7 @@
 host_sources = files(
     'host.c',
     'loop.c',
+    'members_file.c',
     'recover.c',
     'secret_files.c',
     'config/config.c',

@@ -226,7 +226,11 @@ static void conn_lost(struct server *s, struct peer_conn *c)
         const uint64_t wait_ms = p->dial_tries > 4
                                      ? DIAL_MOST_MS
                                      : (uint64_t)DIAL_FIRST_MS << p->dial_tries;
-        p->dial_at.ns = s->now.ns + wait_ms * MS_NS;
+        /* The pause counts from the start of a failed attempt. An attempt that times out
+         * has sent its last SYN a second ago, and a member that has lost its disk must get
+         * a SYN every second (server/lost_disk.c). */
+        const struct instant since = c->state == PEER_DIALING ? c->opened : s->now;
+        p->dial_at.ns = since.ns + wait_ms * MS_NS;
         if (p->dial_tries < 16) p->dial_tries++;
         /* Use the peer's address from the cluster metadata for the next attempt. If the
          * peer has moved, it will announce its new address again. */

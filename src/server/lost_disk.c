@@ -13,13 +13,38 @@
  *
  * If the process stops between these steps, the next start continues. If the server has
  * already served keys, or gets no address (version 0.1.0 sends none), it refuses to serve
- * until an operator decides which data to keep. */
+ * until an operator decides which data to keep.
+ *
+ * A claim may arrive too late. A server with --members-file does not depend on a claim,
+ * because that file makes it join instead of creating a cluster. */
+#include <stdio.h>
+
 #include "base/file_error.h"
+#include "meta/record.h"
 #include "server/lifecycle.h"
+#include "server/server.h"
 
 /* How long to wait for a join address after a server of another cluster has addressed
  * this server as a member. Matches GREETING_MS in peer/connection.c. */
 enum { WORD_MS = 5000 };
+
+void server_member_addresses(const struct server *s, char *out, size_t out_bytes)
+{
+    size_t len = 0;
+
+    out[0] = 0;
+    for (uint32_t i = 0, n = 0; i < s->meta.n_servers && n < SERVER_JOIN_MAX; i++) {
+        const struct meta_server *server = s->meta.servers[i];
+        const struct bytes address = meta_text_bytes(&server->peer);
+        /* A member that this server replaces may have this server's address. */
+        if (server->id.v == s->identity.server.v || address.len == 0 ||
+            bytes_equal(address, s->config.advertise_peer))
+            continue;
+        if (len + 1 + address.len >= out_bytes) return;
+        len += (size_t)snprintf(out + len, out_bytes - len, "%s%s", n++ > 0 ? "," : "",
+                                server->peer.at);
+    }
+}
 
 void claimed_suspect(struct server *s)
 {

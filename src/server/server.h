@@ -78,6 +78,10 @@ void server_time(struct server *s, struct instant now, struct wall wall);
  * perform. */
 void server_end_iteration(struct server *s, struct server_actions *out);
 
+/* Writes the peer addresses of other members of the cluster to `out`, in the syntax of
+ * --join, as far as they fit. The text is empty if there is no other member. */
+void server_member_addresses(const struct server *s, char *out, size_t out_bytes);
+
 /* ---- inspection, for the simulator's checkers and for tests ---- */
 struct shard;
 struct shard_work;

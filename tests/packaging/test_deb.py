@@ -206,9 +206,15 @@ def test_three_machines_follow_the_manual(boot):
     wait_until(lambda: db1.show("sennit@b", "SubState") == "failed", 60, every_s=0.5)
     assert db1.show("sennit@b", "NRestarts") == "0"
 
-    # A member without its data and without `join` executes itself again inside the sandbox.
+    # A member without its data and without `join` finds its cluster in the members file.
     db3.sh("systemctl stop sennit; find /var/lib/sennit -mindepth 1 -delete; "
            "sed -i '/^join/d' /etc/sennit/sennit.conf; systemctl start sennit")
+    wait_until(lambda: "rejoining the cluster at" in db3.sh("journalctl --unit=sennit"), 60,
+               every_s=0.5)
+
+    # Without that file too, the member executes itself again inside the sandbox.
+    db3.sh("systemctl stop sennit; find /var/lib/sennit -mindepth 1 -delete; "
+           "rm /etc/sennit/sennit.members; systemctl start sennit")
     wait_until(lambda: "waiting to join" in db3.show("sennit", "StatusText"), 60, every_s=0.5)
     assert "restarting to join" in db3.sh("journalctl --unit=sennit")
     assert (db3.show("sennit", "SubState"), db3.show("sennit", "NRestarts")) == ("running", "0")

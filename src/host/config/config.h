@@ -62,6 +62,7 @@ struct config {
     char secret_file[CONFIG_PATH_MAX + 1];
     char second_secret_file[CONFIG_PATH_MAX + 1];
     char audit_file[CONFIG_PATH_MAX + 1];
+    char members_file[CONFIG_PATH_MAX + 1];
     uint64_t audit_events, auth_timeout_ns;
     struct endpoint client, peer, http, advertise_client, advertise_peer;
     /* The addresses of --join, each formatted by endpoint_text(), separated by commas. */

@@ -30,8 +30,9 @@ struct server_view {
     /* A server that has exited is no longer `connected`, but still `responds` for a few
      * seconds. Writes are judged by `responds`, so that a reconnection goes unnoticed. */
     bool responds, connected;
-    bool full;     /* The server refuses writes for lack of disk space or memory. */
-    bool log_full; /* The server cannot even store the writes of other servers. */
+    bool full;       /* The server refuses writes for lack of disk space or memory. */
+    bool log_full;   /* The server cannot even store the writes of other servers. */
+    bool disk_fails; /* The server's disk is full or hangs. */
     bool clock_off, has_broken_link;
 };
 
@@ -62,6 +63,7 @@ static struct server_view examine_server(const struct server *s, struct server_i
         .connected = ever && admin_is_up(s, id),
         .full = (space & SIGNAL_FULL) != 0,
         .log_full = (space & SIGNAL_LOG_FULL) != 0,
+        .disk_fails = disk_state_of(s, id) >= DISK_FULL,
         .clock_off = clocks_off(s, id),
         .has_broken_link = links_any_broken(s, id),
     };
@@ -149,7 +151,8 @@ static void count_voters(struct assessment *a, const struct raft_health *local,
 
     for (uint32_t i = 0; i < n; i++) {
         const struct server_view *v = view_of(a, ids[i]);
-        const bool works = v->responds && !v->log_full && !is_impaired(a, local, ids[i]);
+        const bool works = v->responds && !v->log_full && !v->disk_fails &&
+                           !is_impaired(a, local, ids[i]);
         const bool refuses = refusal_by(a, v) != NULL;
         responding += v->responds;
         working += works && !(a->multi && refuses);

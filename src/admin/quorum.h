@@ -1,22 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Computes how many servers a shard needs for writes. KEYSPACE HEALTH (health.h) and the
+/* Determines which servers a shard needs for writes. KEYSPACE HEALTH (health.h) and the
  * local assessment (availability.h) share these rules, so that their results agree. */
 #pragma once
 
 #include "context/context.h"
+#include "replication/raft/quorum.h"
 
-/* Returns how many of `n` voters must have a write before the client gets its reply, if
- * the keyspace's ACK option allows a reply before the commit. Returns 1 if writes are
- * acknowledged only at commit. */
-uint32_t quorum_to_acknowledge(const struct raft_rules *r, uint32_t n);
-/* Returns how many of `n` voters must store an entry to commit it. A leader that reaches
- * fewer voters steps down. */
-uint32_t quorum_to_commit(const struct raft_rules *r, uint32_t n);
-/* Returns how many of `n` voters must be up for the current leader to accept writes. */
-uint32_t quorum_with_leader(const struct raft_rules *r, uint32_t n);
-/* Returns how many of `n` voters must be up for writes to continue, whichever voters
- * fail. This is the largest of the quorums for commit, election and acknowledgement. */
-uint32_t quorum_needed(const struct raft_rules *r, uint32_t n);
 /* Returns whether `via` is a third server whose links to `x` and `y` are not known to be
  * broken, so that `via` can relay their traffic while it is up. */
 bool quorum_may_relay(const struct server *s, struct server_id via, struct server_id x,

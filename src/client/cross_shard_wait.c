@@ -35,7 +35,8 @@ static bool spans_shards(struct server *s, const struct client *c,
 bool cross_shard_waits(struct server *s, struct client *c, const struct command *command,
                        const struct bytes *args, uint32_t n_args)
 {
-    const bool held = holds(s, c, s->route->throttle.held_since) ||
+    const bool held = (!s->route->disks.only_forwards &&
+                       holds(s, c, s->route->throttle.held_since)) ||
                       holds(s, c, throttle_signalled_since(s, SIGNAL_DRAINING));
 
     if (!held || command == NULL || !spans_shards(s, c, command, args, n_args)) {

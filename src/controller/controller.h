@@ -101,6 +101,8 @@ struct controller {
      * not support that level. */
     uint32_t feature_seen;
     struct instant plan_at, retire_at;
+    /* When disk_failover.c next examines the shards, or 0 while all disks work. */
+    struct instant disk_failover_at;
     /* When this server became the meta leader, or 0 on any other server. */
     struct instant plans_since;
     /* The last report of unreachable servers that this server received from the meta
@@ -199,6 +201,10 @@ void membership_step(struct server *s, struct group_state *gs);
 void membership_report_settled(struct server *s);
 /* Transfers leadership of a few shards to their preferred leaders. */
 void membership_balance_leaders(struct server *s);
+/* Returns whether the replica on server `id` is healthy and has nearly the whole log of this
+ * leader. */
+bool membership_is_caught_up(const struct server *s, const struct group_state *gs,
+                             struct server_id id);
 
 /* ---- absence.c ---- */
 /* Returns how many nanoseconds have passed since any meta leader last received a message

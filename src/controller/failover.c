@@ -19,6 +19,7 @@
 
 #include "base/text.h"
 #include "controller/controller.h"
+#include "controller/disk_failover.h"
 #include "meta/region_option.h"
 #include "shard/keyspace_error.h"
 
@@ -95,13 +96,19 @@ static bool can_lead_all(struct server *s, struct client_ctx *c,
 
     for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, keyspace->id, i)) != NULL;
          i++) {
-        if (to.v == 0 ? shard->n_voters > 1 : is_voter(shard, to)) continue;
+        const bool avoided = disk_failover_avoids(s, server_group_state(s, shard->group),
+                                                  to);
+        if (to.v == 0 ? shard->n_voters > 1 : is_voter(shard, to) && !avoided) continue;
         struct reply r = pending_reply_now(c);
         if (to.v == 0)
             reply_errorf(
                 &r,
                 "ERR shard %u has only one voter, so leadership cannot be transferred",
                 shard->group.v);
+        else if (avoided)
+            reply_errorf(
+                &r, "ERR server '%s' cannot lead: its disk is full or does not respond",
+                meta_server_name(&s->meta, to));
         else
             reply_errorf(
                 &r,
@@ -208,7 +215,9 @@ static struct server_id leader_at_home(const struct server *s,
         const struct server_id id = shard->voters[i];
         if (regions_row(policy, meta_region_of(&s->meta, id)) != 0) continue;
         if (id.v != s->identity.server.v && !peer_reachable(s, id)) continue;
-        if (found.v == 0 || id.v == shard->lead.v) found = id;
+        if (found.v == 0 || disk_state_of(s, id) < disk_state_of(s, found) ||
+            (id.v == shard->lead.v && disk_state_of(s, id) == DISK_OK))
+            found = id;
     }
     return found;
 }

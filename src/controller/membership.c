@@ -3,6 +3,7 @@
  * cluster metadata, reports when the two match, and transfers leadership to the preferred
  * leader. */
 #include "controller/controller.h"
+#include "controller/disk_failover.h"
 #include "controller/integrity.h"
 #include "meta/region_option.h"
 #include "meta/reshard.h"
@@ -108,6 +109,12 @@ static bool caught_up(void *ctx, struct server_id id)
                info.last.v;
 }
 
+bool membership_is_caught_up(const struct server *s, const struct group_state *gs,
+                             struct server_id id)
+{
+    return caught_up(&(struct catching){s, gs}, id);
+}
+
 static bool filling(void *ctx, struct server_id id)
 {
     const struct catching *c = ctx;
@@ -128,6 +135,7 @@ static bool leave_lead(struct server *s, struct group_state *gs,
     for (uint32_t i = 0; i < target->n_voters; i++) {
         const struct server_id to = target->voters[i];
         if (!raft_members_has_voter(&info->config, to) || !caught_up(&c, to)) continue;
+        if (disk_failover_avoids(s, gs, to)) continue;
         shard_transfer(gs->shard, to, s->now);
         group_state_touch(s, gs);
         return true;
@@ -166,6 +174,8 @@ static bool can_lead(const struct server *s, const struct group_state *gs,
     const struct peer *p = peer_find(s, id);
     struct catching c = {s, gs};
 
+    if (disk_state_of(s, id) != DISK_OK && s->config.mutant != MUTANT_failed_disk_regains)
+        return false;
     return p != NULL && p->way != NULL && !clocks_off(s, id) &&
            s->now.ns >= peer_way_since(p).ns + LEAD_STEADY_MS * MS_NS &&
            raft_members_has_voter(&info->config, id) && caught_up(&c, id);

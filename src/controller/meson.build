@@ -3,6 +3,7 @@ core_sources += files(
     'bootstrap.c',
     'comparison.c',
     'controller.c',
+    'disk_failover.c',
     'failover.c',
     'force.c',
     'functions.c',

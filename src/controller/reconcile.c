@@ -7,6 +7,7 @@
  * Each shard's leader moves the Raft membership toward that target (membership.c).
  * All of them act only on committed metadata. */
 #include "controller/controller.h"
+#include "controller/disk_failover.h"
 #include "controller/mutant_settings.h"
 #include "controller/reshard/control.h"
 #include "controller/settled.h"
@@ -203,6 +204,8 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
                 .heartbeat_ns = l->heartbeat_ns,
                 .rtts = &s->rtts,
                 .backpressure = peers_backpressure(s, group),
+                .is_unfit = disk_failover_is_unfit,
+                .unfit_ctx = s,
                 .idle_after_ns = l->idle_after_ns,
                 .spread = group.v,
                 .drift_ns = l->drift_ns,

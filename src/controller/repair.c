@@ -8,6 +8,7 @@
  * A corrupt replica of a Raft group still votes, acknowledges entries and may be elected,
  * because its log is intact. If it were excluded, a healthy replica with a shorter log
  * could never become the leader. */
+#include "controller/disk_failover.h"
 #include "controller/integrity.h"
 #include "meta/withdrawal.h"
 #include "route/outage.h"
@@ -55,6 +56,7 @@ static struct server_id find_successor(const struct server *s,
         if (!peer.active || peer.needs_repair || peer.snapshotting || peer.match.v == 0 ||
             peer.match.v + CAUGHT_UP_ENTRIES < raft_last(raft).v)
             continue;
+        if (disk_failover_avoids(s, gs, ids[i])) continue;
         best = ids[i];
         state = other;
     }

@@ -32,6 +32,18 @@ static void note_site_left(struct server *s, struct group_state *gs)
     group_state_touch(s, gs);
 }
 
+/* Like note_site_left(), for a replica that cannot log. Its last durable write is enough, because
+ * the other replicas have everything that it has received (disk_failover.c). That position
+ * advances if the disk completes earlier writes. */
+static void note_last_durable_write(struct server *s, struct group_state *gs)
+{
+    if (shard_is_acceptor(gs->shard)) return;
+    const struct shard_position last = shard_position_at(gs->shard,
+                                                         (struct log_index){0});
+    if (last.index.v > gs->route->site_left.index.v) gs->route->site_left = last;
+    s->route->any_site_left = true;
+}
+
 static bool is_voter(const struct meta_shard *record, struct server_id id)
 {
     for (uint8_t i = 0; i < record->n_voters; i++)
@@ -47,11 +59,14 @@ void sites_look(struct server *s, struct group_state *gs, const struct meta_shar
     gs->is_site_learner = meta_server_has(record, self) && !is_voter(record, self);
     const bool ready = shard_sites_ready(gs->shard, &self, 1);
     const bool withheld = !meta_server_has(record, self) || !ready ||
-                          gs->is_site_learner ||
+                          gs->is_site_learner || gs->route->disks.is_withheld ||
                           shard_service(gs->shard) == SERVICE_WITHHELD;
     if (!withheld) gs->route->site_left = (struct shard_position){0};
+    if (gs->route->disks.is_withheld) note_last_durable_write(s, gs);
     if (gs->withheld == withheld) return;
-    if (withheld && ready && meta_server_may_have(record, self)) note_site_left(s, gs);
+    if (withheld && ready && !gs->route->disks.is_withheld &&
+        meta_server_may_have(record, self))
+        note_site_left(s, gs);
     /* A replica that is still receiving its data, or is leaving the shard, must not serve
      * requests. While `withheld` is set, requests go to a replica on another server. */
     gs->withheld = withheld;

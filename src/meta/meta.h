@@ -78,7 +78,8 @@ enum {
     META_FEATURE_MERGE_COST = 4,
     /* MONITOR also shows the commands of scripts that run on other servers. */
     META_FEATURE_MONITOR = 4,
-    META_FEATURE_THROTTLE = 4, /* Servers report that they are short of memory. */
+    META_FEATURE_THROTTLE = 4,   /* Servers report that they are short of memory. */
+    META_FEATURE_DISK_STATE = 5, /* Servers report their disk (route/disk_state.h). */
     /* Feature level for two additions to MODE multi: rules that combine concurrent values
      * (crdt/rule.h), and keeping recently expired data, because another replica may have
      * extended the TTL. */

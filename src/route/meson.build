@@ -5,6 +5,7 @@ core_sources += files(
     'client_ctx_reply.c',
     'client_memory.c',
     'cutover.c',
+    'disk_state.c',
     'fanout.c',
     'leader_transfer.c',
     'nearby.c',

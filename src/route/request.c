@@ -116,7 +116,10 @@ enum error_code request_refusal_error(const struct server *s, enum shard_refusal
     switch (refusal) {
     case SHARD_FULL:
     case SHARD_LONELY: return ERROR_NOQUORUM;
-    case SHARD_NO_ROOM: return out_of_space_error(s);
+    case SHARD_NO_ROOM:
+        return s->route->disks.own == DISK_OK && s->route->disks.n_failing_peers > 0
+                   ? ERROR_FULL_REPLICAS
+                   : out_of_space_error(s);
     case SHARD_NO_MEMORY: return ERROR_FULL_MEMORY;
     case SHARD_OVER_LIMIT: return ERROR_OOM;
     case SHARD_VALUE_OVER_LIMIT: return ERROR_OOM_VALUE;
@@ -185,10 +188,19 @@ static enum shard_refusal limit_eviction_wait(struct server *s, const struct req
                : refusal;
 }
 
+/* Returns whether a write that finds the local disk full should wait, because another replica
+ * is about to take over. */
+static bool awaits_disk_failover(struct server *s, const struct request *r)
+{
+    return server_group_state(s, r->group)->route->disks.has_better_replicas &&
+           s->now.ns < r->born.ns + server_request_timeout_ns(s) / 2;
+}
+
 /* Handles a refusal by the shard. Returns true if the refusal is final and the request
  * was finished. Returns false if the request should wait and be retried. */
 static bool is_refused(struct server *s, struct request *r, enum shard_refusal refusal)
 {
+    if (refusal == SHARD_NO_ROOM && awaits_disk_failover(s, r)) return false;
     refusal = limit_eviction_wait(s, r, refusal);
     if (refusal == SHARD_OVER_LIMIT || refusal == SHARD_VALUE_OVER_LIMIT)
         keyspace_stats_of_group(s, r->group)->shards.evict_refusals++;
@@ -480,6 +492,22 @@ static struct server_id target_of(struct server *s, struct group_state *gs,
     return site;
 }
 
+/* Returns whether the client has an uncommitted command from when this server led the
+ * shard. The applied state may not include that command yet, so a local read could miss
+ * it. So could another replica in MODE multi and MODE paxos. */
+static bool has_awaiting_reply(const struct client_ctx *c, const struct group_state *gs)
+{
+    /* A follower rarely has such replies. Searching the client's replies for each read
+     * would take quadratic time in a long pipeline. */
+    if (gs->route->awaiting == NULL) return false;
+    for (const struct pending_reply *a = c->answers; a != NULL; a = a->next)
+        if (a->pending != NULL ? a->pending->state == REQUEST_AWAITING &&
+                                     a->pending->group.v == gs->group.v
+                               : a->state == PENDING_REPLY_AWAITING && a->gs == gs)
+            return true;
+    return false;
+}
+
 static bool forward(struct server *s, struct group_state *gs, struct request *r)
 {
     const struct request_queue *queue = request_queue_of_request(r);
@@ -498,6 +526,7 @@ static bool forward(struct server *s, struct group_state *gs, struct request *r)
         return false;
 
     const struct client_ctx *c = request_client_ctx(r);
+    if (UNLIKELY(gs->withheld) && c != NULL && has_awaiting_reply(c, gs)) return false;
     const uint64_t count = ++s->route->next_request &
                            ((UINT64_C(1) << FORWARD_COUNT_BITS) - 1);
     r->id = (c != NULL ? c->number : r->serial) << FORWARD_COUNT_BITS | count;
@@ -598,19 +627,6 @@ bool request_read_local(struct server *s, struct group_state *gs, struct request
     return open;
 }
 
-/* Returns whether the client has an uncommitted command from when this server led the
- * shard. The applied state may not include that command yet, so a local read could miss
- * it. */
-static bool has_awaiting_reply(const struct client_ctx *c, const struct group_state *gs)
-{
-    /* A follower rarely has such replies. Searching the client's replies for each read
-     * would take quadratic time in a long pipeline. */
-    if (gs->route->awaiting == NULL) return false;
-    for (const struct pending_reply *a = c->answers; a != NULL; a = a->next)
-        if (a->state == PENDING_REPLY_AWAITING && a->gs == gs) return true;
-    return false;
-}
-
 /* Returns the current time for measuring how far the local replica lags the leader. This
  * is the monotonic clock, so that a change of the wall clock has no effect. */
 static struct instant lag_now(const struct server *s)
@@ -653,6 +669,9 @@ static bool read_at_replica(struct server *s, struct group_state *gs, struct req
         return false;
     if (r->at_leader || !request_has_local_replica(s, gs)) return false;
     if (shard_applied(gs->shard).v == 0) return false;
+    /* A follower that cannot log its term sends no message, and stops receiving entries. */
+    if (UNLIKELY(s->route->disks.own > DISK_FULL) && shard_leader(gs->shard).v != 0)
+        return false;
     struct client_ctx *c = request_client_ctx(r);
     if (c != NULL && c->tracker != NULL && s->config.mutant != MUTANT_tracking_follower)
         /* A client with CLIENT TRACKING reads at the leader, because a follower could

@@ -139,7 +139,7 @@ static inline enum shard_refusal run_here(struct server *s, const struct call_he
         .lent_at = s->route->lent_at,
         .far = a->far.block == NULL ? &a->far : NULL,
         .pressure = request_pressure(s, gs),
-        .log_full = s->wal_full != 0,
+        .log_full = s->wal_full != 0 || gs->route->disks.quorum_is_full,
         .log_low = s->wal_low,
         .log_behind = !wal_room(s->wal),
         .clock_off = request_clock_off(s, call->policy),
@@ -209,7 +209,9 @@ bool request_command(struct server *s, struct client_ctx *c,
         if (refusal == SHARD_TAKEN) return true;
         if (a->state != PENDING_REPLY_FILLING) a = NULL;
         o = request_refusal_error(s, refusal);
-        if (o != ERROR_NONE) {
+        const bool fails_over = refusal == SHARD_NO_ROOM &&
+                                gs->route->disks.has_better_replicas;
+        if (o != ERROR_NONE && !fails_over) {
             refuse_command(s, gs, a == NULL ? pending_reply_open(c) : a, o);
             return true;
         }

@@ -182,6 +182,7 @@ struct shard_request shard_request_of(struct server *s, const struct decoded *d,
                                       const struct request *r)
 {
     const struct policy *policy = policy_of_group(s, r->group);
+    const struct group_state *gs = server_group_state(s, r->group);
 
     return (struct shard_request){
         .commands = d->commands,
@@ -200,8 +201,8 @@ struct shard_request shard_request_of(struct server *s, const struct decoded *d,
         .writer = writer_of(r),
         .lent = s->route->lent,
         .lent_at = s->route->lent_at,
-        .pressure = request_pressure(s, server_group_state(s, r->group)),
-        .log_full = s->wal_full != 0,
+        .pressure = request_pressure(s, gs),
+        .log_full = s->wal_full != 0 || gs->route->disks.quorum_is_full,
         .log_low = s->wal_low,
         .log_behind = !wal_room(s->wal),
         .ticket = r->serial,
@@ -210,9 +211,7 @@ struct shard_request shard_request_of(struct server *s, const struct decoded *d,
         .read = policy == NULL ? READ_LINEARIZABLE : policy_read_at_leader(policy),
         .no_locks = request_no_locks(s, policy),
         .since = r->born,
-        .lines = request_queue_in_line(r)
-                     ? NULL
-                     : &server_group_state(s, r->group)->route->lines,
+        .lines = request_queue_in_line(r) ? NULL : &gs->route->lines,
     };
 }
 

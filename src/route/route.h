@@ -17,6 +17,7 @@
 
 #include "route/blocking/blocked.h"
 #include "route/client_memory.h"
+#include "route/disk_state.h"
 #include "route/reply_flow.h"
 #include "route/request_queue.h"
 #include "route/stats/calls.h"
@@ -58,6 +59,7 @@ struct route_group {
      * stopped serving clients. The index is 0 if the replica has not stopped. */
     struct shard_position site_left;
     struct throttle_group throttle;
+    struct shard_disks disks;
     /* List of pending replies whose reply condition is not met yet. */
     struct pending_reply *awaiting, **awaiting_end;
     /* List of request queues that have a waiting request. */
@@ -122,6 +124,7 @@ struct route {
      * request queues. */
     uint64_t reply_runs[REPLY_RUNS];
     struct throttle throttle;
+    struct disk_states disks;
     struct tasks tasks;
     struct blocked_room blocked;
     struct waiters waiters;

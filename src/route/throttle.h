@@ -29,6 +29,7 @@
  * client/input_turn.h limits the input that has not become a request yet. */
 #pragma once
 
+#include "route/disk_state.h"
 #include "route/request.h"
 
 /* If a shard has run no throttled write for this long, a disk is stuck, and the writes
@@ -51,6 +52,7 @@ struct throttle_peer {
     struct server_id id;
     uint8_t signal; /* Reset to 0 if the server does not repeat the signal. */
     uint8_t space;  /* The bits SIGNAL_FULL and SIGNAL_LOG_FULL of the last signal. */
+    enum disk_state disk;
     struct instant heard;
     struct instant since;      /* When the signal last changed. */
     struct instant waiters_at; /* When SIGNAL_WAITERS last arrived. */
@@ -89,7 +91,8 @@ struct throttle {
     struct instant progress_at; /* The last storage job, or the start of the shortage. */
     struct instant throttled_at, swept_at;
 
-    uint8_t signal; /* The last signal that was sent. */
+    uint8_t signal;       /* The last signal that was sent. */
+    enum disk_state disk; /* The state of the disk that was sent with that signal. */
     bool any_paused;
     uint32_t n_signals; /* Number of peers that are short or over. */
     struct buf peers;   /* An array of struct throttle_peer. */
@@ -151,6 +154,8 @@ struct instant throttle_signalled_since(const struct server *s, uint8_t signal);
 /* Returns the bits SIGNAL_FULL and SIGNAL_LOG_FULL of server `id`, which may be this
  * server. */
 uint8_t throttle_space_signal(const struct server *s, struct server_id id);
+/* Returns the state of the disk that server `id` has reported. */
+enum disk_state throttle_peer_disk(const struct server *s, struct server_id id);
 /* Returns when server `id` last reported waiting writes, or 0. */
 struct instant throttle_waiters_at(const struct server *s, struct server_id id);
 /* Pauses or resumes the replication to each follower of a group that this server leads.

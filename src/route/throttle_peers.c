@@ -9,6 +9,8 @@
 
 enum {
     SIGNAL_LASTS_MS = 1000,
+    /* A delayed message must not make a failed disk look healthy. */
+    DISK_STATE_LASTS_MS = 5000,
     /* Replication to a server pauses while its unsent messages take 1/UNSENT_PART of the
      * memory limit, and at least UNSENT_LEAST_BYTES. */
     UNSENT_PART = 16,
@@ -55,25 +57,37 @@ static void set_signal(struct server *s, struct throttle_peer *p, uint8_t signal
     p->since = s->now;
 }
 
+static void set_disk(struct server *s, struct throttle_peer *p, enum disk_state disk)
+{
+    struct disk_states *disks = &s->route->disks;
+
+    disks->has_changed |= disk != p->disk;
+    disks->n_failing_peers += (uint32_t)((disk != DISK_OK) - (p->disk != DISK_OK));
+    p->disk = disk;
+}
+
 bool throttle_message(struct server *s, const struct heard *heard)
 {
     struct cursor in = cursor_of(heard->body);
-    uint8_t signal;
+    uint8_t signal, disk = DISK_OK;
 
     if (!get_u8(&in, &signal)) return false;
+    if (cursor_left(&in) > 0 && (!get_u8(&in, &disk) || disk >= DISK_STATE_END))
+        return false;
     if (find(s, heard->from) == NULL) {
         const struct throttle_peer fresh = {.id = heard->from};
         buf_put(&s->route->throttle.peers, &fresh, sizeof fresh);
     }
     struct throttle_peer *p = find(s, heard->from);
     p->heard = s->now;
+    set_disk(s, p, (enum disk_state)disk);
     p->space = signal & (SIGNAL_FULL | SIGNAL_LOG_FULL);
     if (signal & SIGNAL_WAITERS) p->waiters_at = s->now;
     set_signal(s, p, signal & (SIGNAL_SHORT | SIGNAL_DRAINING | SIGNAL_OVER));
     return true;
 }
 
-static void send_signal(struct server *s, uint8_t signal)
+static void send_signal(struct server *s, uint8_t signal, enum disk_state disk)
 {
     if (s->meta.cluster.feature < META_FEATURE_THROTTLE) return;
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
@@ -83,6 +97,7 @@ static void send_signal(struct server *s, uint8_t signal)
                                     MESSAGE_THROTTLE, &start);
         if (body == NULL) continue;
         buf_put_u8(body, signal);
+        if (disk != DISK_OK) buf_put_u8(body, (uint8_t)disk);
         peer_said(s, to, start);
     }
 }
@@ -137,12 +152,19 @@ static void resume_followers(struct server *s)
 void throttle_signal(struct server *s, uint8_t signal, bool periodic)
 {
     struct throttle *t = &s->route->throttle;
+    const enum disk_state disk = disk_state_of(s, s->identity.server);
 
-    for (size_t i = 0; periodic && i < count_peers(s); i++)
-        if (s->now.ns > peer_at(s, i)->heard.ns + SIGNAL_LASTS_MS * MS_NS)
-            set_signal(s, peer_at(s, i), 0);
-    if (signal != t->signal || (periodic && signal != 0)) send_signal(s, signal);
+    for (size_t i = 0; periodic && i < count_peers(s); i++) {
+        struct throttle_peer *p = peer_at(s, i);
+        if (s->now.ns > p->heard.ns + SIGNAL_LASTS_MS * MS_NS) set_signal(s, p, 0);
+        if (s->now.ns > p->heard.ns + DISK_STATE_LASTS_MS * MS_NS)
+            set_disk(s, p, DISK_OK);
+    }
+    if (signal != t->signal || disk != t->disk ||
+        (periodic && (signal != 0 || disk != DISK_OK)))
+        send_signal(s, signal, disk);
     t->signal = signal;
+    t->disk = disk;
     if (t->any_paused) resume_followers(s);
 }
 
@@ -153,18 +175,22 @@ void throttle_signal(struct server *s, uint8_t signal, bool periodic)
 bool throttle_replicas_hold(const struct server *s, const struct group_state *gs)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
-    uint32_t n_short = 0;
+    uint32_t n_short = 0, n_hung = 0;
 
     if (shard == NULL || (gs->shard != NULL && shard_is_site(gs->shard))) return false;
     for (size_t i = 0; i < count_peers(s); i++) {
         const struct throttle_peer *p = peer_at(s, i);
         if ((p->signal & SIGNAL_DRAINING) && meta_server_has(shard, p->id)) return true;
     }
-    for (uint32_t i = 0; i < shard->n_voters; i++)
-        n_short += (signal_of(s, shard->voters[i]) & SIGNAL_SHORT) != 0;
-    /* The other replicas may be down or lagging, so wait until they have committed. */
-    return n_short > 0 &&
-           (2 * n_short >= shard->n_voters || gs->route->throttle.uncommitted_bytes > 0);
+    for (uint32_t i = 0; i < shard->n_voters; i++) {
+        if ((signal_of(s, shard->voters[i]) & SIGNAL_SHORT) == 0) continue;
+        n_short++;
+        n_hung += disk_state_of(s, shard->voters[i]) == DISK_HUNG;
+    }
+    if (n_short > 0 && 2 * n_short >= shard->n_voters) return true;
+    /* The other replicas may be down or lagging, so wait until they have committed. A disk
+     * that hangs must not slow the writes down for good. */
+    return n_short > n_hung && gs->route->throttle.uncommitted_bytes > 0;
 }
 
 struct instant throttle_signalled_since(const struct server *s, uint8_t signal)
@@ -186,6 +212,13 @@ uint8_t throttle_space_signal(const struct server *s, struct server_id id)
     if (id.v == s->identity.server.v)
         return s->route->throttle.signal & (SIGNAL_FULL | SIGNAL_LOG_FULL);
     return p != NULL && s->now.ns <= p->heard.ns + SIGNAL_LASTS_MS * MS_NS ? p->space : 0;
+}
+
+enum disk_state throttle_peer_disk(const struct server *s, struct server_id id)
+{
+    const struct throttle_peer *p = find(s, id);
+
+    return p != NULL ? p->disk : DISK_OK;
 }
 
 struct instant throttle_waiters_at(const struct server *s, struct server_id id)

@@ -15,6 +15,7 @@
 #include "client/auth.h"
 #include "context/out_of_space.h"
 #include "context/users.h"
+#include "controller/disk_failover.h"
 #include "controller/integrity.h"
 #include "controller/reshard/control.h"
 #include "controller/reshard/sender.h"
@@ -205,6 +206,7 @@ void server_writable(struct server *s, struct conn_id conn)
 
 void server_take_wal(struct server *s, const struct wal_out *out)
 {
+    s->route->disks.n_wal_ops += out->n_ops;
     for (uint32_t i = 0; i < out->n_ops; i++) {
         struct server_action *a = server_act(s, SERVER_WAL);
         a->wal_op = out->ops[i];
@@ -245,6 +247,7 @@ void server_take_wal(struct server *s, const struct wal_out *out)
     out_of_space_in_log(s, out->full);
     s->wal_low = out->low;
     s->lifecycle->wal_wake = out->wake;
+    disk_failover_update(s);
 }
 
 void server_wal_done(struct server *s, uint64_t op, int error, uint64_t got)
@@ -256,6 +259,7 @@ void server_wal_done(struct server *s, uint64_t op, int error, uint64_t got)
     }
     struct wal_out out;
     latency_end(s, LATENCY_SYNC, op);
+    disk_state_wal_done(s);
     wal_op_done(s->wal, op, error, got, s->now, &out);
     s->lifecycle->wal_alive = true;
     server_take_wal(s, &out);
@@ -270,6 +274,7 @@ static void store_lacks_room(struct server *s, int error)
     out_of_space_in_store(s, error);
     s->store_room_at.ns = s->now.ns + STORE_ROOM_MS * MS_NS;
     wal_make_way(s->wal, true);
+    disk_failover_update(s);
 }
 
 static void store_room_on_iteration(struct server *s)
@@ -300,6 +305,7 @@ void server_job_done(struct server *s, struct kv_job *job, int error)
     if (s->n_jobs > 0) s->n_jobs--;
     latency_job_done(s, job);
     throttle_job_done(s);
+    s->route->disks.store_stalled_ns = 0;
     s->lifecycle->trim_in_vain = 0;
     if (recover_job_done(s, job, error)) return;
     if (start_owns_job(s, job)) {
@@ -454,8 +460,8 @@ static bool on_multi_message(struct server *s, const struct heard *heard)
     if (gs == NULL || gs->shard == NULL) return true;
     group_state_touch(s, gs);
     multi_budget_check_log(s);
-    return shard_hear(gs->shard, heard->from, heard->body, heard->block, has_room, s->now,
-                      s->wall);
+    return shard_hear(gs->shard, heard->from, heard->body, heard->block,
+                      has_room && disk_failover_accepts_writes(gs), s->now, s->wall);
 }
 
 /* Lets the write-ahead log drop the entries that the group no longer needs. Waits while

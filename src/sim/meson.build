@@ -79,6 +79,7 @@ sim_sources = files(
     'scale/writers.c',
     'workloads/archiver.c',
     'workloads/broken_links.c',
+    'workloads/failed_disk.c',
     'workloads/caller.c',
     'workloads/client.c',
     'workloads/client_backup.c',

@@ -69,6 +69,7 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(bulk_writes, "large writes acknowledged over a slow link")                      \
     MARK(frames_late, "frames reordered")                                                \
     MARK(pauses, "processes paused")                                                     \
+    MARK(disk_failovers, "checks of a server with a failed disk")                        \
     MARK(stalls, "disk stalls")                                                          \
     MARK(clock_changes, "clocks changed")                                                \
     MARK(stops, "processes asked to stop")                                               \

@@ -2,7 +2,8 @@
 /* An LD_PRELOAD library that makes selected file writes of one process fail. The file
  * named by ERRNOS_FILE selects the failure and may change while the process runs. That
  * file holds an i32 errno (0 disables failures), 12 bytes for the name of the call, and
- * 48 bytes for a substring of the path. */
+ * 48 bytes for a substring of the path. The errno HANGS blocks the call until the errno
+ * changes. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -14,6 +15,8 @@
 #include <sys/mman.h>
 #include <sys/uio.h>
 #include <unistd.h>
+
+enum { HANGS = -1 };
 
 struct order {
     int32_t error;
@@ -45,8 +48,10 @@ static int fails(const char *call, int fd)
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
     if (readlink(link, path, sizeof path - 1) < 0) return 0;
     if (strstr(path, (const char *)order->part) == NULL) return 0;
+    while (error == HANGS && order->error == HANGS)
+        usleep(10000);
     errno = error;
-    return 1;
+    return error != HANGS;
 }
 
 /* Returns whether a write to `fd` should fail. The call name "root" selects the writes of

@@ -247,8 +247,9 @@ def test_a_full_disk_is_visible_on_servers_that_forward_to_it(make_cluster, tmp_
     with contextlib.ExitStack() as connections:
         for keyspace in names:  # A digest needs a checkpoint, which fails.
             connections.enter_context(full.conn()).send("KEYSPACE", "DIGEST", keyspace)
-        expect_writable(full, names, {"primary"} | elsewhere)
-        expect_writable(other, names, {"primary", "multi", "paxos"} | elsewhere)
+        wait_until(lambda: "cannot write the store" in full.log_text())
+        for server in (full, other):
+            expect_writable(server, names, {"raft", "primary", "multi", "paxos"} | elsewhere)
         expect_nonzero(other, "failures_tolerated", ["multi"])
         refusals.order(0)
         expect_writable(other, names, names)

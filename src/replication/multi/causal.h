@@ -354,6 +354,9 @@ struct causal_site {
     /* Number of changes that the other replica has and that are not yet durable on this
      * server. */
     uint64_t to_come;
+    /* True if the other replica is not known to have some change that this replica has
+     * received. The change need not be durable here. */
+    bool lacks_received;
     /* How long the other replica has been missing a change that is durable on this
      * server, or 0 if no change is missing. The time by which a distant replica may delay
      * an acknowledgement does not count. */

@@ -79,6 +79,15 @@ static uint64_t count(const struct vector *has, const struct vector *lacks)
     return sum;
 }
 
+static bool lacks_received(const struct causal *c, const struct causal_peer *p)
+{
+    for (uint32_t i = 0; i < c->vector.n; i++)
+        if (c->vector.at[i].writer != c->writer &&
+            !vector_sees(&p->vector, c->vector.at[i]))
+            return true;
+    return false;
+}
+
 bool causal_site(const struct causal *c, uint32_t i, struct instant now,
                  struct causal_site *out)
 {
@@ -93,6 +102,7 @@ bool causal_site(const struct causal *c, uint32_t i, struct instant now,
         .to_send = count(&c->on_disk, &p->vector),
         .to_come = count(&p->vector, &c->on_disk),
         .behind_ns = lag_ns(c, p, now),
+        .lacks_received = lacks_received(c, p),
         .bytes_sent = p->bytes_sent,
         .heard = p->heard,
     };

@@ -51,6 +51,12 @@ bool raft_elect_may_campaign(const struct raft *raft)
            raft_members_has_voter(&raft->configs[raft->n_configs - 2].config, self);
 }
 
+bool raft_elect_is_unfit(const struct raft *raft, struct server_id id)
+{
+    return raft->settings.is_unfit != NULL &&
+           raft->settings.is_unfit(raft->settings.unfit_ctx, id);
+}
+
 static void enter_term(struct raft *raft, struct term term)
 {
     check(term.v > raft->state.term.v);
@@ -114,7 +120,7 @@ void raft_elect_leader_heard(struct raft *raft, const struct raft_msg *msg)
 {
     raft_elect_follow(raft, raft->state.term, msg->from);
     raft->leader_heard = raft->now;
-    raft->leader_lost = false;
+    raft->leader_lost = raft->campaign_skipped = false;
     raft_elect_reset_timer(raft);
     if (msg->flags & RAFT_LEASE)
         raft->promised_until = raft->now.ns + raft->settings.election_ns;
@@ -396,9 +402,13 @@ void raft_elect_on_peer_up(struct raft *raft)
 
 static void on_timeout(struct raft *raft)
 {
+    const bool skips = !raft->campaign_skipped &&
+                       raft_elect_is_unfit(raft, raft->settings.self);
+
+    raft->campaign_skipped |= skips;
     /* The election timer has expired, but this replica may not campaign (a learner, for
      * example). The replica only records that the leader is now unknown. */
-    if (!raft_elect_may_campaign(raft)) {
+    if (skips || !raft_elect_may_campaign(raft)) {
         raft_elect_step_down(raft);
         raft_elect_reset_timer(raft);
         return;

@@ -8,6 +8,7 @@ core_sources += files(
     'membership.c',
     'memory.c',
     'message.c',
+    'quorum.c',
     'raft.c',
     'raft_health.c',
     'read.c',

@@ -338,6 +338,10 @@ struct raft_settings {
     uint32_t inflight_max;
     uint64_t inflight_bytes_max;
     struct backpressure backpressure;
+    /* Returns whether server `id`, which may be this one, should lead only if no other voter
+     * can. Such a server skips its first campaign. May be NULL. */
+    bool (*is_unfit)(const void *ctx, struct server_id id);
+    const void *unfit_ctx;
     uint64_t uncommitted_bytes_max;
     uint64_t log_bytes_max; /* Limit on the bytes of log entries kept in memory. */
     uint64_t seed;

@@ -298,6 +298,8 @@ struct raft {
     struct instant leader_heard;
     /* True if the leader is presumed dead, for example because its connection broke. */
     bool leader_lost;
+    /* True if this replica has skipped a campaign since it last had a leader. */
+    bool campaign_skipped;
     /* This replica grants no vote before this time, because the leader may be serving
      * lease reads until then. */
     uint64_t promised_until;
@@ -495,6 +497,8 @@ void raft_elect_follow(struct raft *raft, struct term term, struct server_id lea
 /* Follows the sender of an append or snapshot of the current term, and restarts the
  * election timer. */
 void raft_elect_leader_heard(struct raft *raft, const struct raft_msg *msg);
+/* Returns the result of raft_settings.is_unfit for server `id`. */
+bool raft_elect_is_unfit(const struct raft *raft, struct server_id id);
 /* Restarts the election timer with a new random timeout. */
 void raft_elect_reset_timer(struct raft *raft);
 /* Becomes a follower without a known leader, in the same term. */

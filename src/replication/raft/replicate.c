@@ -715,7 +715,17 @@ struct instant raft_replicate_wake(const struct raft *raft)
 
 /* ---- leadership transfer ---- */
 
-/* Returns the active, healthy voter with the highest match index, or 0 if none exists. */
+static bool is_better_successor(const struct raft *raft, const struct raft_progress *a,
+                                const struct raft_progress *b)
+{
+    const bool b_is_unfit = raft_elect_is_unfit(raft, b->id);
+
+    return raft_elect_is_unfit(raft, a->id) != b_is_unfit ? b_is_unfit
+                                                          : a->match.v > b->match.v;
+}
+
+/* Returns the active, healthy voter with the highest match index, or 0 if none exists. An
+ * unfit voter is chosen last. */
 static struct server_id most_up_to_date_voter(const struct raft *raft)
 {
     const struct raft_members *c = raft_member_config(raft);
@@ -728,7 +738,7 @@ static struct server_id most_up_to_date_voter(const struct raft *raft)
             voter = voter || c->voters[v].v == peer->id.v;
         if (!voter || peer->doubt != RAFT_REPAIR_NONE || !raft_peer_responds(raft, peer))
             continue;
-        if (best == NULL || peer->match.v > best->match.v) best = peer;
+        if (best == NULL || is_better_successor(raft, peer, best)) best = peer;
     }
     return best != NULL ? best->id : (struct server_id){0};
 }

@@ -25,6 +25,11 @@ static const struct {
      "too many writes wait for a majority, or for a slow disk",
      "check the disks and the network of the shard's servers; writes resume "
      "automatically"},
+    {SHARD_FULL, REFUSAL_DISK_HUNG, REFUSAL_DISK_HUNG,
+     "check the disk of that server; writes resume automatically"},
+    {SHARD_FULL, REFUSAL_QUORUM_FULL, REFUSAL_QUORUM_FULL,
+     "free some space on the servers for which SHARD LIST shows a problem; writes resume "
+     "automatically"},
     {SHARD_NO_ROOM, "its disk has no free space; writes are refused",
      "its disk has no room; writes are refused",
      "free some space on that server: its log shows whether the disk, a quota or a limit "

@@ -51,8 +51,9 @@ static bool is_of(const struct meta_shard *shard, uint32_t keyspace)
 /* Returns whether the group has a local replica that is not being removed. */
 static bool is_kept(const struct group_state *gs)
 {
-    return gs->shard != NULL && (!gs->withheld || gs->is_site_learner ||
-                                 shard_service(gs->shard) == SERVICE_WITHHELD);
+    return gs->shard != NULL &&
+           (!gs->withheld || gs->is_site_learner || gs->route->disks.is_withheld ||
+            shard_service(gs->shard) == SERVICE_WITHHELD);
 }
 
 /* Returns the group's state if is_kept() is true, else NULL. */
@@ -134,13 +135,19 @@ static const char *refusal_here(const struct server *s, const struct group_state
     };
     const enum shard_refusal refusal = shard_may_write(gs->shard, &write);
 
+    if (disk_state_of(s, s->identity.server) == DISK_HUNG) return REFUSAL_DISK_HUNG;
+    if (refusal == SHARD_TAKEN && gs->route->disks.quorum_is_full)
+        return REFUSAL_QUORUM_FULL;
     if (refusal == SHARD_THROTTLED && write.log_behind)
         return refusal_report_text(SHARD_FULL, s->meta.cluster.feature);
     if (refusal == SHARD_DAMAGED && s->meta.n_servers > 1) return NULL;
     if (refusal == SHARD_NOT_READY && shard_is_site(gs->shard))
         return "the replica has just started and is not ready yet";
-    return refusal_report_text(refusal == SHARD_NOT_LEADER && s->wal_full ? SHARD_NO_ROOM
-                                                                          : refusal,
+    const bool is_full = s->wal_full != 0 ||
+                         disk_state_of(s, s->identity.server) == DISK_FULL;
+    const bool yields = refusal == SHARD_NOT_LEADER ||
+                        gs->route->disks.has_better_replicas;
+    return refusal_report_text(yields && is_full ? SHARD_NO_ROOM : refusal,
                                s->meta.cluster.feature);
 }
 

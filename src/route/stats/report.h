@@ -75,6 +75,9 @@ void report_handle(struct server *s, struct server_id from, const struct report 
                    struct bytes figures);
 
 /* ---- refusal.c ---- */
+/* Two reasons that have no enum shard_refusal of their own. */
+#define REFUSAL_DISK_HUNG "its disk does not respond"
+#define REFUSAL_QUORUM_FULL "too many replicas have a full disk; writes are refused"
 /* Returns a text that explains why a shard's leader refuses writes, or NULL if `refusal`
  * needs no explanation. The status reports between servers carry this text rather than a
  * number, because version 0.1.0 understands only the text. */

@@ -80,6 +80,12 @@ struct shard_position shard_session(struct shard *s)
     return (struct shard_position){.settled = true};
 }
 
+struct shard_position shard_position_at(const struct shard *s, struct log_index index)
+{
+    (void)s;
+    return (struct shard_position){.index = index, .settled = true};
+}
+
 enum integrity_state integrity_of_server(const struct server *s,
                                          const struct group_state *gs,
                                          struct server_id id)

@@ -564,6 +564,54 @@ static void R100_only_a_voter_is_handed_leadership(void **state)
     rig_close(&rig);
 }
 
+/* --- unfit servers --- */
+
+static bool is_server(const void *ctx, struct server_id id)
+{
+    return id.v == *(const uint32_t *)ctx;
+}
+
+static void open_with_unfit(struct rig *rig, const uint32_t *unfit)
+{
+    struct raft_settings s = rig_settings();
+
+    s.is_unfit = is_server;
+    s.unfit_ctx = unfit;
+    rig_open(rig, 1, s, (struct raft_start){.config = rig_voters(3)});
+}
+
+static void an_unfit_server_skips_one_campaign_for_each_lost_leader(void **state)
+{
+    const uint32_t unfit = 1;
+    struct rig rig;
+    (void)state;
+    open_with_unfit(&rig, &unfit);
+    for (uint64_t term = 1; term <= 2; term++) {
+        rig_append(&rig, 2, term, 0, 0, NO_ENTRIES, 0);
+        rig_durable(&rig);
+        rig_tick_after(&rig, 3 * SEC_NS);
+        assert_int_equal(rig_count(&rig, RAFT_PREVOTE), 0);
+        rig_tick_after(&rig, 3 * SEC_NS);
+        assert_int_equal(rig_count(&rig, RAFT_PREVOTE), 2);
+    }
+    rig_close(&rig);
+}
+
+static void a_transfer_without_a_target_avoids_an_unfit_server(void **state)
+{
+    (void)state;
+    for (uint32_t unfit = 2; unfit <= 3; unfit++) {
+        struct rig rig;
+        open_with_unfit(&rig, &unfit);
+        rig_lead(&rig);
+        rig_ack(&rig, 2, 1);
+        rig_ack(&rig, 3, 1);
+        rig_step(&rig, (struct raft_event){.kind = RAFT_TRANSFER_TO});
+        assert_non_null(rig_sent(&rig, RAFT_TIMEOUT_NOW, unfit == 2 ? 3 : 2));
+        rig_close(&rig);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -589,6 +637,8 @@ int main(void)
         cmocka_unit_test(impossible_messages_are_counted_and_ignored),
         cmocka_unit_test(R99_a_transfer_ends_with_the_role),
         cmocka_unit_test(R100_only_a_voter_is_handed_leadership),
+        cmocka_unit_test(an_unfit_server_skips_one_campaign_for_each_lost_leader),
+        cmocka_unit_test(a_transfer_without_a_target_avoids_an_unfit_server),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -1,0 +1,246 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Applies the rules D1 to D4 of disk_failover.h. */
+#include "controller/disk_failover.h"
+
+#include "controller/integrity.h"
+#include "meta/region_option.h"
+#include "peer/clocks.h"
+#include "replication/multi/causal.h"
+#include "replication/raft/quorum.h"
+#include "route/outage.h"
+
+enum { RANK_WORKS = 0, RANK_DELETES, RANK_NOTHING, RANKS };
+enum {
+    UPDATE_MS = 100,
+    /* A MODE multi replica serves again once it lacks no write that is older than this. */
+    CAUGHT_UP_MS = 1000,
+};
+
+/* ---- ranks ---- */
+
+static bool is_reachable(const struct server *s, struct server_id id)
+{
+    return id.v == s->identity.server.v || outage_may_ask(s, id);
+}
+
+static uint32_t rank_of(const struct server *s, struct server_id id)
+{
+    const enum disk_state state = disk_state_of(s, id);
+
+    if (state > DISK_FULL || !is_reachable(s, id)) return RANK_NOTHING;
+    return state == DISK_OK ? RANK_WORKS : RANK_DELETES;
+}
+
+static bool is_multi(const struct server *s, const struct meta_shard *record)
+{
+    return meta_has_sites(&s->meta, record) && !meta_has_acceptors(&s->meta, record);
+}
+
+static uint32_t quorum_rank(const struct server *s, const struct meta_shard *record)
+{
+    const struct raft_rules rules = meta_rules(reconcile_policy(s, record),
+                                               record->n_voters);
+    const uint32_t needed = is_multi(s, record) ? 1
+                                                : quorum_needed(&rules, record->n_voters);
+    uint32_t n[RANKS] = {0};
+
+    for (uint32_t i = 0; i < record->n_voters; i++)
+        n[rank_of(s, record->voters[i])]++;
+    if (n[RANK_WORKS] >= needed) return RANK_WORKS;
+    return n[RANK_WORKS] + n[RANK_DELETES] >= needed ? RANK_DELETES : RANK_NOTHING;
+}
+
+bool disk_failover_avoids(const struct server *s, const struct group_state *gs,
+                          struct server_id id)
+{
+    if (disk_state_of(s, id) < DISK_FULL) return false;
+    const struct meta_shard *record = meta_shard(&s->meta, gs->group);
+    return record != NULL && rank_of(s, id) > quorum_rank(s, record);
+}
+
+bool disk_failover_is_unfit(const void *server, struct server_id id)
+{
+    return disk_state_of(server, id) != DISK_OK;
+}
+
+/* Returns whether the voters with free space are too few for a write, and the voters with a
+ * full disk would complete the quorum (D4). */
+static bool quorum_is_full(const struct server *s, const struct meta_shard *record)
+{
+    const struct raft_rules rules = meta_rules(reconcile_policy(s, record),
+                                               record->n_voters);
+    const uint32_t needed = quorum_with_leader(&rules, record->n_voters);
+    uint32_t with_space = 0, responding = 0;
+
+    if (is_multi(s, record)) return false;
+    for (uint32_t i = 0; i < record->n_voters; i++) {
+        const enum disk_state state = disk_state_of(s, record->voters[i]);
+        if (state == DISK_HUNG || !is_reachable(s, record->voters[i])) continue;
+        responding++;
+        with_space += state < DISK_FULL;
+    }
+    return with_space < needed && responding >= needed;
+}
+
+/* ---- MODE raft, MODE primary and the meta shard ---- */
+
+/* Returns a lower number for a better leader. The order is that of leader balancing, so that
+ * no second transfer follows. */
+static uint32_t leader_cost(const struct server *s, const struct meta_shard *record,
+                            struct server_id id)
+{
+    const struct policy *policy = reconcile_policy(s, record);
+    const uint32_t row = policy == NULL
+                             ? 0
+                             : regions_row(policy, meta_region_of(&s->meta, id));
+
+    return rank_of(s, id) << 24 | (uint32_t)clocks_off(s, id) << 23 | row << 1 |
+           (id.v != record->lead.v);
+}
+
+/* Transfers leadership if this server has it and a successor is ready (D1). The search starts
+ * at a different voter in each shard, which spreads the leaders. */
+static void leave_leadership(struct server *s, struct group_state *gs,
+                             const struct meta_shard *record)
+{
+    const struct raft_info info = shard_status(gs->shard);
+    struct server_id best = {0};
+
+    if (info.role != RAFT_LEADER || info.transferring) return;
+    const uint32_t rank_max = quorum_rank(s, record);
+    for (uint32_t i = 0; i < info.config.n_voters; i++) {
+        const struct server_id id =
+            info.config.voters[(i + gs->group.v) % info.config.n_voters];
+        if (rank_of(s, id) > rank_max || !membership_is_caught_up(s, gs, id)) continue;
+        if (best.v == 0 || leader_cost(s, record, id) < leader_cost(s, record, best))
+            best = id;
+    }
+    if (best.v == 0) return;
+    shard_transfer(gs->shard, best, s->now);
+    group_state_touch(s, gs);
+}
+
+/* ---- MODE multi and MODE paxos ---- */
+
+static bool is_listed(const struct server_id *ids, uint32_t n, struct server_id id)
+{
+    for (uint32_t i = 0; i < n; i++)
+        if (ids[i].v == id.v) return true;
+    return false;
+}
+
+/* Returns whether the replica on server `id` is intact and has finished joining. */
+static bool can_serve(const struct server *s, const struct group_state *gs,
+                      const struct meta_shard *record, struct server_id id)
+{
+    return is_reachable(s, id) && is_listed(record->voters, record->n_voters, id) &&
+           (record->settled || is_listed(record->old, record->n_old, id)) &&
+           integrity_of_server(s, gs, id) <= INTEGRITY_DISPUTED;
+}
+
+static bool has_working_replica(const struct server *s, const struct group_state *gs,
+                                const struct meta_shard *record)
+{
+    for (uint32_t i = 0; i < record->n_voters; i++)
+        if (rank_of(s, record->voters[i]) == RANK_WORKS &&
+            can_serve(s, gs, record, record->voters[i]))
+            return true;
+    return false;
+}
+
+/* Returns whether the working MODE multi replicas have all writes that the local replica has
+ * received. The local clients may have read those writes. A replica that leaves for another
+ * reason logs an entry that covers them, which a failed disk cannot do. */
+static bool others_have_received_all(struct server *s, struct group_state *gs)
+{
+    struct causal_site site;
+
+    for (uint32_t i = 0; shard_site(gs->shard, i, s->now, s->wall, &site); i++)
+        if (rank_of(s, site.id) == RANK_WORKS && site.lacks_received) return false;
+    return true;
+}
+
+/* Returns whether a withheld MODE multi replica lacks writes that its clients have seen at
+ * another replica. Only a replica with more writes counts, so one replica always serves. */
+static bool is_behind(struct server *s, struct group_state *gs,
+                      const struct meta_shard *record)
+{
+    const bool receives = s->route->disks.own < DISK_FULL;
+    struct causal_site site;
+    struct server_id from;
+    uint64_t missing_ns;
+
+    for (uint32_t i = 0; shard_site(gs->shard, i, s->now, s->wall, &site) &&
+                         shard_missing_writes(gs->shard, i, s->now, &from, &missing_ns);
+         i++)
+        if (site.to_come > site.to_send && can_serve(s, gs, record, site.id) &&
+            disk_state_of(s, site.id) != DISK_HUNG &&
+            (!receives || missing_ns > CAUGHT_UP_MS * MS_NS))
+            return true;
+    return false;
+}
+
+bool disk_failover_accepts_writes(const struct group_state *gs)
+{
+    const struct shard_disks *d = &gs->route->disks;
+
+    /* Otherwise others_have_received_all() would never hold while writes keep arriving. */
+    return !d->has_better_replicas || d->is_withheld;
+}
+
+/* Withholds the local replica, or lets it serve again (D2). */
+static void update_withholding(struct server *s, struct group_state *gs,
+                               const struct meta_shard *record)
+{
+    struct shard_disks *d = &gs->route->disks;
+
+    d->has_better_replicas = (s->route->disks.own >= DISK_FULL || d->is_withheld) &&
+                             rank_of(s, s->identity.server) != RANK_WORKS &&
+                             quorum_rank(s, record) == RANK_WORKS &&
+                             has_working_replica(s, gs, record) &&
+                             s->config.mutant != MUTANT_failed_disk_serves;
+    d->is_withheld = d->is_withheld
+                         ? d->has_better_replicas || is_behind(s, gs, record)
+                         : d->has_better_replicas && others_have_received_all(s, gs);
+    sites_look(s, gs, record);
+}
+
+/* ---- all modes ---- */
+
+static void update_shard(struct server *s, struct group_state *gs)
+{
+    const struct meta_shard *record = meta_shard(&s->meta, gs->group);
+    struct shard_disks *d = &gs->route->disks;
+
+    if (record == NULL || gs->shard == NULL || gs->controller->retiring != RETIRE_NOT) {
+        *d = (struct shard_disks){0};
+        return;
+    }
+    d->quorum_is_full = quorum_is_full(s, record);
+    if (meta_has_sites(&s->meta, record)) {
+        update_withholding(s, gs, record);
+        return;
+    }
+    d->has_better_replicas = disk_failover_avoids(s, gs, s->identity.server) &&
+                             s->config.mutant != MUTANT_failed_disk_leads;
+    if (d->has_better_replicas) leave_leadership(s, gs, record);
+}
+
+void disk_failover_update(struct server *s)
+{
+    struct disk_states *disks = &s->route->disks;
+    struct instant *due = &s->controller->disk_failover_at;
+
+    if (s->phase != PHASE_RUNNING && s->phase != PHASE_STOPPING) return;
+    disk_state_update(s);
+    if (LIKELY(!disks->has_changed) && (due->ns == 0 || s->now.ns < due->ns)) return;
+    disks->has_changed = false;
+    bool repeats = disks->own != DISK_OK || disks->n_failing_peers > 0;
+    disks->only_forwards = disks->own == DISK_HUNG;
+    for (uint32_t i = 0; i < s->n_slots; i++) {
+        update_shard(s, s->all_groups[i]);
+        disks->only_forwards &= !group_state_leads(s->all_groups[i]);
+        repeats |= s->all_groups[i]->route->disks.is_withheld;
+    }
+    due->ns = repeats ? s->now.ns + UPDATE_MS * MS_NS : 0;
+}

@@ -1,0 +1,197 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Leadership and clients leave a server whose disk is full, fails or hangs, in every mode."""
+import contextlib
+import errno
+import itertools
+import os
+import time
+
+import pytest
+
+from cluster import Server, run, wait_until
+from preload import build_preload
+from test_errnos import Refusals
+from test_full import fill_up, small_disk  # noqa: F401 (a fixture)
+from wire import Error
+
+HANGS = -1  # See errnos.c.
+WAL, STORE = "wal/wal-", "store/data.mdb"
+KEYSPACES = {"raft": "MODE raft SHARDS 4", "primary": "MODE primary ACK 1",
+             "multi": "MODE multi SHARDS 4", "paxos": "MODE paxos SHARDS 4"}
+# Longer than the time after which leader balancing would return leadership.
+BALANCING_S = 7
+numbers = itertools.count()
+
+
+@pytest.fixture(scope="module")
+def library(tmp_path_factory):
+    return build_preload(tmp_path_factory, "errnos")
+
+
+def start(make_cluster, library, n, keyspaces, args=(), regions=None):
+    """Returns a cluster whose first server leads what it can, and each server's Refusals."""
+    cluster = make_cluster(0, args=args)
+    disks = []
+    for i in range(n):
+        server = cluster.new_server(region=regions[i] if regions else None)
+        disks.append(Refusals(library, server))
+        server.start(join=cluster[0].advertised if i > 0 else None)
+        wait_until(lambda s=server: s.ask("PING") == "PONG", 30)
+    cluster.wait_ready()
+    for name, options in keyspaces.items():
+        assert cluster[0].ask("KEYSPACE", "CREATE", name, *options.split()) == "OK"
+    return cluster, disks
+
+
+def led_by(server, asked):
+    rows = [r for r in asked.shard_rows(server) if r["name"] == server.name]
+    assert rows
+    return {r["keyspace"] for r in rows if r["role"] == "leader"}
+
+
+def terms(cluster):
+    return {(r["shard"], r["name"]): r["term"] for r in cluster.shard_rows()}
+
+
+def fill_store(server, disk, keyspace="default"):
+    """Makes a checkpoint fail. The log keeps working."""
+    disk.order(errno.ENOSPC, STORE, "write")
+    with server.conn() as c:
+        assert c("SET", f"{keyspace}:changed", next(numbers)) == "OK"
+        c.send("KEYSPACE", "DIGEST", keyspace)
+        wait_until(lambda: "cannot write the store" in server.log_text())
+
+
+def check_everything_works(c):
+    n = next(numbers)
+    for keyspace in KEYSPACES:
+        for i in range(8):
+            assert c("SET", f"{keyspace}:{n}:{i}", n) == "OK", keyspace
+            assert c("GET", f"{keyspace}:{n}:{i}") == b"%d" % n, keyspace
+    assert c.transaction(*[("SET", f"raft:{n}:{i}", 1) for i in range(8)]) == ["OK"] * 8
+    assert not isinstance(c("LOCK", "ACQUIRE", f"raft:lock{n}", 10000), Error)
+    assert c("SERVER", "ACTIVATE", "s2") == "OK"
+    return True
+
+
+def provoke(server, cluster, reported):
+    """Writes through another server until `server` has logged the problem."""
+    def is_reported():
+        with contextlib.suppress(OSError), cluster[1].conn(timeout=1) as c:
+            c("SET", f"raft:large{next(numbers) % 8}", bytes(1 << 20))
+        return reported in server.log_text()
+    wait_until(is_reported, 60, reported)
+
+
+FAULTS = {
+    "full-log": (errno.ENOSPC, WAL, "write", "cannot extend", "no free space"),
+    "full-store": (errno.ENOSPC, STORE, "write", "cannot write the store", "no free space"),
+    "hung-log-sync": (HANGS, WAL, "sync", "disk does not respond", "does not respond"),
+    "hung-log-write": (HANGS, WAL, "write", "disk does not respond", "does not respond"),
+    "hung-store": (HANGS, STORE, "sync", "disk does not respond", "does not respond"),
+}
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.long_except("full-log")
+def test_one_failed_disk_stops_nothing(make_cluster, library, fault):
+    """R109, R110. With four servers, each server forwards the requests for some shards."""
+    error, part, call, logged, shown = FAULTS[fault]
+    cluster, disks = start(make_cluster, library, 4, KEYSPACES, ["--log-bytes-checkpoint", "1mb"])
+    cluster.wait_ready()
+    failed = cluster[0]
+    wait_until(lambda: {"(meta)", "raft"} <= led_by(failed, cluster))
+    with contextlib.ExitStack() as stack:
+        connections = [stack.enter_context(s.conn()) for s in cluster]
+        for c in connections:
+            check_everything_works(c)
+        disks[0].order(error, part, call)
+        provoke(failed, cluster, logged)
+        wait_until(lambda: not led_by(failed, cluster))
+        wait_until(lambda: all(map(check_everything_works, connections)), 30)
+        assert cluster[1].ask("KEYSPACE", "CREATE", "new", "MODE", "raft") == "OK"
+        cluster.wait_writes(cluster[1], "new:key")
+
+        end = time.monotonic() + BALANCING_S
+        while time.monotonic() < end:
+            assert all(map(check_everything_works, connections))
+            assert not led_by(failed, cluster)
+        assert "cannot lead" in str(cluster[1].ask("FAILOVER", "default", "TO", failed.name))
+        assert shown in run("status", "--server", f"127.0.0.1:{cluster[1].port}").stdout
+
+        disks[0].order(0)
+        wait_until(lambda: all(map(check_everything_works, connections)) and
+                   led_by(failed, cluster), 60)
+    for keyspace in KEYSPACES:
+        cluster.wait_equal_digests(keyspace)
+
+
+@pytest.mark.parametrize("error, part", [(errno.EROFS, WAL), (errno.EIO, STORE)])
+@pytest.mark.long_except("30-wal/wal-")
+def test_the_others_continue_after_a_disk_error(make_cluster, library, error, part):
+    cluster, disks = start(make_cluster, library, 3, KEYSPACES, ["--log-bytes-checkpoint", "1mb"])
+    cluster.wait_ready()
+    disks[0].order(error, part, "write")
+    provoke(cluster[0], cluster, os.path.join(cluster[0].data, part.split("/")[0]))
+    assert cluster[0].process.wait(20) == 1
+    for server in cluster.others(cluster[0]):
+        with server.conn() as c:
+            wait_until(lambda: check_everything_works(c), 30)
+
+
+def test_leadership_moves_only_as_the_options_allow(make_cluster, library):
+    keyspaces = {"manual": "MODE primary ACK async FAILOVER manual",
+                 "home": "MODE raft REGIONS eu:1,us:1,ap:1 SURVIVE region"}
+    cluster, disks = start(make_cluster, library, 3, keyspaces, regions=["eu", "ap", "us"])
+    cluster.voters["manual"] = 1
+    cluster.wait_ready()
+    assert cluster[0].ask("FAILOVER", "manual", "TO", "s1") == "OK"
+    wait_until(lambda: {"manual", "home"} <= led_by(cluster[0], cluster))
+    fill_store(cluster[0], disks[0], "manual")
+    wait_until(lambda: led_by(cluster[0], cluster) == {"manual"})
+    assert cluster.wait_leader("home").region == "us"
+    assert cluster[1].ask("SET", "home:key", "1") == "OK"
+    assert cluster[1].ask("SET", "manual:key", "1").code == "FULL"
+
+
+def test_full_disks_everywhere_refuse_writes_and_accept_deletes(make_cluster, library):
+    cluster, disks = start(make_cluster, library, 3, {})
+    assert cluster[0].ask("MSET", *[x for i in range(9) for x in (f"k{i}", i)]) == "OK"
+    for disk in disks:
+        disk.order(errno.ENOSPC, STORE, "write")
+    with cluster[0].conn() as c:
+        c.send("KEYSPACE", "DIGEST", "default")
+        wait_until(lambda: all("cannot write the store" in s.log_text() for s in cluster))
+    cluster.wait_leader()
+    wait_until(lambda: all(s.ask("SET", "more", "1").code == "FULL" for s in cluster))
+    before = terms(cluster)
+    for i in range(9):
+        assert cluster[i % 3].ask("SET", "more", "1").code == "FULL"
+        assert cluster[i % 3].ask("DEL", f"k{i}") == 1
+        time.sleep(BALANCING_S / 9)
+    assert terms(cluster) == before
+
+    # One disk with space is no quorum. The others' last space stays reserved for deletes.
+    leader = cluster.wait_leader()
+    disks[cluster.servers.index(leader)].order(0)
+    wait_until(lambda: "too many replicas" in str(leader.ask("SET", "more", "1")), 30)
+    assert leader.ask("DEL", "changed") == 0
+    for disk in disks:
+        disk.order(0)
+    cluster.wait_writes()
+
+
+@pytest.mark.long
+def test_real_disks_fill_one_after_another(make_cluster, small_disk):  # noqa: F811
+    cluster = make_cluster(0)
+    for i, megabytes in enumerate((200, 400, 400)):
+        cluster.servers.append(Server(f"s{i + 1}", small_disk(megabytes)))
+        cluster[i].start(join=cluster[0].advertised if i > 0 else None)
+        wait_until(lambda s=cluster[i]: s.ask("PING") == "PONG", 30)
+    cluster.wait_ready()
+    n, _ = fill_up(cluster[0])
+    assert "no space is left" in cluster[0].log_text()
+    assert any("no space is left" in s.log_text() for s in cluster.others(cluster[0]))
+    for i, server in enumerate(cluster):
+        assert server.ask("STRLEN", f"fill{n - 1}") == 1000000
+        assert server.ask("DEL", f"fill{i}") == 1

@@ -123,10 +123,6 @@ enum {
     META_FEATURE_FEED = 4,           /* The change feed and MESSAGE_FEED. */
     META_FEATURE_RESHARD = 4,        /* Online resharding (reshard_record.h). */
     META_FEATURE_RESHARD_RESUME = 5, /* Stream positions (shard/reshard/resume.h). */
-    META_FEATURE_EVICT = 4,   /* The keyspace options MAXMEMORY and EVICT. */
-    META_FEATURE_MIRROR = 4,  /* The keyspace option MIRROR. */
-    META_FEATURE_FEED = 4,    /* The change feed and MESSAGE_FEED. */
-    META_FEATURE_RESHARD = 4, /* Online resharding (reshard_record.h). */
     /* MODE multi replicas save, and ask for, the writes that other replicas have. */
     META_FEATURE_REPLICATED = 5,
     /* The maximum number of servers. Every server is a member of the Raft group that

@@ -114,6 +114,13 @@ static void log_finding(struct server *s, unsigned shard, struct store_finding f
                    "request id, failed its checksum; check the disk",
                    shard);
         break;
+    case FOUND_MISSING:
+        server_log(
+            s, LOG_ERROR,
+            "corrupt record in shard %u: some stored records were not found; check "
+            "the disk; if no other replica repairs the shard, restore a backup",
+            shard);
+        break;
     case FOUND_HALT:
         server_log(s, LOG_ERROR,
                    "halted the replica of shard %u: it cannot continue without a corrupt "

@@ -14,8 +14,9 @@
  * A change of leader ends the comparison. A member that receives the first COMPARE too
  * late, because a message was lost, misses the index. The leader then tries again. */
 #include "controller/integrity.h"
+#include "store/corruption.h"
 
-enum { POLL_MS = 100, ATTEMPTS_MAX = 3 };
+enum { POLL_MS = 100, ATTEMPTS_MAX = 3, RECOUNT_PAUSE_MS = 10000 };
 
 struct member {
     struct server_id id;
@@ -52,6 +53,13 @@ static enum raft_verdict verdict_of(const struct integrity_compare *request,
     return before;
 }
 
+static bool has_other_members(const struct group_state *gs)
+{
+    const struct raft_members members = shard_status(gs->shard).config;
+
+    return members.n_voters + members.n_learners > 1;
+}
+
 /* Executes a COMPARE for the local replica. */
 static struct integrity_digest serve(struct server *s, struct group_state *gs,
                                      uint64_t id, const struct integrity_compare *request)
@@ -69,6 +77,9 @@ static struct integrity_digest serve(struct server *s, struct group_state *gs,
     if (in->compared_id == id && digest.progress == DIGEST_KNOWN) {
         shard_set_verdict(gs->shard, verdict_of(request, digest.hash,
                                                 raft_verdict(shard_raft(gs->shard))));
+        if (request->outcome == OUTCOME_MAJORITY && digest.hash == request->hash &&
+            has_other_members(gs))
+            shard_confirm_digest(gs->shard);
         group_state_touch(s, gs);
     }
     return (struct integrity_digest){.progress = DIGEST_JUDGED};
@@ -206,6 +217,7 @@ static bool is_worth_repeating(const struct server *s, const struct group_state 
 static void end(struct server *s, struct integrity *in, enum integrity_outcome outcome)
 {
     in->status.outcome = outcome;
+    in->recount_at.ns = s->now.ns + RECOUNT_PAUSE_MS * MS_NS;
     in->status.comparisons_ended = in->status.comparisons_started;
     comparison_free(s, in);
 }
@@ -218,11 +230,24 @@ static bool may_start(struct group_state *gs)
            !shard_status(gs->shard).joint;
 }
 
+/* Returns whether this leader lacks records and no replica can repair it. All replicas may
+ * then have the same wrong key count, which equal digests correct. */
+static bool needs_recount(const struct server *s, struct group_state *gs)
+{
+    const struct integrity *in = gs->controller->integrity;
+
+    return in->status.is_blocked && s->now.ns >= in->recount_at.ns &&
+           group_state_leads(gs) && !shard_is_site(gs->shard) &&
+           store_corruption(shard_store(gs->shard)).lacks_records &&
+           has_other_members(gs);
+}
+
 void comparison_look(struct server *s, struct group_state *gs)
 {
     struct integrity *in = gs->controller->integrity;
 
-    if (in->comparison == NULL && in->wants_comparison && may_start(gs)) {
+    if (in->comparison == NULL && (in->wants_comparison || needs_recount(s, gs)) &&
+        may_start(gs)) {
         in->wants_comparison = false;
         in->status.comparisons_started++;
         start(s, gs, 0);

@@ -48,6 +48,10 @@ struct integrity {
     bool wants_comparison;
     struct comparison *comparison; /* The comparison that this server runs, or NULL. */
     uint64_t compared_id;          /* The comparison that the local digest belongs to. */
+    struct instant
+        recount_at; /* The earliest time to compare in order to recount keys. */
+
+    struct verification *verification; /* The state of survivors.c, or NULL. */
 
     /* ---- repair.c, in MODE multi and MODE paxos ---- */
     struct server_id source; /* The healthy replica that `probe` verifies, or 0. */
@@ -63,6 +67,8 @@ heard_fn integrity_message; /* Handles MESSAGE_INTEGRITY. */
 void integrity_look(struct server *s, struct group_state *gs);
 /* Compares the replicas of all shards that this server leads. */
 void integrity_compare_all(struct server *s);
+/* Returns the group's state, which the first call allocates. */
+struct integrity *integrity_of(struct server *s, struct group_state *gs);
 /* Frees the group's state. */
 void integrity_free(struct server *s, struct group_state *gs);
 /* Executes `ask` for the local replica, and returns the replica's status. */

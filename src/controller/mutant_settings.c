@@ -29,6 +29,7 @@ static const size_t flag_offsets[MUTANT_END] = {
     SETS(position_index, bug_position_index),
     SETS(wait_counts_replaced, bug_position_index),
     SETS(part_is_whole, bug_part_is_whole),
+    SETS(flags_trusted, bug_flags_trusted),
     SETS(expires_alone, bug_expires_alone),
     SETS(received_kept, bug_received_kept),
     SETS(mirror_unchecked, mirror_bugs.unchecked),

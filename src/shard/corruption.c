@@ -3,12 +3,13 @@
 #include "shard/corruption.h"
 
 #include "shard/multi/site.h"
+#include "shard/repair.h"
 
 bool shard_is_corrupt(const struct shard *s)
 {
     const struct store_corruption c = store_corruption(s->store);
 
-    return c.count > 0 || c.halted;
+    return c.count > 0 || c.lacks_records || c.halted;
 }
 
 bool shard_is_halted(const struct shard *s)
@@ -47,6 +48,11 @@ void corruption_check_system_items(struct shard *s)
 bool corruption_was_met(const struct shard *s)
 {
     return UNLIKELY(store_failures(s->store) != s->failures_before);
+}
+
+bool corruption_makes_wait(const struct shard *s)
+{
+    return corruption_was_met(s) && shard_service(s) != SERVICE_LAST_RESORT;
 }
 
 /* ---- replacing corrupt keys ---- */

@@ -31,6 +31,8 @@ uint64_t shard_scrubbed(const struct shard *s);
 void corruption_check_system_items(struct shard *s);
 /* Returns whether a read has failed since the current evaluation began. */
 bool corruption_was_met(const struct shard *s);
+/* Returns whether a read has failed in this evaluation, and another replica may take over. */
+bool corruption_makes_wait(const struct shard *s);
 /* Returns whether the request overwrites or deletes its keys without reading them. */
 bool corruption_is_replaced_by(const struct shard_request *q);
 /* Logs the removal of the request's corrupt keys from a MODE multi replica that has no

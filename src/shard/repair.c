@@ -10,6 +10,7 @@
 
 #include "meta/meta.h"
 #include "shard/corruption.h"
+#include "shard/evict/size.h"
 #include "shard/multi/site.h"
 #include "shard/multi/site_recovery.h"
 #include "shard/shard_internal.h"
@@ -27,10 +28,13 @@ enum digest_step {
 
 struct shard_repair {
     enum shard_service service;
+    enum integrity_state survivor_state;
     struct server_id source; /* The leader whose snapshot is awaited, or 0. */
     enum digest_step step;
     struct log_index index;
     uint64_t hash;
+    /* The index of the last snapshot request that restarted the count of the data size. */
+    struct log_index recounted_for;
 };
 
 static struct shard_repair *repair_of(struct shard *s)
@@ -90,6 +94,21 @@ const char *shard_integrity_problem(const struct shard *s)
                               : CORRUPT_TEXT INTEGRITY_STRANDED;
 }
 
+void shard_set_survivor_state(struct shard *s, enum integrity_state state)
+{
+    repair_of(s)->survivor_state = state;
+}
+
+const char *shard_survivor_problem(const struct shard *s)
+{
+    if (s->repair == NULL || s->repair->survivor_state == INTEGRITY_HEALTHY) return NULL;
+    if (s->repair->survivor_state == INTEGRITY_ABSENT)
+        return INTEGRITY_REMOVAL_WAITS "the data of the remaining replicas is verified";
+    return s->repair->survivor_state == INTEGRITY_DISPUTED
+               ? INTEGRITY_REMOVAL_WAITS "a majority of the replicas has the same data"
+               : INTEGRITY_REMOVAL_WAITS "the remaining replicas are repaired";
+}
+
 void shard_set_verdict(struct shard *s, enum raft_verdict verdict)
 {
     raft_set_verdict(s->raft, verdict);
@@ -137,6 +156,11 @@ void shard_send_snapshot(struct shard *s, struct server_id to, struct log_index 
     s->now = now;
     if (s->lead_term.v == 0 || shard_integrity(s) != INTEGRITY_HEALTHY) return;
     if (!raft_peer_of(s->raft, to, &peer)) return;
+    /* The follower may have computed the data size from wrong data while it was the leader. */
+    if (s->eviction != NULL && repair_of(s)->recounted_for.v < index.v) {
+        s->repair->recounted_for = index;
+        size_restart_count(s);
+    }
     if (store_base(s->store).index.v >= index.v)
         transfer_wanted(s, to);
     else
@@ -187,6 +211,11 @@ enum integrity_progress shard_digest_progress(const struct shard *s, uint64_t *h
     return s->repair->step == STEP_DONE ? DIGEST_KNOWN : DIGEST_PENDING;
 }
 
+void shard_confirm_digest(struct shard *s)
+{
+    if (store_confirm_digest(s->store, s->repair->index)) s->want_checkpoint = true;
+}
+
 bool repair_delays_checkpoint(const struct shard *s)
 {
     return s->repair != NULL && s->repair->step == STEP_APPLIES && s->lead_term.v != 0 &&
@@ -225,7 +254,9 @@ void repair_on_iteration(struct shard *s, struct shard_out *out)
     struct shard_repair *r = s->repair;
 
     if (LIKELY(r == NULL) || r->step == STEP_NONE || r->step == STEP_DONE) return;
-    if (s->install.active || s->disk_full || shard_is_corrupt(s))
+    /* A replica that only lacks records takes part, because its count may be wrong. */
+    const struct store_corruption c = store_corruption(s->store);
+    if (s->install.active || s->disk_full || c.count > 0 || c.halted)
         r->step = STEP_NONE;
     else if (r->step == STEP_APPLIES)
         freeze_at_index(s, r);

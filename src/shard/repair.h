@@ -25,6 +25,14 @@ const char *integrity_problem(enum integrity_state state);
 bool shard_is_stranded(const struct shard *s);
 /* Returns the replica's integrity_problem(), with INTEGRITY_STRANDED if that applies. */
 const char *shard_integrity_problem(const struct shard *s);
+/* While a membership change waits for the replicas that will remain (controller/survivors.h),
+ * the report of the waiting replica starts with this text. */
+#define INTEGRITY_REMOVAL_WAITS "the removal of replicas waits until "
+/* Sets the worst state of the replicas that will remain. INTEGRITY_ABSENT means that they are
+ * not verified yet, and INTEGRITY_HEALTHY that nothing waits. */
+void shard_set_survivor_state(struct shard *s, enum integrity_state state);
+/* Returns why a membership change waits for the remaining replicas, or NULL. */
+const char *shard_survivor_problem(const struct shard *s);
 /* Saves what a comparison has found. */
 void shard_set_verdict(struct shard *s, enum raft_verdict verdict);
 
@@ -57,6 +65,9 @@ void shard_send_snapshot(struct shard *s, struct server_id to, struct log_index 
 void shard_digest_at(struct shard *s, struct log_index index);
 /* Returns the progress of shard_digest_at(). Sets `*hash` with DIGEST_KNOWN. */
 enum integrity_progress shard_digest_progress(const struct shard *s, uint64_t *hash);
+/* Reports that other replicas have the same digest. The replica then replaces its key count
+ * with that of the digest. */
+void shard_confirm_digest(struct shard *s);
 
 /* ---- for use within src/shard ---- */
 /* Freezes the memtable at the applied index, for the next checkpoint (checkpoint.c). */

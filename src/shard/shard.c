@@ -40,6 +40,7 @@ struct shard *shard_new(const struct shard_config *config, struct instant now)
                                     config->kept,
                                     config->checkpoint_part_keys,
                                     config->bug_part_is_whole,
+                                    config->bug_flags_trusted,
                                     config->tree_bugs};
     bool found;
     s->store = store_open(&sc, &found);
@@ -828,7 +829,7 @@ const char *shard_problem(const struct shard *s)
                "it";
     if (s->disk_full) return "no disk space for a checkpoint; only deletes are accepted";
     if (s->install.active) return "receiving a snapshot";
-    return NULL;
+    return shard_survivor_problem(s);
 }
 
 void shard_verify(const struct shard *s)

@@ -261,7 +261,7 @@ struct shard_config {
      * term. */
     bool bug_position_index;
     /* Bug: a checkpoint that is only partly written is treated as complete. */
-    bool bug_part_is_whole;
+    bool bug_part_is_whole, bug_flags_trusted;
     /* Bug: a follower skips logged changes to keys that have expired by its own clock. */
     bool bug_expires_alone;
     /* Bug: a follower keeps showing uncommitted entries of a deposed leader. */

@@ -15,6 +15,11 @@
  * the quarantine list, because a record that has missed an effect must stay unreadable even
  * if the disk later returns the original bytes.
  *
+ * Damage to the storage engine's own structure can hide records. A snapshot, backup or
+ * resharding that finds fewer keys than were counted therefore fails, and the store then
+ * "lacks records". Such a store still serves its keys, because the count may be what is
+ * wrong (recount.h).
+ *
  * A store is halted if no part of its state can be trusted, for example because the state of
  * a transaction is corrupt. The shard must then stop using the store until a snapshot is
  * installed. */
@@ -24,7 +29,7 @@
 
 struct store_corruption {
     uint32_t count; /* The number of keys and collections in quarantine. */
-    bool halted;
+    bool lacks_records, halted;
 };
 /* Returns what the store knows about its corrupt records. */
 struct store_corruption store_corruption(const struct store *s);
@@ -53,8 +58,15 @@ bool store_checkpoint_is_tainted(const struct store *s);
 bool store_quarantine_is_unsaved(const struct store *s);
 
 /* Reports that another reader has found the record with the storage engine key `ekey` to
- * be corrupt. Returns false if that record does not belong to this store. */
+ * be corrupt. A key that ends after its generation means that records are missing. Returns
+ * false if the key does not belong to this store. */
 bool store_report_corrupt(struct store *s, struct bytes ekey);
+
+/* Reports that other replicas have the same digest at `index`, which proves that no record
+ * is missing. Returns true if a checkpoint is needed to correct the counts (recount.h). */
+bool store_confirm_digest(struct store *s, struct log_index index);
+/* Returns how many checkpoints have corrected the totals, for tests and the simulator. */
+uint32_t store_count_corrections(const struct store *s);
 
 /* A discovery to be logged. */
 struct store_finding {
@@ -62,6 +74,7 @@ struct store_finding {
         FOUND_KEY = 1,    /* The key `key` is corrupt. */
         FOUND_COLLECTION, /* A collection is corrupt, and its key is not known yet. */
         FOUND_SYSTEM,     /* A system item is corrupt. */
+        FOUND_MISSING,    /* Records are missing. */
         FOUND_HALT,       /* The store has halted. */
     } kind;
     struct bytes key; /* At most the first STORE_KEY_INLINE bytes of the key. */

@@ -231,6 +231,8 @@ static void hash_all(const void *arg)
     store_u64le(whole, sum);
     store_u64le(whole + 8, counts.keys);
     job->digest = hash64((struct bytes){whole, sizeof whole});
+    job->count_error = (struct counts){counts.keys - job->root.keys,
+                                       counts.system - job->root.system};
     job->root.keys = counts.keys;
 }
 
@@ -293,6 +295,7 @@ void digest_done(struct store *s, int error)
         return;
     }
     if (error != 0) return;
+    s->recount.digest_error = s->job->count_error;
     s->digest = (struct digest){
         .index = s->job->root.index,
         .position = position_of(s->job),

@@ -4,6 +4,7 @@ core_sources += files(
     'due.c',
     'pages.c',
     'quarantine.c',
+    'recount.c',
     'sample.c',
     'scrub.c',
     'store.c',

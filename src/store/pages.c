@@ -310,6 +310,17 @@ static void record_write(const struct shelf *shelf, const struct item *item,
     n->value_len = (uint32_t)len;
 }
 
+/* Returns whether the PUT `e` must replace the stored collection `item`. That happens only if
+ * the leader's storage engine has lost the key. The leader's elements are added to the stored
+ * ones if the result is a valid collection. A sorted set would not stay valid, because later
+ * batch effects change each of its two indexes by rank. */
+static bool cannot_merge(const struct item *item, const struct effect *e)
+{
+    return e->kind == EFFECT_PUT &&
+           (e->type != item->type ||
+            (e->type == ITEM_ZSET && (e->flags & EFFECT_CREATED) != 0));
+}
+
 void elements_stage(struct store *s, struct log_index index, const struct effect *e,
                     bool is_final)
 {
@@ -325,7 +336,11 @@ void elements_stage(struct store *s, struct log_index index, const struct effect
     struct item item;
 
     const uint64_t failures = s->failures;
-    const bool found = store_find(s, e->key, &item) && item_has_fields(item.type);
+    bool found = store_find(s, e->key, &item) && item_has_fields(item.type);
+    if (UNLIKELY(found && cannot_merge(&item, e))) {
+        elements_bury(s, index, e->key);
+        found = false;
+    }
     if (!found && (e->kind != EFFECT_PUT || s->failures != failures)) return;
     if (!found) item = (struct item){.type = e->type};
     if (found && (e->flags & EFFECT_CREATED) == 0) {

@@ -35,7 +35,7 @@ struct quarantine {
     struct quarantined *at;
     uint32_t n, cap;
     uint32_t n_active; /* The number of entries that are not replaced. */
-    bool is_unsaved, is_halt_logged;
+    bool is_unsaved, is_halt_logged, lacks_records, is_lack_logged;
     struct buf encoded; /* The list that the running checkpoint job writes. */
 };
 
@@ -84,7 +84,8 @@ void quarantine_free(struct store *s)
 struct store_corruption store_corruption(const struct store *s)
 {
     if (LIKELY(s->quarantine == NULL)) return (struct store_corruption){0};
-    return (struct store_corruption){s->quarantine->n_active, s->is_halted};
+    return (struct store_corruption){s->quarantine->n_active,
+                                     s->quarantine->lacks_records, s->is_halted};
 }
 
 uint64_t store_failures(const struct store *s)
@@ -121,6 +122,17 @@ void store_halt(struct store *s)
 {
     (void)list_of(owner_of(s));
     owner_of(s)->is_halted = true;
+}
+
+void quarantine_note_missing(struct store *s)
+{
+    list_of(s)->lacks_records = true;
+}
+
+void quarantine_clear_missing(struct store *s)
+{
+    if (s->quarantine != NULL)
+        s->quarantine->lacks_records = s->quarantine->is_lack_logged = false;
 }
 
 /* ---- entries ---- */
@@ -320,6 +332,10 @@ bool store_report_corrupt(struct store *s, struct bytes ekey)
     struct data_key at = {0};
 
     if (!is_piece && !ekey_is_of(ekey, 'D', s->root.gen)) return false;
+    if (ekey.len == 1 + sizeof s->root.gen) {
+        quarantine_note_missing(s);
+        return true;
+    }
     if (data_key_decode(ekey, &at) && is_piece && at.suffix.len >= sizeof(uint32_t))
         at.suffix.len -= sizeof(uint32_t);
     if (!is_obsolete(s, &at) && is_still_corrupt(s, ekey)) quarantine_add(s, &at);
@@ -340,6 +356,11 @@ bool store_next_finding(struct store *s, struct store_finding *out)
         if (out->key.len > STORE_KEY_INLINE) out->key.len = STORE_KEY_INLINE;
         if (kind == PLACE_SYSTEM) out->kind = FOUND_SYSTEM;
         if (kind == PLACE_PAGE && !e->has_owner) out->kind = FOUND_COLLECTION;
+        return true;
+    }
+    if (q->lacks_records && !q->is_lack_logged) {
+        q->is_lack_logged = true;
+        *out = (struct store_finding){.kind = FOUND_MISSING};
         return true;
     }
     if (!s->is_halted || q->is_halt_logged) return false;

@@ -15,6 +15,10 @@ void quarantine_fail(struct store *s, const struct data_key *at);
 _Noreturn void read_fails(struct store *s, uint64_t place, struct bytes key);
 /* Puts an item into quarantine, as quarantine_fail() does, but counts no failed read. */
 void quarantine_add(struct store *s, const struct data_key *at);
+/* Notes that a reader of the checkpoint has not found all records. */
+void quarantine_note_missing(struct store *s);
+/* Notes that no records are missing. */
+void quarantine_clear_missing(struct store *s);
 /* Returns true if the item's record in the storage engine is in quarantine. */
 bool quarantine_has_record(const struct store *s, const struct data_key *at);
 /* Returns true if the user key `key` holds a collection that is in quarantine. */

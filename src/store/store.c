@@ -171,12 +171,12 @@ struct store_base store_base(const struct store *s)
 
 uint64_t store_count(const struct store *s)
 {
-    return s->count_newest.keys;
+    return count_or_zero(s->count_newest.keys);
 }
 
 uint64_t store_count_system(const struct store *s)
 {
-    return s->count_newest.system;
+    return count_or_zero(s->count_newest.system);
 }
 
 bool store_has_staged(const struct store *s)
@@ -918,6 +918,7 @@ void state_replace(struct store *s, const struct root *root)
     read_cache_forget(s);
     read_cache_release(s);
     quarantine_free(s);
+    s->recount = (struct recount){0};
     s->kept.whole = root->gen == 0;
     s->dead_max = DEAD_UNKNOWN;
     root_copy(&s->root, s->config.mem, root);

@@ -91,7 +91,8 @@ struct store_config {
     struct store_read_cache *kept;
     /* Keys that a checkpoint writes per transaction, or 0 for no limit. */
     uint32_t part_keys;
-    bool bug_part_is_whole; /* A deliberate bug for the simulator; false in the server. */
+    /* Deliberate bugs for the simulator; false in the server. */
+    bool bug_part_is_whole, bug_flags_trusted;
     struct tree_bugs bugs;
 };
 

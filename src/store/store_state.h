@@ -19,7 +19,7 @@
  *      keys of this shard that are in the frozen memtable. If root.gen is 0, the engine
  *      holds nothing of this shard.
  *  S5  `count` counts the committed keys and system items. `count_newest` also includes
- *      the staged changes.
+ *      the staged changes. After wrong flags, both are wrong until a checkpoint (recount.h).
  *  S6  Every committed record with an expiry time has a hint in its memtable or, if the
  *      record is in the engine, an expiry index entry at or after `due_at`. The
  *      exception is a record that was skipped because its key has a staged change.
@@ -69,6 +69,32 @@ struct ttl_sum {
     int64_t keys, high_ms, low_ms;
 };
 
+/* How the records that a checkpoint has written change the totals (recount.h). A decrease
+ * of a count wraps around. */
+struct totals {
+    struct counts counts;
+    struct ttl_sum ttls;
+    bool is_unknown;
+};
+
+/* The state of recount.c. */
+struct recount {
+    /* `ttls` without the changes in the memtable, and the changes in the frozen memtable. */
+    struct ttl_sum ttls_before, frozen_ttls;
+    struct totals written; /* The completed parts of the current checkpoint. */
+    /* The last digest's counts minus those of the root record, and whether the next
+     * checkpoint must add that difference. */
+    struct counts digest_error;
+    bool is_confirmed;
+    uint32_t corrections;
+};
+
+/* Returns 0 for a count that wrong flags have taken below zero. */
+static inline uint64_t count_or_zero(uint64_t count)
+{
+    return count > INT64_MAX ? 0 : count;
+}
+
 /* The state of the store's background job. A job may access only this struct, the frozen
  * memtable, the received snapshot records and the storage engine. */
 struct job {
@@ -117,6 +143,13 @@ struct job {
     /* JOB_CHECKPOINT: the encoded quarantine list, and whether to write it. */
     struct bytes quarantine;
     bool saves_quarantine;
+    /* JOB_CHECKPOINT: the counts of the previous checkpoint, and the changes so far. */
+    struct counts counts_before;
+    struct totals written;
+    /* JOB_DIGEST: the number of records found, minus the counts of the root record.
+     * JOB_CHECKPOINT: that difference if `corrects_counts` is set, else 0. */
+    struct counts count_error;
+    bool corrects_counts;
     uint64_t digest;
     /* JOB_DIGEST in MODE multi: the hash covers data with a TTL, so the hash depends on
      * the time. */
@@ -243,6 +276,7 @@ struct store {
     struct ttl_sum ttls;
     /* The unfinished count of the keys with a TTL in the storage engine, or NULL. */
     struct ttl_scan *ttl_scan;
+    struct recount recount;
     struct draft draft;
     /* The uncommitted edits of committed pages. NULL if there were none recently. */
     struct page_undo *undo;
@@ -626,6 +660,7 @@ struct batch {
     /* Nothing is stored under the generation (key prefix) `gen` yet, so there are no old
      * records to replace. */
     bool fresh;
+    struct totals *written; /* Updated by batch_write_node(). */
 };
 /* Allocates a new generation: a number that prefixes all of a shard's keys in the storage
  * engine. */

@@ -142,11 +142,17 @@ static void scan_some(const struct kv_ops *ops, struct ttl_scan *scan, uint32_t 
     scan->is_done = true;
 }
 
+static void add_sum(struct ttl_sum *to, const struct ttl_sum *more)
+{
+    to->keys += more->keys;
+    to->high_ms += more->high_ms;
+    to->low_ms += more->low_ms;
+}
+
 static void add_found(struct store *s, const struct ttl_scan *scan)
 {
-    s->ttls.keys += scan->found.keys;
-    s->ttls.high_ms += scan->found.high_ms;
-    s->ttls.low_ms += scan->found.low_ms;
+    add_sum(&s->ttls, &scan->found);
+    add_sum(&s->recount.ttls_before, &scan->found);
 }
 
 void ttl_scan_free(struct store *s)
@@ -159,7 +165,7 @@ void ttl_scan_free(struct store *s)
 
 void ttl_count_clear(struct store *s)
 {
-    s->ttls = (struct ttl_sum){0};
+    s->ttls = s->recount.ttls_before = (struct ttl_sum){0};
     if (s->job != NULL && s->job->kind == JOB_COUNT_TTLS)
         s->ttl_scan->is_obsolete = true;
     else

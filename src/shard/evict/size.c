@@ -5,7 +5,6 @@
 #include "shard/corruption.h"
 #include "shard/evict/evict.h"
 #include "shard/evict/limit.h"
-#include "shard/repair.h"
 #include "shard/shard_internal.h"
 
 enum { COUNT_STEPS_MAX = 2048 }; /* The items that one iteration counts, in about 1 ms. */
@@ -46,8 +45,12 @@ void size_count(struct shard *s)
     data_size_count(s->store, &next,
                     is_limited ? 1 + (uint32_t)work->apply_max : COUNT_STEPS_MAX);
     /* A step that has met a corrupt record is left to the next leader, if there is one. */
-    if (!corruption_was_met(s) || shard_service(s) == SERVICE_LAST_RESORT)
-        s->eviction->size = next;
+    if (!corruption_makes_wait(s)) s->eviction->size = next;
+}
+
+void size_restart_count(struct shard *s)
+{
+    s->eviction->size = (struct data_size){0};
 }
 
 /* Unlike shard_put(), this function does not ask the followers to acknowledge immediately,

@@ -20,6 +20,8 @@
 bool size_load(struct shard *s, struct data_size *out);
 /* Continues the count of the existing data. The entry must not have any changes yet. */
 void size_count(struct shard *s);
+/* Discards the leader's data size, so that the data is counted again. */
+void size_restart_count(struct shard *s);
 /* Adds the size item, with the value s->eviction->size, to the entry. */
 void size_log(struct shard *s, bool is_new);
 /* Adds the removal of the size item to the entry. */

@@ -132,9 +132,11 @@ bool shard_has_done(const struct shard *s, struct bytes dedup)
 uint64_t shard_remembered(const struct shard *s)
 {
     const uint64_t buckets = s->acceptor == NULL ? 0 : s->acceptor->n_records;
+    const uint64_t others = buckets + shard_locks(s) + s->locks.has_last +
+                            (s->eviction != NULL) + s->reshard.n_streams;
+    const uint64_t all = store_count_system(s->store);
 
-    return store_count_system(s->store) - buckets - shard_locks(s) - s->locks.has_last -
-           (s->eviction != NULL) - s->reshard.n_streams;
+    return all > others ? all - others : 0;
 }
 
 bool dedup_has_space(const struct shard *s)

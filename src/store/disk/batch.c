@@ -4,7 +4,7 @@
 #include <errno.h>
 
 #include "base/check.h"
-#include "store/store_state.h"
+#include "store/recount.h"
 
 int batch_gen_new(const struct batch *b, uint32_t *gen)
 {
@@ -71,16 +71,22 @@ static uint32_t count_pieces(const struct batch *b, const struct spot *at)
     return piece_count(VALUE_MAX);
 }
 
+/* Reads the record that `n` replaces, and adds the replacement to b->written. */
 static struct old read_old(const struct batch *b, const struct ekey *key,
-                           const struct spot *at)
+                           const struct spot *at, const struct node *n)
 {
     struct bytes value;
     struct record r;
 
-    if (b->fresh || !b->ops->txn_get(b->txn, ekey_bytes(key), &value))
+    if (b->fresh || !b->ops->txn_get(b->txn, ekey_bytes(key), &value)) {
+        recount_add_write(b->written, NULL, n);
         return (struct old){0};
-    if (!record_decode(value, &r))
+    }
+    if (!record_decode(value, &r)) {
+        b->written->is_unknown = true;
         return (struct old){.there = true, .pieces = count_pieces(b, at)};
+    }
+    recount_add_write(b->written, &r, n);
     return (struct old){
         .there = true,
         .deadline_ms = record_due_ms(&r),
@@ -136,7 +142,7 @@ int batch_write_node(const struct batch *b, const struct node *n)
     struct ekey key;
 
     ekey_data(&key, b->gen, at.place, at.suffix);
-    const struct old old = read_old(b, &key, &at);
+    const struct old old = read_old(b, &key, &at, n);
     if (gone && !old.there) return 0;
 
     int rc = gone ? b->ops->remove(b->txn, ekey_bytes(&key))

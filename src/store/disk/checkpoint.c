@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "store/memory/page_undo.h"
 #include "store/quarantine.h"
+#include "store/recount.h"
 
 /* Maximum number of obsolete storage engine keys that one background cleanup (sweep) job
  * deletes. Deleting this many keys takes a few milliseconds. */
@@ -59,9 +60,10 @@ void job_free(struct store *s)
     s->job = NULL;
 }
 
-static struct batch batch_of(const struct job *job, struct kv_txn *txn)
+static struct batch batch_of(struct job *job, struct kv_txn *txn)
 {
-    return (struct batch){.txn = txn, .ops = job->kv.ops, .gen = job->gen_new};
+    return (struct batch){
+        .txn = txn, .ops = job->kv.ops, .gen = job->gen_new, .written = &job->written};
 }
 
 /* ---- checkpoint ---- */
@@ -130,6 +132,7 @@ static int checkpoint_run(struct kv_job *kv, struct kv_txn *txn)
     }
     if (rc == 0 && apart) rc = write_late(job, &b);
     if (rc == 0) rc = quarantine_write(job, &b);
+    recount_set_root(job);
     job->root.gen = job->gen_new;
     return rc == 0 ? batch_put_root(&b, job->group, &job->root) : rc;
 }
@@ -146,6 +149,7 @@ void store_freeze(struct store *s, const struct store_base *base)
     root_set_base(&s->frozen_root, s->config.mem, base);
     s->frozen_root.keys = s->count.keys;
     s->frozen_root.system = s->count.system;
+    recount_freeze(s);
     page_undo_freeze(s);
 }
 
@@ -199,6 +203,7 @@ struct kv_job *store_checkpoint(struct store *s, const struct store_base *base)
     struct kv_job *kv = job_begin(s, JOB_CHECKPOINT, checkpoint_run);
     s->job->frozen = s->frozen;
     root_copy(&s->job->root, s->config.mem, &s->frozen_root);
+    recount_begin_job(s);
     if (s->quarantine != NULL) quarantine_begin_save(s);
     if (!store_wants_parts(s)) return kv;
     s->job->from = s->frozen_next;
@@ -371,6 +376,7 @@ struct kv_job *store_take_place(struct store *s, const struct store *old)
 
 static void checkpoint_done(struct store *s, int error)
 {
+    recount_job_done(s, error);
     /* If the checkpoint failed, keep its memtable (s->frozen) for the next attempt. */
     if (error != 0) return;
     if (s->job->next != 0) {

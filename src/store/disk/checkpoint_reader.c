@@ -2,9 +2,19 @@
 /* Reads a checkpoint's records and fails at a corrupt one. See checkpoint_reader.h. */
 #include "store/disk/checkpoint_reader.h"
 
+void checkpoint_fail_missing(struct checkpoint_reader *from)
+{
+    ekey_kind(&from->corrupt, 'D', from->gen);
+    unwind_now(&from->unwind);
+}
+
 static _Noreturn void fail(struct checkpoint_reader *from, struct bytes key)
 {
+    struct bytes value;
+
     ekey_set(&from->corrupt, key);
+    if (!from->ops->get(from->reader, ekey_bytes(&from->corrupt), &value))
+        checkpoint_fail_missing(from);
     unwind_now(&from->unwind);
 }
 

@@ -31,3 +31,5 @@ struct bytes checkpoint_piece(struct checkpoint_reader *from, const struct data_
 /* Like checkpoint_piece(), for the value that is stored as page `number` of a collection. */
 struct bytes checkpoint_page_piece(struct checkpoint_reader *from, struct tree_id id,
                                    uint64_t number, uint64_t length, uint32_t n);
+/* Fails because a record that must exist was not found. */
+_Noreturn void checkpoint_fail_missing(struct checkpoint_reader *from);

@@ -347,9 +347,8 @@ static void put_chunks(struct store_export *x, struct buf *out, const struct rec
  * records that are intact. */
 static void verify_key_count(struct store_export *x, uint64_t exported)
 {
-    if (x->cells != NULL || exported + x->omitted >= x->root.keys) return;
-    ekey_kind(&x->from.corrupt, 'D', x->root.gen);
-    unwind_now(&x->from.unwind);
+    if (x->cells == NULL && exported + x->omitted < x->root.keys)
+        checkpoint_fail_missing(&x->from);
 }
 
 static void put_next(struct store_export *x, struct buf *out)

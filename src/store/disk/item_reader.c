@@ -122,7 +122,7 @@ enum item_read item_reader_next(struct item_reader *r, struct stored_item *out)
     }
     if (r->keys_read >= r->root.keys) return ITEM_READ_END;
     /* Damage to the engine's own structure has hidden records. */
-    store_halt(r->store);
+    quarantine_note_missing(r->store);
     return ITEM_READ_CORRUPT;
 }
 

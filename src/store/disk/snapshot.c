@@ -68,7 +68,7 @@ struct store_snapshot *store_snapshot_open_old(struct store *s)
 
 struct store_snapshot *store_snapshot_open(struct store *s)
 {
-    if (store_checkpoint_is_tainted(s)) return NULL;
+    if (store_checkpoint_is_tainted(s) || store_corruption(s).lacks_records) return NULL;
 
     struct store_snapshot *snap = store_snapshot_open_old(s);
     if (snap != NULL) snap->omits_corrupt = false;
@@ -187,7 +187,7 @@ static void put_next_item(struct store_snapshot *snap)
     /* Damage to the engine's own structure can hide records that are intact. */
     if (snap->counts.keys < snap->root.keys && !snap->omits_corrupt) {
         snap->failed = true;
-        store_halt(snap->store);
+        quarantine_note_missing(snap->store);
         return;
     }
     const size_t at = begin_record(snap, STREAM_END);

@@ -369,10 +369,7 @@ void counts_add(struct counts *c, const struct node *n)
     switch ((enum node_what)n->what) {
     case NODE_WIPE: c->keys = 0; return;
     case NODE_RECORD:
-    case NODE_GONE:
-        check(n->more >= 0 || *count > 0);
-        *count += (uint64_t)(int64_t)n->more;
-        return;
+    case NODE_GONE: *count += (uint64_t)(int64_t)n->more; return;
     }
 }
 

@@ -260,6 +260,186 @@ static void expiry_skips_a_corrupt_key_and_its_outdated_entry(void **state)
     rig_close(&r);
 }
 
+/* ---- records that have disappeared ---- */
+
+struct removal {
+    struct kv_job job;
+    struct ekey key;
+};
+
+static int remove_record(struct kv_job *job, struct kv_txn *txn)
+{
+    return job->ops->remove(txn, ekey_bytes(&((struct removal *)(void *)job)->key));
+}
+
+static void hide(struct rig *r, struct bytes name)
+{
+    struct removal j = {.job = {.run = remove_record, .writes = true, .ops = r->kv.ops}};
+
+    ekey_data(&j.key, 1, key_place_of(name).v, name);
+    assert_int_equal(kv_memory_run(r->engine, &j.job, 0), 0);
+    reopen(r);
+}
+
+static struct kv_job *checkpoint_job(struct rig *r)
+{
+    return store_checkpoint(r->store,
+                            &(struct store_base){.index = {r->index}, .term = {1}});
+}
+
+static bool can_send_snapshot(struct rig *r)
+{
+    struct buf stream = buf_new(&r->mem);
+    const bool is_complete = snapshot(r, &stream);
+
+    buf_free(&stream);
+    return is_complete;
+}
+
+/* Applies what a leader logs if it has lost the string and the lock. */
+static void create_again(struct rig *r)
+{
+    static const uint8_t lock[] = {SYSTEM_LOCK, 'l'};
+
+    put(r, (struct effect){
+               .flags = EFFECT_CREATED, .key = BYTES_OF("string"), .deadline_ms = 9});
+    put(r, (struct effect){.flags = EFFECT_CREATED | EFFECT_SYSTEM,
+                           .key = {lock, sizeof lock}});
+}
+
+static void expect_totals(struct rig *r, uint64_t keys)
+{
+    assert_int_equal(store_count(r->store), keys);
+    assert_int_equal(store_count_system(r->store), 1);
+    assert_int_equal(store_ttls(r->store).keys, 1);
+    assert_int_equal(store_ttls(r->store).expiry_sum_ms, 9);
+    store_verify(r->store);
+}
+
+static void a_checkpoint_corrects_the_totals_after_wrong_flags(void **state)
+{
+    (void)state;
+    struct rig r;
+
+    rig_open(&r, true, false);
+    create_again(&r);
+    struct kv_job *job = checkpoint_job(&r);
+    put(&r, (struct effect){.flags = EFFECT_CREATED, .key = BYTES_OF("committed")});
+    store_stage(r.store, (struct log_index){r.index + 1},
+                &(struct effect){.kind = EFFECT_PUT,
+                                 .flags = EFFECT_CREATED,
+                                 .type = ITEM_STRING,
+                                 .key = BYTES_OF("staged")});
+    run(&r, job);
+    expect_totals(&r, 4);
+    store_drop_staged(r.store);
+    expect_totals(&r, 3);
+    assert_true(can_send_snapshot(&r));
+    checkpoint(&r);
+    expect_totals(&r, 3);
+    rig_close(&r);
+}
+
+static void deleting_absent_keys_does_not_abort(void **state)
+{
+    (void)state;
+    struct rig r;
+
+    rig_open(&r, true, false);
+    for (int i = 0; i < 5; i++)
+        store_apply(r.store, (struct log_index){++r.index},
+                    &(struct effect){.kind = EFFECT_CLEAR, .key = BYTES_OF("absent")});
+    assert_int_equal(store_count(r.store), 0);
+    run(&r, checkpoint_job(&r));
+    assert_int_equal(store_count(r.store), 2);
+    rig_close(&r);
+}
+
+static void a_confirmed_digest_corrects_a_stored_count(void **state)
+{
+    (void)state;
+    struct rig r;
+
+    rig_open(&r, true, false);
+    create_again(&r);
+    /* After a failed job, the checkpoint has to trust the flags. */
+    struct kv_job *job = checkpoint_job(&r);
+    store_job_done(r.store, job, kv_memory_run(r.engine, job, ENOSPC));
+    checkpoint(&r);
+    assert_int_equal(store_count(r.store), 3);
+    assert_false(can_send_snapshot(&r));
+    assert_true(store_corruption(r.store).lacks_records);
+    assert_false(store_corruption(r.store).halted);
+
+    assert_true(digest(&r) != 0);
+    assert_true(store_confirm_digest(r.store, (struct log_index){r.index}));
+    run(&r, checkpoint_job(&r));
+    assert_false(store_corruption(r.store).lacks_records);
+    assert_false(store_confirm_digest(r.store, (struct log_index){r.index}));
+    assert_true(can_send_snapshot(&r));
+    expect_totals(&r, 2);
+    rig_close(&r);
+}
+
+static void a_store_that_has_lost_a_record_sends_no_snapshot_or_backup(void **state)
+{
+    (void)state;
+    struct bytes ekey;
+    struct rig r;
+
+    rig_open(&r, true, false);
+    hide(&r, BYTES_OF("hash"));
+    put(&r, (struct effect){.flags = EFFECT_CREATED, .key = BYTES_OF("new")});
+    checkpoint(&r);
+    assert_false(can_send_snapshot(&r));
+    reopen(&r);
+
+    struct buf stream = buf_new(&r.mem);
+    struct store_export *x = store_export_open(&r.mem, r.kv, (struct group_id){1});
+    assert_false(store_export_read(x, STREAM_BYTES, &stream));
+    assert_true(store_export_failed(x, &ekey) && store_report_corrupt(r.store, ekey));
+    assert_true(store_corruption(r.store).lacks_records);
+    store_export_close(x);
+    buf_free(&stream);
+    rig_close(&r);
+}
+
+static uint64_t count_elements(struct rig *r, enum item_type type)
+{
+    struct collection c;
+    struct item item;
+
+    assert_true(store_find(r->store, BYTES_OF("hash"), &item));
+    assert_int_equal(item.type, type);
+    collection_open(&c, item.value, NULL, &r->mem);
+    const uint64_t n = collection_count(&c, type);
+    collection_close(&c);
+    return n;
+}
+
+static void a_collection_that_the_leader_creates_again_stays_valid(void **state)
+{
+    (void)state;
+    static const uint8_t position[9] = {PART_LIST, 0x80};
+    struct bytes dead;
+    struct rig r;
+
+    rig_open(&r, true, false);
+    put_field(&r, FIELDS, EFFECT_CREATED);
+    assert_int_equal(count_elements(&r, ITEM_HASH), FIELDS + 1);
+    put(&r, (struct effect){.flags = EFFECT_CREATED,
+                            .type = ITEM_LIST,
+                            .key = BYTES_OF("hash"),
+                            .field = {position, sizeof position}});
+    assert_int_equal(count_elements(&r, ITEM_LIST), 1);
+    assert_true(store_dead(r.store, &dead));
+    checkpoint(&r);
+    assert_int_equal(store_count(r.store), 2);
+    rig_close(&r);
+}
+
+/* ---- adding checksums ---- */
+
 struct step_job {
     struct kv_job job;
     struct scrub_step step;
@@ -320,6 +500,11 @@ int main(void)
         cmocka_unit_test(every_changed_byte_of_every_record_is_detected),
         cmocka_unit_test(a_key_stays_unreadable_until_it_is_replaced),
         cmocka_unit_test(expiry_skips_a_corrupt_key_and_its_outdated_entry),
+        cmocka_unit_test(a_checkpoint_corrects_the_totals_after_wrong_flags),
+        cmocka_unit_test(deleting_absent_keys_does_not_abort),
+        cmocka_unit_test(a_confirmed_digest_corrects_a_stored_count),
+        cmocka_unit_test(a_store_that_has_lost_a_record_sends_no_snapshot_or_backup),
+        cmocka_unit_test(a_collection_that_the_leader_creates_again_stays_valid),
         cmocka_unit_test(adding_checksums_changes_no_data),
     };
 

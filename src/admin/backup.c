@@ -21,6 +21,7 @@
 #include "admin/backup.h"
 #include "admin/scrub.h"
 #include "base/text.h"
+#include "controller/integrity.h"
 #include "meta/reshard.h"
 
 enum {
@@ -147,6 +148,7 @@ static void give(struct server *s, struct backup *b, const struct backup_part *p
 
     source_close(b);
     b->source = p->copy;
+    b->group = p->group;
     b->opened = b->used = s->now;
     b->given = 0;
     notice_event(s, NOTICE_BACKUP, c->number, LOG_INFO,
@@ -344,6 +346,26 @@ static void begin(struct server *s, struct client_ctx *c, struct bytes number)
 
 /* ---- NEXT ---- */
 
+/* Reports the corrupt record with the storage engine key `ekey`, which starts the repair.
+ * The error is permanent only if no healthy replica can take over. */
+static void reply_corrupt(struct server *s, struct client_ctx *c, struct bytes ekey)
+{
+    struct group_state *gs = server_group_state_find(s, c->backup->group);
+    const bool has_replica = gs != NULL && gs->shard != NULL;
+
+    scrub_report(s, ekey);
+    if (has_replica) integrity_look(s, gs);
+    if (has_replica && shard_service(gs->shard) == SERVICE_LAST_RESORT)
+        client_ctx_error(s, c,
+                         "CORRUPT a stored record of this shard failed its checksum; "
+                         "the server log names the key; run KEYSPACE CHECK to repair it, "
+                         "or overwrite or delete the key, then run the backup again");
+    else
+        client_ctx_error(s, c,
+                         "TRYAGAIN a stored record of this replica is corrupt, and a "
+                         "healthy replica is taking over; send BACKUP BEGIN again");
+}
+
 static void next(struct server *s, struct client_ctx *c)
 {
     struct backup *b = c->backup;
@@ -366,12 +388,8 @@ static void next(struct server *s, struct client_ctx *c)
     const bool any = store_export_read(b->source, GIVEN_BYTES, &piece);
     struct bytes corrupt;
     if (store_export_failed(b->source, &corrupt)) {
-        scrub_report(s, corrupt);
         buf_free(&piece);
-        client_ctx_error(s, c,
-                         "CORRUPT a stored record of this shard failed its checksum; "
-                         "the server log names the key; run KEYSPACE CHECK to repair it, "
-                         "or overwrite or delete the key, then run the backup again");
+        reply_corrupt(s, c, corrupt);
         return;
     }
     struct reply r = pending_reply_now(c);

@@ -39,6 +39,7 @@ struct backup {
     struct instant held_until;
     /* The checkpoint reader (export) that BACKUP NEXT reads from, or NULL. */
     struct store_export *source;
+    struct group_id group; /* The shard that `source` reads. */
     /* True if the backup was aborted because the client was too slow. BACKUP NEXT then
      * returns an error. */
     bool ended;

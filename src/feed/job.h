@@ -120,6 +120,9 @@ enum error_code feed_size_error(const struct server *s, const struct buf *change
 enum feed_step feed_job_fail(struct feed_job *job, enum error_code o);
 /* Works like feed_job_fail(), but ends the job with FEED_REFUSED or FEED_LOG_SHORT. */
 enum feed_step feed_job_pass_on(struct feed_job *job, enum feed_status status);
+/* Ends a job that needs a corrupt record. The client's server repeats the query elsewhere,
+ * unless no healthy replica can take over. */
+enum feed_step feed_job_end_corrupt(struct server *s, struct feed_job *job);
 
 /* ---- info.c ---- */
 /* Appends the fields of XINFO STREAM that are the same in all modes. */

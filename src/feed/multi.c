@@ -97,7 +97,7 @@ static enum feed_step read_step(struct server *s, struct feed_job *job)
     case SITE_FEED_FUTURE: return feed_job_fail(job, ERROR_FEED_FUTURE);
     case SITE_FEED_GONE: return feed_job_pass_on(job, FEED_LOG_SHORT);
     case SITE_FEED_LOST: return feed_job_fail(job, ERROR_FEED_WRITES_LOST);
-    case SITE_FEED_CORRUPT: return feed_job_fail(job, ERROR_FEED_CORRUPT);
+    case SITE_FEED_CORRUPT: return feed_job_end_corrupt(s, job);
     }
     return wait_for_replica(s, job);
 }

@@ -2,6 +2,7 @@
 /* Builds the outcome of a job. See job.h. */
 #include "data/eval.h"
 #include "feed/job.h"
+#include "shard/repair.h"
 
 void feed_job_begin_encoder(const struct feed_job *job, struct feed_encoder *encoder,
                             struct buf *out)
@@ -70,4 +71,12 @@ enum feed_step feed_job_pass_on(struct feed_job *job, enum feed_status status)
 {
     if (job->n == 0) job->status = status;
     return FEED_STEP_DONE;
+}
+
+enum feed_step feed_job_end_corrupt(struct server *s, struct feed_job *job)
+{
+    if (shard_service(job->shard) == SERVICE_LAST_RESORT)
+        return feed_job_fail(job, ERROR_FEED_CORRUPT);
+    group_state_touch(s, job->gs);
+    return feed_job_pass_on(job, FEED_REFUSED);
 }

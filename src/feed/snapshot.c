@@ -4,6 +4,8 @@
 
 #include "feed/reshard.h"
 #include "shard/feed_source.h"
+#include "shard/repair.h"
+#include "store/corruption.h"
 #include "store/disk/export.h"
 
 enum {
@@ -203,6 +205,8 @@ static enum feed_step start(struct server *s, struct feed_job *job)
 
     if (job->chunk_id >> 32 >= UINT32_MAX - DAY_S)
         return feed_job_fail(job, ERROR_FEED_FUTURE);
+    if (shard_integrity(job->shard) >= INTEGRITY_CORRUPT)
+        return feed_job_end_corrupt(s, job);
     if (!feed_job_is_confirmed(s, job)) return FEED_STEP_WAITS;
     if (feed_reshard_has_ended(job)) return feed_job_fail(job, ERROR_FEED_RESHARDED);
     if (s->n_backups >= BACKUPS_MAX)
@@ -324,6 +328,18 @@ static bool can_continue(const struct feed_snapshot *p, const struct feed_job *j
            (after == p->n_chunks || (after + 1 == p->n_chunks && p->last != NULL));
 }
 
+/* Frees a snapshot whose next chunk has failed with the error `o`, and ends the job. */
+static enum feed_step abandon(struct server *s, struct feed_job *job,
+                              struct feed_snapshot *p, enum error_code o)
+{
+    struct bytes ekey;
+    const bool is_corrupt = store_export_failed(p->source, &ekey);
+
+    if (is_corrupt) (void)store_report_corrupt(shard_store(job->shard), ekey);
+    snapshot_free(s, p);
+    return is_corrupt ? feed_job_end_corrupt(s, job) : feed_job_fail(job, o);
+}
+
 enum feed_step feed_snapshot_step(struct server *s, struct feed_job *job, uint64_t n)
 {
     if (job->chunk_id == 0) job->chunk_id = n;
@@ -337,10 +353,7 @@ enum feed_step feed_snapshot_step(struct server *s, struct feed_job *job, uint64
             return feed_job_fail(job, ERROR_FEED_MEMORY);
         const enum error_code o = after == CHUNK_LAST ? ERROR_FEED_LONG
                                                       : encode_chunk(s, job, p);
-        if (o != ERROR_NONE) {
-            snapshot_free(s, p);
-            return feed_job_fail(job, o);
-        }
+        if (o != ERROR_NONE) return abandon(s, job, p, o);
         if (after == p->n_chunks) return FEED_STEP_MORE;
     }
     if (after < p->n_chunks) put_chunk(job, p);

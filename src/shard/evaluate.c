@@ -360,10 +360,12 @@ bool evaluation_run(struct shard *s, const struct shard_request *q, struct reply
 {
     const enum error_code fenced = lock_fences(s, q);
 
-    if (fenced != ERROR_NONE)
-        shard_reply_error(s, reply, fenced, "fence");
-    else if (watches_hold(s, q))
+    if (fenced == ERROR_NONE && watches_hold(s, q))
         return evaluation_run_commands(s, q, reply, may_write_now);
+    if (corruption_was_met(s))
+        s->refused = SHARD_CORRUPT;
+    else if (fenced != ERROR_NONE)
+        shard_reply_error(s, reply, fenced, "fence");
     else
         reply_null_array(reply);
     return false;
@@ -849,9 +851,10 @@ enum shard_refusal shard_watch(struct shard *s, const struct shard_request *q,
     for (uint32_t i = 0; i < q->n_watches; i++)
         changes[i] = lost ? (struct log_index){SHARD_CHANGE_NEVER}
                           : evaluation_change(s, q->watches[i].key, q->now);
+    const bool waits = corruption_makes_wait(s);
     evaluation_end(s, READ_LINEARIZABLE, condition);
     condition_watches(s, q, condition);
-    return SHARD_TAKEN;
+    return waits ? SHARD_BUSY : SHARD_TAKEN;
 }
 
 uint64_t shard_unchanged(const struct shard *s, struct log_index *change)

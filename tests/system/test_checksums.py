@@ -137,7 +137,7 @@ def test_a_corrupt_large_value_is_not_sent_or_backed_up(single, tmp_path):
     assert is_corrupt(server.ask("GET", "raft:large"))
 
     # A reply that has begun cannot become an error, so the server closes the connection.
-    assert server.ask("SET", "raft:large", b"y" * (1100 << 10) + mark) == "OK"
+    assert server.ask("SET", "raft:large", b"y" * (9 << 20) + mark) == "OK"
     checkpoint(single, "raft")
     flip_stored_byte(server, mark)
     with pytest.raises(Closed):

@@ -6,6 +6,7 @@
 #include "base/hash.h"
 #include "data/collection/field_ttl.h"
 #include "meta/meta.h"
+#include "shard/corruption.h"
 #include "shard/rtt.h"
 
 enum {
@@ -380,7 +381,7 @@ enum shard_refusal acceptor_watch(struct shard *s, const struct shard_request *q
     evaluation_begin(s, q->now);
     for (uint32_t i = 0; i < q->n_watches; i++)
         changes[i] = evaluation_change(s, q->watches[i].key, q->now);
-    return SHARD_TAKEN;
+    return corruption_makes_wait(s) ? SHARD_BUSY : SHARD_TAKEN;
 }
 
 void shard_condition_end(struct shard *s, const struct shard_reply_condition *condition)

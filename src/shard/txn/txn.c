@@ -8,6 +8,7 @@
 #include <string.h>
 
 #include "meta/meta.h"
+#include "shard/corruption.h"
 #include "shard/entry_time.h"
 #include "shard/shard_internal.h"
 #include "shard/txn/backup_hold.h"
@@ -780,12 +781,13 @@ enum shard_refusal shard_prepare(struct shard *s, const struct shard_request *q,
 
     if (q->at.ns > s->now.ns) s->now = q->at;
     if (own != NULL) reservation_suspend(s, own);
-    const enum shard_refusal refusal = may_prepare(s, q, &txn->id);
+    enum shard_refusal refusal = may_prepare(s, q, &txn->id);
     if (refusal == SHARD_TAKEN && reserves(q).len > 0) {
         *vote = TXN_RESERVED;
         reservation_grant(s, q, reply, condition);
     } else if (refusal == SHARD_TAKEN) {
         prepare(s, q, txn, reply, condition, vote);
+        if (*vote != TXN_YES && corruption_makes_wait(s)) refusal = SHARD_BUSY;
     }
     if (own == NULL) return refusal;
     reservation_resume(s, own);

@@ -43,6 +43,39 @@ static void fill_end(struct store *s, struct fill **at)
     mem_free(s->config.mem, f, sizeof *f);
 }
 
+static void fill_piece(struct store *s, struct fill *f)
+{
+    struct buf *out = &f->block->bytes;
+    const uint32_t n = (uint32_t)(out->len / STORE_PIECE_BYTES);
+    struct ekey at;
+    struct bytes piece;
+
+    ekey_piece(&at, f->gen, f->place, (struct bytes){f->suffix, f->suffix_len}, n);
+    if (piece_read(s->config.kv.ops, f->reader, &at, piece_len(f->length, n), &piece)) {
+        buf_put(out, piece.at, piece.len);
+        return;
+    }
+    /* The start of the reply may have been sent already, so its sender has to close the
+     * connection. A retry of the command finds the key in quarantine. */
+    f->block->is_broken = true;
+    (void)store_report_corrupt(s, ekey_bytes(&at));
+}
+
+/* Loads the newest value immediately if all loads together fit into one event loop
+ * iteration. Returns false if a piece is corrupt. No reply has begun then, so another
+ * replica can serve the request. */
+static bool fill_if_short(struct store *s)
+{
+    struct fill *f = s->fills;
+    uint64_t bytes = 0;
+
+    for (const struct fill *each = f; each != NULL; each = each->next)
+        if ((bytes += each->length) > FILL_BYTES_A_TURN) return true;
+    while (f->block->bytes.len < f->length && !f->block->is_broken)
+        fill_piece(s, f);
+    return !f->block->is_broken;
+}
+
 struct block *store_share(struct store *s, struct bytes key, const struct item *item)
 {
     struct kv_reader *reader = s->config.kv.ops->reader_open(s->config.kv.engine);
@@ -66,27 +99,9 @@ struct block *store_share(struct store *s, struct bytes key, const struct item *
     f->block = block_take(&bytes);
     f->next = s->fills;
     s->fills = f;
-    if (same) return block_ref(f->block);
+    if (same && fill_if_short(s)) return block_ref(f->block);
     fill_end(s, &s->fills);
     return NULL;
-}
-
-static void fill_piece(struct store *s, struct fill *f)
-{
-    struct buf *out = &f->block->bytes;
-    const uint32_t n = (uint32_t)(out->len / STORE_PIECE_BYTES);
-    struct ekey at;
-    struct bytes piece;
-
-    ekey_piece(&at, f->gen, f->place, (struct bytes){f->suffix, f->suffix_len}, n);
-    if (piece_read(s->config.kv.ops, f->reader, &at, piece_len(f->length, n), &piece)) {
-        buf_put(out, piece.at, piece.len);
-        return;
-    }
-    /* The start of the reply may have been sent already, so its sender has to close the
-     * connection. A retry of the command finds the key in quarantine. */
-    f->block->is_broken = true;
-    (void)store_report_corrupt(s, ekey_bytes(&at));
 }
 
 bool store_fill(struct store *s)

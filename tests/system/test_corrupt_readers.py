@@ -1,0 +1,159 @@
+# SPDX-License-Identifier: Apache-2.0
+"""No reader fails because of a corrupt record while healthy replicas exist."""
+import os
+import subprocess
+
+import pytest
+
+from cluster import SENNIT, Cluster, run, wait_until
+from corrupt import flip_stored_byte
+from feed_process import FeedProcess, values_of
+from mirror_process import Mirror
+from wire import table
+
+MODES = ("raft", "primary", "multi", "paxos")
+LEADER_MODES = ("raft", "primary")
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    # Without a read cache, every read of a checkpointed key reaches the file.
+    with Cluster(3, args=("--read-cache-bytes-max", "0")) as c:
+        yield c
+
+
+class Damaged:
+    """A new keyspace in which `key` is corrupt on `victim`, the server that serves the key."""
+
+    def __init__(self, cluster, mode, padding=0):
+        self.cluster, self.name = cluster, "k" + os.urandom(4).hex()
+        self.key, mark = f"{self.name}:key", os.urandom(16).hex().encode()
+        self.value = b"x" * padding + mark
+        assert cluster[0].ask("KEYSPACE", "CREATE", self.name, "MODE", mode) == "OK"
+        cluster.wait_writes(key=f"{self.name}:other")
+        assert cluster[0].ask("SET", self.key, self.value) == "OK"
+        cluster.wait_equal_digests(self.name)
+        self.victim = cluster.leader(self.name) if mode in LEADER_MODES else cluster[0]
+        self.address = f"127.0.0.1:{self.victim.port}"
+        self.repaired = int(self.victim.info()["replicas_repaired"])
+        flip_stored_byte(self.victim, mark)
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, error, *_):
+        if error is None:
+            wait_until(lambda: int(self.victim.info()["replicas_repaired"]) > self.repaired, 60,
+                       "the repair")
+        assert self.cluster[0].ask("KEYSPACE", "DROP", self.name) == "OK"
+
+
+def file_contents(directory):
+    return b"".join(path.read_bytes() for path in directory.rglob("*") if path.is_file())
+
+
+def scan(conn, pattern):
+    cursor, keys = conn("SCAN", 0, "MATCH", pattern, "COUNT", 1000)
+    while cursor != b"0":
+        cursor, more = conn("SCAN", cursor, "MATCH", pattern, "COUNT", 1000)
+        keys += more
+    return keys
+
+
+READS = {
+    "scan": lambda c, d: d.key.encode() in scan(c, f"{d.name}:*"),
+    "keys": lambda c, d: d.key.encode() in c("KEYS", f"{d.name}:*"),
+    "script": lambda c, d: c("EVAL", "return redis.call('GET', KEYS[1])", 1, d.key) == d.value,
+    "watch": lambda c, d: c.pipeline([("WATCH", d.key), ("MULTI",), ("GET", d.key),
+                                      ("EXEC",)])[-1] == [d.value],
+}
+
+
+@pytest.mark.long_except("scan-raft", "watch-raft")
+@pytest.mark.parametrize("mode", MODES)
+@pytest.mark.parametrize("read", READS)
+def test_a_read_gets_its_result(cluster, read, mode):
+    with Damaged(cluster, mode) as d, d.victim.conn(timeout=60) as conn:
+        assert READS[read](conn, d)
+
+
+@pytest.mark.long_except("raft")
+@pytest.mark.parametrize("mode", MODES)
+def test_a_value_of_several_pieces_is_read_from_another_replica(cluster, mode):
+    with Damaged(cluster, mode, padding=1100 << 10) as d:
+        assert d.victim.ask("GET", d.key) == d.value
+
+
+@pytest.mark.long_except("transaction")
+@pytest.mark.parametrize("request_kind", ["transaction", "mget", "rename"])
+def test_a_request_to_several_shards_gets_its_result(cluster, request_kind):
+    cluster.wait_writes()
+    with Damaged(cluster, "raft") as d, cluster.others(d.victim)[0].conn(timeout=60) as conn:
+        if request_kind == "transaction":
+            replies = conn.pipeline([("MULTI",), ("GET", d.key), ("SET", d.name, 1), ("EXEC",)])
+            assert replies[-1] == [d.value, "OK"]
+        elif request_kind == "mget":
+            assert conn("MGET", d.key, d.name) == [d.value, None]
+        else:
+            assert conn("RENAME", d.key, d.name) == "OK"
+            assert conn("GET", d.name) == d.value
+
+
+@pytest.mark.long_except("raft", "multi")
+@pytest.mark.parametrize("mode", MODES)
+def test_a_backup_completes(cluster, mode, tmp_path):
+    with Damaged(cluster, mode) as d:
+        done = run("backup", "--server", d.address, str(tmp_path / "backup"), timeout=120)
+        assert done.returncode == 0, done.stderr
+        assert d.value in file_contents(tmp_path)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("mode", MODES)
+def test_an_export_completes(cluster, mode, tmp_path):
+    with Damaged(cluster, mode) as d:
+        done = run("export", "--server", d.address, str(tmp_path / "dump.rdb"), timeout=120)
+        assert done.returncode == 0, done.stderr
+        assert d.value in file_contents(tmp_path)
+
+
+@pytest.mark.long_except("raft", "multi")
+@pytest.mark.parametrize("mode", ["raft", "primary", "multi"])
+def test_the_feed_delivers_a_snapshot(cluster, mode):
+    with Damaged(cluster, mode) as d, \
+            FeedProcess(SENNIT, "feed", "--server", d.address, d.name) as feed:
+        feed.wait_snapshots(1)
+        assert d.value.decode() in values_of(feed.entries, d.key)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("mode", ["raft", "paxos"])
+def test_a_continuous_backup_continues(cluster, mode, tmp_path):
+    path = str(tmp_path / "backup")
+    with Damaged(cluster, mode) as d, subprocess.Popen(
+            [SENNIT, "backup", "--follow", "--server", d.address, path]) as follower:
+        try:
+            wait_until(lambda: follower.poll() is not None or (
+                run("backup", "--verify", path).returncode == 0
+                and d.value in file_contents(tmp_path)), 90, "the first full backup", 0.2)
+            assert follower.poll() is None
+        finally:
+            follower.kill()
+
+
+@pytest.mark.long
+def test_a_mirror_continues(cluster, make_cluster):
+    target = make_cluster(1)[0]
+    with Damaged(cluster, "raft") as d, Mirror(d.victim, target, d.name) as mirror:
+        mirror.wait_for("following the source")
+        assert target.ask("GET", d.key) == d.value
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("mode", LEADER_MODES)
+def test_a_resharding_completes(cluster, mode):
+    d = Damaged(cluster, mode)
+    done = run("keyspace", "alter", d.name, "SHARDS", "2", "--server", d.address, timeout=120)
+    assert done.returncode == 0, done.stderr
+    wait_until(lambda: table(d.victim.ask("KEYSPACE", "INFO", d.name))["shards"] == 2, 60)
+    assert d.victim.ask("GET", d.key) == d.value

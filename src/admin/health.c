@@ -24,6 +24,13 @@ static bool is_unrepairable(struct bytes problem)
     return problem.len > 0 && refusal_of_text(problem) == SHARD_DAMAGED;
 }
 
+static bool is_removal_wait(struct bytes problem)
+{
+    const struct bytes start = BYTES_OF(INTEGRITY_REMOVAL_WAITS);
+
+    return problem.len > start.len && memcmp(problem.at, start.at, start.len) == 0;
+}
+
 /* ---- state of a shard ---- */
 
 /* The state of one shard, combined from what each server reports about its replica. */
@@ -59,8 +66,10 @@ static struct bytes obstacle_of(const struct report_row *row)
 {
     const enum integrity_state state = integrity_of_problem(row->problem);
 
-    return state == INTEGRITY_DISPUTED || state == INTEGRITY_CORRUPT ? BYTES_OF("")
-                                                                     : row->problem;
+    return state == INTEGRITY_DISPUTED || state == INTEGRITY_CORRUPT ||
+                   is_removal_wait(row->problem)
+               ? BYTES_OF("")
+               : row->problem;
 }
 
 static const struct report_row *row_at(const struct shard_view *a, struct server_id id)
@@ -355,6 +364,14 @@ static void say_refused(const struct shard_view *a, struct health *h)
     say(h->help, "%s", refusal_help(problem));
 }
 
+static void say_removal_waits(const struct shard_view *a, struct health *h)
+{
+    say(h->why, "shard %u: %.*s", a->shard->group.v, (int)a->lead->problem.len,
+        (const char *)a->lead->problem.at);
+    say(h->help,
+        "no action is required; the remaining replicas read all their data first");
+}
+
 static void say_too_few(const struct shard_view *a, uint32_t servers, struct health *h)
 {
     const struct bytes peer = a->server->config.advertise_peer;
@@ -578,6 +595,8 @@ struct health health_of_shard(struct server *s, const struct gather *g,
     } else if (a.unreachable.n + a.impaired.n > 0) {
         say_missing(&a, &h);
         if (a.unreachable.n > 0) say_without(&a, &h);
+    } else if (is_removal_wait(a.lead->problem)) {
+        say_removal_waits(&a, &h);
     } else if (h.row.left == 0) {
         say_by_choice(&a, &h);
     }

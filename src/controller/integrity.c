@@ -5,13 +5,14 @@
 
 #include "base/rtt.h"
 #include "context/event_log.h"
+#include "controller/survivors.h"
 #include "meta/withdrawal.h"
 #include "shard/corruption.h"
 #include "store/corruption.h"
 
 enum { ASK_MS = 200, PATIENCE_MS = 3000, PATIENCE_ROUND_TRIPS = 8 };
 
-static struct integrity *integrity_of(struct server *s, struct group_state *gs)
+struct integrity *integrity_of(struct server *s, struct group_state *gs)
 {
     struct integrity **in = &gs->controller->integrity;
 
@@ -25,6 +26,7 @@ void integrity_free(struct server *s, struct group_state *gs)
 
     if (in == NULL) return;
     comparison_free(s, in);
+    survivors_free(s, gs);
     mem_free(s->mem, in, sizeof *in);
 }
 
@@ -267,6 +269,7 @@ static void on_status(struct server *s, struct group_state *gs, struct server_id
 
     note_peer(s, in, from, (enum integrity_state)status->state);
     if (from.v == in->source.v) integrity_probe_update(&in->probe, status);
+    survivors_on_status(gs, from, status);
     integrity_look(s, gs);
 }
 

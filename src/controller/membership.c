@@ -5,6 +5,7 @@
 #include "controller/controller.h"
 #include "controller/disk_failover.h"
 #include "controller/integrity.h"
+#include "controller/survivors.h"
 #include "meta/region_option.h"
 #include "meta/reshard.h"
 #include "peer/clocks.h"
@@ -70,7 +71,8 @@ static bool has_arrived(struct server *s, struct group_state *gs,
     target_of(s, record, &info, &target);
     return !info.joint && info.config_committed &&
            meta_config_is(&target, reconcile_policy(s, record), &info.config) &&
-           (meta_has_sites(&s->meta, record) ? sites_have_settled(s, gs, record)
+           (meta_has_sites(&s->meta, record) ? sites_have_settled(s, gs, record) &&
+                                                   survivors_are_verified(s, gs, record)
                                              : learners_are_filled(s, gs, &info));
 }
 
@@ -143,12 +145,30 @@ static bool leave_lead(struct server *s, struct group_state *gs,
     return false;
 }
 
+/* Returns whether the configuration `next` removes a replica that is leaving the shard. */
+static bool removes_replica(const struct meta_shard *record,
+                            const struct raft_members *now,
+                            const struct raft_config *next)
+{
+    for (uint8_t i = 0; i < record->n_old; i++) {
+        const struct server_id id = record->old[i];
+        bool stays = false;
+        for (uint32_t k = 0; k < next->n_voters; k++)
+            stays |= next->voters[k].v == id.v;
+        for (uint32_t k = 0; k < next->n_learners; k++)
+            stays |= next->learners[k].v == id.v;
+        if (!stays && raft_members_has(now, id)) return true;
+    }
+    return false;
+}
+
 /* Callers need to call this function only for the groups that were processed in this
  * event loop iteration. Every event that can allow a membership change, including a
  * change to the shard's metadata record, causes the group to be processed. */
 void membership_step(struct server *s, struct group_state *gs)
 {
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);
+    survivors_step(s, gs, record);
     if (s->phase == PHASE_STOPPING || record == NULL) return;
     if (meta_has_sites(&s->meta, record)) sites_look(s, gs, record);
     if (!group_state_leads(gs)) return;
@@ -162,6 +182,10 @@ void membership_step(struct server *s, struct group_state *gs)
     const struct meta_seen seen = {caught_up, filling, &c};
     if (!meta_next_config(&target, policy, &info.config, &seen, &next)) return;
     if (leave_lead(s, gs, &target, &info)) return;
+    if (removes_replica(record, &info.config, &next) &&
+        !survivors_are_verified(s, gs, record)) {
+        if (!meta_next_rules(policy, &info.config, &next)) return;
+    }
     shard_change_config(gs->shard, &next, s->now);
     group_state_touch(s, gs);
 }

@@ -30,5 +30,6 @@ core_sources += files(
     'rollback.c',
     'settled.c',
     'sites.c',
+    'survivors.c',
     'users.c',
 )

@@ -10,6 +10,7 @@
  * could never become the leader. */
 #include "controller/disk_failover.h"
 #include "controller/integrity.h"
+#include "controller/survivors.h"
 #include "meta/withdrawal.h"
 #include "route/outage.h"
 #include "shard/multi/site_recovery.h"
@@ -309,8 +310,11 @@ void repair_look(struct server *s, struct group_state *gs, enum integrity_state 
     const bool is_site = shard_is_site(gs->shard);
     const bool proceeds = is_site ? repair_site(s, gs) : repair_member(s, gs, state);
     const bool is_replaced = is_site ? in->source.v != 0 : proceeds;
-    in->status.is_blocked = !proceeds || (is_site && !may_change_metadata(s));
+    const bool has_spare = is_site && survivors_have_spare(s, gs);
+    in->status.is_blocked = !(proceeds || has_spare) ||
+                            (is_site && !may_change_metadata(s));
     set_service(s, gs,
                 is_replaced || state == INTEGRITY_DIVERGED ? SERVICE_WITHHELD
+                : has_spare                                ? SERVICE_NORMAL
                                                            : SERVICE_LAST_RESORT);
 }

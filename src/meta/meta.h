@@ -112,6 +112,8 @@ enum {
     META_FEATURE_SLOW_LINK = 4,
     /* The INTEGRITY message, and the meta commands WITHDRAW and READMIT. */
     META_FEATURE_REPAIR = 4,
+    META_FEATURE_SURVIVORS =
+        5, /* A replica reports why a removal waits (shard/repair.h). */
     META_FEATURE_ENTRY_TIME = 4, /* Log entries have times (shard/entry_time.h). */
     META_FEATURE_CHECKSUMS = 4,  /* Stored records have checksums. */
     META_FEATURE_USERS = 4,      /* The record of the ACL users. */
@@ -638,6 +640,12 @@ bool meta_was_removed(const struct meta *m, struct server_id id);
  * options `policy` and `n_voters` voters. Pass a NULL `policy` for the meta shard, which
  * uses standard Raft rules. */
 struct raft_rules meta_rules(const struct policy *policy, uint32_t n_voters);
+/* Sets `next` to the configuration `now`, but with the quorum rules that the keyspace
+ * options `policy` call for. Returns false, and leaves `next` alone, if the rules already
+ * match. This lets a new ACK option take effect without waiting for new voters to catch
+ * up. */
+bool meta_next_rules(const struct policy *policy, const struct raft_members *now,
+                     struct raft_config *next);
 /* Callbacks through which a shard's leader reports the replication progress of the
  * members. */
 struct meta_seen {

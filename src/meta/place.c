@@ -387,10 +387,17 @@ static void choose_founder(struct place *p, struct meta_shard *s)
     s->founder = s->lead = found->server->id;
 }
 
+static bool is_voter(const struct meta_shard *s, struct server_id id)
+{
+    for (uint8_t i = 0; i < s->n_voters; i++)
+        if (s->voters[i].v == id.v) return true;
+    return false;
+}
+
 /* Fills next->old, the list of former members in the shard's new record `next`. The list
  * gets the servers that may hold a replica according to the previous record `before` but
- * are not members in `next`. If `all` is set, the list also gets the servers that remain
- * members. */
+ * are not members in `next`. If `all` is set, as in MODE paxos, the list instead gets all previous
+ * voters. A learner has no data in that mode, and must not count in a quorum. */
 static void note_old(const struct place *p, const struct meta_shard *before, bool all,
                      struct meta_shard *next)
 {
@@ -400,7 +407,8 @@ static void note_old(const struct place *p, const struct meta_shard *before, boo
     if (next->group.v == META_GROUP) return;
     for (uint32_t i = 0; i < p->n_servers && next->n_old < p->replicas_max; i++) {
         const struct server_id id = p->servers[i].server->id;
-        if (meta_server_may_have(before, id) && (all || !meta_server_has(next, id)))
+        if (all ? is_voter(before, id)
+                : meta_server_may_have(before, id) && !meta_server_has(next, id))
             next->old[next->n_old++] = id;
     }
 }

@@ -122,7 +122,7 @@ struct place_options {
     bool one_voter; /* True for FAILOVER manual: a single voter, without elections. */
     bool sites;
     /* True for MODE paxos. Such a shard makes one membership change at a time. During the
-     * change, meta_shard.old lists all previous members, including those that stay. */
+     * change, meta_shard.old lists all previous voters, including those that stay. */
     bool accepts;
 };
 /* Returns the placement options that a keyspace's policy implies. The result may point to `policy`. */

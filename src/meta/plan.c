@@ -395,12 +395,8 @@ bool meta_config_is(const struct meta_target *target, const struct policy *polic
            now->version == target->version && same_members(target, now);
 }
 
-/* Sets `next` to the configuration `now`, but with the quorum rules that the keyspace
- * options `policy` call for. Returns false, and leaves `next` alone, if the rules already
- * match. This lets a new ACK option take effect without waiting for new voters to catch
- * up. */
-static bool next_rules(const struct policy *policy, const struct raft_members *now,
-                       struct raft_config *next)
+bool meta_next_rules(const struct policy *policy, const struct raft_members *now,
+                     struct raft_config *next)
 {
     const struct raft_rules rules = meta_rules(policy, now->n_voters);
 
@@ -454,7 +450,7 @@ bool meta_next_config(const struct meta_target *target, const struct policy *pol
         return true;
     }
 
-    if (relief_is_filling(target, now, seen)) return next_rules(policy, now, next);
+    if (relief_is_filling(target, now, seen)) return meta_next_rules(policy, now, next);
     if (!same_set(target->voters, target->n_voters, now->voters, now->n_voters)) {
         uint32_t ready = 0;
         for (uint32_t i = 0; i < target->n_voters; i++) {
@@ -462,13 +458,13 @@ bool meta_next_config(const struct meta_target *target, const struct policy *pol
             const bool is_ready = raft_members_has(now, id) &&
                                   seen->caught_up(seen->ctx, id);
             if (!is_ready && !in_list(now->voters, now->n_voters, id))
-                return next_rules(policy, now, next);
+                return meta_next_rules(policy, now, next);
             ready += is_ready;
         }
         /* A majority of the target's voters must have caught up before the voters change.
          * A membership change that the new voters cannot commit would stop the shard and
          * could not be undone. */
-        if (ready <= target->n_voters / 2) return next_rules(policy, now, next);
+        if (ready <= target->n_voters / 2) return meta_next_rules(policy, now, next);
         move_voters(target, &c);
         c.rules = meta_rules(policy, c.n_voters);
         *next = c;

@@ -65,6 +65,39 @@ struct server_id meta_withdrawal_partner(const struct meta *m, const struct meta
     return ids[0].v == id.v ? ids[1] : ids[1].v == id.v ? ids[0] : none;
 }
 
+bool meta_keeps_data(const struct meta *m, const struct meta_shard *s,
+                     struct server_id id)
+{
+    for (uint8_t i = 0; i < s->n_voters; i++)
+        if (s->voters[i].v == id.v) return true;
+    return meta_server_has(s, id) && !meta_has_acceptors(m, s);
+}
+
+bool meta_leaves_few(const struct meta *m, const struct meta_shard *s)
+{
+    if (s->settled || s->n_withdrawn > 0) return false;
+    if (s->n_voters + (meta_has_acceptors(m, s) ? 0 : s->n_learners) > 2) return false;
+    for (uint8_t i = 0; i < s->n_old; i++)
+        if (!meta_keeps_data(m, s, s->old[i])) return true;
+    return false;
+}
+
+/* Returns the record `s` with the leaving replicas as members again. Every Paxos quorum
+ * during the change included a majority of the old members, so a MODE paxos shard can return
+ * to exactly those members. */
+static struct meta_shard with_change_cancelled(const struct meta *m,
+                                               const struct meta_shard *s)
+{
+    struct meta_shard before = *s;
+
+    if (meta_has_acceptors(m, s)) before.n_voters = before.n_learners = 0;
+    for (uint8_t i = 0; i < s->n_old && before.n_voters < META_REPLICAS_MAX; i++)
+        if (!meta_server_has(&before, s->old[i])) make_voter(&before, s->old[i]);
+    before.n_old = 0;
+    before.settled = true;
+    return before;
+}
+
 bool meta_withdraw(const struct meta *m, struct group_id group, struct server_id id,
                    uint64_t version, bool bug_no_partner, struct meta_change *out)
 {
@@ -72,6 +105,12 @@ bool meta_withdraw(const struct meta *m, struct group_id group, struct server_id
 
     if (now == NULL || now->version != version || !meta_has_sites(m, now)) return false;
     if (!meta_server_has(now, id) || now->n_withdrawn == META_WITHDRAWN_MAX) return false;
+    /* An older meta leader may have listed MODE paxos learners, which have no data, as old
+     * members. */
+    const bool cancels = meta_leaves_few(m, now) && meta_keeps_data(m, now, id) &&
+                         m->cluster.feature >= META_FEATURE_SURVIVORS;
+    const struct meta_shard before = cancels ? with_change_cancelled(m, now) : *now;
+    now = &before;
     const struct server_id partner = bug_no_partner ? (struct server_id){0}
                                                     : meta_withdrawal_partner(m, now, id);
     const bool is_changing = !now->settled || now->n_withdrawn > 0;

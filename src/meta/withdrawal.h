@@ -32,10 +32,17 @@ bool meta_is_withdrawn(const struct meta_shard *s, struct server_id id);
  * majority of a MODE paxos shard. Otherwise returns 0. */
 struct server_id meta_withdrawal_partner(const struct meta *m, const struct meta_shard *s,
                                          struct server_id id);
+/* Returns whether server `id` is to have the shard's data after the current membership change.
+ * A MODE paxos learner receives no writes. */
+bool meta_keeps_data(const struct meta *m, const struct meta_shard *s,
+                     struct server_id id);
+/* Returns whether the shard is in a membership change that removes a replica and leaves at
+ * most two, and that is not part of a rebuild. */
+bool meta_leaves_few(const struct meta *m, const struct meta_shard *s);
 /* Starts to drain the replica on server `id`. Returns true if an update was appended to
- * `out`. The last member cannot withdraw, and a membership change with another cause must
- * end first, unless the server has a partner. `bug_no_partner` is a deliberate bug for the
- * simulator, which ignores the partner. */
+ * `out`. The last member cannot withdraw. A membership change for which meta_leaves_few() is
+ * true is cancelled, from feature level 5. Any other must end first, unless the server has a partner.
+ * `bug_no_partner` is a deliberate bug for the simulator, which ignores the partner. */
 bool meta_withdraw(const struct meta *m, struct group_id group, struct server_id id,
                    uint64_t version, bool bug_no_partner, struct meta_change *out);
 /* Adds the withdrawn server `id` as a new member. If the server is still leaving, cancels

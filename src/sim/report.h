@@ -44,6 +44,8 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(divergences, "records changed without a checksum error")                        \
     MARK(data_repairs, "corrupt or diverged replicas repaired")                          \
     MARK(data_checks, "KEYSPACE CHECK commands that got a result")                       \
+    MARK(hidden_records, "stored records that disappeared")                              \
+    MARK(recounts, "runs in which an intact replica corrected its key count")            \
     MARK(sole_copies, "writes that only a withdrawn replica received")                   \
     MARK(halted_members, "replicas halted while their shard had two members")            \
     MARK(evictions, "keys evicted")                                                      \

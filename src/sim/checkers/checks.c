@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Inspects a server after each event loop iteration. This file checks the invariants
- * K4, K8 and K11 of checks.h, and calls the files that check the others. */
+ * K4, K8, K11 and K17 of checks.h, and calls the files that check the others. */
 #include "sim/checkers/checks.h"
 
 #include <inttypes.h>
@@ -10,6 +10,7 @@
 #include "sim/checkers/recycled_wal.h"
 #include "sim/checkers/reshard_check.h"
 #include "sim/checkers/sites.h"
+#include "store/corruption.h"
 
 enum { VERIFY_EVERY = 16 };
 
@@ -179,6 +180,17 @@ static void check_replica(struct world *w, uint32_t machine, struct shard *s)
     r->seen = true;
 }
 
+static void check_totals(struct world *w, const struct machine *m, struct shard *s)
+{
+    const uint64_t damages = (uint64_t)w->report.marks[MARK_flips] +
+                             w->report.marks[MARK_hidden_records];
+
+    if (damages == 0 && store_count_corrections(shard_store(s)) > 0)
+        world_fail(w,
+                   "group %" PRIu32 ": the totals of %s did not match its records (K17)",
+                   shard_group(s).v, m->name);
+}
+
 void checks_after_iteration(struct world *w, uint32_t machine)
 {
     const struct machine *m = &w->machines[machine];
@@ -190,6 +202,7 @@ void checks_after_iteration(struct world *w, uint32_t machine)
     for (uint32_t i = 0;;) {
         struct shard *s = server_shard(m->process->server, &i);
         if (s == NULL) break;
+        check_totals(w, m, s);
         if (shard_is_site(s)) c->leaderless_group = shard_group(s);
         const bool is_raft = shard_group(s).v == META_GROUP ||
                              shard_group(s).v != c->leaderless_group.v;

@@ -32,7 +32,9 @@
  *        removed that command.
  *   K15  Uncommitted data that a follower shows to readers matches its log.
  *   K16  At startup, a server reads no stale record from a reused WAL file
- *        (recycled_wal.h). */
+ *        (recycled_wal.h).
+ *   K17  Unless a stored record was damaged, no checkpoint has to correct the key
+ *        count or the TTL totals (store/recount.h). */
 #pragma once
 
 #include "sim/world/world.h"

@@ -10,6 +10,7 @@
 #include "shard/multi/site_recovery.h"
 #include "sim/checkers/checks_state.h"
 #include "sim/workloads/client.h"
+#include "sim/workloads/workload.h"
 
 static bool tell(struct buf *why, const char *format, ...) PRINTF_LIKE(2, 3);
 static bool tell(struct buf *why, const char *format, ...)
@@ -77,7 +78,7 @@ static bool replicas_vary(const struct plan *plan)
     for (uint32_t i = 0; i < PLAN_FAULTS_MAX; i++)
         if (plan->faults[i].kind == FAULT_REPLICAS || plan->faults[i].kind == FAULT_ALTER)
             return true;
-    return false;
+    return plan->workload == &workload_survivor;
 }
 
 /* Returns whether no server has a replica of the group, as after KEYSPACE DROP. */

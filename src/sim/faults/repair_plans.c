@@ -91,6 +91,22 @@ static const struct plan plans[] = {
         .policies = {"MODE multi CONFLICT lww", "MODE multi CONFLICT crdt"},
     },
     {
+        .name = "repair-hidden",
+        .about = "the leader's storage engine loses records, and a client writes one again",
+        .no_feed_reader = "the leader may lack keys",
+        CLUSTER, .workload = &workload_hidden_keys,
+        .marks = {MARK_recounts, MARK_data_repairs}, .n_marks = 2,
+        .policies = {"MODE raft", "MODE primary ACK 1"},
+    },
+    {
+        .name = "repair-survivor",
+        .about = "REPLICAS is lowered to 1, and the remaining replica has a corrupt record",
+        .no_feed_reader = "a snapshot would find the corrupt record first",
+        CLUSTER, REPAIRS, .workload = &workload_survivor,
+        .policies = {"MODE raft", "MODE primary ACK all FAILOVER manual",
+                     "MODE multi CONFLICT lww", "MODE paxos"},
+    },
+    {
         .name = "flips-raft",
         .about = "random stored bytes change in MODE raft, MODE primary and the meta shard",
         FLIPS(PLAN_TRANSACTIONS | PLAN_SNAPSHOTS),

@@ -10,6 +10,8 @@
  *         acknowledged write can be read.
  *    RP4  If all replicas have the same corrupt record, no replica is removed, and the
  *         other keys can be read.
+ *    RP6  A replica whose records are intact never needs repair. Unless its server has
+ *         restarted since the damage, each of its checkpoints has the right key count.
  *
  * In workload_sole_copy, a corrupt MODE multi replica is partitioned when its withdrawal
  * is committed, before its server learns of that. The replica then serves its clients
@@ -17,28 +19,38 @@
  * acknowledged writes.
  *
  * In workload_halted_member, a second MODE paxos replica halts as soon as the corrupt
- * replica has left the shard. The two remaining members then have no working majority. */
+ * replica has left the shard. The two remaining members then have no working majority.
+ *
+ * In workload_hidden_keys, two records disappear from the leader's storage engine. The
+ * clients write one of the keys again, which the leader then logs as new.
+ *
+ * In workload_survivor, a client lowers REPLICAS to 1. The remaining replica then gets a
+ * corrupt record, which no client reads until the end. */
 #include <stdio.h>
 
 #include "context/context.h"
+#include "data/backup_format.h"
 #include "shard/corruption.h"
 #include "shard/repair.h"
 #include "sim/workloads/workload.h"
+#include "store/disk/export.h"
 #include "store/disk/record.h"
 
 enum { KEYS_MAX = 600, DAMAGES_MAX = 3, TEXT_MAX = 48, NO_KEY = KEYS_MAX };
-enum { PARTITION_MS = 5000 };
+enum { PARTITION_MS = 5000, ALTER_AT_KEYS = 40 };
 
 enum damage_kind {
     DAMAGE_FLIP,
     DAMAGE_DIVERGE,
     DAMAGE_ALL,
     DAMAGE_SOLE_COPY,
-    DAMAGE_PAIR
+    DAMAGE_PAIR,
+    DAMAGE_HIDE,
+    DAMAGE_SURVIVOR,
 };
 
 struct asked {
-    enum { ASKED_SET, ASKED_GET, ASKED_CHECK } kind;
+    enum { ASKED_SET, ASKED_GET, ASKED_CHECK, ASKED_ALTER } kind;
     uint32_t key;
     bool may_be_wrong;
 };
@@ -50,9 +62,13 @@ struct repairs {
     uint32_t victim, damaged_key;
     bool was_partitioned, is_partitioned; /* Only with DAMAGE_SOLE_COPY. */
     bool has_halted;                      /* Only with DAMAGE_PAIR. */
+    bool has_altered;                     /* Only with DAMAGE_SURVIVOR. */
     uint64_t check_at_ns;
     bool is_condemned; /* The victim has saved the verdict that it has diverged. */
     bool was_unhealthy[PLAN_MACHINES_MAX];
+    bool has_restarted[PLAN_MACHINES_MAX];
+    uint64_t
+        counted_at[PLAN_MACHINES_MAX]; /* The last checkpoint that RP6 has counted. */
     bool is_checked;   /* A final KEYSPACE CHECK has found nothing to do. */
     uint32_t verified; /* The final reads have reached this key. */
     struct asked asked[WORKLOAD_CLIENTS];
@@ -106,14 +122,30 @@ static int put_stored(struct kv_job *job, struct kv_txn *txn)
     return job->ops->put(txn, ekey_bytes(&s->key), (struct bytes){s->value, s->len});
 }
 
-/* Returns whether the victim's checkpoint still has the damaged record. */
+static int remove_stored(struct kv_job *job, struct kv_txn *txn)
+{
+    return job->ops->remove(txn, ekey_bytes(&((struct stored *)(void *)job)->key));
+}
+
+/* Returns whether the victim's checkpoint still has the damage. */
 static bool is_damaged(struct world *w, const struct repairs *r)
 {
     struct stored s;
 
-    return r->damaged_key != NO_KEY &&
-           find_stored(w, &w->machines[r->victim], r->damaged_key, &s) &&
-           (s.len == 0 || s.value[s.len - 1] == '!');
+    if (r->damaged_key == NO_KEY) return false;
+    if (!find_stored(w, &w->machines[r->victim], r->damaged_key, &s))
+        return r->kind == DAMAGE_HIDE;
+    return s.len == 0 || s.value[s.len - 1] == '!';
+}
+
+static void hide_record(struct world *w, const struct machine *m, uint32_t key)
+{
+    struct stored s = {.job = {.run = remove_stored, .writes = true}};
+
+    check(find_stored(w, m, key, &s));
+    world_log(w, "hiding key %u on %s", key, m->name);
+    w->report.marks[MARK_hidden_records]++;
+    check(kv_memory_run(m->kv, &s.job, 0) == 0);
 }
 
 static void damage_record(struct world *w, const struct machine *m, uint32_t key,
@@ -172,6 +204,45 @@ static void damage(struct workload_client *c, struct repairs *r)
             damage_record(w, &w->machines[i], key, r->kind);
 }
 
+/* Hides the damaged key and the one after it from the leader. */
+static void hide_keys(struct workload_client *c, struct repairs *r)
+{
+    struct world *w = c->run->world;
+    const uint32_t key = (uint32_t)prng_below(&c->prng, r->n_keys + 1);
+    const int leader = world_leader(w, world_first_group(w));
+
+    if (leader < 0 || !may_damage(w, r, key) || !may_damage(w, r, key + 1)) return;
+    r->victim = (uint32_t)leader;
+    r->damaged_key = key;
+    r->n_damages = DAMAGES_MAX;
+    hide_record(w, &w->machines[leader], key);
+    hide_record(w, &w->machines[leader], key + 1);
+}
+
+/* Damages the remaining replica as soon as the server of machine `m` knows which one that
+ * is. */
+static void damage_survivor(struct world *w, struct repairs *r, const struct machine *m)
+{
+    const struct meta *meta = &m->process->server->meta;
+    const struct meta_shard *record = meta_shard(meta, world_first_group(w));
+    uint32_t key = 0;
+
+    if (r->has_altered || record == NULL || record->n_old == 0 ||
+        record->n_voters + record->n_learners > 1)
+        return;
+    r->has_altered = true;
+    while (key < r->n_keys && !may_damage(w, r, key))
+        key++;
+    for (uint32_t i = 0; key < r->n_keys && i < w->plan->machines; i++) {
+        if (strcmp(w->machines[i].name, meta_server_name(meta, record->voters[0])) != 0)
+            continue;
+        r->victim = i;
+        r->damaged_key = key;
+        r->n_damages = DAMAGES_MAX;
+        damage_record(w, &w->machines[i], key, r->kind);
+    }
+}
+
 /* ---- requests ---- */
 
 static void get(struct workload_client *c, struct repairs *r, uint32_t key)
@@ -206,26 +277,51 @@ static void ask_at_end(struct workload_client *c, struct repairs *r)
     }
 }
 
+static void set(struct workload_client *c, struct repairs *r, uint32_t key)
+{
+    char text[TEXT_MAX];
+
+    r->asked[c->number] = (struct asked){ASKED_SET, key, false};
+    (void)text_of(key, text);
+    workload_send(c, "SET %s %s", text, text);
+}
+
+static void ask_with_survivor(struct workload_client *c, struct repairs *r)
+{
+    if (c->number == 0 && !r->has_altered && r->n_keys >= ALTER_AT_KEYS &&
+        may_damage(c->run->world, r, (uint32_t)prng_below(&c->prng, r->n_keys))) {
+        r->asked[c->number].kind = ASKED_ALTER;
+        workload_send(c, "KEYSPACE ALTER own REPLICAS 1");
+    } else if (r->n_keys < KEYS_MAX) {
+        set(c, r, r->n_keys++);
+    }
+}
+
 static void ask(struct workload_client *c)
 {
     struct repairs *r = c->run->state;
     struct world *w = c->run->world;
-    char text[TEXT_MAX];
 
     if (c->run->ends) {
         ask_at_end(c, r);
         return;
     }
-    if (r->n_damages < DAMAGES_MAX && prng_chance(&c->prng, 100)) damage(c, r);
+    if (r->kind == DAMAGE_SURVIVOR) {
+        ask_with_survivor(c, r);
+        return;
+    }
+    if (r->n_damages < DAMAGES_MAX && prng_chance(&c->prng, 100))
+        (r->kind == DAMAGE_HIDE ? hide_keys : damage)(c, r);
     if (c->number == 0 && w->time.now_ns >= r->check_at_ns) {
         r->check_at_ns = w->time.now_ns + prng_below(&c->prng, 2 * SEC_NS);
         send_check(c, r);
     } else if (r->n_keys < KEYS_MAX && (r->n_keys == 0 || prng_chance(&c->prng, 400))) {
-        r->asked[c->number] = (struct asked){ASKED_SET, r->n_keys, false};
-        (void)text_of(r->n_keys++, text);
-        workload_send(c, "SET %s %s", text, text);
+        set(c, r, r->n_keys++);
     } else if (r->damaged_key != NO_KEY && prng_chance(&c->prng, 500)) {
-        get(c, r, r->damaged_key);
+        if (r->kind == DAMAGE_HIDE)
+            set(c, r, r->damaged_key + 1);
+        else
+            get(c, r, r->damaged_key);
     } else {
         get(c, r, (uint32_t)prng_below(&c->prng, r->n_keys));
     }
@@ -247,17 +343,18 @@ static void told(struct workload_client *c, enum fate fate, struct bytes reply)
     const struct asked *asked = &r->asked[c->number];
     char text[TEXT_MAX];
 
-    if (fate != FATE_DONE) return;
+    if (fate != FATE_DONE || asked->kind == ASKED_ALTER) return;
     if (asked->kind == ASKED_SET) {
         r->acked[asked->key] = true;
         w->report.marks[MARK_sole_copies] += r->is_partitioned &&
                                              c->caller.target == r->victim;
     } else if (asked->kind == ASKED_CHECK) {
         const bool is_lost = r->kind == DAMAGE_ALL && r->n_damages > 0;
+        const bool is_alone = r->kind == DAMAGE_SURVIVOR && r->has_altered;
         w->report.marks[MARK_data_checks]++;
         r->is_checked = c->run->ends && (is_lost || !is_damaged(w, r)) &&
                         count_text(reply, is_lost ? "\nunrepaired\r" : "\nhealthy\r") ==
-                            w->plan->machines;
+                            (is_alone ? 1 : w->plan->machines);
     } else if (count_text(reply, (const char *)text_of(asked->key, text).at) == 1) {
         r->verified += r->is_checked && asked->key == r->verified;
     } else if (reply_begins(reply, "$12") && !asked->may_be_wrong) {
@@ -315,6 +412,38 @@ static void halt_one_of_two(struct workload_run *run, const struct machine *m,
     store_halt(shard_store(shard));
 }
 
+/* Returns whether the machine's checkpoint has as many keys as its root record says. */
+static bool is_count_right(struct world *w, const struct machine *m)
+{
+    struct store_export *x = store_export_open(&w->mem, kv_memory_kv(m->kv),
+                                               world_first_group(w));
+    struct buf stream = buf_new(&w->mem);
+    struct bytes ekey;
+
+    if (x == NULL) return true;
+    while (store_export_read(x, BACKUP_RECORD_MAX, &stream))
+        stream.len = 0;
+    const bool is_right = !store_export_failed(x, &ekey);
+    buf_free(&stream);
+    store_export_close(x);
+    return is_right;
+}
+
+static void check_intact(struct world *w, struct repairs *r, const struct machine *m,
+                         struct shard *shard)
+{
+    const uint64_t index = store_base(shard_store(shard)).index.v;
+
+    if (index != r->counted_at[m->index] && !r->has_restarted[m->index] &&
+        !is_count_right(w, m))
+        world_fail(w, "%s is intact, but has saved a wrong key count (RP6)", m->name);
+    r->counted_at[m->index] = index;
+    if (store_count_corrections(shard_store(shard)) > 0)
+        w->report.marks[MARK_recounts] = 1;
+    if (shard_is_corrupt(shard))
+        world_fail(w, "%s is intact, but needs repair (RP6)", m->name);
+}
+
 static void inspect(struct workload_run *run, const struct machine *m)
 {
     struct repairs *r = run->state;
@@ -323,6 +452,9 @@ static void inspect(struct workload_run *run, const struct machine *m)
 
     if (shard == NULL && m->process->ready && r->kind == DAMAGE_ALL && r->n_damages > 0)
         world_fail(w, "%s removed its replica although none is healthy (RP4)", m->name);
+    /* A key in the read cache would not be missed. */
+    if (r->kind == DAMAGE_HIDE) m->process->server->config.limits.kept_bytes_max = 0;
+    r->has_restarted[m->index] |= !m->process->ready && r->n_damages > 0;
     if (shard == NULL || !m->process->ready) return;
     const enum integrity_state state = shard_integrity(shard);
     w->report.marks[MARK_data_repairs] += r->was_unhealthy[m->index] &&
@@ -330,7 +462,9 @@ static void inspect(struct workload_run *run, const struct machine *m)
     r->was_unhealthy[m->index] = state != INTEGRITY_HEALTHY;
     if (r->kind == DAMAGE_SOLE_COPY) partition_withdrawn(run, m);
     if (r->kind == DAMAGE_PAIR) halt_one_of_two(run, m, shard);
+    if (r->kind == DAMAGE_SURVIVOR) damage_survivor(w, r, m);
     if (m->index != r->victim) {
+        if (r->kind == DAMAGE_HIDE) check_intact(w, r, m, shard);
         if (state == INTEGRITY_DIVERGED && r->n_damages < 2)
             world_fail(w, "%s is intact, but was found to have diverged (RP2)", m->name);
     } else if (state == INTEGRITY_DIVERGED) {
@@ -339,7 +473,8 @@ static void inspect(struct workload_run *run, const struct machine *m)
         world_fail(w, "%s has forgotten that it has diverged (RP2)", m->name);
     }
     /* Records can only be damaged once they are in a checkpoint. */
-    if (r->n_damages < DAMAGES_MAX && !run->ends && w->time.happened % 512 == 0)
+    if (r->n_damages < DAMAGES_MAX && !run->ends &&
+        w->time.happened % (r->kind >= DAMAGE_HIDE ? 64 : 512) == 0)
         shard_want_checkpoint(shard);
 }
 
@@ -353,6 +488,8 @@ static void begin(struct workload_run *run)
               : workload == &workload_total_loss    ? DAMAGE_ALL
               : workload == &workload_sole_copy     ? DAMAGE_SOLE_COPY
               : workload == &workload_halted_member ? DAMAGE_PAIR
+              : workload == &workload_hidden_keys   ? DAMAGE_HIDE
+              : workload == &workload_survivor      ? DAMAGE_SURVIVOR
                                                     : DAMAGE_FLIP;
 }
 
@@ -367,3 +504,5 @@ const struct workload workload_divergence = REPAIR_WORKLOAD;
 const struct workload workload_total_loss = REPAIR_WORKLOAD;
 const struct workload workload_sole_copy = REPAIR_WORKLOAD;
 const struct workload workload_halted_member = REPAIR_WORKLOAD;
+const struct workload workload_hidden_keys = REPAIR_WORKLOAD;
+const struct workload workload_survivor = REPAIR_WORKLOAD;

@@ -109,6 +109,9 @@ extern const struct workload workload_corruption, workload_divergence,
     workload_total_loss, workload_sole_copy;
 /* Tests the repair of a MODE paxos replica that has halted. See repairs.c. */
 extern const struct workload workload_halted_member;
+/* Test a leader that has lost records, and a corrupt replica that is to remain as the only
+ * one. See repairs.c. */
+extern const struct workload workload_hidden_keys, workload_survivor;
 /* Tests a single server whose stored bytes change. See flipped_bytes.c. */
 extern const struct workload workload_flipped_bytes;
 /* Tests eviction. See eviction.c. */

@@ -25,6 +25,20 @@ static void start(struct meta_world *w, const char *create)
     assert_string_equal(meta_world_members(w, group.v), "1 2 3");
 }
 
+/* Executes a command and plans, but completes no membership change. */
+static void begin_change(struct meta_world *w, const char *command)
+{
+    const struct meta_judge judge = meta_world_judge(w);
+
+    w->unsettled = true;
+    (void)meta_world_command(w, command);
+    do {
+        (void)meta_plan(&w->meta, &judge, &w->planner,
+                        &(struct meta_change){&w->effects});
+        meta_world_commit(w);
+    } while (!w->planner.rests);
+}
+
 static bool request(struct meta_world *w, bool withdraws, uint32_t id)
 {
     struct meta_change change = {&w->effects};
@@ -93,6 +107,43 @@ static void test_one_of_two_acceptors_leaves_during_another_rebuild(void **state
     meta_world_free(&w);
 }
 
+static void test_the_last_survivor_cancels_the_change(void **state)
+{
+    static const char *const creations[] = {"KEYSPACE CREATE k MODE paxos",
+                                            "KEYSPACE CREATE k MODE multi CONFLICT lww"};
+    struct meta_world w;
+
+    (void)state;
+    for (size_t i = 0; i < 2; i++) {
+        start(&w, creations[i]);
+        begin_change(&w, "KEYSPACE ALTER k REPLICAS 1");
+        assert_true(meta_leaves_few(&w.meta, record(&w)) && record(&w)->n_voters == 1);
+        const struct server_id survivor = record(&w)->voters[0];
+        assert_true(request(&w, true, survivor.v));
+        assert_int_equal(record(&w)->n_voters, 2);
+        assert_true(!meta_server_has(record(&w), survivor) &&
+                    meta_server_may_have(record(&w), survivor));
+        meta_world_free(&w);
+    }
+}
+
+static void test_a_paxos_learner_never_replaces_the_only_voter(void **state)
+{
+    struct meta_world w;
+
+    (void)state;
+    start(&w, "KEYSPACE CREATE k MODE paxos");
+    (void)meta_world_command(&w, "KEYSPACE ALTER k REPLICAS 2");
+    (void)meta_world_plan(&w);
+    meta_world_arrive(&w);
+    assert_true(record(&w)->n_voters == 1 && record(&w)->n_learners == 1);
+    const struct server_id voter = record(&w)->voters[0];
+    begin_change(&w, "KEYSPACE ALTER k REPLICAS 3");
+    assert_false(record(&w)->settled);
+    assert_false(request(&w, true, voter.v));
+    meta_world_free(&w);
+}
+
 static void test_a_lost_server_is_not_waited_for(void **state)
 {
     struct meta_world w;
@@ -125,6 +176,8 @@ int main(void)
         cmocka_unit_test(test_the_planner_waits_for_a_withdrawn_server),
         cmocka_unit_test(test_the_last_member_stays_and_a_withdrawal_can_be_cancelled),
         cmocka_unit_test(test_one_of_two_acceptors_leaves_during_another_rebuild),
+        cmocka_unit_test(test_the_last_survivor_cancels_the_change),
+        cmocka_unit_test(test_a_paxos_learner_never_replaces_the_only_voter),
         cmocka_unit_test(test_a_lost_server_is_not_waited_for),
         cmocka_unit_test(test_an_outdated_request_is_ignored),
     };

@@ -1,0 +1,267 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Verifies the remaining replicas before the others are deleted. See survivors.h. */
+#include "controller/survivors.h"
+
+#include "controller/integrity.h"
+#include "meta/withdrawal.h"
+#include "route/outage.h"
+
+enum {
+    POLL_MS = 50,
+    REPORT_AFTER_MS = 1000, /* A shorter wait is not reported as a problem. */
+    /* A leaving replica with a hung disk never computes its digest. The comparison is
+     * therefore given up after COMPARE_MS plus COMPARE_TIMES the duration of the scrubs. */
+    COMPARE_MS = 20000,
+    COMPARE_TIMES = 10,
+};
+
+struct verified_replica {
+    struct server_id id;
+    struct integrity_probe probe;
+    enum integrity_state state; /* From the last reply, or INTEGRITY_ABSENT. */
+};
+
+struct verification {
+    uint64_t version; /* The version of the shard's record. */
+    struct term term;
+    struct instant began, poll_at, compare_until;
+    uint64_t comparison; /* The number of the requested comparison, or 0. */
+    bool has_compared;
+    uint32_t n;
+    struct verified_replica replicas[1 + META_REPLICAS_MAX];
+};
+
+void survivors_free(struct server *s, struct group_state *gs)
+{
+    struct integrity *in = gs->controller->integrity;
+
+    if (in == NULL || in->verification == NULL) return;
+    mem_free(s->mem, in->verification, sizeof *in->verification);
+    in->verification = NULL;
+}
+
+/* ---- the leaving replicas ---- */
+
+/* Returns whether server `id` is leaving the shard and may have data that a survivor needs. A
+ * corrupt MODE multi replica does not count, because removing it is the only way to replace
+ * a key that is corrupt everywhere. */
+static bool is_spare(const struct server *s, const struct group_state *gs,
+                     const struct meta_shard *record, struct server_id id)
+{
+    const struct meta_server *server = meta_server(&s->meta, id);
+
+    if (meta_keeps_data(&s->meta, record, id) || server == NULL) return false;
+    if (server->state == SERVER_LEAVING && !outage_hears(s, id)) return false;
+    return !shard_is_site(gs->shard) ||
+           !integrity_needs_repair(integrity_of_peer(s, gs, id));
+}
+
+static bool must_verify(const struct server *s, const struct group_state *gs,
+                        const struct meta_shard *record)
+{
+    if (!meta_leaves_few(&s->meta, record) ||
+        s->meta.cluster.feature < META_FEATURE_REPAIR)
+        return false;
+    for (uint8_t i = 0; i < record->n_old; i++)
+        if (is_spare(s, gs, record, record->old[i])) return true;
+    return false;
+}
+
+bool survivors_have_spare(const struct server *s, const struct group_state *gs)
+{
+    const struct meta_shard *record = meta_shard(&s->meta, gs->group);
+
+    if (record == NULL || !must_verify(s, gs, record) ||
+        !meta_keeps_data(&s->meta, record, s->identity.server) ||
+        shard_is_stranded(gs->shard))
+        return false;
+    for (uint8_t i = 0; i < record->n_old; i++)
+        if (is_spare(s, gs, record, record->old[i]) && outage_may_ask(s, record->old[i]))
+            return true;
+    return false;
+}
+
+/* ---- scrubs ---- */
+
+static struct verification *verification_of(struct server *s, struct group_state *gs,
+                                            const struct meta_shard *record)
+{
+    struct integrity *in = integrity_of(s, gs);
+
+    if (in->verification != NULL && (in->verification->version != record->version ||
+                                     in->verification->term.v != shard_term(gs->shard).v))
+        survivors_free(s, gs);
+    if (in->verification == NULL) {
+        in->verification = mem_zero(s->mem, sizeof *in->verification);
+        in->verification->version = record->version;
+        in->verification->term = shard_term(gs->shard);
+        in->verification->began = s->now;
+        /* A scrub does not read the write-ahead log, so write that data again. In a Raft
+         * group, the comparison does so. */
+        if (shard_is_site(gs->shard)) shard_want_checkpoint(gs->shard);
+    }
+    group_state_watch(s, gs);
+    return in->verification;
+}
+
+void survivors_on_status(struct group_state *gs, struct server_id from,
+                         const struct integrity_status *status)
+{
+    struct verification *v = gs->controller->integrity->verification;
+
+    for (uint32_t i = 0; v != NULL && i < v->n; i++) {
+        if (v->replicas[i].id.v != from.v) continue;
+        integrity_probe_update(&v->replicas[i].probe, status);
+        v->replicas[i].state = (enum integrity_state)status->state;
+    }
+}
+
+/* Has the replica on server `id` scrubbed once. Returns its state, or INTEGRITY_ABSENT until
+ * the scrub has ended. */
+static enum integrity_state scrubbed_state(struct server *s, struct group_state *gs,
+                                           struct verification *v, struct server_id id)
+{
+    struct verified_replica *r = v->replicas;
+
+    while (r < v->replicas + v->n && r->id.v != id.v)
+        r++;
+    if (r == v->replicas + v->n)
+        v->replicas[v->n++] = (struct verified_replica){.id = id};
+    const struct integrity_message m = {
+        .kind = INTEGRITY_ASK,
+        .ask = {.state = gs->controller->integrity->logged, .scrubs = r->probe.scrubs}};
+    if (id.v == s->identity.server.v) {
+        const struct integrity_status own = integrity_serve(s, gs, &m.ask);
+        survivors_on_status(gs, id, &own);
+    } else if (s->now.ns >= v->poll_at.ns) {
+        integrity_send(s, id, gs->group, &m);
+    }
+    return r->probe.has_ended ? r->state : INTEGRITY_ABSENT;
+}
+
+static void end_poll(const struct server *s, struct verification *v)
+{
+    if (s->now.ns >= v->poll_at.ns) v->poll_at.ns = s->now.ns + POLL_MS * MS_NS;
+}
+
+/* ---- MODE raft and primary ---- */
+
+/* Returns the worst scrubbed_state() of the reachable survivors, or INTEGRITY_ABSENT if
+ * there is none. */
+static enum integrity_state worst_survivor(struct server *s, struct group_state *gs,
+                                           struct verification *v,
+                                           const struct meta_shard *record)
+{
+    enum integrity_state worst = INTEGRITY_HEALTHY;
+    bool any = false;
+
+    for (uint8_t i = 0; i < record->n_voters + record->n_learners; i++) {
+        const struct server_id id = i < record->n_voters
+                                        ? record->voters[i]
+                                        : record->learners[i - record->n_voters];
+        if (id.v != s->identity.server.v && !outage_hears(s, id)) continue;
+        const enum integrity_state state = scrubbed_state(s, gs, v, id);
+        if (state > worst) worst = state;
+        any = true;
+    }
+    end_poll(s, v);
+    return any ? worst : INTEGRITY_ABSENT;
+}
+
+/* Starts or continues the comparison. At its end, discards the survivors' states, because the
+ * outcome may have changed them. */
+static void compare(struct server *s, struct group_state *gs, struct verification *v)
+{
+    struct integrity *in = gs->controller->integrity;
+
+    if (v->comparison == 0) {
+        v->comparison = in->status.comparisons_started + 1;
+        v->compare_until.ns = s->now.ns + COMPARE_MS * MS_NS +
+                              COMPARE_TIMES * (s->now.ns - v->began.ns);
+    }
+    if (in->status.comparisons_started < v->comparison) {
+        in->wants_comparison = true;
+        group_state_touch(s, gs);
+    }
+    if (in->status.comparisons_ended < v->comparison && s->now.ns < v->compare_until.ns)
+        return;
+    v->has_compared = true;
+    for (uint32_t i = 0; i < v->n; i++)
+        v->replicas[i].state = INTEGRITY_ABSENT;
+}
+
+static enum integrity_state verify_members(struct server *s, struct group_state *gs,
+                                           struct verification *v,
+                                           const struct meta_shard *record)
+{
+    const enum integrity_state worst = worst_survivor(s, gs, v, record);
+
+    if (v->has_compared || worst > INTEGRITY_DISPUTED) return worst;
+    compare(s, gs, v);
+    return INTEGRITY_ABSENT;
+}
+
+/* ---- MODE multi and MODE paxos ---- */
+
+/* Withdraws the corrupt local survivor once a scrub has shown a leaving replica to be
+ * healthy. */
+static void cancel_change(struct server *s, struct group_state *gs,
+                          const struct meta_shard *record)
+{
+    struct verification *v = verification_of(s, gs, record);
+    const struct meta_command withdraw = {.kind = META_COMMAND_WITHDRAW,
+                                          .group = record->group,
+                                          .server = s->identity.server,
+                                          .version = record->version};
+    bool has_healthy = false;
+
+    if (s->now.ns < v->poll_at.ns) return;
+    for (uint8_t i = 0; i < record->n_old; i++)
+        if (is_spare(s, gs, record, record->old[i]) && outage_may_ask(s, record->old[i]))
+            has_healthy |= scrubbed_state(s, gs, v, record->old[i]) == INTEGRITY_HEALTHY;
+    end_poll(s, v);
+    if (has_healthy && s->phase == PHASE_RUNNING) (void)reconcile_tell(s, &withdraw);
+}
+
+/* ---- all modes ---- */
+
+bool survivors_are_verified(struct server *s, struct group_state *gs,
+                            const struct meta_shard *record)
+{
+    if (!must_verify(s, gs, record) || s->config.mutant == MUTANT_survivor_unverified)
+        return true;
+    struct verification *v = verification_of(s, gs, record);
+    enum integrity_state state = shard_is_site(gs->shard)
+                                     ? scrubbed_state(s, gs, v, s->identity.server)
+                                     : verify_members(s, gs, v, record);
+
+    /* A rebuild ends only after this change, although the replica already has all data. */
+    if (state == INTEGRITY_REBUILDING) state = INTEGRITY_HEALTHY;
+    /* An older server would take the report for a refusal of writes. */
+    if (s->meta.cluster.feature >= META_FEATURE_SURVIVORS &&
+        s->now.ns >= v->began.ns + REPORT_AFTER_MS * MS_NS)
+        shard_set_survivor_state(gs->shard, state);
+    return state == INTEGRITY_HEALTHY;
+}
+
+void survivors_step(struct server *s, struct group_state *gs,
+                    const struct meta_shard *record)
+{
+    const struct integrity *in = gs->controller->integrity;
+
+    if (LIKELY(in == NULL)) return;
+    const bool is_needed = gs->shard != NULL && gs->controller->retiring == RETIRE_NOT &&
+                           record != NULL && must_verify(s, gs, record);
+    if (is_needed && shard_is_site(gs->shard) &&
+        integrity_needs_repair(shard_integrity(gs->shard)) &&
+        survivors_have_spare(s, gs)) {
+        cancel_change(s, gs, record);
+    } else if (in->verification != NULL) {
+        group_state_watch(s, gs);
+        if (is_needed && in->verification->version == record->version &&
+            group_state_leads(gs))
+            return;
+        survivors_free(s, gs);
+        if (gs->shard != NULL) shard_set_survivor_state(gs->shard, INTEGRITY_HEALTHY);
+    }
+}

@@ -1,0 +1,123 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The remaining replicas are verified before the other replicas are deleted."""
+import os
+
+import pytest
+
+from cluster import Cluster, run, wait_until
+from corrupt import flip_stored_byte
+from preload import build_preload
+from wire import table
+
+MODES = ("raft", "primary", "multi", "paxos")
+# Without a read cache, every read of a checkpointed key reaches the file.
+ARGS = ("--read-cache-bytes-max", "0")
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(3, args=ARGS, regions=["eu", "us", "ap"]) as c:
+        yield c
+
+
+def create(cluster, name, *options):
+    """Creates a keyspace, and returns the value of its key NAME:key."""
+    value = os.urandom(16).hex().encode()
+    assert cluster[0].ask("KEYSPACE", "CREATE", name, *options) == "OK"
+    cluster.wait_writes(key=f"{name}:other")
+    assert cluster[0].ask("SET", f"{name}:key", value) == "OK"
+    return value
+
+
+def wait_holders(cluster, name, n):
+    """Waits until the shard has settled with `n` replicas, and returns their servers."""
+    def holders():
+        rows = cluster.shard_rows(cluster[0], name)
+        if len(rows) == n and all(row["settled"] == 1 and not row["problem"] for row in rows):
+            return [s for s in cluster if any(row["name"] == s.name for row in rows)]
+    return wait_until(holders, 90, f"{n} replicas of {name}", 0.1)
+
+
+def alter(cluster, name, *options):
+    assert cluster[0].ask("KEYSPACE", "ALTER", name, *options) == "OK"
+
+
+def wait_repaired(server, name):
+    line = f"of keyspace {name}: the replica was repaired"
+    wait_until(lambda: line in server.log_text(), 60, line)
+
+
+@pytest.mark.long_except("raft")
+@pytest.mark.parametrize("mode", MODES)
+def test_lowering_replicas_keeps_a_good_value(cluster, mode):
+    value = create(cluster, mode, "MODE", mode)
+    # The planner chooses the same survivor both times.
+    alter(cluster, mode, "REPLICAS", 1)
+    survivor, = wait_holders(cluster, mode, 1)
+    alter(cluster, mode, "REPLICAS", 3)
+    wait_holders(cluster, mode, 3)
+    cluster.wait_equal_digests(mode)
+    flip_stored_byte(survivor, value)
+    alter(cluster, mode, "REPLICAS", 1)
+    wait_repaired(survivor, mode)
+    wait_holders(cluster, mode, 1)
+    assert cluster[0].ask("GET", f"{mode}:key") == value
+    assert cluster[0].ask("KEYSPACE", "DROP", mode) == "OK"
+
+
+@pytest.mark.long_except("multi", "paxos")
+@pytest.mark.parametrize("mode", MODES)
+def test_removing_regions_keeps_a_good_value(cluster, mode):
+    name = "regions" + mode
+    value = create(cluster, name, "MODE", mode, "REGIONS", "eu:1,us:1,ap:1")
+    cluster.wait_equal_digests(name)
+    flip_stored_byte(cluster[1], value)
+    alter(cluster, name, "REGIONS", "us:1")
+    wait_repaired(cluster[1], name)
+    assert wait_holders(cluster, name, 1) == [cluster[1]]
+    assert cluster[0].ask("GET", f"{name}:key") == value
+    assert cluster[0].ask("KEYSPACE", "DROP", name) == "OK"
+
+
+@pytest.mark.long
+def test_a_shrinking_drain_keeps_good_values(make_cluster):
+    cluster = make_cluster(2, args=ARGS)
+    kept, drained = cluster
+    # The second replica of a MODE paxos shard would be a learner without data.
+    values = {mode: create(cluster, mode, "MODE", mode, "REPLICAS", 2) for mode in MODES[:3]}
+    for mode, value in values.items():
+        cluster.wait_equal_digests(mode)
+        flip_stored_byte(kept, value)
+    done = run("cluster", "drain", drained.name, "--shrink", "--server",
+               f"127.0.0.1:{kept.port}", timeout=120)
+    assert done.returncode == 0, done.stderr
+    for mode, value in values.items():
+        wait_repaired(kept, mode)
+        assert wait_holders(cluster, mode, 1) == [kept]
+        assert kept.ask("GET", f"{mode}:key") == value
+
+
+@pytest.mark.long_except("multi")
+@pytest.mark.parametrize("mode", ["raft", "multi"])
+def test_status_shows_why_a_removal_waits(make_cluster, tmp_path_factory, tmp_path, mode):
+    cluster = make_cluster(1, regions=["eu"])
+    survivor, blocked = cluster.new_server(region="us"), tmp_path / "blocked"
+    survivor.env.update(LD_PRELOAD=build_preload(tmp_path_factory, "slow_disk"),
+                        SLOW_DISK_FILE=str(blocked), SLOW_DISK_ONLY="data.mdb")
+    survivor.start(join=cluster[0].advertised)
+    cluster.wait_ready()
+    value = create(cluster, "k", "MODE", mode, "REGIONS", "eu:1,us:1")
+    cluster.wait_equal_digests("k")
+    blocked.touch()
+    assert cluster[0].ask("SET", "k:unsaved", 1) == "OK"
+    operator = cluster[0].conn(timeout=60)
+    operator.send("KEYSPACE", "ALTER", "k", "REGIONS", "us:1")
+
+    def status():
+        return " ".join(run("status", "--server", f"127.0.0.1:{cluster[0].port}").stdout.split())
+    wait_until(lambda: "the removal of replicas waits until the data" in status(), 60, every_s=0.2)
+    assert table(cluster[0].ask("KEYSPACE", "HEALTH", "k")[0])["writable"] == 1
+    blocked.unlink()
+    operator.close()
+    assert wait_holders(cluster, "k", 1) == [survivor]
+    assert cluster[0].ask("GET", "k:key") == value

@@ -267,7 +267,10 @@ static bool conn_is_up(struct server *s, struct peer_conn *c)
     if (is_better_way(p, c)) {
         /* Before switching to the new connection, move the messages that are already
          * queued to the old connection. */
-        if (p->way != NULL) peer_flush_batch(s, p);
+        if (p->way != NULL) {
+            vouch_way_replaced(s, p->way);
+            peer_flush_batch(s, p);
+        }
         p->way = c;
         if (!peer_conn_is_tunnel(c)) p->dial_tries = 0;
         /* The clock reading must be the first message on the new connection, so that a

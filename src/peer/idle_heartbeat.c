@@ -21,7 +21,8 @@
  *                            ◄──     DENY (group): the replica woke for another reason,
  *                                    so the leader must wake too; it then sends WAKE
  *
- * When a connection closes, both sides discard its sets.
+ * When a connection closes, both sides discard its sets. Before the leader's server starts
+ * to send on another connection, it sends WAKE for each group on the old one.
  *
  *    MESSAGE_IDLE body: u8 kind (1 BEAT, 2 WAKE, 3 DENY), u64 value (the checksum of a
  *                       BEAT, 1 in a DENY for one group, otherwise 0) */
@@ -263,6 +264,11 @@ bool vouch_message(struct server *s, struct peer_conn *c, struct group_id group,
     return false;
 }
 
+void vouch_way_replaced(struct server *s, struct peer_conn *c)
+{
+    wake_led(s, c, true);
+}
+
 void vouch_conn_lost(struct server *s, struct peer_conn *c)
 {
     wake_led(s, c, false);
@@ -341,12 +347,26 @@ void vouch_beats(struct server *s)
     }
 }
 
+/* Checks that only the connections on which this server sends have idle groups to
+ * confirm. */
+static void verify_leader(const struct server *s)
+{
+    uint64_t at = 0, key;
+    void *value;
+
+    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
+        const struct peer_conn *c = value;
+        check(is_empty(&c->out_vouches) || peer_find(s, c->id)->way == c);
+    }
+}
+
 void vouch_verify(const struct server *s, const struct group_state *gs)
 {
     uint64_t at = 0, key;
     void *value;
     bool found = false;
 
+    if (gs->vouched) verify_leader(s);
     const struct raft_info info = shard_status(gs->shard);
     if (!info.quiet || info.role == RAFT_LEADER || group_state_replica(gs) == NULL)
         return;

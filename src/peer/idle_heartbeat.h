@@ -34,6 +34,10 @@ MUST_USE bool vouch_message(struct server *s, struct peer_conn *c, struct group_
 /* Wakes all idle groups that the heartbeats on a lost connection covered, in either
  * direction. */
 void vouch_conn_lost(struct server *s, struct peer_conn *c);
+/* Wakes the idle groups that this server confirms on `c`. Call this before messages start
+ * to take another connection. The followers would otherwise wait for idle heartbeats on
+ * `c`, and then start elections. */
+void vouch_way_replaced(struct server *s, struct peer_conn *c);
 /* Wakes the groups whose idle heartbeats have timed out. Call this before the shards
  * produce their output for the event loop iteration. */
 void vouch_on_iteration(struct server *s);

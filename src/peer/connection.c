@@ -202,6 +202,18 @@ static struct peer_conn *newest_inbound(const struct server *s, struct server_id
     return best;
 }
 
+/* Returns whether this server has dialed the peer of `c` again since it dialed `c`. The
+ * failure of `c` must then cause no third attempt. That attempt would replace the second
+ * connection, and the requests on the second connection would end as UNCERTAIN. */
+static bool has_newer_dial(const struct server *s, const struct peer_conn *c)
+{
+    for (const struct peer_conn *other = peer_conns_of(s, c->id); other != NULL;
+         other = other->sibling)
+        if (other->dialed && !peer_conn_is_tunnel(other) && other->conn.v > c->conn.v)
+            return true;
+    return false;
+}
+
 static void conn_lost(struct server *s, struct peer_conn *c)
 {
     const struct server_id id = c->id;
@@ -230,7 +242,7 @@ static void conn_lost(struct server *s, struct peer_conn *c)
          * has sent its last SYN a second ago, and a member that has lost its disk must get
          * a SYN every second (server/lost_disk.c). */
         const struct instant since = c->state == PEER_DIALING ? c->opened : s->now;
-        p->dial_at.ns = since.ns + wait_ms * MS_NS;
+        if (!has_newer_dial(s, c)) p->dial_at.ns = since.ns + wait_ms * MS_NS;
         if (p->dial_tries < 16) p->dial_tries++;
         /* Use the peer's address from the cluster metadata for the next attempt. If the
          * peer has moved, it will announce its new address again. */

@@ -1045,6 +1045,30 @@ static void a_large_request_goes_on_as_it_began(void **state)
     lone_free(l);
 }
 
+/* A third connection would replace the second, and lose the requests on the second. */
+static void a_late_failure_of_an_old_dial_causes_no_third_one(void **state)
+{
+    struct term term;
+    struct lone *l = lone_with_dialer(&term);
+    const struct conn_id first = l->dialed;
+    (void)state;
+
+    /* The first attempt connects so late that its handshake outlasts the second dial. */
+    run(l, 3000);
+    server_peer_open(l->server, first, BYTES_OF("127.0.0.1:8002"), true);
+    run(l, 2500);
+    const struct conn_id second = l->dialed;
+    assert_int_not_equal(second.v, first.v);
+    server_peer_closed(l->server, first, "connection reset");
+    run(l, 1500);
+    assert_int_equal(l->dialed.v, second.v);
+
+    server_peer_closed(l->server, second, "connection refused");
+    run(l, 1500);
+    assert_int_not_equal(l->dialed.v, second.v);
+    lone_free(l);
+}
+
 /* A server that connects again treats the messages on its old connection as lost. The old
  * connection must be closed, so that those messages cannot arrive late. */
 static void who_dials_again_has_given_up_the_connection_before(void **state)
@@ -1400,6 +1424,7 @@ int main(void)
         cmocka_unit_test(what_is_refused_goes_before_what_came_after_it),
         cmocka_unit_test(requests_of_a_client_do_not_overtake_on_a_new_connection),
         cmocka_unit_test(a_large_request_goes_on_as_it_began),
+        cmocka_unit_test(a_late_failure_of_an_old_dial_causes_no_third_one),
         cmocka_unit_test(who_dials_again_has_given_up_the_connection_before),
         cmocka_unit_test(what_moves_puts_an_end_off_and_not_away),
         cmocka_unit_test(busy_notices_need_their_feature_level),

@@ -25,6 +25,7 @@ struct transaction {
     uint32_t reads;   /* Number of failed attempts to read without locking keys. */
     uint32_t fetches; /* Number of attempts that only learned replies for the plan. */
     bool conflicted;  /* An attempt has met a conflict. */
+    bool has_queued;  /* An attempt has started to reserve the keys. */
     /* `ends` starts again with the next attempt. The time limit is for conflicts, and
      * moving a large value must not use it up. */
     bool renews;

@@ -400,6 +400,21 @@ static bool is_overdue(const struct server *s, struct transaction *x)
     return x->ends.ns == 0 || server_is_overdue(s, ends, s->patient_until);
 }
 
+/* Gives an overdue transaction a last attempt with reservations, if conflicts have used up
+ * its time before it could reserve. Only a reservation keeps later transactions from
+ * overtaking. Returns false if the transaction must fail instead. */
+static bool queue_last_attempt(const struct server *s, struct transaction *x)
+{
+    if (x->has_queued || !x->plan->level_4 || x->last != ERROR_TXNABORT ||
+        x->ends.ns == 0)
+        return false;
+    x->has_queued = true;
+    x->reads = READS_MAX;
+    attempt_note_conflict(x);
+    x->ends.ns = s->now.ns + server_request_timeout_ns(s) / 2;
+    return true;
+}
+
 /* Starts the next attempt if it is due. Returns true if the transaction has ended. */
 static bool start_attempt(struct server *s, struct transaction *x)
 {
@@ -415,7 +430,7 @@ static bool start_attempt(struct server *s, struct transaction *x)
     if (x->reserver != NULL) return reserve(s, x);
     /* The time for the client's earlier transactions does not count. */
     x->renews |= t->answer->client_ctx->has_rerouted_transaction && !t->is_rerouted;
-    if (is_overdue(s, x)) return task_fail(t, x->last);
+    if (is_overdue(s, x) && !queue_last_attempt(s, x)) return task_fail(t, x->last);
     /* The shards that refused the last attempt may have been replaced, so do not wait. */
     if (p->made < s->meta.version_keyspaces) x->begins.ns = x->doubled = 0;
     if (p->stale || p->made < s->meta.version_keyspaces ||
@@ -433,6 +448,7 @@ static bool start_attempt(struct server *s, struct transaction *x)
         attempt_begin(s, x);
         return false;
     }
+    x->has_queued = true;
     x->reserver = reserver_new(s, t, p);
     return reserve(s, x);
 }

@@ -86,8 +86,9 @@ struct paxos_owner {
     enum paxos_phase phase;
     /* When this server completed Paxos Phase 1 and so became the hash slot's owner. */
     struct instant since;
-    struct instant sent_at; /* When the last ASK was sent, or Phase 1 began. */
-    uint64_t round;         /* 0 until this server has logged its own promise. */
+    struct instant prefetch_ends; /* paxos.prefetch_ends at the time `since`. */
+    struct instant sent_at;       /* When the last ASK was sent, or Phase 1 began. */
+    uint64_t round;               /* 0 until this server has logged its own promise. */
     /* Bit masks of the members that may have pending writes (turns.c), and of those that
      * are known to have stopped writing. */
     uint32_t rivals, stopped;
@@ -247,6 +248,8 @@ struct paxos {
     uint64_t resend_ns, pause_ns;
     /* How long an owner may start writes although other servers wait for the slot. */
     uint64_t tenure_ns;
+    /* Until this time, the server keeps wanted hash slots for queued requests (turns.c). */
+    struct instant prefetch_ends;
     uint32_t window; /* See paxos_window(). */
     bool has_turns;  /* See struct paxos_network. */
 
@@ -433,6 +436,8 @@ void paxos_ask_due(struct paxos *p, struct paxos_owner *o);
 bool paxos_raise_round(struct paxos_bucket *b, uint64_t round);
 /* Records that another server proposes in `round`. Call this before logging the round. */
 void paxos_note_round(struct paxos *p, struct paxos_bucket *b, uint64_t round);
+/* Records that this server's turn as the owner begins now. */
+void paxos_begin_turn(struct paxos *p, struct paxos_owner *o);
 /* Returns true if the owner must start no more writes, because other servers wait. */
 bool paxos_turn_is_over(const struct paxos *p, const struct paxos_owner *o);
 /* Sets the timer for paxos_release(), if other servers wait and no write is pending. */

@@ -213,7 +213,7 @@ void paxos_yield(struct paxos *p, uint32_t bucket, struct instant now)
 static void owns(struct paxos *p, struct paxos_owner *o)
 {
     o->phase = PHASE_OWNS;
-    o->since = p->now;
+    paxos_begin_turn(p, o);
     o->tries = 0;
     memset(o->at, 0, p->n_members * sizeof *o->at);
     heap_remove(&p->dues, &o->due);

@@ -28,9 +28,9 @@
 enum {
     /* Preempt a holder that replies but keeps the slot for this many resend intervals. */
     ASKS_MAX = 3,
-    /* How long an owner keeps a wanted slot for a queued request, in units of tenure_ns.
-     * A pipeline can collect its other slots in this time. The time must be shorter than
-     * ASKS_MAX resend intervals. */
+    /* The longest time for which an owner keeps a wanted slot for a queued request, in
+     * units of tenure_ns. A pipeline can collect its other slots in this time. The time
+     * must be shorter than ASKS_MAX resend intervals. */
     PREFETCH_TENURES = 20,
 };
 
@@ -170,14 +170,28 @@ static bool outranks_waiting(const struct paxos *p, const struct paxos_bucket *b
     return true;
 }
 
+/* The slots that are kept for queued requests share one end time, so that they leave this
+ * server together and return together. With a separate time for each slot, some slots would
+ * always be away, and a long pipeline would wait for a whole cycle after every few writes. */
+void paxos_begin_turn(struct paxos *p, struct paxos_owner *o)
+{
+    if (p->now.ns >= p->prefetch_ends.ns)
+        p->prefetch_ends.ns = p->now.ns + PREFETCH_TENURES * p->tenure_ns;
+    o->since = p->now;
+    o->prefetch_ends = p->prefetch_ends;
+}
+
 /* Returns how long after Phase 1 the owner keeps a slot that other members wait for. */
 static uint64_t keeps_for_ns(const struct paxos *p, const struct paxos_owner *o)
 {
     if (o->wrote) return 0;
     switch (o->need) {
     case NEED_NOW: return p->resend_ns;
-    case NEED_SOON:
-        return p->tenure_ns * (outranks_waiting(p, o->bucket) ? PREFETCH_TENURES : 1);
+    case NEED_SOON: {
+        const uint64_t shared_ns = o->prefetch_ends.ns - o->since.ns;
+        return outranks_waiting(p, o->bucket) && shared_ns > p->tenure_ns ? shared_ns
+                                                                          : p->tenure_ns;
+    }
     case NEED_NONE: break;
     }
     return p->config.pause_ns;

@@ -172,6 +172,72 @@ static __attribute__((noinline)) void dirty_the_stack(void)
         bytes[i] = 0x55;
 }
 
+struct proposer {
+    struct paxos *core;
+    struct log_index last;
+};
+
+static enum paxos_took log_promise(void *ctx, const struct paxos_stamp *s)
+{
+    struct proposer *self = ctx;
+
+    self->last.v++;
+    paxos_logged(self->core, self->last, s, false);
+    return PAXOS_TOOK;
+}
+
+/* Acquires a hash slot for a queued request. The first member then asks for the slot. */
+static void prefetch_wanted_slot(struct proposer *self, uint32_t slot, struct instant now)
+{
+    struct paxos *p = self->core;
+    struct paxos_heard m = {.kind = SAY_PROMISE, .epoch = 1, .bucket = slot};
+
+    assert_true(paxos_prefetch(p, slot, now));
+    paxos_durable(p, self->last);
+    m.round = paxos_bucket(p, slot)->owner->round;
+    assert_true(paxos_dispatch(p, &m));
+    m.kind = SAY_ASK;
+    assert_true(paxos_dispatch(p, &m));
+    assert_true(paxos_has(p, slot));
+}
+
+/* A pipeline needs its hash slots at the same time. Slots that left at different times
+ * would also return at different times. */
+static void prefetched_slots_are_passed_on_together(void **state)
+{
+    static const struct server_id ids[] = {{1}, {2}};
+    static const struct paxos_log log = {.promise = log_promise};
+    const struct paxos_network network = {.rtt_ns = 200 * MS_NS, .has_turns = true};
+    struct mem mem = mem_for_test();
+    struct proposer self = {0};
+    struct instant now = {SEC_NS};
+    struct paxos_out out;
+    struct paxos *p = self.core = paxos_new(&(struct paxos_config){.mem = &mem,
+                                                                   .self = ids[1],
+                                                                   .resend_ns = MS_NS,
+                                                                   .pause_ns = 1,
+                                                                   .log = &log,
+                                                                   .ctx = &self});
+
+    (void)state;
+    paxos_members(p, 1, ids, 2, NULL, 0);
+    paxos_peer_up(p, ids[0]);
+    paxos_begin_iteration(p, &network, now);
+    prefetch_wanted_slot(&self, 1, now);
+    now.ns += 2 * network.rtt_ns;
+    prefetch_wanted_slot(&self, 2, now);
+    for (; paxos_has(p, 1); now.ns += 10 * MS_NS) {
+        assert_true(paxos_has(p, 2));
+        assert_true(now.ns < 10 * SEC_NS);
+        paxos_begin_iteration(p, &network, now);
+        paxos_end_iteration(p, now, &out);
+    }
+    assert_true(now.ns > SEC_NS + 4 * network.rtt_ns);
+    assert_false(paxos_has(p, 2));
+    paxos_free(p);
+    assert_int_equal(mem.used, 0);
+}
+
 /* A survey counts the `previous` ballot as accepted. Checkpoints do not store that
  * ballot, so loading must set it to zero. */
 static void a_slot_from_a_checkpoint_reports_no_previous_ballot(void **state)
@@ -199,6 +265,7 @@ int main(void)
         cmocka_unit_test(stories_end_well_with_their_rule_alone),
         cmocka_unit_test(the_last_round_is_not_given_away_and_has_no_next),
         cmocka_unit_test(a_server_that_is_no_member_gets_no_promise),
+        cmocka_unit_test(prefetched_slots_are_passed_on_together),
         cmocka_unit_test(a_slot_from_a_checkpoint_reports_no_previous_ballot),
     };
 

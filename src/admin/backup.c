@@ -23,6 +23,7 @@
 #include "base/text.h"
 #include "controller/integrity.h"
 #include "meta/reshard.h"
+#include "shard/reshard/reshard.h"
 
 enum {
     GIVEN_BYTES = 1 << 20,
@@ -158,14 +159,24 @@ static void give(struct server *s, struct backup *b, const struct backup_part *p
     reply_head(s, p, r);
 }
 
+void backup_reply_no_export(struct shard *shard, struct reply *r)
+{
+    if (shard_reshard_final(shard).v != 0)
+        reply_error(r, "TRYAGAIN a resharding has replaced the shard; back up the shards "
+                       "that SHARD LIST shows now");
+    else
+        reply_error(r, "ERR cannot start the backup: too many storage engine readers are "
+                       "open; try again later");
+}
+
 static void open(struct server *s, struct begin *w, struct backup_part *p)
 {
+    struct shard *shard = server_group_state_find(s, w->group)->shard;
     struct reply r = {&w->task.answer->bytes, w->task.resp};
 
-    p->copy = shard_export(server_group_state_find(s, w->group)->shard);
+    p->copy = shard_export(shard);
     if (p->copy == NULL) {
-        reply_error(&r, "ERR cannot start the backup: too many storage engine readers "
-                        "are open; try again later");
+        backup_reply_no_export(shard, &r);
         return;
     }
     check(store_export_base(p->copy).index.v >= w->wanted.v);

@@ -126,9 +126,8 @@ static void take_copies(struct server *s, struct backup *b, struct reply *r)
         struct backup_part *p = &b->parts[i];
         p->copy = shard_take_copy(shard_of(s, p), b->client_ctx->number);
         if (p->copy != NULL) continue;
+        backup_reply_no_export(shard_of(s, p), r);
         backup_let_go(s, b);
-        reply_error(r, "ERR cannot start the backup: too many storage engine readers are "
-                       "open; try again later");
         return;
     }
     b->used = s->now;

@@ -12,6 +12,7 @@
 #include "meta/reshard.h"
 #include "route/reroute.h"
 #include "server/rooms.h"
+#include "shard/reshard/reshard.h"
 #include "store/disk/kv_memory.h"
 #include "unit.h"
 
@@ -38,7 +39,8 @@ struct rig {
     struct request *asked;
     char error[TEXT_MAX];
     struct server_id leader;
-    bool fixed; /* BACKUP FIX has opened an export of the shard. */
+    struct log_index final; /* The final entry of a resharded shard, or 0. */
+    bool fixed;             /* BACKUP FIX has opened an export of the shard. */
 };
 
 static struct rig *rig;
@@ -240,7 +242,14 @@ struct log_index shard_applied(const struct shard *s)
 struct store_export *shard_export(struct shard *s)
 {
     (void)s;
+    if (rig->final.v != 0) return NULL;
     return store_export_open(rig->s.mem, rig->s.config.kv, (struct group_id){5});
+}
+
+struct log_index shard_reshard_final(struct shard *s)
+{
+    (void)s;
+    return rig->final;
 }
 
 bool shard_busy(const struct shard *s)
@@ -568,6 +577,23 @@ static void a_lead_that_is_lost_meanwhile_gives_no_copy(void **state)
     rig_free(r);
 }
 
+/* `sennit backup` starts again after TRYAGAIN, and gives up after ERR. */
+static void a_shard_that_is_resharded_meanwhile_replies_tryagain(void **state)
+{
+    (void)state;
+    struct rig *r = rig_new();
+
+    put(r, "a", 10);
+    begin(r, 0);
+    confirm(r, ERROR_NONE);
+    r->final = r->last;
+    checkpoint(r);
+    pass(r, 0);
+    assert_true(answer_begins(r, 0, "-TRYAGAIN a resharding has replaced the shard"));
+    assert_int_equal(r->s.n_backups, 0);
+    rig_free(r);
+}
+
 /* A stalled backup must be aborted, because its open reader prevents the storage engine
  * from reusing old pages. */
 static void a_copy_that_stands_still_or_is_slow_is_ended(void **state)
@@ -699,6 +725,7 @@ int main(void)
         cmocka_unit_test(a_copy_waits_for_the_majority_then_for_a_checkpoint_of_all),
         cmocka_unit_test(who_does_not_lead_says_where_to_ask),
         cmocka_unit_test(a_lead_that_is_lost_meanwhile_gives_no_copy),
+        cmocka_unit_test(a_shard_that_is_resharded_meanwhile_replies_tryagain),
         cmocka_unit_test(a_copy_that_stands_still_or_is_slow_is_ended),
         cmocka_unit_test(a_copy_that_is_fixed_stays_while_it_is_wanted),
         cmocka_unit_test(copies_at_a_time_are_bounded),

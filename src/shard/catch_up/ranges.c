@@ -16,8 +16,6 @@ enum {
     LITERAL_BYTES = 64 << 10,
     COPY_BYTES = 256 << 10,
     EDIT_BYTES_MAX = LITERAL_BYTES + 2 * LONGEST_RANGE + 3 * VARINT_BYTES_MAX + 8,
-    /* The decoder pauses while this much output waits to be taken. */
-    OUTPUT_BYTES = 1 << 20,
 };
 
 static bool is_before(struct range_position a, struct range_position b)
@@ -342,13 +340,14 @@ bool range_take_record(struct range_decoder *d, struct bytes *record)
     return true;
 }
 
-bool range_can_decode(const struct range_decoder *d, struct bytes edits)
+bool range_can_decode(const struct range_decoder *d, struct bytes edits,
+                      uint64_t output_bytes)
 {
     struct cursor in = cursor_of(edits);
     struct edit edit;
 
     if (d->has_failed) return false;
-    if (byte_queue_len(&d->out) >= OUTPUT_BYTES && range_has_record(d)) return false;
+    if (byte_queue_len(&d->out) >= output_bytes && range_has_record(d)) return false;
     return get_edit(&in, &edit) != INCOMPLETE;
 }
 
@@ -377,13 +376,15 @@ static bool end_edit(struct range_decoder *d, const struct edit *edit)
     return true;
 }
 
-uint64_t range_decode(struct range_decoder *d, struct cursor *edits, uint64_t units)
+uint64_t range_decode(struct range_decoder *d, struct cursor *edits, uint64_t units,
+                      uint64_t output_bytes)
 {
     const uint64_t before = d->scan.work;
 
     byte_queue_compact(&d->out);
     while (d->scan.work - before < units &&
-           range_can_decode(d, (struct bytes){edits->at, cursor_left(edits)})) {
+           range_can_decode(d, (struct bytes){edits->at, cursor_left(edits)},
+                            output_bytes)) {
         struct cursor in = *edits;
         struct edit edit;
 

@@ -129,10 +129,13 @@ struct range_decoder range_decoder_new(struct mem *mem, struct record_source old
                                        uint64_t record_bytes_max);
 /* Frees the decoder's buffers. */
 void range_decoder_free(struct range_decoder *d);
-/* Returns whether range_decode() can make progress with these edits. */
-bool range_can_decode(const struct range_decoder *d, struct bytes edits);
+/* Returns whether range_decode() can make progress with these edits. The decoder
+ * pauses while `output_bytes` of records wait to be taken. */
+bool range_can_decode(const struct range_decoder *d, struct bytes edits,
+                      uint64_t output_bytes);
 /* Applies and consumes edits for about `units` of work. Returns the units used. */
-uint64_t range_decode(struct range_decoder *d, struct cursor *edits, uint64_t units);
+uint64_t range_decode(struct range_decoder *d, struct cursor *edits, uint64_t units,
+                      uint64_t output_bytes);
 /* Returns whether a complete, verified record is available. */
 bool range_has_record(const struct range_decoder *d);
 /* Takes the next verified record, which is valid until the next range_decode(). Returns

@@ -15,6 +15,13 @@ enum {
     DISTANT_MS = 2,
     /* The large window is used while this many such windows fit into free memory. */
     WINDOWS_FREE = 4,
+    /* Data that a session produces in advance takes at most this part of the free memory,
+     * and between the two sizes. The server copies sent data several times. */
+    AHEAD_PART = 16,
+    AHEAD_MIN_BYTES = 64 << 10,
+    AHEAD_MAX_BYTES = CHANNEL_WINDOW_MIN / 2,
+    /* The encoder checks for space after this much work, which yields about 64 KB. */
+    ENCODE_UNITS = 64,
     KEEPALIVE_MS = 250,
     RATE_RETRY_MS = 25,
     PATIENCE_MS = 20000,
@@ -177,6 +184,21 @@ bool catch_up_next_message(struct catch_up *c, uint64_t *space, struct buf *out)
 
 /* ---- work ---- */
 
+/* Returns how many bytes of unsent edits may wait. */
+static uint64_t ahead_bytes(const struct catch_up *c)
+{
+    const size_t part = mem_left(c->shard->config.mem) / AHEAD_PART;
+
+    if (part < AHEAD_MIN_BYTES) return AHEAD_MIN_BYTES;
+    return part < AHEAD_MAX_BYTES ? part : AHEAD_MAX_BYTES;
+}
+
+/* Returns how many bytes of decoded records may wait. They are copied less often. */
+static uint64_t decoded_bytes_max(const struct catch_up *c)
+{
+    return 2 * ahead_bytes(c);
+}
+
 /* Returns whether the outgoing stream needs more data. Data is produced only shortly
  * before it can be sent, so a slow link does not fill the window. */
 static bool wants_output(const struct catch_up *c)
@@ -185,7 +207,7 @@ static bool wants_output(const struct catch_up *c)
     const uint64_t queued = byte_queue_len(&channel->out);
 
     return !channel->out_ended && queued < window(c) &&
-           queued - (channel->sent - channel->acked) < CHANNEL_WINDOW_MIN / 2;
+           queued - (channel->sent - channel->acked) < ahead_bytes(c);
 }
 
 static bool can_encode(const struct catch_up *c)
@@ -201,7 +223,8 @@ static bool can_summarize(const struct catch_up *c)
 
 static bool can_decode(const struct catch_up *c)
 {
-    return range_can_decode(&c->decoder, byte_queue_bytes(&c->channel.in));
+    return range_can_decode(&c->decoder, byte_queue_bytes(&c->channel.in),
+                            decoded_bytes_max(c));
 }
 
 bool catch_up_can_work(const struct catch_up *c)
@@ -210,7 +233,7 @@ bool catch_up_can_work(const struct catch_up *c)
     return c->config.is_sender ? can_encode(c) : can_summarize(c) || can_decode(c);
 }
 
-static uint64_t encode(struct catch_up *c, uint64_t units)
+static uint64_t encode_step(struct catch_up *c, uint64_t units)
 {
     struct channel *channel = &c->channel;
     struct cursor in = cursor_of(
@@ -221,6 +244,16 @@ static uint64_t encode(struct catch_up *c, uint64_t units)
     channel_consume(channel, c->checked - cursor_left(&in), window(c));
     c->checked = cursor_left(&in);
     channel->out_ended = c->encoder.is_done;
+    return used;
+}
+
+/* Encodes for about `units` of work, or until enough edits wait to be sent. */
+static uint64_t encode(struct catch_up *c, uint64_t units)
+{
+    uint64_t used = 0;
+
+    while (used < units && can_encode(c))
+        used += encode_step(c, units - used < ENCODE_UNITS ? units - used : ENCODE_UNITS);
     return used;
 }
 
@@ -238,7 +271,7 @@ static uint64_t decode(struct catch_up *c, uint64_t units)
     const struct bytes edits = byte_queue_bytes(&c->channel.in);
     const uint64_t reused = c->decoder.reused;
     struct cursor in = cursor_of(edits);
-    const uint64_t used = range_decode(&c->decoder, &in, units);
+    const uint64_t used = range_decode(&c->decoder, &in, units, decoded_bytes_max(c));
 
     channel_consume(&c->channel, edits.len - cursor_left(&in), window(c));
     if (counts != NULL) counts->snapshot_bytes_reused += c->decoder.reused - reused;

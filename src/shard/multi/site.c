@@ -582,6 +582,9 @@ static void give_letters(struct shard *s, const struct causal_out *c,
 {
     struct site *site = s->site;
 
+    /* The buffer has the size of a state transfer's largest burst. */
+    if (site->n_letters == 0 && site->sender == NULL && site->receiver == NULL)
+        buf_free(&site->said);
     for (uint32_t i = 0; i < site->n_letters; i++)
         site->letters[i].body.at = site->said.at + (uintptr_t)site->letters[i].body.at;
     for (uint32_t i = 0; i < c->n_msgs; i++)

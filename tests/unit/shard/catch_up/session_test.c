@@ -193,6 +193,34 @@ static void a_distant_sender_keeps_8_mb_in_flight(void **state)
     pair_free(p);
 }
 
+static void a_server_without_free_memory_works_in_small_steps(void **state)
+{
+    const struct records same = {.n = 4000, .bytes = 1024};
+    struct pair *p = pair_new(&same, &(struct records){0});
+    struct bytes record;
+    uint32_t n_decoded = 0;
+    (void)state;
+
+    p->shard->config.mem->limit = 1;
+    step(p, p->receiver, p->sender);
+    step(p, p->sender, p->receiver);
+    assert_in_range(p->bytes, 64 << 10, 160 << 10);
+    assert_int_equal(run(p), CATCH_UP_COMPLETE);
+    pair_free(p);
+
+    /* A few edits yield all records of an equal receiver. */
+    p = pair_new(&same, &same);
+    p->shard->config.mem->limit = 1;
+    for (uint32_t i = 0; i < 100; i++) {
+        step(p, p->receiver, p->sender);
+        step(p, p->sender, p->receiver);
+    }
+    while (catch_up_take_record(p->receiver, &record))
+        n_decoded++;
+    assert_in_range(n_decoded, 1, 400);
+    pair_free(p);
+}
+
 static void a_long_scan_is_no_timeout(void **state)
 {
     const struct records same = {.n = 3000, .bytes = 240};
@@ -408,6 +436,7 @@ int main(void)
         cmocka_unit_test(lost_messages_are_sent_again),
         cmocka_unit_test(old_data_that_changes_between_the_scans_fails_verification),
         cmocka_unit_test(a_distant_sender_keeps_8_mb_in_flight),
+        cmocka_unit_test(a_server_without_free_memory_works_in_small_steps),
         cmocka_unit_test(a_long_scan_is_no_timeout),
         cmocka_unit_test(malformed_summaries_are_refused),
         cmocka_unit_test(the_rate_limit_counts_only_the_bytes_that_are_sent),

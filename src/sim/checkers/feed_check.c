@@ -148,13 +148,14 @@ void feed_check_entry(struct world *w, struct group_id group, struct feed_positi
 
 /* ---- errors ---- */
 
-/* Returns whether the group is a shard to which clients' keys are routed. */
+/* Returns whether the group is a shard to which clients' keys are routed. The running
+ * servers may not know of a cutover that a failed meta leader has committed. */
 static bool is_in_use(const struct world *w, struct group_id group)
 {
     const struct meta *meta = reshard_newest_meta(w);
     const struct meta_keyspace *k = keyspace_of_group(meta, group);
 
-    return k != NULL && k->state == KEYSPACE_ACTIVE;
+    return k != NULL && k->state == KEYSPACE_ACTIVE && !reshard_has_replaced(w, group);
 }
 
 /* Returns whether a server had to find a log that reaches the cursor. Logs only get shorter,

@@ -491,6 +491,17 @@ bool reshard_holds_copy(const struct world *w, struct group_id group, struct byt
     return shard->is_importing;
 }
 
+bool reshard_has_replaced(const struct world *w, struct group_id group)
+{
+    const struct reshard_check *c = w->reshard_check;
+    const struct shard_check *shard = c == NULL ? NULL : hmap_find(&c->shards, group.v);
+    const struct departure *d;
+
+    for (size_t i = 0; shard != NULL && (d = departure_at(shard, i)) != NULL; i++)
+        if (d->prefix.len == 0) return true;
+    return false;
+}
+
 bool reshard_is_importing(const struct world *w, const struct shard *s)
 {
     const struct reshard_check *c = w->reshard_check;

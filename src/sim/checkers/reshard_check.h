@@ -48,6 +48,8 @@ void reshard_check_pages(struct world *w);
 /* Returns whether the shard holds `key` only as a copy: as a destination before the cutover,
  * or as a source after it. Clients have not caused the changes of such a key. */
 bool reshard_holds_copy(const struct world *w, struct group_id group, struct bytes key);
+/* Returns whether any server has applied a cutover that moved all keys out of the shard. */
+bool reshard_has_replaced(const struct world *w, struct group_id group);
 /* Returns whether the replica is a destination that lacks an END of the final round. Its
  * collections may be incomplete. */
 bool reshard_is_importing(const struct world *w, const struct shard *s);

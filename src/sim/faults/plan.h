@@ -379,6 +379,10 @@ struct plan {
     bool measures_speed;
     /* The size of each shard's log in memory. If 0, the seed chooses the size. */
     uint32_t log_cache_bytes;
+    /* The length of the log at which a checkpoint starts. If 0, the seed chooses a tiny
+     * length, at which the write throttle delays a few hundred KB of writes (T8 in
+     * route/throttle.h). A plan that limits the latency of more data must set this. */
+    uint32_t log_bytes_checkpoint;
     uint32_t memory_bytes; /* The memory limit of each server, or 0 for none. */
     /* The budget of MODE multi replication (shard/multi/site_budget.h), or 0 for the
      * default. */

@@ -10,7 +10,8 @@
  *        round trips. A round trip includes the longest one between two regions.
  *    O2  A reply includes every earlier increment that was acknowledged to the client,
  *        and no increment that the client sent later.
- *    O3  In a run without faults, no shard elects a leader while the clients run. */
+ *    O3  In a run without faults, no replica starts an election on its own. A leadership
+ *        transfer is allowed, because leader balancing may outlast the setup. */
 #include <stdio.h>
 
 #include "base/hash.h"
@@ -59,7 +60,6 @@ struct sender {
     uint32_t sent[KEYS], acknowledged[KEYS];
     struct expected queue[OUTSTANDING_MAX];
     uint32_t first, n;
-    uint64_t terms; /* The result of sum_terms() when the client started. */
 };
 
 /* ---- sending ---- */
@@ -67,21 +67,6 @@ struct sender {
 static struct sender *sender_of(const struct workload_client *m)
 {
     return (struct sender *)m->run->state + m->number;
-}
-
-/* Returns the sum of the leaders' terms, over all shards that elect a leader. */
-static uint64_t sum_terms(struct world *w)
-{
-    const struct group_id last = world_first_group(w);
-    uint64_t sum = 0;
-
-    for (struct group_id group = {0}; group.v <= last.v; group.v++) {
-        const int leader = world_leader(w, group);
-        const struct shard *s = leader < 0 ? NULL
-                                           : world_replica(&w->machines[leader], group);
-        if (s != NULL && !shard_is_site(s)) sum += shard_status(s).term.v;
-    }
-    return sum;
 }
 
 /* Chooses the hash tags of each client's keys. In a run without faults, no two clients
@@ -94,7 +79,6 @@ static void choose_tags(struct workload_run *run)
 
     for (uint32_t id = 0; id < WORKLOAD_CLIENTS; id++) {
         struct sender *s = (struct sender *)run->state + id;
-        s->terms = sum_terms(run->world);
         for (uint32_t tag = 0, n = 0; n < KEYS; tag++) {
             char text[16];
             snprintf(text, sizeof text, "%u", tag);
@@ -168,20 +152,30 @@ static void check_latency(struct workload_client *m, const struct expected *e,
                           enum fate fate)
 {
     struct world *w = m->run->world;
-    const uint64_t round_trip_us = 2 * (uint64_t)w->plan->net_us_high +
-                                   w->plan->sync_us_high + distance_rtt_ns(w) / 1000;
+    const uint64_t round_trip_us = workload_round_trip_ns(w) / 1000;
     const uint64_t took_us = (w->time.now_ns - e->sent_ns) / 1000;
 
     if (fate != FATE_DONE)
         world_fail(w, "a request of open-loop client %u failed without any fault (O1)",
                    m->number);
-    if (sum_terms(w) != sender_of(m)->terms)
-        world_fail(w, "a shard changed its leader without any fault (O3)");
     if (took_us > ROUND_TRIPS_MAX * round_trip_us)
         world_fail(w,
                    "open-loop client %u waited %u ms for a reply, more than %u round "
                    "trips (O1)",
                    m->number, (unsigned)(took_us / 1000), ROUND_TRIPS_MAX);
+}
+
+static void check_no_election(struct workload_run *run, const struct machine *m)
+{
+    const struct shard *shard;
+    uint32_t at = 0;
+
+    if (run->world->schedule.n > 0) return;
+    while ((shard = server_shard(m->process->server, &at)) != NULL)
+        if (shard_status(shard).role == RAFT_PRECANDIDATE)
+            world_fail(run->world,
+                       "%s starts an election of shard %u without any fault (O3)",
+                       m->name, shard_group(shard).v);
 }
 
 static void check_value(struct workload_client *m, const struct expected *e,
@@ -219,6 +213,7 @@ const struct workload workload_open_loop = {
     .begin = choose_tags,
     .ask = send_request,
     .told = receive_reply,
+    .inspect = check_no_election,
     .open_loop = true,
     .stuck = "an open-loop client receives no reply after the faults have ended",
 };

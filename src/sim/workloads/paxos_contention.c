@@ -78,12 +78,6 @@ static struct contender *contender_of(const struct workload_client *m)
     return &((struct contenders *)m->run->state)->list[m->number];
 }
 
-static uint64_t round_trip_ns(const struct world *w)
-{
-    return distance_rtt_ns(w) +
-           (2 * (uint64_t)w->plan->net_us_high + w->plan->sync_us_high) * 1000;
-}
-
 static void expect(struct workload_client *m, enum step_kind kind, uint32_t key)
 {
     const struct contenders *all = m->run->state;
@@ -174,7 +168,8 @@ static void use_counter_and_pairs(struct workload_client *m)
 static void race_for_new_slots(struct workload_client *m)
 {
     const struct world *w = m->run->world;
-    const uint32_t tag = (uint32_t)(w->time.now_ns / round_trip_ns(w) % COUNTERS);
+    const uint32_t tag = (uint32_t)(w->time.now_ns / workload_round_trip_ns(w) %
+                                    COUNTERS);
 
     if (!begin_batch(m, 2)) return;
     switch (prng_below(&m->prng, 8)) {
@@ -242,8 +237,8 @@ static void check_latency(struct workload_client *m, const struct contender *c)
                           OTHER_ROUND_TRIPS;
 
     world_log(w, "     workload client %u waited %.1f round trips for %u commands",
-              m->number, (double)took_ns / (double)round_trip_ns(w), c->n_steps);
-    if (w->schedule.n == 0 && took_ns > most * round_trip_ns(w))
+              m->number, (double)took_ns / (double)workload_round_trip_ns(w), c->n_steps);
+    if (w->schedule.n == 0 && took_ns > most * workload_round_trip_ns(w))
         world_fail(w, "client %u waited %u ms, more than %u round trips (PC3)", m->number,
                    (unsigned)(took_ns / MS_NS), most);
 }
@@ -272,7 +267,8 @@ static void check_failure(struct workload_client *m, const struct step *step,
     struct world *w = m->run->world;
     struct contenders *all = m->run->state;
     const struct contender *c = contender_of(m);
-    const bool broke = all->broke_ns + RECONNECT_MS * MS_NS + 2 * round_trip_ns(w) >=
+    const bool broke = all->broke_ns + RECONNECT_MS * MS_NS +
+                           2 * workload_round_trip_ns(w) >=
                        c->sent_ns;
     /* NOLEADER is the error of a command without effect whose confirmation is lost. */
     const bool is_allowed = fate == FATE_OPEN || reply_begins(reply, "-NOLEADER")

@@ -5,7 +5,9 @@
  *
  *    PM1  A read returns the acknowledged value within ROUND_TRIPS_MAX round trips, if the
  *         client's server has been connected to a majority for SETTLE_MS, and no server
- *         starts or stops. New connections may still be replaced and lose messages. */
+ *         starts or stops. New connections may still be replaced and lose messages. A round
+ *         trip includes the local network and one sync. The slowest read fails twice while
+ *         a write may be in transit, and then acquires, fetches and writes the slot. */
 #include "peer/peer.h"
 #include "sim/workloads/workload.h"
 #include "sim/world/distance.h"
@@ -88,6 +90,7 @@ static void receive_reply(struct workload_client *m, enum fate fate, struct byte
     struct missed *all = m->run->state;
     const struct reader *r = &all->list[m->number];
     const uint64_t took_ns = w->time.now_ns - r->sent_ns;
+    const uint64_t round_trip_ns = workload_round_trip_ns(w);
 
     if (m->number >= READERS) {
         if (fate == FATE_DONE) all->written[all->n_written++] = r->key;
@@ -95,10 +98,10 @@ static void receive_reply(struct workload_client *m, enum fate fate, struct byte
     }
     if (r->processes != processes_now(w) || reply.len == 0) return;
     world_log(w, "     workload client %u read key %u in %.1f round trips", m->number,
-              r->key, (double)took_ns / (double)distance_rtt_ns(w));
+              r->key, (double)took_ns / (double)round_trip_ns);
     if (fate != FATE_DONE || workload_counter_value(reply) != r->key + 1)
         world_fail(w, "client %u could not read key %u (PM1)", m->number, r->key);
-    if (distance_rtt_ns(w) != 0 && took_ns > ROUND_TRIPS_MAX * distance_rtt_ns(w))
+    if (distance_rtt_ns(w) != 0 && took_ns > ROUND_TRIPS_MAX * round_trip_ns)
         world_fail(w, "client %u waited %u ms for key %u, more than %u round trips (PM1)",
                    m->number, (unsigned)(took_ns / MS_NS), r->key, ROUND_TRIPS_MAX);
 }

@@ -37,6 +37,12 @@ bool workload_waits(const struct workload_run *run)
     return false;
 }
 
+uint64_t workload_round_trip_ns(const struct world *w)
+{
+    return distance_rtt_ns(w) +
+           (2 * (uint64_t)w->plan->net_us_high + w->plan->sync_us_high) * 1000;
+}
+
 bool workload_is_fault_free_since(const struct world *w, uint64_t since_ns)
 {
     for (uint32_t i = 0; i < w->schedule.n; i++) {

@@ -76,6 +76,8 @@ bool reply_begins(struct bytes reply, const char *text);
 int64_t workload_counter_value(struct bytes reply);
 /* Returns whether any client is waiting for a reply. */
 bool workload_waits(const struct workload_run *run);
+/* Returns the longest time for a request to another server, a sync there and the reply. */
+uint64_t workload_round_trip_ns(const struct world *w);
 /* Returns whether all servers have been up and connected since this time. */
 bool workload_is_fault_free_since(const struct world *w, uint64_t since_ns);
 

@@ -169,6 +169,8 @@ static void draw_limits(struct world *w, struct machine *m)
     if (flipped_byte_is_planned(w->plan))
         l->scrub_interval_ns = prng_range(&p, 1, 6) * SEC_NS;
     if (w->plan->log_cache_bytes > 0) l->log_cache_bytes = w->plan->log_cache_bytes;
+    if (w->plan->log_bytes_checkpoint > 0)
+        l->log_bytes_checkpoint = w->plan->log_bytes_checkpoint;
     if (w->plan->multi_work_max > 0) l->multi_work_max = w->plan->multi_work_max;
     if (w->plan->segment_bytes > 0) {
         l->wal_segment_bytes = l->log_bytes_checkpoint = w->plan->segment_bytes;

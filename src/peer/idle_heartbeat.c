@@ -266,7 +266,7 @@ bool vouch_message(struct server *s, struct peer_conn *c, struct group_id group,
 
 void vouch_way_replaced(struct server *s, struct peer_conn *c)
 {
-    wake_led(s, c, true);
+    if (s->config.mutant != MUTANT_idle_on_old_connection) wake_led(s, c, true);
 }
 
 void vouch_conn_lost(struct server *s, struct peer_conn *c)

@@ -408,6 +408,7 @@ static bool queue_last_attempt(const struct server *s, struct transaction *x)
     if (x->has_queued || !x->plan->level_4 || x->last != ERROR_TXNABORT ||
         x->ends.ns == 0)
         return false;
+    if (s->config.mutant == MUTANT_txn_never_queues) return false;
     x->has_queued = true;
     x->reads = READS_MAX;
     attempt_note_conflict(x);

@@ -401,6 +401,7 @@ struct plan {
     uint32_t work_us;
     /* Some commands of the workload in heavy.c take longer than busy-timeout. */
     bool endless_commands;
+    bool contended_reads; /* One client of the workload in contention.c only reads. */
     uint32_t client_memory_bytes; /* maxmemory-clients, or 0 for the default. */
     struct plan_reshard reshard;
     bool feed_reader; /* All seeds have a reader of the change feed. */

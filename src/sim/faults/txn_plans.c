@@ -45,6 +45,16 @@ static const struct plan plans[] = {
         .policies = {"MODE raft SHARDS 4"},
     },
     {
+        .name = "contention-reads",
+        .about = "a cross-shard read competes with transactions that write, over distance",
+        .machines = 3, .shards = 1, .faults_ms = 20000, .workload = &workload_contention,
+        .contended_reads = true, .regions = "abc", .link = {.rtt_ms = 200},
+        .net_us_low = 100, .net_us_high = 1000, .sync_us_low = 100, .sync_us_high = 3000,
+        .marks = {MARK_answered, MARK_transactions},
+        .n_marks = 2,
+        .policies = {"MODE raft SHARDS 4"},
+    },
+    {
         .name = "apart-steps",
         .about = "cross-shard transactions: coordinators are killed at any step, and "
                  "leaders just after election",

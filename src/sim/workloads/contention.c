@@ -55,6 +55,14 @@ static uint32_t send_transaction(struct workload_client *m)
     }
 }
 
+/* Sends a read of all lists. The writers' locks delay the read, and their writes make its
+ * attempts without locks fail. */
+static uint32_t send_read(struct workload_client *m)
+{
+    workload_send(m, "EXISTS own:{a}l own:{b}l own:{c}l own:{d}l");
+    return 1;
+}
+
 static void ask(struct workload_client *m)
 {
     struct contention *c = m->run->state;
@@ -68,7 +76,8 @@ static void ask(struct workload_client *m)
                       tag);
         *replies = 2;
     } else if (!m->run->ends) {
-        *replies = send_transaction(m);
+        const bool reads = m->number == 0 && m->run->world->plan->contended_reads;
+        *replies = reads ? send_read(m) : send_transaction(m);
     } else if (!c->counts && !workload_waits(m->run)) {
         c->counts = true;
         workload_send(m, "MULTI\r\nLLEN own:{a}l\r\nLLEN own:{b}l\r\nLLEN own:{c}l\r\n"

@@ -32,8 +32,12 @@ static bool send(struct server *s, struct server_id to, enum report_kind kind,
     return report_send(s, to, &(struct report){.kind = kind, .records = records}, NULL);
 }
 
-static void put_event(const struct cluster_event *e, struct buf *out)
+static void put_event(const struct server *s, const struct cluster_event *e,
+                      struct buf *out)
 {
+    if (e->kind == CLUSTER_EVENT_SIDE_EFFECT &&
+        s->meta.cluster.feature < META_FEATURE_WARNINGS)
+        return;
     status_record_put(out, &(struct status_record){.kind = STATUS_RECORD_EVENT,
                                                    .as.event = {
                                                        .time_ms = (uint64_t)e->time.ms,
@@ -104,7 +108,7 @@ static void send_events(struct server *s, struct server_id to, struct member *m,
         const struct cluster_event *e = log->at[i];
         sent_id = e->id;
         if (e->origin.v == s->incarnation.v && cluster_event_type(e->kind)->shared)
-            put_event(e, &records);
+            put_event(s, e, &records);
     }
     if (records.len == 0 || send(s, to, REPORT_EVENTS, buf_bytes(&records))) {
         m->sent_on = connection;
@@ -158,7 +162,7 @@ static void send_history(struct server *s, struct server_id to)
         buf_put(&records, m->profile.at, m->profile.len);
     }
     for (uint32_t i = 0; i < log->n; i++)
-        put_event(log->at[i], &records);
+        put_event(s, log->at[i], &records);
     (void)send(s, to, REPORT_HISTORY, buf_bytes(&records));
     buf_free(&records);
 }

@@ -6,6 +6,7 @@
 #include "admin/status_state.h"
 #include "context/scan_pause.h"
 #include "controller/reshard/space.h"
+#include "controller/warnings.h"
 
 enum {
     TICK_MS = 100,
@@ -129,6 +130,7 @@ static bool on_report(struct server *s, const struct heard *heard)
         return true;
     }
     if (r.kind == REPORT_ASK_STATUS) status_figures_put(s, &figures);
+    if (r.kind == REPORT_ASK_ACTIVITY) warnings_put_activity(s, &r, &figures);
     report_handle(s, heard->from, &r, buf_bytes(&figures));
     buf_free(&figures);
     return true;

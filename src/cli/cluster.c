@@ -16,6 +16,7 @@
 #include "cli/grid.h"
 #include "cli/json.h"
 #include "cli/link.h"
+#include "cli/warnings.h"
 
 enum { POLL_MS = 300, STUCK_MS = 5000 };
 
@@ -30,7 +31,7 @@ static const struct subcommand subcommands[] = {
      "example: list the servers that still have shards to move\n"
      "  sennit cluster list --json | jq '.[] | select(.\"shards-remaining\" > 0) | "
      ".name'\n"},
-    {"drain", 1, 1, "drain NAME [--shrink] [--no-wait]",
+    {"drain", 1, 1, "drain NAME [--shrink] [--no-wait] [--yes]",
      "move all replicas off a server, which remains a member",
      "  Transfers leadership first, then moves the replicas to other servers. A drained\n"
      "  server may be switched off. `activate` lets it receive replicas again.\n"
@@ -516,11 +517,14 @@ static int execute(struct link *link, const struct options *o)
     if (is_sub(o, "list")) return list(c, o);
     if (is_sub(o, "remove") || (is_sub(o, "replace") && !renews(o)))
         warn_of_unreplicated_writes(link, o->words.all[1]);
-    if (!confirm_request(o)) return 1;
+    const int n_args = build_command(o, args);
+    const bool has_warned = (is_sub(o, "drain") || is_sub(o, "remove")) &&
+                            warnings_print(c, n_args, args);
+    if (is_sub(o, "drain") ? !warnings_confirm(has_warned, o->yes) : !confirm_request(o))
+        return 1;
     if (waits && !ask_list(c, &reply)) return no_list(c, reply);
     if (waits) id = id_to_watch(reply, o);
-    if (!client_call(c, build_command(o, args), args, &reply))
-        return problem("%s", c->error);
+    if (!client_call(c, n_args, args, &reply)) return problem("%s", c->error);
     if (reply->kind == VALUE_ERROR && renews(o) && is_unknown_there(reply))
         return problem("a server runs an older version of sennit that does not support "
                        "this command; upgrade the other servers, then try again");

@@ -14,6 +14,7 @@
 #include "cli/status/multi_status.h"
 #include "cli/status/paxos_status.h"
 #include "cli/units.h"
+#include "cli/warnings.h"
 
 enum { LOOK_AGAIN_MS = 500 };
 
@@ -47,6 +48,9 @@ static const struct subcommand subcommands[] = {
      "  SHARDS N copies the keys into N new shards, and shows the progress on a\n"
      "  terminal. Ctrl-C ends only the wait; `sennit keyspace cancel` stops the "
      "copying.\n"
+     "\n"
+     "  Prints a warning for each side effect, such as evicted keys or lost locks. On a\n"
+     "  terminal, the command then asks for confirmation.\n"
      "\n"
      "examples: sync each write to two disks before the reply; spread a keyspace\n"
      "  sennit keyspace alter cache ACK 1 DURABILITY fsync\n"
@@ -378,14 +382,17 @@ static int execute(struct client *c, const struct options *o)
     if (strcmp(verb, "check") == 0)
         return keyspace_check(c, o->words.all[1], o->json, o->coloured);
     const bool drops = strcmp(verb, "drop") == 0;
-    if ((drops || strcmp(verb, "flush") == 0) && !may_delete(c, o, drops)) return 1;
+    const bool sets_options = strcmp(verb, "create") == 0 || strcmp(verb, "alter") == 0;
     for (int i = 0; i < o->words.n; i++)
         args[1 + i] = o->words.all[i];
+    const bool has_warned = (drops || sets_options) &&
+                            warnings_print(c, o->words.n + 1, args);
+    if ((drops || strcmp(verb, "flush") == 0) && !may_delete(c, o, drops)) return 1;
+    if (sets_options && !warnings_confirm(has_warned, o->yes)) return 1;
     if (!client_call(c, o->words.n + 1, args, &reply)) return problem("%s", c->error);
     if (reply->kind == VALUE_ERROR) return print_error_reply(reply);
     json_or_text(stdout, o->json, reply);
-    if (strcmp(verb, "create") == 0 || strcmp(verb, "alter") == 0)
-        warn_if_unwritable(c, o->words.all[1]);
+    if (sets_options) warn_if_unwritable(c, o->words.all[1]);
     return 0;
 }
 

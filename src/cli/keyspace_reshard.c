@@ -14,6 +14,7 @@
 #include "cli/progress.h"
 #include "cli/status/cluster_snapshot.h"
 #include "cli/status/reshard_status.h"
+#include "cli/warnings.h"
 
 enum {
     LOOK_EVERY_MS = 200,
@@ -58,29 +59,6 @@ static int64_t wanted_shards(const struct words *words)
 
     if (strcmp(words->all[0], "alter") != 0 || at + 1 >= words->n) return 0;
     return parse_i64(bytes_of_str(words->all[at + 1]), &n) ? n : 0;
-}
-
-/* Warns if clients have sent requests that fail when their keys are in different shards.
- * Returns whether to proceed. */
-static bool may_split(struct watcher *w, bool yes)
-{
-    struct cluster_snapshot snap = {0};
-    char field[64 + CONFIG_NAME_MAX];
-    unsigned long long n = 0;
-
-    if (yes || w->shards < 2) return true;
-    snprintf(field, sizeof field, "cross_slot_requests_%s", w->name);
-    if (snapshot_take(&snap, &w->link))
-        for (uint32_t i = 0; i < snap.n_servers; i++)
-            n += snapshot_info_number(&snap.servers[i], field);
-    snapshot_free(&snap);
-    if (n == 0) return true;
-    problem(
-        "clients of keyspace %s have sent %llu script%s or blocking command%s with keys "
-        "in several hash slots; use hash tags for such keys",
-        w->name, n, n == 1 ? "" : "s", n == 1 ? "" : "s");
-    return confirm(false, "With %lld shards, such requests may fail with CROSSSLOT.",
-                   (long long)w->shards);
 }
 
 /* Asks any server for the state of the resharding, and updates the progress line. */
@@ -143,13 +121,15 @@ static int wait_for_end(struct watcher *w)
     return 0;
 }
 
-static int run(struct watcher *w, struct client *c, const struct words *words, bool json)
+static int run(struct watcher *w, struct client *c, const struct words *words, bool yes,
+               bool json)
 {
     const struct value ok = {.kind = VALUE_SIMPLE, .text = BYTES_OF("OK"), .span = 1};
     const char *args[CLI_ARGS_MAX + 1] = {"KEYSPACE"};
 
     for (int i = 0; i < words->n; i++)
         args[1 + i] = words->all[i];
+    if (!warnings_confirm(warnings_print(c, words->n + 1, args), yes)) return 1;
     if (!client_send_command(c, words->n + 1, args)) return problem("%s", c->error);
     const struct value *reply = wait_for_reply(w, c);
     /* UNCERTAIN without a resharding refers to the other options of the command. */
@@ -170,13 +150,12 @@ int keyspace_reshard(const struct target *target, const struct words *words, boo
                         .name = words->all[1],
                         .shards = wanted_shards(words)};
     struct client client;
-    int code = 1;
 
     if (!target_open(target, &client)) return 1;
     /* A link that cannot list the servers, for example for lack of permission, still knows
      * the target. */
-    const bool knows_servers = link_open(&w.link, target, CALL_TIMEOUT_MS);
-    if (!knows_servers || may_split(&w, yes)) code = run(&w, &client, words, json);
+    if (!link_open(&w.link, target, CALL_TIMEOUT_MS)) link_close(&w.link);
+    const int code = run(&w, &client, words, yes, json);
     link_close(&w.link);
     client_close(&client);
     return code;

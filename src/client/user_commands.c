@@ -64,9 +64,9 @@ static bool is_valid(struct server *s, struct user_command *u)
 {
     struct buf effects = buf_new(s->mem), *out = &u->task.answer->bytes;
 
-    meta_users_command(&s->meta, buf_bytes(&s->users->committed), u->args, u->n_args,
-                       &(struct meta_change){&effects},
-                       &(struct reply){out, u->task.resp});
+    meta_users_command(
+        &s->meta, buf_bytes(&s->users->committed), s->config.password.len > 0, u->args,
+        u->n_args, &(struct meta_change){&effects}, &(struct reply){out, u->task.resp});
     buf_free(&effects);
     if (out->at[0] == '-') return false;
     out->len = 0;

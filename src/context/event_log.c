@@ -36,6 +36,7 @@ const struct cluster_event_type *cluster_event_type(enum cluster_event_kind kind
         [CLUSTER_EVENT_REPAIRED] = {"integrity", "info", true},
         [CLUSTER_EVENT_RESHARD] = {"keyspace", "info", false},
         [CLUSTER_EVENT_RESHARD_FAILED] = {"keyspace", "warning", false},
+        [CLUSTER_EVENT_SIDE_EFFECT] = {"keyspace", "warning", true},
     };
 
     check(kind > 0 && kind < CLUSTER_EVENT_END);

@@ -33,7 +33,13 @@ struct keyspace_stats {
     /* Requests that would fail if their keys were in different shards, and whose keys are
      * in different hash slots (route/stats/cross_slot.h). */
     uint64_t cross_slot_requests;
+    uint64_t feed_requests; /* Requests on the streams of the change feed. */
     struct shard_counts shards;
+};
+
+/* A set of key prefixes, with one bit for each hash value. */
+struct prefix_filter {
+    uint8_t bits[1024];
 };
 
 struct keyspace_stats_table {
@@ -49,6 +55,8 @@ struct keyspace_stats_table {
     /* meta.version_others and meta.n_shards at the last keyspace_stats_follow(). */
     uint64_t version;
     uint32_t n_shards;
+    /* The prefixes of keys in keyspace `default` that route/stats/cross_slot.h has noted. */
+    struct prefix_filter cross_slot_prefixes, mixed_prefixes;
 };
 
 /* Returns the counters of a keyspace, or of the meta shard if `keyspace` is 0. The

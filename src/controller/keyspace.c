@@ -18,6 +18,7 @@
 #include "controller/promotion.h"
 #include "controller/propagation.h"
 #include "controller/reshard/space.h"
+#include "controller/warnings.h"
 #include "meta/reshard.h"
 #include "meta/reshard_change.h"
 #include "meta/survival.h"
@@ -45,6 +46,8 @@ struct change {
     /* The check that precedes a resharding, until the command is sent. Else NULL. */
     struct space_check *space;
     struct promotion_check promotion;
+    struct warning_check warnings;
+    bool is_accepted; /* The meta leader has accepted the command. */
     bool has_regions; /* The command has the REGIONS option. */
     /* Waits for the other servers to apply the completed change. */
     struct propagation propagation;
@@ -178,12 +181,16 @@ static bool change_step(struct server *s, struct task *t)
     if (w->space != NULL) return check_space(s, w, &reply);
     if (w->promotion.command != NULL) return promotion_check_step(s, &w->promotion, t);
     if (w->keyspace == 0) {
+        w->is_accepted = t->last.outcome == ERROR_NONE && t->last.bytes.len > 0 &&
+                         t->last.bytes.at[0] != '-';
         if (!reply_read_int(t->last.bytes, &id) || id <= 0) return task_pass(t);
         w->keyspace = (uint32_t)id;
         w->resharding = (uint32_t)((uint64_t)id >> RESHARD_REPLY_SHIFT);
         w->begun = t->last.index;
         t->deadline.ns = s->now.ns + WAIT_TIMEOUTS * server_request_timeout_ns(s);
     }
+    if (w->resharding != 0 && warning_check_is_ready(s, &w->warnings))
+        warning_check_log(s, &w->warnings);
     const struct meta_keyspace *k = meta_keyspace(&s->meta, w->keyspace);
     if (reconcile_known(s).v < w->begun.v) return false;
     if (w->resharding != 0) {
@@ -193,6 +200,7 @@ static bool change_step(struct server *s, struct task *t)
         w->resharding = 0;
     }
     if (!has_ended(s, w, k)) return false;
+    if (w->kind == CREATE && k == NULL) w->is_accepted = false;
     if (w->kind == CREATE)
         created(s, w, k, &reply);
     else
@@ -224,6 +232,8 @@ static void change_end(struct server *s, struct task *t)
 
     if (w->space != NULL) space_check_free(s, w->space);
     promotion_check_end(s, &w->promotion);
+    if (w->is_accepted) warning_check_log(s, &w->warnings);
+    warning_check_free(s, &w->warnings);
     propagation_close(s, &w->propagation);
 }
 
@@ -240,6 +250,8 @@ void keyspace_swap(struct server *s, struct client_ctx *c,
     struct change *w = task_new(s, c, &change_kind);
 
     w->kind = SWAP;
+    w->warnings.text = buf_new(s->mem);
+    warnings_of_swap(&s->meta, order->databases, &w->warnings.text);
     task_call(s, &w->task, request_meta_command(s, c->resp, order));
     task_start(s, &w->task);
 }
@@ -248,8 +260,10 @@ void keyspace_change(struct server *s, struct client_ctx *c,
                      const struct command *command, const struct bytes *args,
                      uint32_t n_args)
 {
-    struct change *w = task_new(s, c, &change_kind);
+    if (warnings_dry_run(s, c, command, args, n_args)) return;
 
+    struct change *w = task_new(s, c, &change_kind);
+    warning_check_begin(s, &w->warnings, args, n_args);
     w->kind = command->id == COMMAND_KEYSPACE_CREATE   ? CREATE
               : command->id == COMMAND_KEYSPACE_DROP   ? DROP
               : command->id == COMMAND_KEYSPACE_CANCEL ? CANCEL

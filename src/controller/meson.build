@@ -32,4 +32,5 @@ core_sources += files(
     'sites.c',
     'survivors.c',
     'users.c',
+    'warnings.c',
 )

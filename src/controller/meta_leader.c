@@ -136,8 +136,8 @@ static void evaluate_command(struct server *s, const struct bytes *args, uint32_
     else if (bytes_equal_nocase(args[0], "function"))
         meta_function_command(&s->meta, s->scripts, args, n_args, change, reply);
     else if (bytes_equal_nocase(args[0], "acl"))
-        meta_users_command(&s->meta, buf_bytes(&s->users->committed), args, n_args,
-                           change, reply);
+        meta_users_command(&s->meta, buf_bytes(&s->users->committed),
+                           s->config.password.len > 0, args, n_args, change, reply);
     else
         meta_command(&s->meta, &judge, args, n_args, change, reply);
 }

@@ -144,11 +144,13 @@ void feed_command(struct server *s, struct client_ctx *c, const struct command *
                             ? parse_read(args, n_args, first, &call)
                         : n_args > first + 1 ? ERROR_SYNTAX
                                              : ERROR_NONE;
-    const struct meta_shard *shard;
+    const struct meta_shard *shard = NULL;
     struct feed_name name = {0};
 
     for (uint32_t i = 0; o == ERROR_NONE && i < call.n_streams; i++)
         o = feed_stream_open(s, c, command, call.names[i], &name, &shard);
+    if (o == ERROR_NONE && shard != NULL)
+        keyspace_stats_of_group(s, shard->group)->feed_requests++;
     if (o == ERROR_NONE)
         feed_read_start(s, c, &call);
     else if (o == ERROR_FEED_MODE)

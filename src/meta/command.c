@@ -4,6 +4,7 @@
 #include <stdio.h>
 
 #include "base/hash.h"
+#include "meta/keyspace_command.h"
 #include "meta/keyspace_shards.h"
 #include "meta/meta.h"
 #include "meta/place_region.h"
@@ -169,6 +170,70 @@ static uint32_t without_adopt(const struct bytes *options, uint32_t n, struct by
     return n_rest;
 }
 
+bool keyspace_command_has(const struct bytes *args, uint32_t n_args, const char *name)
+{
+    /* Each option except ADOPT is followed by a value. */
+    for (uint32_t i = 3; i < n_args; i += bytes_equal_nocase(args[i], "adopt") ? 1 : 2)
+        if (bytes_equal_nocase(args[i], name)) return true;
+    return false;
+}
+
+/* Gives `p` the REGIONS and SURVIVE of keyspace `default`, so that ADOPT copies no key to
+ * another region. If those do not suit the other options, writes an error reply and returns
+ * false. */
+static bool inherit_regions(const struct meta *m, struct policy *p, struct reply *reply)
+{
+    const struct meta_keyspace *source = meta_keyspace(m, KEYSPACE_DEFAULT);
+    struct buf why = buf_new(m->mem);
+
+    if (source == NULL || source->policy.n_regions == 0) return true;
+    p->n_regions = source->policy.n_regions;
+    memcpy(p->regions, source->policy.regions, sizeof p->regions);
+    p->survive = source->policy.survive;
+    regions_count_replicas(p);
+    const bool is_consistent = policy_is_consistent(p, &why);
+    if (!is_consistent) {
+        buf_putf(&why, "; without REGIONS, ADOPT uses those of keyspace 'default'");
+        reply_why(reply, &why);
+    }
+    buf_free(&why);
+    return is_consistent;
+}
+
+/* Sets `p` to the options of a KEYSPACE CREATE. On failure, writes an error reply and
+ * returns false. */
+static bool take_create_options(const struct meta *m, const struct bytes *args,
+                                uint32_t n_args, struct policy *p, struct reply *reply)
+{
+    struct bytes *options = mem_alloc(m->mem, n_args * sizeof *options);
+    const uint32_t n_options = without_adopt(args + 3, n_args - 3, options);
+
+    *p = policy_default(MODE_RAFT);
+    const bool is_valid = take_options(m, p, true, options, n_options, reply);
+    mem_free(m->mem, options, n_args * sizeof *options);
+    if (!is_valid) return false;
+    return !keyspace_command_has(args, n_args, "adopt") ||
+           keyspace_command_has(args, n_args, "regions") || inherit_regions(m, p, reply);
+}
+
+bool keyspace_command_policy(const struct meta *m, const struct bytes *args,
+                             uint32_t n_args, struct policy *out)
+{
+    const struct meta_keyspace *k = meta_keyspace_named(m, args[2]);
+    struct buf error = buf_new(m->mem);
+    struct reply reply = {&error, 2};
+    bool is_valid = false;
+
+    if (bytes_equal_nocase(args[1], "create")) {
+        is_valid = take_create_options(m, args, n_args, out, &reply);
+    } else if (k != NULL) {
+        *out = k->policy;
+        is_valid = take_options(m, out, false, args + 3, n_args - 3, &reply);
+    }
+    buf_free(&error);
+    return is_valid;
+}
+
 /* Returns the number of shards, including those of keyspaces that are still being
  * created. */
 static uint32_t shards_to_be(const struct meta *m)
@@ -222,14 +287,11 @@ static void on_create(const struct meta *m, const struct meta_judge *judge,
                       const struct bytes *args, uint32_t n_args, struct meta_change *out,
                       struct reply *reply)
 {
-    struct meta_keyspace k = {.policy = policy_default(MODE_RAFT)};
+    struct meta_keyspace k = {.id = 0};
 
-    if (!may_create(m, args[2], reply)) return;
-    struct bytes *options = mem_alloc(m->mem, n_args * sizeof *options);
-    const uint32_t n_options = without_adopt(args + 3, n_args - 3, options);
-    const bool is_valid = take_options(m, &k.policy, true, options, n_options, reply);
-    mem_free(m->mem, options, n_args * sizeof *options);
-    if (!is_valid) return;
+    if (!may_create(m, args[2], reply) ||
+        !take_create_options(m, args, n_args, &k.policy, reply))
+        return;
     const struct meta_keyspace *other = m->databases[k.policy.database];
     if (k.policy.numbered && other != NULL) {
         reply_errorf(reply,
@@ -239,7 +301,7 @@ static void on_create(const struct meta *m, const struct meta_judge *judge,
         return;
     }
     meta_text_set(&k.name, args[2]);
-    if (n_options == n_args - 3)
+    if (!keyspace_command_has(args, n_args, "adopt"))
         create(m, judge, &k, out, reply);
     else if (is_within_limits(m, 1, k.policy.shards, reply))
         meta_reshard_begin(m, judge, RESHARD_ADOPT, &k, out, reply);

@@ -127,6 +127,8 @@ enum {
     META_FEATURE_RESHARD_RESUME = 5, /* Stream positions (shard/reshard/resume.h). */
     /* MODE multi replicas save, and ask for, the writes that other replicas have. */
     META_FEATURE_REPLICATED = 5,
+    /* REPORT_ASK_ACTIVITY, and the event about a side effect (controller/warnings.h). */
+    META_FEATURE_WARNINGS = 5,
     /* The maximum number of servers. Every server is a member of the Raft group that
      * stores the cluster metadata, so the limit is that of a Raft group. */
     META_SERVERS_MAX = RAFT_PEERS_MAX,

@@ -75,6 +75,16 @@ bool regions_equal(const struct policy *a, const struct policy *b)
     return true;
 }
 
+bool regions_are_widened(const struct policy *before, const struct policy *after)
+{
+    if (before->n_regions == 0) return false;
+    for (uint32_t i = 0; i < after->n_regions; i++)
+        if (regions_row(before, bytes_of_str(after->regions[i].name)) ==
+            before->n_regions)
+            return true;
+    return after->n_regions == 0;
+}
+
 /* ---- parsing ---- */
 
 static void append_row(struct policy *p, struct bytes name, uint8_t count)

@@ -32,6 +32,8 @@ bool regions_row_votes(const struct policy *p, uint32_t row);
 void regions_move_home(struct policy *p, uint32_t row);
 /* Returns whether two policies have the same REGIONS and SURVIVE. */
 bool regions_equal(const struct policy *a, const struct policy *b);
+/* Returns whether `after` allows replicas in a region in which `before` does not. */
+bool regions_are_widened(const struct policy *before, const struct policy *after);
 /* Appends the value of REGIONS. */
 void regions_print(struct buf *out, const struct policy *p);
 /* Appends the binary form of REGIONS and SURVIVE, or nothing if there are no rows. */

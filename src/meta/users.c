@@ -84,6 +84,7 @@ void meta_users_put_hash_rule(struct buf *out, char sign, struct bytes password)
 struct change {
     struct mem *mem;
     struct bytes record;
+    bool has_password_file;
     struct buf next; /* The new record. */
     uint32_t n_users;
     /* The reply, if the change succeeds. For ACL RESTORE, only the `n_kept` elements. */
@@ -211,6 +212,27 @@ static bool inspect(struct mem *mem, struct meta_user stored, bool *is_open)
     return true;
 }
 
+/* Returns whether `user` would change a user `default` that only password-file configures.
+ * Such a user exists, although the record does not have it. */
+static bool changes_file_default(const struct change *c, struct meta_user user)
+{
+    if (!c->has_password_file || !bytes_equal(user.name, META_USER_DEFAULT)) return false;
+
+    struct acl_user *initial = meta_users_load(c->mem, BYTES_OF(""), META_USER_DEFAULT);
+    struct buf encoded = buf_new(c->mem);
+    acl_user_encode(initial, &encoded);
+    const bool differs = !bytes_equal(user.encoded, buf_bytes(&encoded));
+    buf_free(&encoded);
+    acl_user_free(initial);
+    return differs;
+}
+
+static void report_kept(struct change *c, struct bytes name)
+{
+    reply_bulk(&(struct reply){&c->result, 2}, name);
+    c->n_kept++;
+}
+
 /* Adds the users of `dump`. An existing user that differs is kept unless `replace` is set.
  * A dump never opens `default` to clients without a password: the dumped cluster may have
  * protected that user with password-file, which this cluster may lack. */
@@ -226,14 +248,17 @@ static bool restore_users(struct change *c, struct bytes dump, bool replace)
         bool is_open, was_open = false;
         if (!inspect(c->mem, user, &is_open)) return refuse(c, invalid);
         const bool exists = copy_before(c, &in, user.name, &existing);
+        if (!exists && !replace && changes_file_default(c, user)) {
+            report_kept(c, user.name);
+            continue;
+        }
         const bool opens = exists && is_open &&
                            bytes_equal(user.name, META_USER_DEFAULT) &&
                            !(inspect(c->mem, existing, &was_open) && was_open);
         if (exists && (opens || !replace) &&
             !bytes_equal(user.encoded, existing.encoded)) {
             user = existing;
-            reply_bulk(&(struct reply){&c->result, 2}, user.name);
-            c->n_kept++;
+            report_kept(c, user.name);
         }
         put_in_place(c, user, exists ? &existing : NULL);
     }
@@ -273,12 +298,13 @@ const char *meta_users_refusal(const struct meta *m)
            "which would not enforce them; finish the upgrade first";
 }
 
-void meta_users_command(const struct meta *m, struct bytes record,
+void meta_users_command(const struct meta *m, struct bytes record, bool has_password_file,
                         const struct bytes *args, uint32_t n_args,
                         struct meta_change *out, struct reply *reply)
 {
     struct change c = {.mem = m->mem,
                        .record = record,
+                       .has_password_file = has_password_file,
                        .next = buf_new(m->mem),
                        .result = buf_new(m->mem),
                        .reply = reply};

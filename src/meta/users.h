@@ -46,7 +46,8 @@ void meta_users_put_hash_rule(struct buf *out, char sign, struct bytes password)
 /* Returns the error for a cluster that cannot store users yet, or NULL. */
 const char *meta_users_refusal(const struct meta *m);
 /* Evaluates ACL SETUSER, DELUSER or RESTORE against the committed `record`. On success,
- * appends any update to `out` and writes a reply. On failure, writes only an error. */
-void meta_users_command(const struct meta *m, struct bytes record,
+ * appends any update to `out` and writes a reply. On failure, writes only an error.
+ * `has_password_file` says whether password-file protects the user `default`. */
+void meta_users_command(const struct meta *m, struct bytes record, bool has_password_file,
                         const struct bytes *args, uint32_t n_args,
                         struct meta_change *out, struct reply *reply);

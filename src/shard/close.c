@@ -13,6 +13,7 @@
 #include "base/hash.h"
 #include "meta/meta.h"
 #include "shard/shard_internal.h"
+#include "shard/txn/lock_move.h"
 
 enum { CLOSED_VERSION = 1, NOTED_MAX = 4096 };
 
@@ -245,5 +246,7 @@ void shard_count_prefix(struct shard *s, struct bytes name, struct wall now,
         c->place = at;
         count_key(key, &item, name, now, c);
     }
+    /* A held lock counts as a key, because the new keyspace would grant it again. */
+    c->keys += lock_count_prefix(s, name);
     c->done = true;
 }

@@ -9,7 +9,7 @@ enum { ROLE_HAS_MIRROR = 64, ROLE_HAS_USAGE = 128 };
 static bool is_ask(enum report_kind kind)
 {
     return kind == REPORT_ASK_REPLICAS || kind == REPORT_ASK_DIGESTS ||
-           kind == REPORT_ASK_STATUS;
+           kind == REPORT_ASK_STATUS || kind == REPORT_ASK_ACTIVITY;
 }
 
 static bool has_rows(enum report_kind kind)
@@ -20,7 +20,8 @@ static bool has_rows(enum report_kind kind)
 static bool has_records(enum report_kind kind)
 {
     return kind == REPORT_STATUS || kind == REPORT_EVENTS || kind == REPORT_HISTORY ||
-           kind == REPORT_ASK_SPACE || kind == REPORT_SPACE;
+           kind == REPORT_ASK_SPACE || kind == REPORT_SPACE ||
+           kind == REPORT_ASK_ACTIVITY;
 }
 
 static bool has_more(enum report_role role)

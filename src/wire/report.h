@@ -43,6 +43,7 @@
  *    EVENTS, HISTORY blob records
  *    ASK_HISTORY     no further fields
  *    ASK_SPACE, SPACE  blob records
+ *    ASK_ACTIVITY    u32 keyspace id, blob records (from feature level 5)
  *
  * Rows are in strictly ascending order of group. The requesting server picks the id at
  * random, and the reply echoes the id. The requester can thus recognize replies to
@@ -75,6 +76,7 @@ enum report_kind {
     /* controller/reshard/space.h explains the next two kinds. */
     REPORT_ASK_SPACE,
     REPORT_SPACE,
+    REPORT_ASK_ACTIVITY, /* See controller/warnings.h. The reply is REPORT_STATUS. */
     REPORT_KIND_END,
 };
 

@@ -20,6 +20,7 @@ static const struct layout {
     [STATUS_RECORD_PROFILE] = {LAYOUT(status_profile, http), 0, false},
     [STATUS_RECORD_EVENT] = {LAYOUT(status_event, server), 2, true},
     [STATUS_RECORD_SPACE] = {LAYOUT(status_space, prefix), 0, true},
+    [STATUS_RECORD_ACTIVITY] = {LAYOUT(status_activity, prefix), 0, false},
 #undef LAYOUT
 };
 

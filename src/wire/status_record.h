@@ -26,6 +26,7 @@ enum status_record_kind {
     STATUS_RECORD_PROFILE,
     STATUS_RECORD_EVENT,
     STATUS_RECORD_SPACE,
+    STATUS_RECORD_ACTIVITY, /* From feature level 5. */
     STATUS_RECORD_END,
 };
 
@@ -81,6 +82,12 @@ struct status_space {
     struct bytes prefix; /* The prefix of the moving keys, or empty if all keys move. */
 };
 
+/* One server's part of a struct keyspace_activity (meta/warnings.h). */
+struct status_activity {
+    uint64_t locks, uses_locks, cross_slot_requests, is_prefix_mixed, feed_requests;
+    struct bytes prefix; /* In a request: the key prefix of a new keyspace, or empty. */
+};
+
 struct status_record {
     enum status_record_kind kind;
     union {
@@ -91,6 +98,7 @@ struct status_record {
         struct status_profile profile;
         struct status_event event;
         struct status_space space;
+        struct status_activity activity;
     } as;
 };
 

@@ -23,6 +23,8 @@
 #include "cli/archive/timestamp.h"
 #include "cli/backup/load.h"
 #include "cli/backup/metadata.h"
+#include "cli/backup/restore_warnings.h"
+#include "cli/warnings.h"
 #include "host/os/memory.h"
 
 enum {
@@ -650,6 +652,41 @@ static bool load_users(struct run *r)
     return false;
 }
 
+/* Prints the side effects of restoring keyspace `i`. Returns whether there are any. */
+static bool warn_of_keyspace(struct run *r, uint32_t i)
+{
+    const struct manifest_keyspace_entry *k = &r->manifest.keyspaces[i];
+    const uint32_t at = place_in(&r->before, k);
+    const bool exists = at < r->before.n_keyspaces;
+    char policy[MANIFEST_POLICY_MAX + 1];
+    const char *args[LINK_WORDS_MAX];
+
+    if (exists && strcmp(r->before.keyspaces[at].policy, k->policy) == 0) return false;
+    if (exists && strcmp(k->name, "default") != 0)
+        return restore_warn_of_options(&r->manifest, i, r->before.keyspaces[at].policy,
+                                       r->opts->without_regions);
+    memcpy(policy, k->policy, strlen(k->policy) + 1);
+    const int n = keyspace_words(r, exists ? "ALTER" : "CREATE", k, policy, args);
+    return r->link.open && warnings_print(&r->link.client, n, args);
+}
+
+/* Prints the side effects of the restore, and returns whether to proceed. */
+static bool is_confirmed(struct run *r)
+{
+    const struct options *w = r->opts;
+    bool has_warned = false;
+
+    for (uint32_t i = 0; i < r->manifest.n_keyspaces; i++)
+        has_warned |= is_wanted(r, i) && warn_of_keyspace(r, i);
+    has_warned |= wants_users(r) &&
+                  restore_warn_of_users(&r->link, &r->manifest.users, w->overwrite);
+    if (!w->overwrite) return warnings_confirm(has_warned, w->yes);
+    return confirm(w->yes,
+                   "This replaces existing %s with the %s of the same name in %s.",
+                   wants_users(r) ? "keys and users" : "keys",
+                   wants_users(r) ? "ones" : "keys", w->dir);
+}
+
 static bool load_all(struct run *r)
 {
     for (uint32_t i = 0; i < r->manifest.n_keyspaces; i++)
@@ -736,12 +773,7 @@ static int restore(struct run *r)
     r->tallies = mem_zero(&r->mem, r->manifest.n_keyspaces * sizeof *r->tallies);
     if (!may_begin(r)) return 1;
     if (!can_be_finished(r) || !may_load_users(r)) return problem("nothing was restored");
-    if (r->opts->overwrite &&
-        !confirm(r->opts->yes,
-                 "This replaces existing %s with the %s of the same name in %s.",
-                 wants_users(r) ? "keys and users" : "keys",
-                 wants_users(r) ? "ones" : "keys", r->opts->dir))
-        return 1;
+    if (!is_confirmed(r)) return 1;
     if (!prepare_shards(r)) return problem("nothing was restored");
     if (!load_functions(r)) return problem("no key was restored");
     if (!load_all(r) || !load_users(r)) {

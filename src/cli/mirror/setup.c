@@ -53,6 +53,7 @@ static enum mirror_result create_target(struct mirror *m, const struct value *in
     enum { COPIED = sizeof copied / sizeof *copied };
     const char *args[2 * COPIED + 6] = {"KEYSPACE", "CREATE", m->keyspace, "MIRROR",
                                         "yes"};
+    const struct bytes regions = row_text(info, "regions");
     char values[COPIED][NUMBER_TEXT_MAX];
     struct owned_reply reply = {0};
     int n = 5;
@@ -67,6 +68,11 @@ static enum mirror_result create_target(struct mirror *m, const struct value *in
     }
     enum mirror_result result = mirror_call(m, &m->target, NULL, args);
     if (result == MIRROR_OK) mirror_report(m, "created the target keyspace");
+    if (result == MIRROR_OK && regions.len > 0)
+        problem("warning: the source of keyspace %s has REGIONS %.*s, but the target can "
+                "store its keys in any region; set REGIONS there with `sennit keyspace "
+                "alter`",
+                m->keyspace, (int)regions.len, (const char *)regions.at);
     if (result == MIRROR_RETRY) return result;
     /* Another process may have created the keyspace. */
     char error[sizeof m->error];

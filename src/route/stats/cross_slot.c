@@ -3,6 +3,58 @@
 #include "route/stats/cross_slot.h"
 
 #include "base/hash.h"
+#include "meta/record.h"
+
+/* Returns the keyspace prefix of `key`, which is empty if the key has none. */
+static struct bytes prefix_of(struct bytes key)
+{
+    struct bytes prefix;
+
+    return meta_key_prefix(key, &prefix) ? prefix : BYTES_OF("");
+}
+
+static void filter_add(struct prefix_filter *f, struct bytes prefix)
+{
+    const uint64_t bit = hash64(prefix) % (8 * sizeof f->bits);
+
+    f->bits[bit / 8] |= (uint8_t)(1u << bit % 8);
+}
+
+static bool filter_has(const struct prefix_filter *f, struct bytes prefix)
+{
+    const uint64_t bit = hash64(prefix) % (8 * sizeof f->bits);
+
+    return (f->bits[bit / 8] >> bit % 8 & 1) != 0;
+}
+
+/* Notes the prefixes of a command whose first key, args[first], is in keyspace `default`. */
+static void note_prefixes(struct keyspace_stats_table *t, const struct command *command,
+                          const struct bytes *args, uint32_t n_args, uint32_t first,
+                          bool is_cross_slot)
+{
+    const struct bytes prefix = prefix_of(args[first]);
+    bool is_mixed = false;
+
+    for (uint32_t at = first; (at = command_next_key(command, at, args, n_args)) != 0;) {
+        if (bytes_equal(prefix_of(args[at]), prefix)) continue;
+        is_mixed = true;
+        filter_add(&t->mixed_prefixes, prefix_of(args[at]));
+    }
+    if (is_mixed)
+        filter_add(&t->mixed_prefixes, prefix);
+    else if (is_cross_slot)
+        filter_add(&t->cross_slot_prefixes, prefix);
+}
+
+bool cross_slot_has_prefix(const struct server *s, struct bytes prefix)
+{
+    return filter_has(&s->keyspace_stats.cross_slot_prefixes, prefix);
+}
+
+bool cross_slot_mixes_prefix(const struct server *s, struct bytes prefix)
+{
+    return filter_has(&s->keyspace_stats.mixed_prefixes, prefix);
+}
 
 void cross_slot_count(struct server *s, uint8_t database, const struct command *command,
                       const struct bytes *args, uint32_t n_args)
@@ -14,9 +66,11 @@ void cross_slot_count(struct server *s, uint8_t database, const struct command *
     const uint32_t slot = key_slot(args[first]);
     while (at != 0 && key_slot(args[at]) == slot)
         at = command_next_key(command, at, args, n_args);
-    if (at == 0) return;
     const struct meta_keyspace *k = meta_keyspace_of(&s->meta, database, args[first]);
-    if (k != NULL) keyspace_stats_edit(s, k->id)->cross_slot_requests++;
+    if (k == NULL) return;
+    if (at != 0) keyspace_stats_edit(s, k->id)->cross_slot_requests++;
+    if (k->id == KEYSPACE_DEFAULT)
+        note_prefixes(&s->keyspace_stats, command, args, n_args, first, at != 0);
 }
 
 void cross_slot_info(const struct server *s, struct buf *out)

@@ -1,14 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Counts the requests that would fail if their keyspace had more shards. Scripts, BLMOVE,
  * BRPOPLPUSH and blocking stream reads need all their keys in one shard, and a resharding
- * keeps only the keys of one hash slot together. */
+ * keeps only the keys of one hash slot together.
+ *
+ * A new keyspace separates keys by their prefix. So in keyspace `default`, this module also
+ * notes the prefixes of such requests. Rarely, a prefix is mistaken for another one. */
 #pragma once
 
 #include "context/context.h"
 #include "data/command.h"
 
-/* Counts the command if its keys are in several hash slots. */
+/* Counts the command if its keys are in several hash slots, and notes their prefixes. */
 void cross_slot_count(struct server *s, uint8_t database, const struct command *command,
                       const struct bytes *args, uint32_t n_args);
+/* Returns whether a counted request had only keys with this prefix. */
+bool cross_slot_has_prefix(const struct server *s, struct bytes prefix);
+/* Returns whether a request that needs one shard had keys with and without this prefix. */
+bool cross_slot_mixes_prefix(const struct server *s, struct bytes prefix);
 /* Appends one INFO line for each keyspace that has such requests. */
 void cross_slot_info(const struct server *s, struct buf *out);

@@ -60,13 +60,18 @@ static uint64_t wait_ns(const struct server *s, const struct gather *g,
     return most_ns < timeout_ns ? most_ns : timeout_ns;
 }
 
-static void ask_server(struct server *s, const struct gather *g, struct gather_part *part)
+static void ask_server(struct server *s, const struct gather *g, struct gather_part *part,
+                       struct bytes records)
 {
-    const bool is_older = g->ask == REPORT_ASK_STATUS &&
-                          peer_feature(s, part->server) < REPORT_STATUS_FEATURE;
+    const uint32_t level = peer_feature(s, part->server);
+    const bool is_older = (g->ask == REPORT_ASK_STATUS &&
+                           level < REPORT_STATUS_FEATURE) ||
+                          (g->ask == REPORT_ASK_ACTIVITY &&
+                           s->meta.cluster.feature < META_FEATURE_WARNINGS);
     const struct report ask = {.kind = is_older ? REPORT_ASK_REPLICAS : g->ask,
                                .id = g->id,
-                               .keyspace = g->keyspace};
+                               .keyspace = g->keyspace,
+                               .records = records};
     const struct peer *p = peer_find(s, part->server);
     size_t start;
     struct buf *body = peer_say(s, part->server, (struct group_id){META_GROUP},
@@ -84,7 +89,7 @@ static void ask_server(struct server *s, const struct gather *g, struct gather_p
 
 /* Sends the request for a report to all servers in the same event loop iteration, so that
  * they report the same log positions unless writes are in progress. */
-static void gather_begin(struct server *s, struct gather *g)
+static void gather_begin(struct server *s, struct gather *g, struct bytes records)
 {
     const struct meta *m = &s->meta;
 
@@ -100,7 +105,7 @@ static void gather_begin(struct server *s, struct gather *g)
     for (uint32_t i = 0; i < g->n_parts; i++) {
         g->parts[i].state = PART_ASKED;
         g->parts[i].body = g->parts[i].records = buf_new(s->mem);
-        if (i > 0) ask_server(s, g, &g->parts[i]);
+        if (i > 0) ask_server(s, g, &g->parts[i], records);
     }
     if (g->ask == REPORT_ASK_DIGESTS) g->own = digests_begin(s, g->keyspace);
 }
@@ -111,7 +116,22 @@ struct gather *gather_open(struct server *s, enum report_kind ask, uint32_t keys
 
     g->wanted = 1;
     g->is_internal = true;
-    gather_begin(s, g);
+    gather_begin(s, g, BYTES_OF(""));
+    return g;
+}
+
+struct gather *gather_open_with(struct server *s, enum report_kind ask, uint32_t keyspace,
+                                struct bytes records)
+{
+    struct gather *g = gather_new(s, ask, keyspace);
+    struct gather_part *own;
+
+    g->wanted = 1;
+    g->is_internal = true;
+    gather_begin(s, g, records);
+    own = &g->parts[0];
+    own->state = PART_ANSWERED;
+    own->n_rows = report_replicas(s, keyspace, &own->rows, &own->body);
     return g;
 }
 
@@ -303,7 +323,7 @@ static bool gather_step(struct server *s, struct task *t)
     struct reply r = {&t->answer->bytes, t->resp};
 
     if (!w->gather->begun && must_wait(s, w->gather)) return false;
-    if (!w->gather->begun) gather_begin(s, w->gather);
+    if (!w->gather->begun) gather_begin(s, w->gather, BYTES_OF(""));
     if (!gather_ended(s, w->gather)) return false;
     gather_add_own(s, w->gather);
     w->reply(s, w->gather, &r);

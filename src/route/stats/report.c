@@ -389,8 +389,8 @@ static void say_replicas(struct server *s, struct server_id to, const struct rep
     struct report_row *rows;
     struct buf more = buf_new(s->mem);
     const uint32_t n = report_replicas(s, ask->keyspace, &rows, &more);
-    const struct report head = {.kind = ask->kind == REPORT_ASK_STATUS ? REPORT_STATUS
-                                                                       : REPORT_REPLICAS,
+    const struct report head = {.kind = ask->kind == REPORT_ASK_REPLICAS ? REPORT_REPLICAS
+                                                                         : REPORT_STATUS,
                                 .id = ask->id,
                                 .records = figures,
                                 .n_rows = n};
@@ -440,7 +440,8 @@ static void take_digests(struct server *s, struct server_id from,
 void report_handle(struct server *s, struct server_id from, const struct report *r,
                    struct bytes figures)
 {
-    if (r->kind == REPORT_ASK_REPLICAS || r->kind == REPORT_ASK_STATUS)
+    if (r->kind == REPORT_ASK_REPLICAS || r->kind == REPORT_ASK_STATUS ||
+        r->kind == REPORT_ASK_ACTIVITY)
         say_replicas(s, from, r, figures);
     else if (r->kind == REPORT_ASK_DIGESTS)
         take_digests(s, from, r);

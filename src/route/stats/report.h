@@ -165,6 +165,10 @@ void admin_ask_replicas(struct server *s, struct client_ctx *c, const struct byt
  * The caller polls the returned object with gather_ended(), reads the result and calls
  * gather_close(). */
 struct gather *gather_open(struct server *s, enum report_kind ask, uint32_t keyspace);
+/* Works like gather_open(), but sends the status `records` with the request, and adds this
+ * server's own rows immediately. The parts may be read before the gather has ended. */
+struct gather *gather_open_with(struct server *s, enum report_kind ask, uint32_t keyspace,
+                                struct bytes records);
 /* Returns whether the collection of reports `g` is complete: every server has replied,
  * timed out or been disconnected. */
 bool gather_ended(struct server *s, const struct gather *g);

@@ -678,6 +678,27 @@ void lock_inherit_token(struct shard *s, uint64_t token)
     put(s, SYSTEM_TOKEN, BYTES_OF(""), &last, !found);
 }
 
+uint64_t lock_count_prefix(const struct shard *s, struct bytes prefix)
+{
+    struct key_place from = system_kind_place(SYSTEM_LOCK);
+    struct bytes name, found;
+    struct lock lock;
+    uint64_t n = 0;
+
+    for (uint32_t skip = 0; next_lock(s, &from, &skip, &name, &lock);)
+        n += meta_key_prefix(name, &found) && bytes_equal(found, prefix);
+    return n;
+}
+
+bool lock_was_granted(const struct shard *s)
+{
+    struct item_key key;
+    struct item item;
+
+    return store_find_system(s->store, key_of(&key, SYSTEM_TOKEN, BYTES_OF("")), &item) &&
+           read_lock(item.value).token > 0;
+}
+
 void lock_drop(struct shard *s, struct bytes name)
 {
     clear(s, name);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The functions of lock.c with which a resharding moves fencing tokens and locks. Call them
- * only on a ready leader. */
+/* The functions of lock.c for moving locks and fencing tokens to other shards. Call those
+ * that take a mutable shard only on a ready leader. */
 #pragma once
 
 #include "shard/shard.h"
@@ -13,5 +13,9 @@ bool lock_must_wait(struct shard *s);
 /* Adds an effect to the current entry that raises the last token to at least `token`.
  * The next token then needs no wait, so lock_must_wait() must be false in every source. */
 void lock_inherit_token(struct shard *s, uint64_t token);
+/* Returns the number of locks whose names have the keyspace prefix `prefix`. */
+uint64_t lock_count_prefix(const struct shard *s, struct bytes prefix);
+/* Returns whether the shard, or its source in a resharding, has ever granted a lock. */
+bool lock_was_granted(const struct shard *s);
 /* Adds the removal of the lock `name`, which must exist, to the current entry. */
 void lock_drop(struct shard *s, struct bytes name);

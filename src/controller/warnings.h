@@ -1,0 +1,39 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Reports the warnings of an administrative command (meta/warnings.h), on the client's
+ * server.
+ *
+ * With the last argument DRYRUN, the command changes nothing and replies with its warnings.
+ * The command line tools use that to ask for confirmation. Otherwise the warnings go to the
+ * server's log and the event log, once the meta leader has accepted the command.
+ *
+ * Some warnings depend on locks and requests that only other servers know. A check asks
+ * all servers for those facts (REPORT_ASK_ACTIVITY), but never delays a real command. A
+ * server that does not reply in time contributes nothing. */
+#pragma once
+
+#include "meta/warnings.h"
+#include "route/stats/report.h"
+
+struct warning_check {
+    struct buf text; /* The warnings that have been found. */
+    struct keyspace_transition transition;
+    struct gather *gather; /* The outstanding request for the activity, or NULL. */
+    struct keyspace_activity activity; /* This server's part, from the start. */
+};
+
+/* Starts to check a KEYSPACE or SERVER command. Call this before the command is sent. */
+void warning_check_begin(struct server *s, struct warning_check *c,
+                         const struct bytes *args, uint32_t n_args);
+/* Returns whether all servers have replied or timed out. */
+bool warning_check_is_ready(struct server *s, struct warning_check *c);
+/* Logs the warnings that are known by now, and frees the check. */
+void warning_check_log(struct server *s, struct warning_check *c);
+/* Frees the check. This function may be called again. */
+void warning_check_free(struct server *s, struct warning_check *c);
+
+/* If the client's command has DRYRUN, replies with its warnings and returns true. */
+bool warnings_dry_run(struct server *s, struct client_ctx *c,
+                      const struct command *command, const struct bytes *args,
+                      uint32_t n_args);
+/* Appends this server's reply to the REPORT_ASK_ACTIVITY `ask`, as a status record. */
+void warnings_put_activity(struct server *s, const struct report *ask, struct buf *out);

@@ -1,0 +1,333 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The rules for the warnings of administrative commands. See warnings.h. */
+#include "meta/warnings.h"
+
+#include "meta/keyspace_command.h"
+#include "meta/place.h"
+#include "meta/record.h"
+#include "meta/region_option.h"
+
+struct command_line {
+    const struct bytes *args;
+    uint32_t n_args;
+};
+
+static bool has_option(struct command_line line, const char *name)
+{
+    return keyspace_command_has(line.args, line.n_args, name);
+}
+
+static const char *plural(uint64_t n)
+{
+    return n == 1 ? "" : "s";
+}
+
+/* Returns whether the existing keys get the new options. */
+static bool keeps_keys(const struct keyspace_transition *t)
+{
+    return t->kind == TRANSITION_ADOPT || t->kind == TRANSITION_ALTER;
+}
+
+/* ---- regions ---- */
+
+static void warn_of_regions(const struct keyspace_transition *t, struct command_line line,
+                            struct buf *out)
+{
+    const char *name = t->name.at;
+
+    if (t->kind == TRANSITION_ADOPT && t->before.n_regions > 0 &&
+        !has_option(line, "regions") &&
+        (has_option(line, "replicas") || has_option(line, "learners")))
+        buf_putf(out,
+                 "keyspace %s gets the REGIONS of keyspace default, so REPLICAS and "
+                 "LEARNERS are ignored; give the numbers with REGIONS\n",
+                 name);
+    if (!regions_are_widened(&t->before, &t->after)) return;
+    if (t->kind == TRANSITION_CREATE && has_option(line, "regions")) return;
+    if (keeps_keys(t))
+        buf_putf(out, "the keys of keyspace %s can be copied to regions outside ", name);
+    else if (t->kind == TRANSITION_DROP)
+        buf_putf(out,
+                 "after keyspace %s is dropped, new keys that it would have held can be "
+                 "stored in regions outside ",
+                 name);
+    else
+        buf_putf(out,
+                 "keyspace %s has no REGIONS, so unlike keyspace default it can store "
+                 "keys in regions outside ",
+                 name);
+    regions_print(out, &t->before);
+    buf_put_u8(out, '\n');
+}
+
+void warnings_of_swap(const struct meta *m, const uint32_t databases[2], struct buf *out)
+{
+    const struct meta_keyspace *k[2];
+
+    /* A database without a keyspace gets one with the options of `default`. */
+    for (uint32_t i = 0; i < 2; i++) {
+        k[i] = m->databases[databases[i]];
+        if (k[i] == NULL) k[i] = meta_keyspace(m, KEYSPACE_DEFAULT);
+        if (k[i] == NULL) return;
+    }
+    for (uint32_t i = 0; i < 2; i++) {
+        if (!regions_are_widened(&k[i]->policy, &k[1 - i]->policy)) continue;
+        buf_putf(
+            out,
+            "after SWAPDB, new keys of database %u can be stored in regions outside ",
+            databases[i]);
+        regions_print(out, &k[i]->policy);
+        buf_put_u8(out, '\n');
+    }
+}
+
+/* ---- options that the command does not name ---- */
+
+static bool can_lose_writes(const struct policy *p)
+{
+    return p->mode == MODE_PRIMARY && p->ack == ACK_ASYNC;
+}
+
+/* Warns of default values that give the existing keys weaker guarantees. */
+static void warn_of_defaults(const struct keyspace_transition *t,
+                             struct command_line line, struct buf *out)
+{
+    const struct policy *before = &t->before, *after = &t->after;
+    const char *name = t->name.at;
+
+    if (can_lose_writes(after) && !can_lose_writes(before) && !has_option(line, "ack"))
+        buf_putf(out,
+                 "keyspace %s gets ACK async by default, so a failover can lose "
+                 "acknowledged writes; add ACK to choose\n",
+                 name);
+    if (after->read == READ_ANY && !has_option(line, "read") &&
+        (before->read != READ_ANY ||
+         (before->maxlag_ms > 0 && after->maxlag_ms == 0 && !has_option(line, "maxlag"))))
+        buf_putf(out,
+                 "keyspace %s gets READ any by default, so reads can be stale; add READ "
+                 "to choose\n",
+                 name);
+    if (t->kind != TRANSITION_ADOPT) return;
+    if (after->replicas < before->replicas && !has_option(line, "replicas") &&
+        !has_option(line, "regions"))
+        buf_putf(out,
+                 "keyspace %s gets REPLICAS %u by default, but keyspace default has %u; "
+                 "add REPLICAS to choose\n",
+                 name, after->replicas, before->replicas);
+    if (policy_limits_data(before) && !has_option(line, "maxmemory") &&
+        !has_option(line, "evict"))
+        buf_putf(
+            out,
+            "keyspace %s does not get the MAXMEMORY and EVICT of keyspace default, so "
+            "its size is unlimited; add these options to choose\n",
+            name);
+}
+
+/* ---- the followers that ACK needs ---- */
+
+/* Returns how many followers could acknowledge a write if the server `without` held no
+ * replicas. Followers are the other voters, or the learners if there is a single voter. */
+static uint32_t possible_followers(const struct meta *m, const struct policy *p,
+                                   struct server_id without)
+{
+    uint32_t in_row[POLICY_REGIONS_MAX] = {0}, members = 0, may_vote = 0;
+
+    for (uint32_t i = 0; i < m->n_servers; i++) {
+        const struct meta_server *s = m->servers[i];
+        const uint32_t row = regions_row(p, meta_text_bytes(&s->region));
+        if (s->id.v == without.v || s->state != SERVER_ACTIVE) continue;
+        if (p->n_regions > 0 &&
+            (row == p->n_regions || in_row[row]++ >= p->regions[row].count))
+            continue;
+        members++;
+        may_vote += p->n_regions == 0 || regions_row_votes(p, row);
+    }
+    const uint32_t voters = place_voters(
+        may_vote, p->failover == FAILOVER_MANUAL ? 1 : p->replicas, false);
+    return voters > 1 ? voters - 1 : members > 0 ? members - 1 : 0;
+}
+
+static bool lacks_followers(const struct meta *m, const struct policy *p,
+                            struct server_id without)
+{
+    return p->mode == MODE_PRIMARY && p->ack != ACK_ALL &&
+           p->ack > possible_followers(m, p, without);
+}
+
+static void put_unwritable(const char *name, const struct policy *p, struct buf *out)
+{
+    buf_putf(
+        out,
+        "keyspace %s will refuse all writes, because too few servers are left for ACK "
+        "%u; add a server, or lower ACK\n",
+        name, p->ack);
+}
+
+static void warn_of_leaving(const struct meta *m, struct bytes server, struct buf *out)
+{
+    const struct meta_server *leaving = meta_server_named(m, server);
+
+    for (uint32_t i = 0; leaving != NULL && i < m->n_keyspaces; i++) {
+        const struct meta_keyspace *k = m->keyspaces[i];
+        if (!lacks_followers(m, &k->policy, leaving->id)) continue;
+        /* A server that is already draining may still hold the last follower. */
+        if (leaving->state == SERVER_ACTIVE &&
+            lacks_followers(m, &k->policy, (struct server_id){0}))
+            continue;
+        put_unwritable(k->name.at, &k->policy, out);
+    }
+}
+
+/* ---- keys, locks and requests ---- */
+
+static bool ends_locks(const struct keyspace_transition *t)
+{
+    return t->before.mode == MODE_RAFT && t->kind != TRANSITION_CREATE &&
+           (t->kind == TRANSITION_DROP || t->after.mode != MODE_RAFT);
+}
+
+/* Returns whether the existing keys may exceed a MAXMEMORY that did not affect them. */
+static bool tightens_limit(const struct keyspace_transition *t)
+{
+    const struct policy *before = &t->before, *after = &t->after;
+
+    if (!keeps_keys(t) || after->maxmemory_bytes == 0 || after->mirror) return false;
+    return before->maxmemory_bytes == 0 || before->mirror ||
+           after->maxmemory_bytes < before->maxmemory_bytes;
+}
+
+static bool splits_slots(const struct keyspace_transition *t)
+{
+    return t->kind != TRANSITION_DROP && t->after.shards > 1 &&
+           (t->kind != TRANSITION_ALTER || t->after.shards != t->before.shards);
+}
+
+static bool takes_prefix(const struct keyspace_transition *t)
+{
+    return (t->kind == TRANSITION_CREATE || t->kind == TRANSITION_ADOPT) &&
+           !t->after.numbered;
+}
+
+static void warn_of_locks(const struct keyspace_transition *t, uint64_t locks,
+                          struct buf *out)
+{
+    if (locks == 0)
+        buf_putf(out, "clients of keyspace %s have used locks, ", t->name.at);
+    else
+        buf_putf(out, "keyspace %s has %llu held lock%s, ", t->name.at,
+                 (unsigned long long)locks, plural(locks));
+    if (t->kind == TRANSITION_DROP)
+        buf_putf(out, "which other clients can acquire immediately after the drop\n");
+    else
+        buf_putf(out, "but LOCK and FENCE fail in MODE %s; use MODE raft to keep locks\n",
+                 policy_mode_name(t->after.mode));
+}
+
+static void warn_of_limit(const struct keyspace_transition *t,
+                          const struct keyspace_activity *a, struct buf *out)
+{
+    const unsigned long long limit = t->after.maxmemory_bytes;
+
+    if (a->keys == 0 || (a->is_size_known && a->data_bytes <= limit)) return;
+    /* The size of `default` includes the keys that an ADOPT leaves there. */
+    if (a->is_size_known && t->kind == TRANSITION_ALTER)
+        buf_putf(out, "keyspace %s holds %llu bytes, which exceeds MAXMEMORY %llu, so ",
+                 t->name.at, (unsigned long long)a->data_bytes, limit);
+    else
+        buf_putf(out, "if the existing keys of keyspace %s exceed MAXMEMORY %llu, ",
+                 t->name.at, limit);
+    buf_putf(out, "%s\n",
+             t->after.evict == EVICT_NONE ? "writes fail with OOM"
+                                          : "keys are evicted immediately");
+}
+
+static void warn_of_requests(const struct keyspace_transition *t,
+                             const struct keyspace_activity *a, struct buf *out)
+{
+    const uint64_t n = a->cross_slot_requests;
+    const char *name = t->name.at;
+
+    if (takes_prefix(t) && a->is_prefix_mixed)
+        buf_putf(out,
+                 "clients have sent scripts or blocking commands with keys inside and "
+                 "outside the prefix of keyspace %s; such requests will fail with "
+                 "CROSSSLOT\n",
+                 name);
+    if (n == 0 || !splits_slots(t)) return;
+    buf_putf(out, "clients of keyspace %s have sent ", name);
+    if (t->kind == TRANSITION_ALTER) buf_putf(out, "%llu ", (unsigned long long)n);
+    const char *s = t->kind == TRANSITION_ALTER ? plural(n) : "s";
+    buf_putf(
+        out,
+        "script%s or blocking command%s with keys in several hash slots; with %u "
+        "shards, such requests may fail with CROSSSLOT; use hash tags for such keys\n",
+        s, s, t->after.shards);
+}
+
+void warnings_of_activity(const struct keyspace_transition *t,
+                          const struct keyspace_activity *a, struct buf *out)
+{
+    if (ends_locks(t) && (a->locks > 0 || (a->uses_locks && t->kind == TRANSITION_ALTER)))
+        warn_of_locks(t, a->locks, out);
+    if (tightens_limit(t)) warn_of_limit(t, a, out);
+    warn_of_requests(t, a, out);
+    if (t->kind == TRANSITION_ADOPT && a->is_feed_read)
+        buf_putf(
+            out,
+            "clients have read the change feed of keyspace default, which reports the "
+            "moved keys as deleted; add keyspace %s to each mirror and feed reader\n",
+            t->name.at);
+}
+
+/* ---- commands ---- */
+
+/* Fills `t` and returns true if the command is a valid CREATE, ALTER or DROP. */
+static bool read_transition(const struct meta *m, struct command_line line,
+                            struct keyspace_transition *t)
+{
+    const struct meta_keyspace *fallback = meta_keyspace(m, KEYSPACE_DEFAULT);
+    const bool creates = bytes_equal_nocase(line.args[1], "create");
+    const struct meta_keyspace *source = creates ? fallback
+                                                 : meta_keyspace_named(m, line.args[2]);
+
+    if (source == NULL || fallback == NULL || !meta_name_good(line.args[2])) return false;
+    *t = (struct keyspace_transition){
+        .source = source->id, .before = source->policy, .after = fallback->policy};
+    meta_text_set(&t->name, line.args[2]);
+    if (creates)
+        t->kind = has_option(line, "adopt") ? TRANSITION_ADOPT : TRANSITION_CREATE;
+    else if (bytes_equal_nocase(line.args[1], "alter"))
+        t->kind = TRANSITION_ALTER;
+    else if (bytes_equal_nocase(line.args[1], "drop"))
+        t->kind = TRANSITION_DROP;
+    else
+        return false;
+    return t->kind == TRANSITION_DROP ||
+           keyspace_command_policy(m, line.args, line.n_args, &t->after);
+}
+
+bool warnings_of_command(const struct meta *m, const struct bytes *args, uint32_t n_args,
+                         struct keyspace_transition *t, struct buf *out)
+{
+    const struct command_line line = {args, n_args};
+    const struct server_id none = {0};
+
+    if (bytes_equal_nocase(args[0], "server")) {
+        if (bytes_equal_nocase(args[1], "drain") || bytes_equal_nocase(args[1], "remove"))
+            warn_of_leaving(m, args[2], out);
+        return false;
+    }
+    if (!read_transition(m, line, t)) return false;
+    warn_of_regions(t, line, out);
+    if (keeps_keys(t)) warn_of_defaults(t, line, out);
+    if (keeps_keys(t) && lacks_followers(m, &t->after, none) &&
+        !lacks_followers(m, &t->before, none))
+        put_unwritable(t->name.at, &t->after, out);
+    if (t->kind == TRANSITION_ADOPT && t->before.mirror)
+        buf_putf(
+            out,
+            "keyspace default has MIRROR yes, and a `sennit mirror` of default cannot "
+            "update the keys that move to keyspace %s\n",
+            t->name.at);
+    return ends_locks(t) || tightens_limit(t) || splits_slots(t) || takes_prefix(t);
+}

@@ -140,7 +140,7 @@ static void collect_data(struct series *series, const struct meta_keyspace *k,
     series->keys += store_count(shard_store(replica));
     if (!policy_limits_data(&k->policy)) return;
     series->data_bytes += shard_data_size(replica).bytes;
-    series->data_limit_bytes += shard_data_limit(replica);
+    series->data_limit_bytes += shard_reported_limit(replica);
 }
 
 static void collect_shards(const struct scrape *m, struct series *series,

@@ -11,7 +11,6 @@ enum {
     /* The limits are computed at this interval even if nothing was written, because a
      * snapshot also changes a replica's size. */
     IDLE_MS = 1000,
-    LIMIT_ROUNDS_MAX = 32,
     /* A starting server's copy of the cluster metadata is current after this time. */
     COMPARE_AFTER_MS = 3000,
 };
@@ -49,43 +48,30 @@ static void collect(struct server *s, const struct meta_keyspace *k, struct buf 
         ((struct evicting *)(void *)out->at)[first + i].n_siblings = n;
 }
 
-/* Returns the common limit. Each round divides what the smaller replicas leave among the
- * replicas that have reached the previous round's limit. */
-static uint64_t common_limit(struct evicting_list all, uint64_t pool_bytes)
+static uint64_t common_limit(struct server *s, struct evicting_list all,
+                             uint64_t pool_bytes)
 {
-    uint64_t limit = 0;
+    struct buf sizes = buf_new(s->mem);
 
-    for (uint32_t round = 0; round < LIMIT_ROUNDS_MAX; round++) {
-        uint64_t left = pool_bytes, largest = 0, n_limited = 0;
-        for (size_t i = 0; i < all.n; i++) {
-            const uint64_t bytes = all.at[i].data_bytes;
-            if (!all.at[i].in_pool) continue;
-            if (bytes > largest) largest = bytes;
-            if (bytes >= limit)
-                n_limited++;
-            else
-                left -= bytes;
-        }
-        if (n_limited == 0) return largest + left;
-        if (left / n_limited <= limit) break;
-        limit = left / n_limited;
-    }
-    return limit;
+    for (size_t i = 0; i < all.n; i++)
+        if (all.at[i].in_pool) buf_put(&sizes, &all.at[i].data_bytes, sizeof(uint64_t));
+    const uint64_t limit = evict_common_limit((const uint64_t *)(void *)sizes.at,
+                                              sizes.len / sizeof(uint64_t), pool_bytes);
+    buf_free(&sizes);
+    return limit == 0 && pool_bytes > 0 ? 1 : limit; /* 0 means unlimited. */
 }
 
 static void limit_data(struct server *s, struct evicting_list all)
 {
     const uint64_t pool_bytes = s->mem->limit - s->mem->limit / 4;
-    const uint64_t common = common_limit(all, pool_bytes);
+    const uint64_t limit = common_limit(s, all, pool_bytes);
 
     for (size_t i = 0; i < all.n; i++) {
         const struct evicting *e = &all.at[i];
         if (!e->in_pool) continue;
         const uint64_t old = shard_data_limit(e->gs->shard);
         const uint64_t even = pool_bytes / e->n_siblings;
-        uint64_t limit = common < even ? common : even;
-        if (limit == 0 && pool_bytes > 0) limit = 1; /* 0 means unlimited. */
-        shard_set_evict_share(e->gs->shard, limit);
+        shard_set_evict_share(e->gs->shard, limit, limit < even ? limit : even);
         /* Start eviction, or retry the writes that wait for it. */
         if (limit != old && group_state_leads(e->gs) &&
             (e->data_bytes > limit || e->data_bytes > old))

@@ -5,7 +5,7 @@
  * keyspace has an eviction policy but no MAXMEMORY. These replicas get one common limit: the
  * highest at which their total fits into the pool. So nothing is evicted while the pool has
  * free space, and then only the largest shards evict. No shard's limit is below an equal
- * share. As with MAXMEMORY, the shards of one keyspace divide the pool evenly.
+ * share.
  *
  * The access histories of all local replicas may use a quarter of --memory. */
 #pragma once

@@ -7,6 +7,7 @@
 #pragma once
 
 #include "client/client.h"
+#include "server/evict_balance.h"
 #include "server/evict_memory.h"
 
 struct lifecycle {
@@ -19,6 +20,7 @@ struct lifecycle {
     uint32_t trim_at; /* Index of the next group whose read cache is trimmed. */
     /* Number of consecutive groups that had no item to evict from the read cache. */
     uint32_t trim_in_vain;
+    struct evict_balance evict_balance;
     struct evict_memory evict_memory;
     struct instant wal_wake;
     /* Time of the next sweep, which checks timeouts and expired keys. */

@@ -140,6 +140,7 @@ struct server *server_new(const struct server_config *config, struct instant now
 
 void server_free(struct server *s)
 {
+    evict_balance_free(s, &s->lifecycle->evict_balance);
     http_free(s);
     clients_free(s);
     status_free(s);
@@ -751,6 +752,7 @@ static void sweep_on_iteration(struct server *s)
     clocks_on_iteration(s);
     store_room_on_iteration(s);
     scrub_on_sweep(s);
+    evict_balance_on_sweep(s, &s->lifecycle->evict_balance);
     evict_memory_on_sweep(s, &s->lifecycle->evict_memory);
     s->lifecycle->trim_in_vain = 0;
     clients_sweep(s);

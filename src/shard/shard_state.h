@@ -172,8 +172,9 @@ struct shard_hold {
 struct shard_limit {
     enum evict_policy policy;
     bool mirror;
-    uint64_t maxmemory_bytes; /* This shard's part of MAXMEMORY; 0 if there is none. */
-    uint64_t share_bytes;     /* The value of shard_set_evict_share(). */
+    /* MAXMEMORY, or 0, and the part of it that corresponds to the shard's hash slots. */
+    uint64_t maxmemory_bytes, part_bytes;
+    uint64_t share_bytes, reported_share_bytes; /* See shard_set_evict_share(). */
 };
 
 /* The replica's part in a resharding (reshard/reshard.h). */

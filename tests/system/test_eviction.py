@@ -259,14 +259,71 @@ def test_flushdb_resets_the_size(one, make_cache):
     assert cache.fill_until_oom(1000) == 51
 
 
-def test_each_shard_gets_a_part_of_the_limit(one, make_cache):
-    cache = make_cache(one, 800, f"{FAST} SHARDS 4 EVICT lru")
-    cache.write(range(3000))
-    cache.wait_count(800)
-    tagged = [f"{cache.name}:{{t}}{n:05}" for n in range(1000)]
+def write_tagged(cache, count):
+    """Writes keys that share a hash tag, and returns their names."""
+    tagged = [f"{cache.name}:{{t}}{n:05}" for n in range(count)]
     cache.run(("SET", key, cache.value) for key in tagged)
+    return tagged
+
+
+def wait_about(cache, count):
+    """Each shard's limit is rounded down to whole keys."""
+    wait_until(lambda: len(cache.keys()) <= count, what=f"{count} keys")
+    assert len(cache.keys()) >= count * 0.95
+
+
+def test_the_largest_shards_of_a_full_keyspace_evict(one, make_cache):
+    cache = make_cache(one, 800, f"{FAST} SHARDS 4 EVICT lru")
+    tagged = write_tagged(cache, 1000)
     cache.wait_count(800)
-    assert 180 <= cache.c("EXISTS", *tagged) <= 200
+    cache.write(range(3000))
+    wait_about(cache, 800)
+    assert cache.c("EXISTS", *tagged) <= 215
+
+
+@pytest.mark.parametrize("options", ["REPLICAS 3 EVICT lru", "REPLICAS 1 EVICT lru",
+                                     "REPLICAS 1 EVICT none"])
+def test_uneven_shards_lose_no_keys_below_the_limit(three, make_cache, options):
+    cache = make_cache(three, 1000, f"MODE raft {options}")
+    write_tagged(cache, 500)
+    cache.alter("SHARDS", 6)
+    tagged = write_tagged(cache, 900)
+    cache.write(range(90))
+    assert cache.c("EXISTS", *tagged) + cache.present(range(90)) == 990
+    if "lru" in options:
+        cache.write(range(90, 600))
+        wait_about(cache, 1000)
+        assert cache.c("EXISTS", *tagged) < 550
+    assert cache.c("KEYSPACE", "DROP", cache.name) == "OK"
+
+
+def test_shards_without_a_policy_share_the_limit(one, make_cache):
+    cache = make_cache(one, 1000, f"{FAST} SHARDS 4")
+    write_tagged(cache, 700)
+    replies = {cache.c("SET", cache.key(n), cache.value) for n in range(1000)}
+    assert replies == {"OK", OOM}
+    assert 1000 <= len(cache.keys()) <= 1055
+
+
+def test_small_shards_evict_if_the_largest_shard_cannot(one, make_cache):
+    cache = make_cache(one, 1000, f"{FAST} SHARDS 2 EVICT volatile-lru")
+    tagged = write_tagged(cache, 900)
+    keys = [f"{cache.name}:{{b}}{n:05}" for n in range(200)]
+    assert [cache.c("CLUSTER", "KEYSLOT", k) // 8192 for k in (tagged[0], keys[0])] == [1, 0]
+    for key in keys[:160]:
+        wait_until(lambda key=key: cache.c("SET", key, cache.value, "EX", 1000) == "OK")
+    assert cache.c("EXISTS", *tagged) == 900 and len(cache.keys()) <= 1055
+
+
+def test_uneven_shards_lose_no_keys_below_the_shared_memory(make_cluster):
+    server = make_cluster(1, args=["--memory", "64mb"])[0]
+    with server.conn() as c:
+        assert c("KEYSPACE", "CREATE", "q", *FAST.split(), "EVICT", "lru", "SHARDS", 32) == "OK"
+        for n in range(40):
+            assert c("SET", f"q:{{t}}{n}", "x" * 100000) == "OK"
+        # The limits are computed before a later resharding can end.
+        assert c("KEYSPACE", "ALTER", "q", "SHARDS", 24) == "OK"
+        assert c("DBSIZE") == 40
 
 
 def test_a_mirror_evicts_nothing(one, make_cache):

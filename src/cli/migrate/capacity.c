@@ -4,7 +4,6 @@
 
 #include <string.h>
 
-#include "base/hash.h"
 #include "cli/units.h"
 
 enum {
@@ -43,7 +42,6 @@ struct capacity capacity_new(struct import_target *target)
         const struct value *info = is_limited ? info_of(&target->link, k->name) : NULL;
         c.keyspaces[i] = (struct keyspace_capacity){
             .evicts = k->evicts,
-            .n_shards = k->n_shards,
             .limit = k->max_memory > 0 ? k->max_memory : number_of(info, "data_limit"),
             .existing = k->is_empty ? 0 : number_of(info, "data_size"),
             .evicted = number_of(info, "evicted_keys")};
@@ -54,11 +52,6 @@ struct capacity capacity_new(struct import_target *target)
 
 void capacity_free(struct capacity *c)
 {
-    for (uint32_t i = 0; i < c->n; i++) {
-        const struct keyspace_capacity *k = &c->keyspaces[i];
-        if (k->shard_bytes != NULL)
-            mem_free(c->target->mem, k->shard_bytes, k->n_shards * sizeof(uint64_t));
-    }
     mem_free(c->target->mem, c->keyspaces, c->n * sizeof *c->keyspaces);
 }
 
@@ -85,21 +78,14 @@ uint64_t capacity_key_size(const struct rdb_record *r, const struct placed_key *
 void capacity_add(struct capacity *c, const struct rdb_record *r,
                   const struct placed_key *key)
 {
-    struct keyspace_capacity *k = capacity_of(c, key);
-    const uint64_t size = capacity_key_size(r, key);
-
-    k->total += size;
-    if (k->limit == 0) return;
-    if (k->shard_bytes == NULL)
-        k->shard_bytes = mem_zero(c->target->mem, k->n_shards * sizeof(uint64_t));
-    k->shard_bytes[key_slot(key->name) * k->n_shards / SLOTS] += size;
+    capacity_of(c, key)->total += capacity_key_size(r, key);
 }
 
 static bool fits(const struct keyspace_capacity *k, uint64_t needed, const char *keys)
 {
     char needed_text[UNIT_TEXT_MAX], limit_text[UNIT_TEXT_MAX];
 
-    if (k->shard_bytes == NULL || needed <= k->limit) return true;
+    if (k->limit == 0 || needed <= k->limit) return true;
     problem("keyspace %s is limited to %s, but %s need about %s, so keys would be %s; "
             "raise MAXMEMORY with `sennit keyspace alter`",
             k->name, size_text(k->limit, limit_text), keys,
@@ -111,20 +97,16 @@ bool capacity_check_file(const struct capacity *c)
 {
     bool good = true;
 
-    for (const struct keyspace_capacity *k = c->keyspaces; k < c->keyspaces + c->n; k++) {
-        uint64_t largest = 0;
-        /* Each shard has an equal share of the limit, so the largest shard decides. */
-        for (uint32_t i = 0; k->shard_bytes != NULL && i < k->n_shards; i++)
-            if (k->shard_bytes[i] > largest) largest = k->shard_bytes[i];
-        good = fits(k, largest * k->n_shards, "the file's keys") && good;
-    }
+    for (const struct keyspace_capacity *k = c->keyspaces; k < c->keyspaces + c->n; k++)
+        good = fits(k, k->total, "the file's keys") && good;
     return good;
 }
 
 bool capacity_is_tight(const struct capacity *c)
 {
     for (const struct keyspace_capacity *k = c->keyspaces; k < c->keyspaces + c->n; k++)
-        if (k->shard_bytes != NULL && k->existing + k->total > k->limit) return true;
+        if (k->limit > 0 && k->total > 0 && k->existing + k->total > k->limit)
+            return true;
     return false;
 }
 

@@ -12,11 +12,8 @@
 struct keyspace_capacity {
     char name[MANIFEST_NAME_MAX + 1];
     bool evicts;
-    uint32_t n_shards;
     /* From KEYSPACE INFO, before the import. */
     uint64_t limit, existing, evicted;
-    uint64_t
-        *shard_bytes; /* The size of the file's keys by shard. NULL if there are none. */
     uint64_t total;   /* The size of the file's keys. */
     uint64_t missing; /* The size of those that the cluster lacks. Set by the loader. */
 };

@@ -189,7 +189,7 @@ static void add_usage(const struct server *s, const struct meta_shard *shard,
     if (!row->has_usage) return;
     row->usage = (struct report_usage){
         .data_bytes = shard_data_size(gs->shard).bytes,
-        .limit_bytes = shard_data_limit(gs->shard),
+        .limit_bytes = shard_reported_limit(gs->shard),
         .evicted = keyspace_stats_of(s, k->id)->shards.evicted,
     };
 }

@@ -5,7 +5,17 @@
 #include "shard/evict/evict.h"
 #include "shard/evict/limit.h"
 
-enum { MARGIN_PART = 20 }; /* Writes may exceed the limit by 5 %. */
+/* Returns whether the shard has used up its part of a MAXMEMORY that it shares with other
+ * shards. Until the first budget arrives, that part corresponds to the shard's hash slots. */
+static bool exceeds_allowance(const struct shard *s)
+{
+    const struct eviction *ev = s->eviction;
+    const uint64_t part = s->limit.part_bytes;
+
+    if (part == s->limit.maxmemory_bytes) return false;
+    if (ev->budget.limit_bytes > 0) return shard_needs_budget(s);
+    return ev->size.bytes > part + part / EVICT_MARGIN_PART;
+}
 
 enum shard_refusal admit_growth(const struct shard *s)
 {
@@ -13,9 +23,11 @@ enum shard_refusal admit_growth(const struct shard *s)
 
     if (ev == NULL || ev->size.upto != DATA_SIZE_COMPLETE) return SHARD_TAKEN;
     const uint64_t limit = shard_data_limit(s);
-    if (limit == 0 || ev->size.bytes <= limit ||
-        ev->size.bytes - limit <= limit / MARGIN_PART)
+    if (limit == 0) return SHARD_TAKEN;
+    if (!exceeds_allowance(s) &&
+        (ev->size.bytes <= limit || ev->size.bytes - limit <= limit / EVICT_MARGIN_PART))
         return SHARD_TAKEN;
+    if (ev->budget.is_full && s->limit.policy == EVICT_NONE) return SHARD_OVER_LIMIT;
     if (ev->exhausted_at.v == raft_last(s->raft).v && !s->open) return SHARD_OVER_LIMIT;
     return s->config.evict_bugs.never_waits ? SHARD_TAKEN : SHARD_EVICTING;
 }

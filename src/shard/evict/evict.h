@@ -15,6 +15,7 @@
  * The limit is not enforced until the existing data has been counted. */
 #pragma once
 
+#include "shard/evict/limit.h"
 #include "shard/evict/victims.h"
 #include "shard/shard_state.h"
 #include "store/data_size.h"
@@ -23,6 +24,7 @@
 struct eviction {
     struct data_size
         size; /* The value of the size item, including uncommitted changes. */
+    struct shard_budget budget;
     struct victims victims;
     /* If the last search for a victim found none: the last log index at the first such
      * search, and the time of the next search. Otherwise both are 0. */

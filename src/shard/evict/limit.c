@@ -4,8 +4,11 @@
 
 #include "base/hash.h"
 #include "shard/evict/access.h"
+#include "shard/evict/evict.h"
 #include "shard/keyspace_error.h"
 #include "shard/shard_state.h"
+
+enum { LIMIT_ROUNDS_MAX = 32 };
 
 /* Returns the part of `bytes` that belongs to a shard, which is 0 only if `bytes` is 0. */
 static uint64_t part_of(uint64_t bytes, const struct meta_shard *shard)
@@ -20,23 +23,86 @@ void shard_read_limit(struct shard *s)
     const struct meta_keyspace *k = keyspace_of_group(s->config.meta, s->config.group);
 
     if (k == NULL) return;
+    /* A budget that was computed for other options could evict too much. */
+    if (s->eviction != NULL &&
+        (s->limit.maxmemory_bytes != k->policy.maxmemory_bytes ||
+         s->limit.policy != k->policy.evict || s->limit.mirror != k->policy.mirror))
+        s->eviction->budget = (struct shard_budget){0};
     s->limit.policy = k->policy.evict;
     s->limit.mirror = k->policy.mirror;
-    s->limit.maxmemory_bytes = part_of(k->policy.maxmemory_bytes,
-                                       meta_shard(s->config.meta, s->config.group));
+    s->limit.maxmemory_bytes = k->policy.maxmemory_bytes;
+    s->limit.part_bytes = part_of(k->policy.maxmemory_bytes,
+                                  meta_shard(s->config.meta, s->config.group));
     access_follow_policy(s);
 }
 
-void shard_set_evict_share(struct shard *s, uint64_t bytes)
+void shard_set_evict_share(struct shard *s, uint64_t bytes, uint64_t reported_bytes)
 {
     s->limit.share_bytes = bytes;
+    s->limit.reported_share_bytes = reported_bytes;
+}
+
+bool shard_set_budget(struct shard *s, struct shard_budget budget)
+{
+    struct eviction *ev = s->eviction;
+
+    if (ev == NULL) return false;
+    const bool was_restricted = shard_needs_budget(s) ||
+                                ev->size.bytes > ev->budget.limit_bytes;
+    ev->budget = budget;
+    return was_restricted || ev->size.bytes > budget.limit_bytes;
+}
+
+bool shard_needs_budget(const struct shard *s)
+{
+    return s->eviction != NULL &&
+           s->eviction->size.bytes >= s->eviction->budget.allowance_bytes;
+}
+
+/* Each round divides what the smaller shards leave among the shards that have reached the
+ * previous round's limit. */
+uint64_t evict_common_limit(const uint64_t *sizes, size_t n, uint64_t total_bytes)
+{
+    uint64_t limit = 0;
+
+    for (uint32_t round = 0; round < LIMIT_ROUNDS_MAX; round++) {
+        uint64_t left = total_bytes, largest = 0, n_limited = 0;
+        for (size_t i = 0; i < n; i++) {
+            if (sizes[i] > largest) largest = sizes[i];
+            if (sizes[i] >= limit)
+                n_limited++;
+            else
+                left -= sizes[i];
+        }
+        if (n_limited == 0) return largest + left;
+        if (left / n_limited <= limit) break;
+        limit = left / n_limited;
+    }
+    return limit;
+}
+
+static bool is_enforced(const struct shard *s)
+{
+    return !s->limit.mirror && !s->reshard.importing && evict_is_configured(s);
 }
 
 uint64_t shard_data_limit(const struct shard *s)
 {
-    if (s->limit.mirror || s->reshard.importing) return 0;
-    if (s->limit.maxmemory_bytes > 0) return s->limit.maxmemory_bytes;
-    return s->limit.policy != EVICT_NONE ? s->limit.share_bytes : 0;
+    if (!is_enforced(s)) return 0;
+    if (s->limit.maxmemory_bytes == 0) return s->limit.share_bytes;
+    /* Without eviction, a large shard cannot make space for the others. The allowance then
+     * limits the shards instead. */
+    if (s->eviction == NULL || s->eviction->budget.limit_bytes == 0 ||
+        s->limit.policy == EVICT_NONE)
+        return s->limit.maxmemory_bytes;
+    return s->eviction->budget.limit_bytes;
+}
+
+uint64_t shard_reported_limit(const struct shard *s)
+{
+    if (!is_enforced(s)) return 0;
+    return s->limit.maxmemory_bytes > 0 ? s->limit.part_bytes
+                                        : s->limit.reported_share_bytes;
 }
 
 enum evict_policy shard_evict_policy(const struct shard *s)

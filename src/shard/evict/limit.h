@@ -13,14 +13,35 @@
 
 #include "shard/shard.h"
 
+enum { EVICT_MARGIN_PART = 20 }; /* Writes may exceed a limit by 5 %. */
+
 /* Reads MAXMEMORY, EVICT and MIRROR from the cluster metadata. Call this when the metadata
  * has changed, and then call shard_end_iteration(). */
 void shard_read_limit(struct shard *s);
 /* Sets the limit for a keyspace that has an eviction policy but no MAXMEMORY. 0 means
- * unlimited. Call shard_end_iteration() afterwards. */
-void shard_set_evict_share(struct shard *s, uint64_t bytes);
+ * unlimited. `reported_bytes` is the result of shard_reported_limit(). Call
+ * shard_end_iteration() afterwards. */
+void shard_set_evict_share(struct shard *s, uint64_t bytes, uint64_t reported_bytes);
+
+/* A shard's part of a MAXMEMORY that several shards share. See server/evict_balance.h. */
+struct shard_budget {
+    uint64_t limit_bytes; /* Keys are evicted above this size. 0 in an unset budget. */
+    uint64_t allowance_bytes; /* Writes that add data are accepted below this size. */
+    bool is_full;             /* The keyspace exceeds MAXMEMORY. */
+};
+/* Sets the budget of a leader, and does nothing on other replicas. Returns whether the shard
+ * must now evict, or retry its waiting writes. */
+bool shard_set_budget(struct shard *s, struct shard_budget budget);
+/* Returns whether the leader has no budget, or has used up its allowance. */
+bool shard_needs_budget(const struct shard *s);
+/* Returns the highest limit with which `n` shards of these `sizes` fit into `total_bytes`. If
+ * they fit already, that is the size at which the largest shard would take all free space. */
+uint64_t evict_common_limit(const uint64_t *sizes, size_t n, uint64_t total_bytes);
+
 /* Returns the limit that the leader enforces, or 0 if there is none. */
 uint64_t shard_data_limit(const struct shard *s);
+/* Returns the shard's part of the keyspace's limit, for reports that sum these parts. */
+uint64_t shard_reported_limit(const struct shard *s);
 /* Returns the keyspace's EVICT option. */
 enum evict_policy shard_evict_policy(const struct shard *s);
 

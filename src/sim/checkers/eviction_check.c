@@ -332,12 +332,12 @@ bool eviction_check_is_within(struct eviction_check *c, uint64_t limit_bytes)
 {
     const struct meta *meta = reshard_newest_meta(c->world);
     const struct meta_keyspace *own = meta_keyspace_named(meta, BYTES_OF("own"));
+    uint64_t total = 0;
 
     for (uint32_t i = 0; i < own->policy.shards; i++) {
         const struct model *model = model_of(c, meta_shard_of(meta, own->id, i)->group);
-        if (!model->size.is_complete ||
-            model->size.bytes > limit_bytes / own->policy.shards)
-            return false;
+        total += model->size.bytes;
+        if (!model->size.is_complete || total > limit_bytes) return false;
         recount(c->world, model);
     }
     return true;

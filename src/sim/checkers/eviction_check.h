@@ -29,6 +29,6 @@ struct eviction_check *eviction_check_new(struct world *w,
                                           struct eviction_listener listener);
 /* Checks the machine's replicas. Call this after each of its event loop iterations. */
 void eviction_check_inspect(struct eviction_check *c, const struct machine *m);
-/* Recounts all models, and returns whether each shard's size is counted and within its
- * share of `limit_bytes`. */
+/* Recounts all models, and returns whether the sizes are counted and their total is at most
+ * `limit_bytes`. */
 bool eviction_check_is_within(struct eviction_check *c, uint64_t limit_bytes);

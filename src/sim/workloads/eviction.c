@@ -5,8 +5,10 @@
  *
  *    EV6  A client that has read a key receives an invalidation when the key is evicted,
  *         unless its connection ends.
- *    EV7  After the faults, a write under the policy `lru` succeeds, and each shard returns
- *         to its limit. */
+ *    EV7  After the faults, a write under the policy `lru` succeeds, and the keyspace returns
+ *         to its limit.
+ *    EV8  When the keyspace is then emptied and filled to three quarters with keys of one
+ *         hash tag, every write succeeds and no key is evicted. */
 #include <stdio.h>
 
 #include "base/text.h"
@@ -26,9 +28,20 @@ enum {
     ALTER_MS = 1200,
     ALTERS = 6,
     INVALIDATION_MS = 4000,
+    TAGGED_KEYS = 12,
+    TAGGED_BYTES = 900,
+    SAMPLE_MS =
+        3000, /* After this time, each leader knows the sizes of the other shards. */
 };
 
-enum request { REQUEST_OTHER = 0, REQUEST_READ, REQUEST_LAST_ALTER, REQUEST_LAST_WRITE };
+enum request {
+    REQUEST_OTHER = 0,
+    REQUEST_READ,
+    REQUEST_LAST_ALTER,
+    REQUEST_LAST_WRITE,
+    REQUEST_FLUSH,
+    REQUEST_TAGGED
+};
 
 struct cache_client {
     uint32_t connection; /* The connection on which tracking is on (caller.conns). */
@@ -38,13 +51,16 @@ struct cache_client {
 };
 
 struct eviction_run {
+    struct world *world;
     struct eviction_check *check;
     struct cache_client clients[WORKLOAD_CLIENTS];
     uint32_t n_cached, n_alters;
     bool is_evicted[CACHED_MAX];
     uint64_t alter_at_ns;
     uint64_t idle_ns; /* Since when no request has been pending after the faults, or 0. */
-    bool has_final_options, has_final_write;
+    bool has_final_options, has_final_write, is_within_limit;
+    uint64_t flushed_ns; /* When the keyspace was emptied for EV8, or 0. */
+    uint32_t n_tagged;
 };
 
 /* Sets *number and returns true if `key` is one of the keys that clients cache. */
@@ -61,6 +77,9 @@ static void evicted(void *ctx, struct bytes key)
     struct eviction_run *r = ctx;
     int64_t number;
 
+    if (reply_begins(key, "own:{tag}"))
+        world_fail(r->world, "%.*s is evicted, but the keyspace has free space (EV8)",
+                   (int)key.len, (const char *)key.at);
     if (cached_number(key, &number)) r->is_evicted[number] = true;
 }
 
@@ -183,8 +202,16 @@ static void ask_at_end(struct workload_client *m, struct eviction_run *r)
     } else if (!r->has_final_write) {
         c->request = REQUEST_LAST_WRITE;
         workload_send(m, "SET own:s0 last");
-    } else {
-        m->run->done = eviction_check_is_within(r->check, FINAL_LIMIT_BYTES);
+    } else if (!r->is_within_limit) {
+        r->is_within_limit = eviction_check_is_within(r->check, FINAL_LIMIT_BYTES);
+    } else if (r->flushed_ns == 0) {
+        c->request = REQUEST_FLUSH;
+        workload_send(m, "KEYSPACE FLUSH own");
+    } else if (r->n_tagged == TAGGED_KEYS) {
+        m->run->done = true;
+    } else if (now_ns >= r->flushed_ns + SAMPLE_MS * MS_NS) {
+        c->request = REQUEST_TAGGED;
+        workload_send(m, "SETRANGE own:{tag}%u %u x", r->n_tagged, TAGGED_BYTES);
     }
 }
 
@@ -228,6 +255,8 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
     if (c->request == REQUEST_READ && reply_begins(reply, "$"))
         c->is_cached[c->key] = true;
     r->has_final_options |= c->request == REQUEST_LAST_ALTER;
+    r->n_tagged += c->request == REQUEST_TAGGED;
+    if (c->request == REQUEST_FLUSH) r->flushed_ns = m->run->world->time.now_ns;
     r->has_final_write |= c->request == REQUEST_LAST_WRITE;
 }
 
@@ -261,6 +290,7 @@ static void begin(struct workload_run *run)
 {
     struct eviction_run *r = run->state;
 
+    r->world = run->world;
     r->check = eviction_check_new(run->world, (struct eviction_listener){evicted, r});
     r->alter_at_ns = run->world->time.now_ns + ALTER_MS * MS_NS;
 }
@@ -274,5 +304,6 @@ const struct workload workload_eviction = {
     .inspect = inspect,
     .pause_ms = 30,
     .owns_keyspace = true,
-    .stuck = "a shard refuses writes or stays above its limit after the faults (EV7)",
+    .stuck =
+        "a shard refuses writes or stays above its limit after the faults (EV7, EV8)",
 };

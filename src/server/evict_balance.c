@@ -1,0 +1,182 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Samples the sizes of a keyspace's shards, and sets their budgets. See evict_balance.h. */
+#include "server/evict_balance.h"
+
+#include "route/stats/report.h"
+#include "shard/evict/limit.h"
+
+enum {
+    IDLE_MS =
+        1000, /* While no size changes, the other servers are asked at this interval. */
+    /* After this many equal samples above the margin, the largest shards evidently cannot
+     * evict, for example because their keys have no TTL. The other shards then evict too. */
+    STALLED_SAMPLES = 10,
+};
+
+struct balanced_keyspace {
+    uint32_t id;
+    struct gather *gather; /* The outstanding request for the sizes, or NULL. */
+    /* When the last sample began, and the total size of the local leaders at that time. */
+    struct instant sampled_at;
+    uint64_t led_bytes;
+    uint64_t total_bytes; /* The keyspace's size in the last sample. */
+    bool is_changing;     /* The last two samples differed. */
+    uint32_t n_stalled;   /* See STALLED_SAMPLES. */
+    struct balanced_keyspace *next;
+};
+
+/* This server's replicas of a keyspace. */
+struct local_view {
+    uint64_t led_bytes;
+    bool leads, has_all, needs_budget;
+};
+
+static struct local_view look_locally(struct server *s, uint32_t keyspace)
+{
+    struct local_view v = {.has_all = true};
+    const struct meta_shard *shard;
+
+    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, keyspace, i)) != NULL; i++) {
+        struct group_state *gs = server_group_state_find(s, shard->group);
+        v.has_all &= group_state_replica(gs) != NULL;
+        if (group_state_replica(gs) == NULL || !group_state_leads(gs)) continue;
+        v.leads = true;
+        v.led_bytes += shard_data_size(gs->shard).bytes;
+        v.needs_budget |= shard_needs_budget(gs->shard);
+    }
+    return v;
+}
+
+/* Returns the size that the most recent replica of a shard has reported, or 0. */
+static uint64_t reported_bytes(const struct gather *g, struct group_id group)
+{
+    const struct report_row *best = NULL;
+
+    for (uint32_t i = 0; i < g->n_parts; i++) {
+        const struct report_row *row = gather_row(&g->parts[i], group);
+        if (row == NULL || !row->has_usage) continue;
+        if (best == NULL || row->applied.v > best->applied.v ||
+            (row->applied.v == best->applied.v && row->role == REPORT_LEADER))
+            best = row;
+    }
+    return best != NULL ? best->usage.data_bytes : 0;
+}
+
+static bool exceeds_margin(uint64_t total, const struct policy *p)
+{
+    return total > p->maxmemory_bytes &&
+           total - p->maxmemory_bytes >= p->maxmemory_bytes / EVICT_MARGIN_PART;
+}
+
+/* Half of the remaining space goes to the shards equally. The rest follows their sizes,
+ * because a large shard probably receives many of the writes. */
+static uint64_t allowance_of(uint64_t bytes, uint64_t total, const struct policy *p)
+{
+    const double maxmemory = (double)p->maxmemory_bytes;
+    const double left = maxmemory + maxmemory / EVICT_MARGIN_PART - (double)total;
+
+    if (exceeds_margin(total, p) ||
+        (p->evict == EVICT_NONE && total > p->maxmemory_bytes))
+        return bytes;
+    const double weight = ((double)bytes / (double)(total + 1) + 1.0 / p->shards) / 2;
+    return bytes + (left > 0 ? (uint64_t)(left * weight) : 0) + 1;
+}
+
+/* Completes a sample from k->gather, or else from the local replicas. */
+static void set_budgets(struct server *s, struct balanced_keyspace *k,
+                        const struct policy *p)
+{
+    uint64_t sizes[POLICY_SHARDS_MAX], total = 0;
+    const struct meta_shard *shard;
+    uint32_t n = 0;
+
+    for (; n < POLICY_SHARDS_MAX && (shard = meta_shard_of(&s->meta, k->id, n)) != NULL;
+         n++) {
+        sizes[n] =
+            k->gather != NULL
+                ? reported_bytes(k->gather, shard->group)
+                : shard_data_size(server_group_state_find(s, shard->group)->shard).bytes;
+        total += sizes[n];
+    }
+    k->is_changing = total != k->total_bytes;
+    k->total_bytes = total;
+    k->n_stalled = k->is_changing || !exceeds_margin(total, p) ? 0 : k->n_stalled + 1;
+    const uint64_t limit = s->config.mutant == MUTANT_evict_equal_parts
+                               ? p->maxmemory_bytes / p->shards
+                               : evict_common_limit(sizes, n, p->maxmemory_bytes);
+    for (uint32_t i = 0; i < n; i++) {
+        struct group_state *gs = server_group_state_find(
+            s, meta_shard_of(&s->meta, k->id, i)->group);
+        const uint64_t reduced = sizes[i] - sizes[i] / EVICT_MARGIN_PART;
+        const uint64_t own = k->n_stalled >= STALLED_SAMPLES && reduced < limit ? reduced
+                                                                                : limit;
+        const struct shard_budget budget = {
+            .limit_bytes = own > 0 ? own : 1,
+            .allowance_bytes = allowance_of(sizes[i], total, p),
+            .is_full = total > p->maxmemory_bytes};
+        if (group_state_replica(gs) != NULL && shard_set_budget(gs->shard, budget))
+            group_state_retry(s, gs);
+    }
+}
+
+static void end_gather(struct server *s, struct balanced_keyspace *k)
+{
+    if (k->gather != NULL) gather_close(s, k->gather);
+    k->gather = NULL;
+}
+
+static void balance(struct server *s, struct balanced_keyspace *k, const struct policy *p)
+{
+    if (k->gather != NULL) {
+        if (!gather_ended(s, k->gather)) return;
+        set_budgets(s, k, p);
+        end_gather(s, k);
+    }
+    const struct local_view v = look_locally(s, k->id);
+    if (!v.leads) return;
+    if (v.has_all) {
+        set_budgets(s, k, p);
+    } else if (k->is_changing || v.needs_budget || v.led_bytes != k->led_bytes ||
+               s->now.ns >= k->sampled_at.ns + IDLE_MS * MS_NS) {
+        k->gather = gather_open_with(s, REPORT_ASK_REPLICAS, k->id, BYTES_OF(""));
+        k->sampled_at = s->now;
+        k->led_bytes = v.led_bytes;
+    }
+}
+
+static void remove_at(struct server *s, struct balanced_keyspace **at)
+{
+    struct balanced_keyspace *k = *at;
+
+    *at = k->next;
+    end_gather(s, k);
+    mem_free(s->mem, k, sizeof *k);
+}
+
+void evict_balance_on_sweep(struct server *s, struct evict_balance *b)
+{
+    struct balanced_keyspace **at = &b->keyspaces;
+
+    for (uint32_t i = 0; i < s->meta.n_keyspaces; i++) {
+        const struct meta_keyspace *k = s->meta.keyspaces[i];
+        if (k->policy.maxmemory_bytes == 0 || k->policy.shards == 1 || k->policy.mirror)
+            continue;
+        while (*at != NULL && (*at)->id < k->id)
+            remove_at(s, at);
+        if (*at == NULL || (*at)->id != k->id) {
+            struct balanced_keyspace *added = mem_alloc(s->mem, sizeof *added);
+            *added = (struct balanced_keyspace){.id = k->id, .next = *at};
+            *at = added;
+        }
+        balance(s, *at, &k->policy);
+        at = &(*at)->next;
+    }
+    while (*at != NULL)
+        remove_at(s, at);
+}
+
+void evict_balance_free(struct server *s, struct evict_balance *b)
+{
+    while (b->keyspaces != NULL)
+        remove_at(s, &b->keyspaces);
+}

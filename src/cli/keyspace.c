@@ -413,6 +413,11 @@ int command_keyspace(int n, const char *const *args)
     if (wrong == 0) wrong = color_choose("keyspace", color, &o.coloured);
     if (wrong != 0) return wrong;
     if (family_find(&family, &o.words) == NULL) return 2;
+    if (o.words.n > 2 &&
+        bytes_equal_nocase(bytes_of_str(o.words.all[o.words.n - 1]), "dryrun"))
+        return usage_error("keyspace %s: DRYRUN is for other clients; this command shows "
+                           "the warnings by itself, and asks on a terminal",
+                           o.words.all[0]);
 
     if (keyspace_reshards(&o.words))
         return keyspace_reshard(&target, &o.words, o.yes, o.json);

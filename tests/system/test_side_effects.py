@@ -124,6 +124,7 @@ def test_a_dry_run_reports_errors_and_changes_nothing(one, name):
     server = one[0]
     assert warnings(server, f"KEYSPACE CREATE {name} MODE raft") == []
     assert command(server, f"KEYSPACE INFO {name}").code == "NOKEYSPACE"
+    assert cli(server, f"keyspace create {name} MODE raft ADOPT DRYRUN").returncode == 2
     for line in ("KEYSPACE DROP default", f"KEYSPACE DROP {name}", "KEYSPACE ALTER default ACK 1",
                  "KEYSPACE ALTER default READ any MODE", "KEYSPACE DROP default now",
                  "SERVER DRAIN s1", "SERVER REMOVE nobody"):

@@ -3,6 +3,7 @@
  * take effect. */
 #include "controller/promotion.h"
 #include "controller/reshard/space.h"
+#include "controller/warnings.h"
 #include "mem_test_alloc.h"
 #include "route/reroute.h"
 #include "route/stats/report.h"
@@ -171,6 +172,37 @@ void space_check_free(struct server *s, struct space_check *c)
 {
     (void)s, (void)c;
     fail();
+}
+
+/* No command of these tests has side effects. */
+bool warnings_dry_run(struct server *s, struct client_ctx *c,
+                      const struct command *command, const struct bytes *args,
+                      uint32_t n_args)
+{
+    (void)s, (void)c, (void)command, (void)args, (void)n_args;
+    return false;
+}
+
+void warning_check_begin(struct server *s, struct warning_check *c,
+                         const struct bytes *args, uint32_t n_args)
+{
+    (void)s, (void)c, (void)args, (void)n_args;
+}
+
+bool warning_check_is_ready(struct server *s, struct warning_check *c)
+{
+    (void)s, (void)c;
+    return true;
+}
+
+void warning_check_log(struct server *s, struct warning_check *c)
+{
+    (void)s, (void)c;
+}
+
+void warning_check_free(struct server *s, struct warning_check *c)
+{
+    (void)s, (void)c;
 }
 
 /* ---- tests ---- */

@@ -65,6 +65,8 @@ static void enter_term(struct raft *raft, struct term term)
     raft->state.term = term;
     raft->state.vote.v = 0;
     raft->state_dirty = true;
+    raft->offered.index.v = 0;
+    raft->has_leader_snapshot = false;
 }
 
 /* Returns to the follower role and clears the state of the previous role. */

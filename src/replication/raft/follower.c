@@ -221,6 +221,13 @@ static bool has_room(const struct raft *raft)
            raft->applied.v == raft->commit.v;
 }
 
+/* Returns true if the leader's log is known to contain the entries that this replica has
+ * compacted. Only a forced failover can have given them up. */
+static bool leader_has_base(const struct raft *raft)
+{
+    return raft_elect_begun(raft) || raft->has_leader_snapshot;
+}
+
 void raft_follow_on_append(struct raft *raft, const struct raft_msg *msg)
 {
     const struct raft_entry *entries = msg->entries;
@@ -237,8 +244,7 @@ void raft_follow_on_append(struct raft *raft, const struct raft_msg *msg)
     note_stamp(raft, msg);
     if (msg->flags & RAFT_NEEDS_REPAIR) raft_trust_move(raft, RAFT_TRUST_ON_ACCUSED);
 
-    if (prev.v < raft->log.base.v &&
-        term_epoch(msg->term) > term_epoch(raft->log.base_term)) {
+    if (prev.v < raft->log.base.v && !leader_has_base(raft)) {
         cant_compare(raft, msg);
         return;
     }
@@ -280,6 +286,8 @@ void raft_follow_on_snapshot(struct raft *raft, const struct raft_msg *msg)
 
     raft_elect_leader_heard(raft, msg);
     if (raft->apart) return;
+    raft->offered.index = msg->index;
+    raft->offered.term = msg->log_term;
     /* After a forced failover, the new leader may lack entries that we have committed. If
      * its snapshot does not match our log, the snapshot may replace such entries, and
      * there is no way to find out which ones. */
@@ -323,7 +331,12 @@ void raft_follow_on_installed(struct raft *raft, const struct raft_event *event)
     raft_member_installed(raft, event->config);
     raft->applied = event->index;
     if (raft->commit.v < event->index.v) raft->commit = event->index;
-    if (raft->verified.v < event->index.v) raft->verified = event->index;
+    /* A snapshot that arrived before a forced failover may be installed after it. Such a
+     * snapshot may differ from the new leader's log, and must not be acknowledged. */
+    raft->has_leader_snapshot = raft->offered.index.v == event->index.v &&
+                                raft->offered.term.v == event->term.v;
+    if (leader_has_base(raft) && raft->verified.v < event->index.v)
+        raft->verified = event->index;
     if (raft->durable.v < event->index.v) raft->durable = event->index;
     if (raft->unwritten.v > 0 && raft->unwritten.v <= event->index.v)
         raft->unwritten.v = event->index.v < raft->log.last.v ? event->index.v + 1 : 0;

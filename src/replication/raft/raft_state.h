@@ -275,6 +275,12 @@ struct raft {
     struct log_index unwritten;
     /* The log is known to match the current leader's log up to this index. */
     struct log_index verified;
+    /* The newest snapshot that the leader of the current term has sent. */
+    struct {
+        struct log_index index;
+        struct term term;
+    } offered;
+    bool has_leader_snapshot; /* A snapshot from that leader has been installed. */
     /* An upper bound on the log index that this replica had applied before its last
      * restart. Until the replica has applied this index again, a local read could return
      * older data than a read before the restart did. */

@@ -322,6 +322,91 @@ static void a_snapshot_of_another_epoch_is_not_laid_over_a_log(void **state)
 
 /* Truncated entries are reported in every mode, because the lost majority may have
  * acknowledged them. */
+/* Delivers a part of a snapshot that ends with entry 9 of term 1. */
+static void offer_snapshot(struct rig *rig, uint32_t from, struct term term)
+{
+    rig_recv(rig, (struct raft_msg){.kind = RAFT_SNAPSHOT,
+                                    .from = {from},
+                                    .term = term,
+                                    .index = {9},
+                                    .log_term = {1}});
+}
+
+static void install_snapshot(struct rig *rig)
+{
+    const struct raft_config config = rig_voters(3);
+
+    rig_step(rig,
+             (struct raft_event){
+                 .kind = RAFT_INSTALLED, .index = {9}, .term = {1}, .config = &config});
+}
+
+/* Delivers the heartbeat that a leader sends while the follower needs a snapshot. */
+static void heartbeat_at_start(struct rig *rig, struct term term)
+{
+    rig_recv(rig, (struct raft_msg){.kind = RAFT_APPEND,
+                                    .from = {2},
+                                    .term = term,
+                                    .index = {1},
+                                    .log_term = {1}});
+}
+
+static void assert_acknowledges(const struct rig *rig, uint64_t index)
+{
+    const struct raft_msg *reply = rig_sent(rig, RAFT_APPEND_REPLY, 2);
+
+    assert_false(rig_info(rig).apart);
+    assert_non_null(reply);
+    assert_false(reply->flags & RAFT_REJECT);
+    assert_int_equal(reply->index.v, index);
+}
+
+static void a_late_heartbeat_keeps_the_new_leaders_snapshot(void **state)
+{
+    struct rig rig;
+    (void)state;
+    rig_open_voter(&rig, 1, 3);
+    offer_snapshot(&rig, 2, in_epoch(1, 1));
+    rig_durable(&rig);
+    install_snapshot(&rig);
+    heartbeat_at_start(&rig, in_epoch(1, 1));
+    assert_acknowledges(&rig, 9);
+
+    /* The leader of a further epoch may lack the snapshot's entries. */
+    heartbeat_at_start(&rig, in_epoch(2, 1));
+    assert_true(rig_info(&rig).apart);
+    rig_close(&rig);
+}
+
+static void an_entry_of_the_epoch_confirms_the_compacted_entries(void **state)
+{
+    struct rig rig;
+    (void)state;
+    rig_open_voter(&rig, 1, 3);
+    offer_snapshot(&rig, 3, (struct term){1});
+    install_snapshot(&rig);
+    append_in(&rig, in_epoch(1, 1), 9, (struct term){1});
+    rig_durable(&rig);
+    heartbeat_at_start(&rig, in_epoch(1, 1));
+    assert_acknowledges(&rig, 10);
+    rig_close(&rig);
+}
+
+static void an_old_leaders_snapshot_is_not_acknowledged_in_a_new_epoch(void **state)
+{
+    struct rig rig;
+    (void)state;
+    rig_open_voter(&rig, 1, 3);
+    offer_snapshot(&rig, 3, (struct term){1});
+    heartbeat_at_start(&rig, in_epoch(1, 1));
+    rig_durable(&rig);
+    install_snapshot(&rig);
+    assert_acknowledges(&rig, 0);
+    heartbeat_at_start(&rig, in_epoch(1, 1));
+    assert_true(rig_info(&rig).apart);
+    rig_close(&rig);
+}
+
 static void what_an_epoch_truncates_is_discarded(void **state)
 {
     struct rig rig;
@@ -364,6 +449,9 @@ int main(void)
         cmocka_unit_test(the_place_where_an_epoch_split_off_is_looked_for),
         cmocka_unit_test(what_is_given_up_and_not_in_memory_is_named),
         cmocka_unit_test(a_snapshot_of_another_epoch_is_not_laid_over_a_log),
+        cmocka_unit_test(a_late_heartbeat_keeps_the_new_leaders_snapshot),
+        cmocka_unit_test(an_entry_of_the_epoch_confirms_the_compacted_entries),
+        cmocka_unit_test(an_old_leaders_snapshot_is_not_acknowledged_in_a_new_epoch),
         cmocka_unit_test(what_an_epoch_truncates_is_discarded),
         cmocka_unit_test(within_an_epoch_such_a_leader_is_not_believed),
     };

@@ -97,6 +97,18 @@ struct catching {
     const struct group_state *gs;
 };
 
+/* Returns whether a follower whose log matches up to `match` has an entry of the leader's
+ * epoch. Until then, a forced failover may still make the follower discard its replica. As
+ * a voter it could then neither vote nor be repaired, if it is needed for a quorum. */
+static bool has_entered_epoch(const struct catching *c, struct log_index match)
+{
+    const struct shard *shard = c->gs->shard;
+
+    return term_epoch(raft_term_at(shard_raft(shard), match)) ==
+               term_epoch(shard_term(shard)) ||
+           c->server->config.mutant == MUTANT_promoted_before_epoch;
+}
+
 static bool caught_up(void *ctx, struct server_id id)
 {
     const struct catching *c = ctx;
@@ -106,6 +118,7 @@ static bool caught_up(void *ctx, struct server_id id)
     return raft_peer_of(shard_raft(c->gs->shard), id, &peer) && peer.active &&
            !integrity_needs_repair(integrity_of_peer(c->server, c->gs, id)) &&
            !peer.needs_repair && !peer.snapshotting && peer.match.v > 0 &&
+           has_entered_epoch(c, peer.match) &&
            peer.match.v + rtt_window(CAUGHT_UP_ENTRIES, RAFT_APPENDS_PER_SECOND,
                                      peer_rtt_ns(c->server, id)) >=
                info.last.v;

@@ -154,8 +154,10 @@ static void check_replica(struct world *w, uint32_t machine, struct shard *s)
     replica_check_idle(w, machine, g->group, r, &info);
     committed_log_check_fence(w, machine, g, r, &info);
     coverage_report_fence(w, g->group, r, &info);
-    if (info.role == RAFT_LEADER)
+    if (info.role == RAFT_LEADER) {
         committed_log_check_leader(w, machine, g, r, raft, &info);
+        replica_check_promotions(w, machine, g->group, r, raft, &info);
+    }
     committed_log_check_leases(w, machine, g, &info);
     if (!r->seen) r->checked = info.base;
     for (uint64_t i = r->checked.v + 1; i <= info.commit.v; i++)

@@ -168,6 +168,10 @@ void replica_check_lag(struct world *w, uint32_t machine, const struct group_che
 void replica_check_snapshots(struct world *w, uint32_t machine,
                              const struct group_check *g, struct replica_check *r,
                              const struct raft *raft, const struct raft_info *info);
+/* Checks the new voters of a membership change that a leader has just begun (K18). */
+void replica_check_promotions(struct world *w, uint32_t machine, struct group_id group,
+                              const struct replica_check *r, const struct raft *raft,
+                              const struct raft_info *info);
 /* Checks that reads do not go back in time after a restart (K14). */
 void replica_check_shown(struct world *w, uint32_t machine, struct replica_check *r,
                          const struct shard *s, const struct raft_info *info);

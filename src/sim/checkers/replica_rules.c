@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Checks what a single replica may serve and send: the invariants K7, K9, K10, K14 and
- * K15 of checks.h. */
+/* Checks what a single replica may serve, send and promote: the invariants K7, K9, K10,
+ * K14, K15 and K18 of checks.h. */
 #include <inttypes.h>
 
 #include "sim/checkers/checks_state.h"
@@ -220,4 +220,30 @@ void replica_check_ahead(struct world *w, uint32_t machine, struct shard *s)
                    ": the data that s%u shows differs from its log entry "
                    "%" PRIu64 " (K15)",
                    shard_group(s).v, machine + 1, shown.v);
+}
+
+/* ---- K18: a new voter has an entry of the leader's epoch ---- */
+
+void replica_check_promotions(struct world *w, uint32_t machine, struct group_id group,
+                              const struct replica_check *r, const struct raft *raft,
+                              const struct raft_info *info)
+{
+    const struct raft_members *c = &info->config;
+    struct raft_peer peer;
+
+    if (!info->joint || r->joint ||
+        raft_term_at(raft, info->config_index).v != info->term.v)
+        return;
+    for (uint32_t i = 0; i < c->n_voters; i++) {
+        bool is_new = true;
+        for (uint32_t k = 0; k < c->n_old; k++)
+            is_new = is_new && c->old[k].v != c->voters[i].v;
+        if (!is_new || !raft_peer_of(raft, c->voters[i], &peer)) continue;
+        const struct term term = raft_term_at(raft, peer.match);
+        if (term.v != 0 && term_epoch(term) < term_epoch(info->term))
+            world_fail(w,
+                       "group %" PRIu32 ": s%u promotes server %" PRIu32
+                       ", which has no entry of epoch %" PRIu32 " (K18)",
+                       group.v, machine + 1, c->voters[i].v, term_epoch(info->term));
+    }
 }

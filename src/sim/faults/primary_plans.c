@@ -127,6 +127,17 @@ static const struct plan plans[] = {
         .maxlag_ms = 1000,
     },
     {
+        .name = "force-far",
+        .about = "FAILOVER FORCE across regions: the new leader adds voters while they catch up",
+        .machines = 4, .regions = "abca", .link = {.rtt_ms = 250, .mbit = 100},
+        .shards = 1, .faults_ms = 8000, .traits = PLAN_LOSSY | PLAN_ANY_POLICY | PLAN_LONG_LOGS,
+        .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {{FAULT_FORCE, 1, 2, 3000, 6000, TROUBLE_NONE, TROUBLE_CUT_TWO}},
+        .marks = {MARK_answered, MARK_epochs, MARK_forced},
+        .n_marks = 3,
+        .policies = {"MODE raft READ lease", "MODE primary ACK async READ any"},
+    },
+    {
         .name = "force",
         .about = "leaders and majorities are killed or partitioned, and the operator "
                  "runs FAILOVER FORCE",

@@ -117,8 +117,11 @@ static void take_reply(struct server *s, struct server_id from,
         reroute_returned(s, r);
         return;
     }
-    const bool hints = reply->leader.v != 0 && reply->term.v >= gs->route->hint_term.v;
-    if (nearby_takes_hint(s, gs, reply)) {
+    /* A refusal whose hint is not taken counts as a refusal without a hint. Otherwise the
+     * refusing server would remain the hint, and receive every further attempt. */
+    const bool takes_hint = nearby_takes_hint(s, gs, reply);
+    const bool hints = takes_hint && reply->leader.v != 0;
+    if (takes_hint) {
         gs->route->hint = reply->leader;
         gs->route->hint_term = reply->term;
     }

@@ -88,25 +88,36 @@ static void check_results(struct world *w, struct object *o)
 
 /* ---- plans that may lose acknowledged writes ---- */
 
-/* Returns whether a server has saved `value` in its rollback/ directory, which holds
- * discarded log entries. If so, stores the term of the discarded entry in `term`. */
-static bool is_kept_aside(const struct world *w, struct bytes value, struct term *term)
+/* Returns the number in the last field `name` before the offset `at` in the JSON lines. */
+static uint64_t number_before(struct bytes lines, size_t at, const char *name)
 {
-    static const char word[] = "\"term\":";
+    uint64_t n = 0;
+
+    while (memcmp(lines.at + at, name, strlen(name)) != 0)
+        at--;
+    for (at += strlen(name); lines.at[at] >= '0' && lines.at[at] <= '9'; at++)
+        n = n * 10 + (uint64_t)(lines.at[at] - '0');
+    return n;
+}
+
+/* The origin of a change in a rollback/ file. */
+struct saved_change {
+    struct group_id group;
+    uint32_t epoch;
+};
+
+/* Returns whether any server has saved a write of `value` in its rollback/ directory. */
+static bool is_kept_aside(const struct world *w, struct bytes value,
+                          struct saved_change *out)
+{
     const struct bytes all = buf_bytes(&w->rolled_back);
 
     for (size_t i = 0; value.len > 0 && i + value.len + 2 <= all.len; i++) {
         if (all.at[i] != '"' || all.at[i + 1 + value.len] != '"' ||
             memcmp(all.at + i + 1, value.at, value.len) != 0)
             continue;
-        size_t at = i;
-        while (memcmp(all.at + at, word, sizeof word - 1) != 0)
-            /* Search backwards, because each JSON line has the "term" field before the
-             * value. */
-            at--;
-        term->v = 0;
-        for (at += sizeof word - 1; all.at[at] >= '0' && all.at[at] <= '9'; at++)
-            term->v = term->v * 10 + (uint64_t)(all.at[at] - '0');
+        out->group.v = (uint32_t)number_before(all, i, "\"shard\":");
+        out->epoch = (uint32_t)number_before(all, i, "\"epoch\":");
         return true;
     }
     return false;
@@ -136,12 +147,11 @@ static bool answers_async(const struct clients *cs)
  * begun a new epoch (range of terms) since the write. */
 static bool was_given_up(struct world *w, struct bytes value)
 {
-    struct term term;
+    struct saved_change saved;
 
-    if (!is_kept_aside(w, value, &term)) return false;
+    if (!is_kept_aside(w, value, &saved)) return false;
     w->report.marks[MARK_answers_lost]++;
-    return answers_async(w->clients) ||
-           term_epoch(term) < checks_epoch(w, world_first_group(w));
+    return answers_async(w->clients) || saved.epoch < checks_epoch(w, saved.group);
 }
 
 /* Checks that a write that WAIT confirmed on a majority is not in any server's rollback/
@@ -152,11 +162,11 @@ static void check_wait(struct world *w, const struct object *o,
                        const struct linear_op *op)
 {
     const struct bytes value = linear_value_bytes(&w->clients->values, op->a);
-    struct term term;
+    struct saved_change saved;
 
     if (!op->held || w->report.marks[MARK_snapshots] > w->clients->snapshots_before)
         return;
-    if (is_kept_aside(w, value, &term))
+    if (is_kept_aside(w, value, &saved))
         world_fail(w, "%s: WAIT confirmed SET %.*s on a majority, but the write is lost",
                    o->key, (int)value.len, (const char *)value.at);
 }

@@ -23,6 +23,7 @@ struct observation {
     struct reshard_content content;
     struct term term;
     struct log_index applied; /* 0 if no replica has been seen. */
+    uint32_t epoch;           /* The epoch of the entry at `applied`. */
     struct log_index marker;  /* The index of the seal, or of the last END. */
     uint64_t round;           /* The round of the seal, or of the oldest END. */
     uint32_t n_voters, n_prepared;
@@ -300,14 +301,20 @@ static void observe(struct reshard_check *c, const struct machine *m, struct sha
                     struct observation *seen)
 {
     const struct raft_info info = shard_status(s);
+    const uint32_t epoch = term_epoch(raft_term_at(shard_raft(s), info.applied));
     struct term term;
 
+    /* The log indexes of different epochs cannot be compared. A replica that a forced
+     * failover has replaced may have applied more entries than the new leader. */
+    if (epoch > seen->epoch)
+        *seen = (struct observation){.content = seen->content, .epoch = epoch};
+    if (term_epoch(info.last_term) < seen->epoch) return;
     /* With DURABILITY memory, info.durable also advances without a sync. */
     if (wal_durable(m->process->server->wal).v != c->wal_synced[m->index].v &&
         info.durable.v > seen->synced[m->index].v)
         seen->synced[m->index] = info.durable;
-    if (info.applied.v <= seen->applied.v || shard_is_applying(s) ||
-        store_mixed(shard_store(s), &term).v > info.applied.v)
+    if (epoch < seen->epoch || info.applied.v <= seen->applied.v ||
+        shard_is_applying(s) || store_mixed(shard_store(s), &term).v > info.applied.v)
         return;
     seen->applied = info.applied;
     seen->term = info.term;

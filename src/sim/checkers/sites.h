@@ -123,6 +123,8 @@ uint32_t sites_ask(struct world *w, const struct ask *ask);
  * write is in a replica's log, and that a rejected write is not (rule Y4 in the file
  * header). */
 void sites_end(struct world *w, uint32_t number, enum ask_end end);
+/* Returns the machine's replica of the MODE multi shard, or NULL. */
+struct shard *sites_replica(const struct world *w, uint32_t machine);
 /* Returns whether the checker would be able to match this write with a log entry. Most
  * writes contain a unique number. A DEL or PERSIST does not, and so is ambiguous while a
  * similar write to the same key is outstanding. */

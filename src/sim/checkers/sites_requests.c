@@ -215,7 +215,10 @@ bool sites_can_tell(const struct world *w, const struct ask *ask)
     for (uint32_t i = s->n_asks; i-- > 0;) {
         const struct ask *a = &s->asks[i];
         if (a->entry != 0 || a->end == ASK_DONE || a->end == ASK_REFUSED) continue;
-        if (a->machine != ask->machine || strcmp(a->key, ask->key) != 0) continue;
+        if (strcmp(a->key, ask->key) != 0) continue;
+        if (a->machine != ask->machine && a->machine != ASK_ANY &&
+            ask->machine != ASK_ANY)
+            continue;
         if (persists ? a->kind == ASK_PERSIST : may_remove(a)) return false;
     }
     return true;

@@ -117,8 +117,6 @@ struct sites {
 /* Returns the index in s->keys of the key with this name. An unknown key is added to the
  * table. */
 uint32_t sites_key(struct sites *s, struct bytes name);
-/* Returns the machine's replica of the MODE multi shard, or NULL. */
-struct shard *sites_replica(const struct world *w, uint32_t machine);
 /* Converts the logged change `e` into the struct write that the CRDT code (src/crdt)
  * uses. `entry` is the number that the change's log entry has in the reference model
  * (oracle.h). The result is allocated and is never freed. */

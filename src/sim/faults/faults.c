@@ -663,7 +663,8 @@ void faults_plan(struct world *w)
 /* Ends the fault phase. Every fault has a scheduled end, so this function runs the
  * simulation until the last fault has ended, and then starts the machines that are still
  * down. */
-void world_heal(struct world *w)
+/* Returns a time at which all faults have ended, and that is not in the past. */
+static uint64_t faults_end_ns(const struct world *w)
 {
     uint64_t last = w->time.now_ns;
 
@@ -672,7 +673,15 @@ void world_heal(struct world *w)
         const uint64_t end = w->faults_began_ns + f->at_ns + f->lasts_ns + SEC_NS;
         if (!w->schedule.left_out[i] && end > last) last = end;
     }
-    (void)world_run(w, last, NULL);
+    return last;
+}
+
+void world_heal(struct world *w)
+{
+    /* A fault that waits for an event may begin during this wait, and then ends later. */
+    do {
+        (void)world_run(w, faults_end_ns(w), NULL);
+    } while (faults_end_ns(w) > w->time.now_ns);
     w->calm = true;
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         struct machine *m = &w->machines[i];

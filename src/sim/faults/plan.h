@@ -406,6 +406,9 @@ struct plan {
     struct plan_reshard reshard;
     bool feed_reader; /* All seeds have a reader of the change feed. */
     bool entry_times; /* Log entries have times even in runs without such a reader. */
+    /* The least number of keys in a part of a checkpoint. A workload that keeps creating
+     * keys needs checkpoints that write them faster, and one part takes about 10 ms. */
+    uint32_t part_keys_min;
     /* The reason why no seed has a reader of the change feed, or NULL. */
     const char *no_feed_reader;
     bool is_long; /* Only --long and --plan run the plan. */

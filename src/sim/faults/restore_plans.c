@@ -48,7 +48,7 @@ static const struct plan plans[] = {
         .name = "restore-reshard",
         .about = "point-in-time restore across reshardings, while the clocks differ",
         RESTORES, .faults_ms = 5000, .traits = PLAN_LONG_LOGS | PLAN_ANY_POLICY,
-        .reshard = {.keyspaces = {"own"}},
+        .reshard = {.keyspaces = {"own"}}, .part_keys_min = 16,
         .faults = {{FAULT_CLOCK_RATE, 0, 4, 1000, 3000, -100000, 100000}},
         .marks = {MARK_restores, MARK_splits}, .n_marks = 2,
         .policies = {"MODE raft SHARDS 3"},

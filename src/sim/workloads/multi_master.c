@@ -66,7 +66,8 @@ struct multi_clients {
     struct read_context contexts[CONTEXTS];
     uint32_t n_contexts;
     bool asking;
-    /* Every server has a replica for the whole run, so no request is forwarded. */
+    /* Every server has a replica for the whole run, so a request is forwarded only while
+     * that replica is not ready. */
     bool all_serve;
 };
 
@@ -148,11 +149,21 @@ static enum ask_kind draw_kind(struct one *c, bool number)
     return dice < 65 ? ASK_SET : ASK_APPEND;
 }
 
+/* Returns the machine that will execute the client's next write, or ASK_ANY. After a restart,
+ * a replica waits for the cluster time, and its server forwards the writes of sessions. */
+static uint32_t executing_machine(const struct one *c)
+{
+    const struct shard *replica = sites_replica(c->all->world, c->caller.target);
+
+    return c->all->all_serve && replica != NULL && shard_leads(replica) ? c->caller.target
+                                                                        : ASK_ANY;
+}
+
 static void ask_one(struct one *c, struct buf *out, struct ask *a, const char *context)
 {
     struct multi_clients *m = c->all;
 
-    a->machine = m->all_serve ? c->caller.target : ASK_ANY;
+    a->machine = executing_machine(c);
     if (!sites_can_tell(m->world, a)) a->kind = ASK_SET;
     m->n_asked = sites_ask(m->world, a);
     put_command(out, a, m->n_asked, context);

@@ -210,6 +210,8 @@ static void draw_limits(struct world *w, struct machine *m)
         l->checkpoint_part_keys = 1 + (uint32_t)prng_below(&p, 4);
         l->log_bytes_checkpoint = small[0];
     }
+    if (l->checkpoint_part_keys < w->plan->part_keys_min)
+        l->checkpoint_part_keys = w->plan->part_keys_min;
     if (plan_reshards(w->plan) && prng_chance(&p, 500))
         l->transfer_bytes_per_s = pick(&p, small + 2, 2);
     if (w->plan->reshard.transfer_bytes_per_s != 0)

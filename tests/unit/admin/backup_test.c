@@ -7,6 +7,7 @@
 
 #include "admin/backup.h"
 #include "admin/scrub.h"
+#include "controller/integrity.h"
 #include "data/backup_format.h"
 #include "mem_test_alloc.h"
 #include "meta/reshard.h"
@@ -66,8 +67,8 @@ static struct rig *rig_new(void)
     memcpy(r->keyspace.name.at, "bank", 5);
     r->other.id.v = 2;
     memcpy(r->other.client.at, "there:6379", 11);
-    const struct store_config config = {{5}, r->s.config.kv, &r->mem, NULL,
-                                        0,   false,          {0}};
+    const struct store_config config = {
+        .group = {5}, .kv = r->s.config.kv, .mem = &r->mem};
     r->store = store_open(&config, &found);
     /* A non-NULL placeholder, which is never dereferenced. */
     r->gs.shard = (struct shard *)(void *)r;
@@ -244,6 +245,17 @@ struct store_export *shard_export(struct shard *s)
     (void)s;
     if (rig->final.v != 0) return NULL;
     return store_export_open(rig->s.mem, rig->s.config.kv, (struct group_id){5});
+}
+
+enum shard_service shard_service(const struct shard *s)
+{
+    (void)s;
+    return SERVICE_LAST_RESORT;
+}
+
+void integrity_look(struct server *s, struct group_state *gs)
+{
+    (void)s, (void)gs;
 }
 
 struct log_index shard_reshard_final(struct shard *s)

@@ -1170,7 +1170,10 @@ static void busy_notices_need_their_feature_level(void **state)
     (void)state;
     for (uint32_t level = META_FEATURE_BUSY - 1; level <= META_FEATURE_BUSY; level++) {
         struct lone *l = lone_of("", level);
-        connect_as_peer(l, 1);
+        const struct frame head = head_of(l, FRAME_HELLO);
+        give_hello_of(l, 1, &head, false, META_FEATURE_BUSY);
+        run(l, 1);
+        assert_false(l->closed[1]);
         assert_int_equal(l->has_notice[1], level == META_FEATURE_BUSY);
         lone_free(l);
     }

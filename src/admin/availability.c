@@ -391,7 +391,8 @@ static bool policy_tolerates_failure(const struct assessment *a)
 /* Returns why the server is not in service, whatever the state of its shards, or NULL. */
 static const char *out_of_service(const struct server *s)
 {
-    if (s->phase >= PHASE_STOPPING || s->removed) return "stopping";
+    if (s->phase >= PHASE_STOPPING || s->removed || s->route->departure.number != 0)
+        return "stopping";
     if (s->waits_for != NULL) return s->waits_for;
     return s->phase != PHASE_RUNNING || s->keys_at.ns != 0 ? "starting" : NULL;
 }

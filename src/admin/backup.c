@@ -268,6 +268,8 @@ static void moved(struct server *s, struct client_ctx *c, const struct meta_shar
     const struct meta_server *server = meta_server(&s->meta, leader);
     char text[META_ADDRESS_MAX + 32];
 
+    /* The presumed leader may be outdated, so correct it for the client's next attempt. */
+    request_ask_leader(s, shard->group);
     if (server == NULL || leader.v == s->identity.server.v) {
         client_ctx_error_code(s, c, ERROR_NOLEADER);
         return;

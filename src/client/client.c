@@ -568,6 +568,21 @@ void server_clients_prefetch(const struct server *s, const struct bytes *runs, u
     }
 }
 
+/* Returns whether the command must wait while this server does not serve keys. */
+static bool waits_for_service(const struct server *s, const struct command *command)
+{
+    if (command == NULL || session_wants_keys(command)) return command != NULL;
+    if (s->waits_for != NULL) return false;
+    /* A subscription is confirmed without the servers that are not connected yet. */
+    if (s->route->awaits_subscriptions &&
+        (command->id == COMMAND_SUBSCRIBE || command->id == COMMAND_PSUBSCRIBE ||
+         command->id == COMMAND_SSUBSCRIBE))
+        return true;
+    return route_holds_commands(s) &&
+           (command->id == COMMAND_EXEC || command->id == COMMAND_PUBLISH ||
+            command->id == COMMAND_SPUBLISH);
+}
+
 /* Returns whether the command cannot start yet. If so, sets the client's flag for the
  * reason, and the command is parsed again later. */
 static inline bool must_wait(struct server *s, struct client *c,
@@ -579,7 +594,7 @@ static inline bool must_wait(struct server *s, struct client *c,
         reroute_blocks_parsing(s, &c->client_ctx) ||
         (c->client_ctx.n_open > 0 && session_waits_for_all(c, command)))
         c->client_ctx.draining = true;
-    else if (UNLIKELY(s->keys_at.ns != 0) && session_wants_keys(command))
+    else if (UNLIKELY(s->keys_at.ns != 0) && waits_for_service(s, command))
         c->early = true;
     else if (UNLIKELY(s->client->pause != PAUSE_NONE) &&
              pause_postpones(s, c, command, n_args))
@@ -870,7 +885,7 @@ static bool serves_keys(struct server *s)
     if (s->identity.state == IDENTITY_CLAIMED || s->waits_for != NULL) return false;
     if (s->now.ns < s->keys_at.ns && s->meta.n_servers <= 1) return false;
     /* Without the cluster's time, the server cannot tell which keys have expired. */
-    if (clocks_wait(s)) return false;
+    if (clocks_wait(s) || route_holds_commands(s)) return false;
     s->keys_at.ns = 0;
     return true;
 }

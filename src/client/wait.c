@@ -137,6 +137,17 @@ static void take_position(struct server *s, struct wait *w)
     if (shard != NULL) w->slot = shard->slot_last + 1u;
 }
 
+/* Records that the client's write is committed, if the leader's reply says so. A later leader
+ * that no longer has the log entry could otherwise not verify the write for the next WAIT. */
+static void note_commit(struct wait *w)
+{
+    const struct shard_position *seen = &w->task.last.seen;
+    struct shard_position *wrote = &w->task.answer->client_ctx->positions[w->at].wrote;
+
+    if (seen->index.v == wrote->index.v && seen->term.v == wrote->term.v)
+        wrote->settled |= seen->settled;
+}
+
 /* Processes the leader's reply to WAIT, which is the number of replicas that have the
  * client's write. Returns true if the command has ended with an error. */
 static bool counted(struct server *s, struct wait *w)
@@ -164,6 +175,7 @@ static bool counted(struct server *s, struct wait *w)
     }
     if (last->outcome != ERROR_NONE || !reply_read_int(last->bytes, &copies))
         return task_pass(&w->task);
+    note_commit(w);
     if (copies >= w->wanted || is_late(s, w)) {
         if (copies < w->copies) w->copies = copies;
         w->at++;

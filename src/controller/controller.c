@@ -13,6 +13,7 @@ void controller_begin(struct server *s)
     peers_listen(s, MESSAGE_STATUS, retire_message);
     peers_listen(s, MESSAGE_ABSENCE, absence_message);
     peers_listen(s, MESSAGE_INTEGRITY, integrity_message);
+    peers_listen(s, MESSAGE_PAUSED, paxos_change_message);
     s->controller->absences = buf_new(s->mem);
     reshard_senders_begin(s);
     s->controller->changed_shards = buf_new(s->mem);

@@ -67,6 +67,11 @@ struct controller_group { /* The controller's state for one Raft group. */
      * hash slot to the new members (sites.c). `sweep` is the id of the last sweep, and
      * `swept_version` is the version of the membership that the sweep was started for. */
     uint64_t sweep, swept_version;
+    struct paxos_change { /* See paxos_change.c. */
+        uint64_t epoch;   /* The member list for which the replica has paused, or 0. */
+        uint32_t paused;  /* A bit for each member that has paused too. */
+        struct instant ask_at, ends;
+    } paxos_change;
     /* On the meta leader, during FAILOVER ... FORCE: the reports in which the replicas
      * state where their logs end. NULL if no report has arrived. */
     struct force_reports *fenced;
@@ -267,6 +272,15 @@ void functions_change(struct server *s, struct client_ctx *c, const struct bytes
  * cluster metadata. Allows FCALL again once the metadata is at least as new as before the
  * restart. */
 void functions_follow(struct server *s);
+
+/* ---- paxos_change.c ---- */
+/* Gives the local MODE paxos replica the member list of `record`, after a pause if needed. */
+void paxos_change_follow(struct server *s, struct group_state *gs,
+                         const struct meta_shard *record);
+/* Continues that pause, if there is one. */
+void paxos_change_step(struct server *s, struct group_state *gs);
+/* Handles MESSAGE_PAUSED. */
+heard_fn paxos_change_message;
 
 /* ---- sites.c ---- */
 /* Passes the keyspace's policy and the list of replicas from the shard's metadata

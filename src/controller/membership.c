@@ -214,6 +214,7 @@ static bool can_lead(const struct server *s, const struct group_state *gs,
     if (disk_state_of(s, id) != DISK_OK && s->config.mutant != MUTANT_failed_disk_regains)
         return false;
     return p != NULL && p->way != NULL && !clocks_off(s, id) &&
+           !departure_is_announced(s, id) &&
            s->now.ns >= peer_way_since(p).ns + LEAD_STEADY_MS * MS_NS &&
            raft_members_has_voter(&info->config, id) && caught_up(&c, id);
 }

@@ -14,6 +14,7 @@ core_sources += files(
     'membership.c',
     'meta_leader.c',
     'meta_position.c',
+    'paxos_change.c',
     'promotion.c',
     'propagation.c',
     'mutant_settings.c',

@@ -486,6 +486,11 @@ static bool judge_unfit(void *ctx, struct server_id id)
     return clocks_off(ctx, id);
 }
 
+static bool judge_delays_removal(void *ctx, struct server_id id)
+{
+    return departure_delays_removal(ctx, id);
+}
+
 struct meta_judge reconcile_judge(struct server *s)
 {
     const struct meta_region_bugs bugs = {
@@ -495,7 +500,8 @@ struct meta_judge reconcile_judge(struct server *s)
         .home_kept = s->config.mutant == MUTANT_region_home_kept,
     };
 
-    return (struct meta_judge){judge_health, judge_leader, s, judge_unfit, bugs};
+    return (struct meta_judge){judge_health, judge_leader, s,
+                               judge_unfit,  bugs,         judge_delays_removal};
 }
 
 /* ---- reports to the meta leader ---- */

@@ -87,12 +87,7 @@ void sites_follow(struct server *s, struct group_state *gs,
         ids[n++] = record->voters[i];
     for (uint8_t i = 0; i < record->n_old; i++)
         ids[n++] = record->old[i];
-    if (shard_is_acceptor(gs->shard)) {
-        const bool changes = !record->settled && record->n_old > 0;
-        shard_members(gs->shard, record->version * 2 + record->settled + 1,
-                      record->voters, record->n_voters, record->old,
-                      changes ? record->n_old : 0);
-    }
+    if (shard_is_acceptor(gs->shard)) paxos_change_follow(s, gs, record);
     /* Pass the list of the shard's replicas to the local MODE multi replica (site) only
      * if the list includes this server. Given a list without this server, the local
      * replica would forget which of its writes the other replicas have. */
@@ -140,6 +135,7 @@ static bool acceptors_have_settled(struct server *s, struct group_state *gs,
     struct server_id sweeper = {0};
 
     if (record->n_old == 0) return true;
+    if (gs->controller->paxos_change.epoch != 0) return false;
     for (uint8_t i = 0; i < record->n_voters && sweeper.v == 0; i++) {
         const struct server_id id = record->voters[i];
         if (outage_hears(s, id) &&

@@ -129,6 +129,8 @@ enum {
     META_FEATURE_REPLICATED = 5,
     /* REPORT_ASK_ACTIVITY, and the event about a side effect (controller/warnings.h). */
     META_FEATURE_WARNINGS = 5,
+    /* MESSAGE_DEPARTURE, MESSAGE_PAUSED, and the pub/sub messages SYNC and SYNCED. */
+    META_FEATURE_DEPARTURE = 5,
     /* The maximum number of servers. Every server is a member of the Raft group that
      * stores the cluster metadata, so the limit is that of a Raft group. */
     META_SERVERS_MAX = RAFT_PEERS_MAX,
@@ -446,6 +448,9 @@ struct meta_judge {
     struct meta_region_bugs {
         bool spills, all_vote, unspread, home_kept;
     } bugs;
+    /* Returns whether a server without replicas still has requests to finish, so that its
+     * removal must wait. This callback may be NULL. */
+    bool (*delays_removal)(void *ctx, struct server_id id);
 };
 /* The output of a metadata change. `effects` collects the encoded record updates, which
  * form the payload of one log entry of the meta shard. */

@@ -83,7 +83,8 @@ bool meta_was_removed(const struct meta *m, struct server_id id)
  * true if updates were appended to `out`. Nothing is deleted while the meta shard is
  * changing its membership, because a server that is no longer listed as its voter may
  * then still be voting. */
-static bool forget(const struct meta *m, struct meta_change *out)
+static bool forget(const struct meta *m, const struct meta_judge *judge,
+                   struct meta_change *out)
 {
     const struct meta_shard *root = meta_shard(m, (struct group_id){META_GROUP});
 
@@ -91,6 +92,9 @@ static bool forget(const struct meta *m, struct meta_change *out)
     for (uint32_t i = 0; i < m->n_servers; i++) {
         const struct meta_server *s = m->servers[i];
         if (s->state != SERVER_LEAVING || meta_held(m, s->id) > 0) continue;
+        if (judge != NULL && judge->delays_removal != NULL &&
+            judge->delays_removal(judge->ctx, s->id))
+            continue;
         struct meta_shard next = *root;
         next.version++;
         next.settled = false;
@@ -250,8 +254,8 @@ bool meta_plan(const struct meta *m, const struct meta_judge *judge,
     const uint64_t health = hash_of_health(m, judge);
     const bool others = health != planner->health || planner->others != m->version_others;
     planner->looked = 0;
+    if (forget(m, judge, out)) return true;
     if (planner->rests && !others && planner->version == m->version) return false;
-    if (forget(m, out)) return true;
     if (planner->rests || others) {
         planner->rests = false;
         planner->health = health;

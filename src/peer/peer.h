@@ -80,6 +80,17 @@ struct peer { /* Another server of the cluster. */
      * (links.c). */
     struct buf links;
     struct instant links_at;
+
+    struct peer_departure { /* See route/departure.h. */
+        /* The run of the peer that has announced its departure, and when the notice expires. */
+        struct incarnation incarnation;
+        struct instant until;
+        bool is_finished;
+        /* The latest time at which this meta leader removes the peer, or 0. */
+        struct instant removal_at;
+        /* The number of this server's departure to which the peer has replied DRAINED. */
+        uint64_t drained;
+    } departure;
 };
 
 /* ---- messages ---- */

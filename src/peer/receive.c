@@ -63,6 +63,8 @@ static bool on_message(struct server *s, struct peer_conn *c, const struct messa
     case MESSAGE_CHANNEL:
     case MESSAGE_RESHARD:
     case MESSAGE_FEED:
+    case MESSAGE_PAUSED:
+    case MESSAGE_DEPARTURE:
     case MESSAGE_REPORT: return s->peer->listeners[m->kind](s, &heard);
     case MESSAGE_KIND_END: break;
     }

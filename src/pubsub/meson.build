@@ -7,5 +7,6 @@ core_sources += files(
     'peer_messages.c',
     'pubsub.c',
     'subscriptions.c',
+    'sync.c',
     'tracking.c',
 )

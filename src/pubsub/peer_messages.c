@@ -12,11 +12,13 @@
  *    HEARD    Acknowledges LISTEN: u64 upto. The value 0 requests all subscriptions
  *             again, because a message was lost.
  *    SAY      Carries a published message or a part of one: u64 number, which starts at
- *             1 in each run of the sender's process; u8 kind, combined with the flags
+ *             1 in each run of either process; u8 kind, combined with the flags
  *             SAY_FIRST and SAY_LAST for the first and last part; the channel name as a
- *             blob in the first part; the message bytes. The receiver drops a part that
- *             was overtaken on another connection.
+ *             blob in the first part; the message bytes. A part can overtake earlier ones
+ *             when the sender changes its connection. The receiver keeps such a part for
+ *             a short time, and then treats the missing parts as lost.
  *    CHANGED  Lists changed keys for CLIENT TRACKING. See changed_keys.c.
+ *    SYNC and SYNCED are described in sync.c.
  *
  * From feature level 4 on, `tracks` has the bit WANTS_SCRIPT_LINES if the sender has a
  * MONITOR client. Such a server receives SAY messages of kind SAY_MONITOR, with an empty
@@ -35,6 +37,9 @@ enum {
     PART_BYTES = 128 << 10,
     CLEARED_PER_SWEEP = 4096,
     HEARD_WITHIN_MS = 300,
+    /* Limits for the parts that wait for an earlier one. */
+    EARLY_MS = 200,
+    EARLY_BYTES_MAX = 4 << 20,
 };
 
 struct other *channel_other(struct server *s, struct server_id id)
@@ -48,6 +53,7 @@ struct other *channel_other(struct server *s, struct server_id id)
     if (p != NULL) o->incarnation = p->incarnation;
     o->subscriptions = subscriptions_new(s->mem);
     o->part = buf_new(s->mem);
+    o->early = buf_new(s->mem);
     hmap_put(&s->channel->others, id.v, o);
     return o;
 }
@@ -229,7 +235,8 @@ void pubsub_up(struct server *s)
         const struct peer *p = peer_find(s, o->id);
         if (p == NULL || p->incarnation.v == o->incarnation.v) continue;
         o->incarnation = p->incarnation;
-        o->got = 0;
+        o->got = o->sent = 0;
+        buf_free(&o->early);
         o->interests = (struct interests){0};
         forget_subscriptions(s, o);
     }
@@ -245,6 +252,8 @@ static bool has_missed(const struct server *s, const struct other *o)
                o->said_at.ns + server_timeout_ns(s, HEARD_WITHIN_MS, 2);
 }
 
+static bool deliver_early(struct server *s, struct other *o, bool skips_gaps);
+
 void pubsub_sweep(struct server *s)
 {
     struct channels *all = s->channel;
@@ -256,6 +265,8 @@ void pubsub_sweep(struct server *s)
     feeds_sweep(s);
     while (hmap_next(&all->others, &at, &key, &value)) {
         struct other *o = value;
+        if (o->early.len > 0 && s->now.ns >= o->early_at.ns + EARLY_MS * MS_NS)
+            (void)deliver_early(s, o, true);
         if (!has_missed(s, o)) continue;
         o->said = o->heard;
         all->has_unsent = true;
@@ -297,7 +308,9 @@ static bool take_listen(struct server *s, struct other *o, struct cursor *in)
 
     if (!get_u64(in, &from) || !get_u64(in, &upto) || upto < from) return false;
     if (!get_u32(in, &events) || !get_u8(in, &tracks)) return false;
-    if (from == 0 && s->config.mutant != MUTANT_channel_again) forget_subscriptions(s, o);
+    /* A LISTEN that was repeated or overtaken must not discard newer subscriptions. */
+    if (from == 0 && upto > o->theirs && s->config.mutant != MUTANT_channel_again)
+        forget_subscriptions(s, o);
     if (from == o->theirs) {
         while (cursor_left(in) > 0)
             if (!take_count(&o->subscriptions, in)) return false;
@@ -410,7 +423,7 @@ static bool deliver(struct server *s, struct bytes whole)
     return true;
 }
 
-static bool take_say(struct server *s, struct other *o, struct cursor *in)
+static bool take_part(struct server *s, struct other *o, struct cursor *in)
 {
     uint64_t number;
 
@@ -439,6 +452,36 @@ static bool take_say(struct server *s, struct other *o, struct cursor *in)
     return sound;
 }
 
+/* Handles the parts in o->early, up to the first gap unless `skips_gaps` is set. */
+static bool deliver_early(struct server *s, struct other *o, bool skips_gaps)
+{
+    struct cursor all = cursor_of(buf_bytes(&o->early));
+    struct bytes part;
+    size_t done = 0;
+    bool sound = true;
+
+    while (get_blob(&all, &part) && (skips_gaps || load_u64le(part.at) <= o->got + 1)) {
+        struct cursor in = cursor_of(part);
+        sound = take_part(s, o, &in) && sound;
+        done = o->early.len - cursor_left(&all);
+    }
+    buf_cut_front(&o->early, done);
+    if (o->early.len == 0) buf_free(&o->early);
+    return sound;
+}
+
+static bool take_say(struct server *s, struct other *o, struct cursor *in)
+{
+    const struct bytes part = {in->at, cursor_left(in)};
+
+    if (part.len <= sizeof(uint64_t)) return false;
+    if (load_u64le(part.at) <= o->got + 1)
+        return take_part(s, o, in) && (o->early.len == 0 || deliver_early(s, o, false));
+    if (o->early.len == 0) o->early_at = s->now;
+    buf_put_blob(&o->early, part);
+    return o->early.len <= EARLY_BYTES_MAX || deliver_early(s, o, true);
+}
+
 bool channel_message(struct server *s, const struct heard *heard)
 {
     struct cursor in = cursor_of(heard->body);
@@ -451,6 +494,8 @@ bool channel_message(struct server *s, const struct heard *heard)
     case CHANNEL_HEARD: return take_heard(s, o, &in);
     case CHANNEL_SAY: return take_say(s, o, &in);
     case CHANNEL_CHANGED: return feed_take(s, o, &in);
+    case CHANNEL_SYNC: return sync_take_request(s, o, &in);
+    case CHANNEL_SYNCED: return sync_take_reply(o, &in);
     default: return false;
     }
 }

@@ -93,6 +93,7 @@ void pubsub_begin(struct server *s)
     s->notifications.bug_uncommitted = s->config.mutant == MUTANT_event_uncommitted;
     pubsub_update_interests(s);
     peers_listen(s, MESSAGE_CHANNEL, channel_message);
+    s->route->awaits_subscriptions = true;
     s->route->publish = publish;
     s->route->counts = (struct outbox){NULL, listeners, s};
     s->route->outbox = (struct outbox){&s->route->said, listeners, s};
@@ -110,6 +111,7 @@ void pubsub_free(struct server *s)
         struct other *o = value;
         (void)subscriptions_clear(&o->subscriptions, UINT32_MAX);
         buf_free(&o->part);
+        buf_free(&o->early);
         mem_free(s->mem, o, sizeof *o);
     }
     hmap_free(&all->others);

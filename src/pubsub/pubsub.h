@@ -76,6 +76,17 @@ struct other {
     /* When the last list of changed keys (CHANGED message) arrived from the other server,
      * or when the clients' caches were last invalidated because no such list arrived. */
     struct instant fed;
+    struct other_sync {          /* See sync.c. */
+        uint64_t asked, replied; /* The rounds of the last SYNC and the last SYNCED. */
+        struct instant repeat_at;
+        /* The other fields of the last SYNCED. */
+        uint64_t changes;
+        uint32_t next_server;
+    } sync;
+    /* The SAY messages that have overtaken an earlier one, as blobs, and when the first of
+     * them arrived. */
+    struct buf early;
+    struct instant early_at;
 };
 
 /* The pub/sub state of this server. */
@@ -111,6 +122,9 @@ struct channels {
      * monitor_flush(). */
     struct buf script_lines;
     uint64_t n_script_lines_omitted;
+    uint64_t sync_round; /* The current round of SYNC messages (sync.c). */
+    /* When this starting server began to wait for the other servers' subscriptions, or 0. */
+    struct instant sync_began;
 };
 
 /* ---- commands.c ---- */
@@ -176,6 +190,19 @@ struct listener *listener_find(const struct server *s, const struct client_ctx *
 /* Ends a subscription. */
 void listener_free(struct server *s, struct listener *l);
 
+/* ---- sync.c ---- */
+/* Begins to check that the other servers have received all earlier pub/sub messages. */
+void pubsub_sync_begin(struct server *s);
+/* Continues that check, and returns whether all reachable servers have confirmed. */
+bool pubsub_sync_is_done(struct server *s);
+/* Asks the other servers for their subscriptions, and clears route.awaits_subscriptions once
+ * they are known. */
+void sync_on_starting(struct server *s);
+/* These two functions handle SYNC and SYNCED. They return false if the message is
+ * malformed. */
+MUST_USE bool sync_take_request(struct server *s, struct other *o, struct cursor *in);
+MUST_USE bool sync_take_reply(struct other *o, struct cursor *in);
+
 /* ---- deliver.c ---- */
 /* Returns a pending reply for a push message of `len` bytes. Returns NULL and marks the
  * client for disconnection if the message would exceed the pubsub hard limit of
@@ -186,7 +213,14 @@ void channel_deliver(struct server *s, enum channel_kind kind, struct bytes name
                      struct bytes message);
 
 /* ---- peer_messages.c ---- */
-enum channel_what { CHANNEL_LISTEN = 1, CHANNEL_HEARD, CHANNEL_SAY, CHANNEL_CHANGED };
+enum channel_what {
+    CHANNEL_LISTEN = 1,
+    CHANNEL_HEARD,
+    CHANNEL_SAY,
+    CHANNEL_CHANGED,
+    CHANNEL_SYNC,
+    CHANNEL_SYNCED
+};
 /* Returns the state for another server, and creates the state if necessary. */
 struct other *channel_other(struct server *s, struct server_id id);
 /* Starts a pub/sub message to another server. Returns the buffer for the message body, or

@@ -6,6 +6,7 @@ core_sources += files(
     'client_memory.c',
     'cutover.c',
     'disk_state.c',
+    'departure.c',
     'fanout.c',
     'leader_transfer.c',
     'nearby.c',

@@ -152,19 +152,20 @@ void nearby_refused(struct server *s, struct group_state *gs, struct request *r)
 }
 
 bool nearby_takes_hint(const struct server *s, const struct group_state *gs,
-                       const struct forward_reply *reply)
+                       struct server_id from, const struct forward_reply *reply)
 {
     const struct server_id hint = gs->route->hint;
     const bool is_newer = reply->term.v >= gs->route->hint_term.v;
 
-    if (reply->leader.v == 0) return reply->term.v > gs->route->hint_term.v;
-    if (reply->leader.v == hint.v || is_on_one_lan(s) || !has_sites(s, gs->group))
-        return is_newer;
+    if (!has_sites(s, gs->group))
+        return reply->leader.v != 0 ? is_newer : reply->term.v > gs->route->hint_term.v;
     /* Each replica in MODE multi and MODE paxos leads its own group, so their terms cannot
      * be compared. The hint is the closest replica that has executed a request. */
+    if (reply->leader.v != from.v) return false;
+    if (from.v == hint.v) return true;
     return reply->status == FORWARD_DONE &&
-           (!outage_may_ask(s, hint) || nearby_is_closer(s, reply->leader, hint) ||
-            (is_newer && !nearby_is_closer(s, hint, reply->leader)));
+           (!request_hint_is_usable(s, gs) || nearby_is_closer(s, from, hint) ||
+            (is_newer && !nearby_is_closer(s, hint, from)));
 }
 
 /* ---- at the replica ---- */

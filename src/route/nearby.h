@@ -39,9 +39,9 @@ MUST_USE bool nearby_redirect(const struct server *s, const struct group_state *
 void nearby_forwarded(const struct server *s, const struct request *r);
 /* Makes `r` wait for the usual target, because the nearby replica has refused it. */
 void nearby_refused(struct server *s, struct group_state *gs, struct request *r);
-/* Returns whether the leader that `reply` names replaces route_group.hint. */
+/* Returns whether the leader that server `from` names in `reply` replaces route_group.hint. */
 bool nearby_takes_hint(const struct server *s, const struct group_state *gs,
-                       const struct forward_reply *reply);
+                       struct server_id from, const struct forward_reply *reply);
 
 /* ---- at the replica ---- */
 

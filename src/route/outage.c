@@ -69,7 +69,8 @@ bool outage_hears(const struct server *s, struct server_id id)
 
 bool outage_may_ask(const struct server *s, struct server_id id)
 {
-    return peer_reachable(s, id) && is_heard_within(s, id, ASK_MS * MS_NS);
+    return peer_reachable(s, id) && is_heard_within(s, id, ASK_MS * MS_NS) &&
+           !departure_is_announced(s, id);
 }
 
 static bool has_quorum(const struct server *s, const struct meta_shard *shard,

@@ -23,7 +23,8 @@ enum { OUTAGE_WAIT_MS = 50 };
 bool outage_hears(const struct server *s, struct server_id id);
 /* Returns whether server `id` is connected and was active recently enough to be sent a
  * request. A hung server keeps its connection open and may execute the request much
- * later, so the client would wait and then receive UNCERTAIN. */
+ * later, so the client would wait and then receive UNCERTAIN. A departing server gets no
+ * requests either (departure.h). */
 bool outage_may_ask(const struct server *s, struct server_id id);
 /* Returns whether enough of the shard's voters are reachable to elect a leader, or to
  * form a majority in MODE paxos. In MODE multi, one replica is enough. */

@@ -258,6 +258,10 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
     r->closed = false;
     if (reply_flow_defer_ended_run(s, r)) return true;
     if (request_is_swapped(s, r)) return on_closed(s, gs, r, f, refusal);
+    if (UNLIKELY(s->route->awaits_subscriptions) && r->group.v != META_GROUP) {
+        *refusal = SHARD_BUSY;
+        return false;
+    }
     if (r->kind == FORWARD_WAIT || r->kind == FORWARD_LEAD) {
         *refusal = r->kind == FORWARD_WAIT ? run_wait(s, gs, r, f)
                                            : run_transfer(s, gs, r, f);
@@ -297,6 +301,12 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
         }
         if (*refusal == SHARD_CLOSED || *refusal == SHARD_SEALED)
             return on_closed(s, gs, r, f, refusal);
+        if (*refusal == SHARD_PARKED && r->origin == FROM_PEER &&
+            s->route->departure.number != 0) {
+            reply_flow_end_run(s, r);
+            request_refuse(s, gs, r, FORWARD_REFUSED);
+            return true;
+        }
         if (*refusal == SHARD_PARKED) park(s, gs, r);
         if (r->logged && r->reads_only &&
             (*refusal == SHARD_THROTTLED ||
@@ -345,6 +355,16 @@ bool request_has_local_replica(const struct server *s, const struct group_state 
            (target == NULL || meta_server_has(target, s->identity.server));
 }
 
+bool request_hint_is_usable(const struct server *s, const struct group_state *gs)
+{
+    const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
+    const struct server_id hint = gs->route->hint;
+
+    if (hint.v == 0 || !outage_may_ask(s, hint)) return false;
+    return shard == NULL || !meta_has_sites(&s->meta, shard) ||
+           meta_server_has(shard, hint);
+}
+
 /* Returns the next reachable voter to try when the leader is unknown, or 0. Any replica
  * knows more about the leader than this server does. */
 static struct server_id next_replica_to_ask(const struct server *s,
@@ -383,8 +403,7 @@ static struct server_id leader_of(struct server *s, struct group_state *gs,
             return info.leader;
     }
     *term = gs->route->hint_term;
-    if (gs->route->hint.v != 0 && outage_may_ask(s, gs->route->hint))
-        return gs->route->hint;
+    if (request_hint_is_usable(s, gs)) return gs->route->hint;
 
     *term = (struct term){0};
     if (s->now.ns >= gs->route->ask_at.ns) return next_replica_to_ask(s, gs);
@@ -739,18 +758,30 @@ bool request_term(struct server *s, struct group_id group, struct term *term)
     return term->v != 0 || (leader_of(s, gs, term).v != 0 && term->v != 0);
 }
 
+static void on_leader_replied(struct server *s, struct request *r,
+                              const struct forward_reply *reply, enum error_code o)
+{
+    (void)reply;
+    /* After an error, the pause of a second applies. */
+    if (o == ERROR_NONE) server_group_state(s, r->group)->route->asks_leader = false;
+}
+
 void request_ask_leader(struct server *s, struct group_id group)
 {
     struct group_state *gs = server_group_state(s, group);
     const bool lately = gs->route->leader_asked.ns != 0 &&
                         s->now.ns < gs->route->leader_asked.ns + SEC_NS;
 
-    if (gs->shard != NULL || lately) return;
+    if (request_has_local_replica(s, gs) && shard_status(gs->shard).config.n_voters > 0)
+        return;
+    if (lately && (gs->route->asks_leader || request_hint_is_usable(s, gs))) return;
     gs->route->leader_asked = s->now;
+    gs->route->asks_leader = true;
     struct request *r = request_new(s, FORWARD_WATCH, group, 2);
     const struct forward f = {.kind = FORWARD_WATCH, .resp = 2};
     forward_encode(&r->body, &f);
     r->origin = FROM_SERVER;
+    r->done = on_leader_replied;
     r->reads_only = true;
     r->read = READ_LINEARIZABLE;
     request_submit(s, r);

@@ -227,9 +227,9 @@ void request_submit(struct server *s, struct request *r);
 /* Sets `term` to the term of the leader that a request for `group` would go to now.
  * Returns false if no leader or term is known. */
 MUST_USE bool request_term(struct server *s, struct group_id group, struct term *term);
-/* Sends an empty request to the shard, at most once per second, to discover the leader
- * for later callers. A server without a replica learns the leader only from replies. Does
- * nothing if this server has a replica. */
+/* Sends an empty request to the shard to discover the leader for later callers, because a
+ * server without a replica learns the leader only from replies. Asks at most once per second,
+ * unless the leader that was found is gone again. Does nothing if this server has a replica. */
 void request_ask_leader(struct server *s, struct group_id group);
 /* request_forwarded() handles a request that another server has forwarded to this server.
  * request_reply() handles the reply to a request that this server has forwarded. Both

@@ -49,6 +49,8 @@ bool request_target_still_leads(struct server *s, struct group_state *gs,
  * replica that is being removed receives no more updates, so that replica's view of the
  * leader is unreliable. */
 bool request_has_local_replica(const struct server *s, const struct group_state *gs);
+/* Returns whether requests may go to route_group.hint. */
+bool request_hint_is_usable(const struct server *s, const struct group_state *gs);
 /* Returns whether the local replica has reached the log position that the request's
  * client has seen. If the result is POSITION_LOST, the request has been finished with
  * LOST. */

@@ -97,6 +97,22 @@ static void finish_with(struct server *s, struct request *r,
     request_finish(s, r, &out, ERROR_NONE);
 }
 
+/* Updates the presumed leader from the reply to `r`. */
+static void learn_leader(struct server *s, struct group_state *gs,
+                         const struct request *r, const struct forward_reply *reply)
+{
+    const struct server_id from = r->target;
+    const bool takes = nearby_takes_hint(s, gs, from, reply);
+
+    if (takes) {
+        gs->route->hint = reply->leader;
+        gs->route->hint_term = reply->term;
+    }
+    if (reply->status != FORWARD_REFUSED || r->nearby == NEARBY_SENT) return;
+    if (!takes && gs->route->hint.v == from.v) gs->route->hint.v = 0;
+    if (!takes || !request_hint_is_usable(s, gs)) request_try_next_replica(s, gs, from);
+}
+
 static void take_reply(struct server *s, struct server_id from,
                        const struct forward_reply *reply, struct block *block)
 {
@@ -105,6 +121,10 @@ static void take_reply(struct server *s, struct server_id from,
      * because the request has timed out. */
     if (r == NULL || r->target.v != from.v) return;
     struct group_state *gs = server_group_state(s, r->group);
+    if (reply->status == FORWARD_DONE ||
+        (reply->status == FORWARD_REFUSED &&
+         (r->only.v == 0 || s->config.mutant != MUTANT_prepare_keeps_leader)))
+        learn_leader(s, gs, r, reply);
     if (reply->status != FORWARD_DONE && r->only.v != 0) {
         request_finish(s, r, NULL, ERROR_NOLEADER);
         return;
@@ -117,14 +137,6 @@ static void take_reply(struct server *s, struct server_id from,
         reroute_returned(s, r);
         return;
     }
-    /* A refusal whose hint is not taken counts as a refusal without a hint. Otherwise the
-     * refusing server would remain the hint, and receive every further attempt. */
-    const bool takes_hint = nearby_takes_hint(s, gs, reply);
-    const bool hints = takes_hint && reply->leader.v != 0;
-    if (takes_hint) {
-        gs->route->hint = reply->leader;
-        gs->route->hint_term = reply->term;
-    }
     if (reply->status == FORWARD_REFUSED) {
         if (request_queue_has_passed(r)) {
             request_finish(s, r, NULL, ERROR_NOLEADER);
@@ -135,9 +147,7 @@ static void take_reply(struct server *s, struct server_id from,
             nearby_refused(s, gs, r);
             return;
         }
-        if (!hints && gs->route->hint.v == from.v) gs->route->hint.v = 0;
-        if (!hints || !peer_reachable(s, reply->leader))
-            request_try_next_replica(s, gs, from);
+        if (r->waits) request_restart_lock_wait(s, r);
         request_enter(s, r, REQUEST_WAITING);
         if (request_is_outdated(s, r) || !request_target_still_leads(s, gs, r))
             group_state_retry(s, gs);

@@ -388,10 +388,25 @@ void request_queue_unpark(struct server *s, struct request *r)
     set_next(s, r->queue, r);
 }
 
-/* Requests that wait for a lock fail instead of moving to the next leader. They have
- * acquired nothing, and the next leader would not know how long they have already
- * waited. */
-void lines_end(struct server *s, struct group_state *gs)
+/* Takes a request out of its line, and restores the timeout that the wait had replaced. */
+static void restart_wait(struct server *s, struct request *r)
+{
+    if (r->origin == FROM_CLIENT) {
+        r->deadline = server_deadline(s, r->body.len);
+        if (r->waits) request_restart_lock_wait(s, r);
+        heap_set(&s->route->timers, &r->timer, r->deadline.ns);
+    }
+    request_queue_unpark(s, r);
+}
+
+static void fail_wait(struct server *s, struct request *r)
+{
+    request_finish(s, r, NULL, ERROR_NOLEADER);
+}
+
+/* Passes each request in the group's lines to `take`, which must remove it from its line. */
+static void empty_lines(struct server *s, struct group_state *gs,
+                        void (*take)(struct server *s, struct request *r))
 {
     struct hmap lines = gs->route->lines;
     uint64_t at = 0, what;
@@ -402,9 +417,20 @@ void lines_end(struct server *s, struct group_state *gs)
     while (hmap_next(&lines, &at, &what, &value)) {
         const struct line *line = value;
         for (uint32_t n = line->told.n; n > 0; n--)
-            request_finish(s, line->first->next, NULL, ERROR_NOLEADER);
+            take(s, line->first->next);
     }
     hmap_free(&lines);
+}
+
+void request_queues_unpark_all(struct server *s, struct group_state *gs)
+{
+    empty_lines(s, gs,
+                s->config.mutant == MUTANT_lock_wait_fails ? fail_wait : restart_wait);
+}
+
+void lines_end(struct server *s, struct group_state *gs)
+{
+    empty_lines(s, gs, fail_wait);
 }
 
 void request_queues_verify(const struct group_state *gs)

@@ -161,8 +161,10 @@ void request_queue_unpark(struct server *s, struct request *r);
 /* Returns the number of the group's waiting requests, except those that wait for a lock
  * or for locked keys. */
 uint64_t request_queues_waiting(const struct group_state *gs);
-/* Fails the group's requests that wait for a lock or for locked keys, because this server
- * is no longer the leader. */
+/* Retries all of the group's requests that wait for a lock or for locked keys, because this
+ * server departs or no longer leads. The requests then go to the next leader. */
+void request_queues_unpark_all(struct server *s, struct group_state *gs);
+/* Fails the group's requests that wait for a lock or for locked keys, at shutdown. */
 void lines_end(struct server *s, struct group_state *gs);
 /* Asserts the invariants of the queues in the group's list. */
 void request_queues_verify(const struct group_state *gs);

@@ -77,7 +77,7 @@ void requests_freed(struct server *s, struct group_state *gs)
 
 void requests_group_on_iteration(struct server *s, struct group_state *gs)
 {
-    if (!group_state_leads(gs)) lines_end(s, gs);
+    if (!group_state_leads(gs)) request_queues_unpark_all(s, gs);
     if (gs->shard != NULL) check_rounds(s, gs);
     if (gs->shard != NULL && shard_leader(gs->shard).v != 0) outage_ends(s, gs);
     request_queues_try(s, gs);

@@ -408,8 +408,10 @@ void request_count_reply(struct server *s, struct request *r, uint32_t n)
     struct buf bytes = buf_new(s->mem);
     struct reply reply = {&bytes, r->resp};
     reply_int(&reply, n);
-    const struct forward_reply done = {.status = FORWARD_DONE,
-                                       .bytes = buf_bytes(&bytes)};
+    struct forward_reply done = {.status = FORWARD_DONE, .bytes = buf_bytes(&bytes)};
+    const struct shard *shard = server_group_state(s, r->group)->shard;
+    if (!shard_is_site(shard))
+        done.position = position_out(shard_position_at(shard, r->position.index));
     request_finish(s, r, &done, ERROR_NONE);
     buf_free(&bytes);
 }

@@ -43,7 +43,8 @@ void requests_hurry(struct server *s, struct group_state *gs);
  * this function returns, so the caller must not use `r` again. */
 void request_finish(struct server *s, struct request *r,
                     const struct forward_reply *reply, enum error_code o);
-/* Finishes the request with the integer reply `n`. */
+/* Finishes a WAIT request with the reply `n`. The reply's position shows whether the write is
+ * committed. */
 void request_count_reply(struct server *s, struct request *r, uint32_t n);
 /* Replies to a peer that its request was not executed here, so that the peer can try
  * another server. Frees the request. */

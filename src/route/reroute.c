@@ -50,10 +50,7 @@ static enum placement place(struct server *s, const struct request *r,
 
 /* ---- moving one request ---- */
 
-/* Replaces the WAIT argument of a LOCK ACQUIRE with the time that is left, because the new
- * leader does not know how long the request has waited. A request with an id waits for the
- * whole time again, because a retry with that id must have the same arguments. */
-static void restart_lock_wait(struct server *s, struct request *r)
+void request_restart_lock_wait(struct server *s, struct request *r)
 {
     const uint64_t waited_ms = (s->now.ns - r->born.ns) / MS_NS;
     const struct forward f = body_of(r);
@@ -99,7 +96,7 @@ static void retarget(struct server *s, struct request *r, struct group_id group)
     r->target.v = 0;
     r->parked = r->parked_until.ns = r->hurried.ns = 0;
     if (r->deadline.ns < end_ns) r->deadline.ns = end_ns;
-    if (r->waits) restart_lock_wait(s, r);
+    if (r->waits) request_restart_lock_wait(s, r);
 }
 
 /* Moves a waiting request of a client to the queue for `group`. `orphans` is NULL if the

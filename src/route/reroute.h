@@ -44,6 +44,10 @@ void reroute_queue(struct server *s, struct request_queue *queue);
 /* Handles an outdated request that does not belong to a client. Returns true if the
  * request was finished or submitted to another shard. */
 bool reroute_internal(struct server *s, struct request *r);
+/* Replaces the WAIT argument of a LOCK ACQUIRE with the time that is left, because a new
+ * leader does not know how long the request has waited. A request with an id waits for the
+ * whole time again, because a retry with that id must have the same arguments. */
+void request_restart_lock_wait(struct server *s, struct request *r);
 /* Handles FORWARD_CLOSED, with which a leader has returned `r`. */
 void reroute_returned(struct server *s, struct request *r);
 /* Schedules another attempt for all waiting requests of a client. */

@@ -31,6 +31,7 @@ void route_begin(struct server *s, evaluate_meta_command_fn *evaluate_meta_comma
     peers_listen(s, MESSAGE_FORWARD_REPLY, request_reply);
     peers_listen(s, MESSAGE_COPIES, copies_message);
     peers_listen(s, MESSAGE_THROTTLE, throttle_message);
+    peers_listen(s, MESSAGE_DEPARTURE, departure_message);
     script_cache_begin(s);
 }
 

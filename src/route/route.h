@@ -17,6 +17,7 @@
 
 #include "route/blocking/blocked.h"
 #include "route/client_memory.h"
+#include "route/departure.h"
 #include "route/disk_state.h"
 #include "route/reply_flow.h"
 #include "route/request_queue.h"
@@ -34,8 +35,10 @@ struct route_group {
      * of the group, or the replica's term is older than `hint_term`. */
     struct server_id hint;
     struct term hint_term;
-    /* When request_ask_leader() last sent a request, or 0. */
+    /* When request_ask_leader() last sent a request, or 0. `asks_leader` is set until
+     * that request has succeeded. */
     struct instant leader_asked;
+    bool asks_leader;
     /* Number of replicas that requests were sent to, one after another, in search of the
      * group's unknown leader. The count selects the next replica to try. */
     uint32_t tries;
@@ -135,6 +138,10 @@ struct route {
     struct digests *digests;
     /* When another server last forwarded a request to this server. */
     struct instant forwarded_at;
+    struct departure departure;
+    /* This server has just started, and does not know yet which messages and events the
+     * other servers need (pubsub/sync.c). */
+    bool awaits_subscriptions;
     /* Earliest time at which a request that found no leader ends its backoff and tries a
      * replica again (route_group.ask_at), or 0. */
     struct instant ask_at;
@@ -181,6 +188,14 @@ static inline bool throttle_is_backed_up(const struct server *s, uint32_t halves
     const struct throttle *t = &s->route->throttle;
 
     return t->wanted_bytes > 0 || t->queued_bytes > throttle_share(s, 32) * halves;
+}
+
+/* Returns whether this server postpones its clients' commands and the expiry of keys, because
+ * their messages and events might not reach the subscribers on other servers. */
+static inline bool route_holds_commands(const struct server *s)
+{
+    return s->route->awaits_subscriptions ||
+           s->now.ns < s->route->departure.holds_until.ns;
 }
 
 /* Allocates s->route and registers the module's handlers for peer messages. */

@@ -33,6 +33,11 @@ struct lifecycle {
     /* During a graceful shutdown: when it began, when this server last led a shard, and
      * when it last owed another server a reply (0 if never). */
     struct instant stop_began, stop_led, stop_owed;
+    /* During a departure: since when no request has been in progress here, or 0. */
+    struct instant idle_since;
+    /* Whether this server is about to be removed, as of metadata version `removal_seen`. */
+    bool awaits_removal;
+    uint64_t removal_seen;
     bool stop_noted; /* The shutdown has written the commit indexes to the log. */
     /* Rate limit for logging Raft role changes (role_log.c): the time at which a full
      * burst of log lines is allowed again. */
@@ -90,6 +95,9 @@ enum { STOP_QUIET_MS = 50 };
 void stop_begin(struct server *s);
 /* Continues the shutdown, and exits once the other servers no longer need this server. */
 void stop_on_iteration(struct server *s);
+/* Runs the departure of a server that is being removed and has no replicas left. Otherwise
+ * cancels any departure, for example after SHUTDOWN ABORT. */
+void stop_before_removal(struct server *s);
 
 /* ---- lost_disk.c ---- */
 /* Delays serving keys until it is known whether this server belongs to another cluster.

@@ -587,6 +587,7 @@ static void group_state_step(struct server *s, struct group_state *gs)
     if (out.role_changed) role_changed(s, gs);
     integrity_look(s, gs);
     notify_shard(s, gs->shard);
+    paxos_change_step(s, gs);
     requests_freed(s, gs);
     if (out.progressed) pending_replies_check(s, gs);
     if (out.progressed || retry) feed_on_progress(s, gs->group);
@@ -627,7 +628,7 @@ static void expire(struct server *s, struct group_state *gs)
 
     heap_remove(&s->due, &gs->due);
     if (gs->shard == NULL || !shard_leads(gs->shard)) return;
-    if (clocks_wait(s)) {
+    if (clocks_wait(s) || route_holds_commands(s)) {
         group_state_watch(s, gs);
         return;
     }
@@ -682,6 +683,7 @@ static void sweep_group(struct server *s, struct group_state *gs)
     access_reports_send(s, gs, true);
     doubt_sweep(s, gs);
     integrity_look(s, gs);
+    paxos_change_step(s, gs);
     membership_step(s, gs);
     /* Check for a role change to log. This periodic check is needed because the Raft
      * module produces no event when a learner becomes a follower or the reverse. */
@@ -810,7 +812,7 @@ static struct instant wake_of(struct server *s, bool more)
     sooner(&wake, blocked_wake(s));
     sooner(&wake, feed_wake(s));
     sooner(&wake, reshard_senders_wake(s));
-    if (s->phase == PHASE_STOPPING)
+    if (s->phase == PHASE_STOPPING || s->route->departure.number != 0)
         sooner(&wake, (struct instant){s->now.ns + STOP_QUIET_MS * MS_NS / 4});
     if (expiry_goes_on(s))
         sooner(&wake,
@@ -887,11 +889,11 @@ void server_end_iteration(struct server *s, struct server_actions *out)
     if (s->phase != PHASE_ENDED && s->config.recover == RECOVER_NOT)
         start_on_iteration(s);
     if (s->client->stop == STOP_COMMAND) stop_begin(s);
-    if (s->phase == PHASE_STOPPING) {
-        stop_on_iteration(s);
-        more = more || s->n_dirty > 0;
-    }
+    if (s->phase == PHASE_STOPPING) stop_on_iteration(s);
+    if (s->phase == PHASE_RUNNING) stop_before_removal(s);
     if (s->phase != PHASE_ENDED) {
+        if (UNLIKELY(s->route->awaits_subscriptions)) sync_on_starting(s);
+        more = more || (s->wal_open && s->lifecycle->recover == NULL && s->n_dirty > 0);
         more = status_on_iteration(s) || more;
         more = clients_end_iteration(s) || more;
         http_end_iteration(s);

@@ -1,18 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Stops a server gracefully, so that the clients of other servers get no errors:
  *
- *  1. The server transfers the leadership of its shards, and lets the other replicas of
- *     its MODE multi shards catch up.
- *  2. The server finishes the requests that other servers have forwarded, and refuses those
- *     that still arrive. A refused request is retried at the new leader. If the connection
- *     just closed, the outcome of the request would be UNCERTAIN.
- *  3. The server writes its commit indexes to the log, syncs the log and exits.
+ *  1. The server transfers the leadership of its shards.
+ *  2. The server departs (route/departure.h): it finishes the requests in progress, while the
+ *     other servers send new requests elsewhere and its own clients wait.
+ *  3. The server waits until the other replicas of its MODE multi shards have its writes, and
+ *     the other servers have its last messages and events.
+ *  4. The server writes its commit indexes to the log, syncs the log and exits.
  *
- * Steps 1 and 2 together take at most STOP_MS or 8 round trips. */
+ * Steps 1 to 3 together take at most STOP_MS or STOP_ROUND_TRIPS. A server that is being
+ * removed takes steps 2 and 3 before the other servers disconnect it. */
 #include "server/lifecycle.h"
 #include "server/server.h"
 
-enum { STOP_MS = 3000 };
+enum { STOP_MS = 3000, STOP_ROUND_TRIPS = 16 };
 
 void stop_begin(struct server *s)
 {
@@ -53,18 +54,68 @@ static bool transfer_leadership(struct server *s, struct group_state *gs)
     return true;
 }
 
-/* Returns whether a reachable replica of a MODE multi shard still lacks writes from this
- * server. Shutdown waits for that replica, because the writes would otherwise be
- * unavailable until the restart. Writes from the last STOP_QUIET_MS are not waited
- * for. */
-static bool has_lagging_site(struct server *s, struct group_state *gs)
+/* Returns whether a reachable replica of a MODE multi shard lacks a write from before the time
+ * `before`. That write would be unavailable until the restart. */
+static bool has_lagging_site(struct server *s, struct group_state *gs,
+                             struct instant before)
 {
     struct causal_site other;
 
-    if (!shard_is_site(gs->shard)) return false;
+    if (gs->shard == NULL || !shard_is_site(gs->shard)) return false;
     for (uint32_t i = 0; shard_site(gs->shard, i, s->now, s->wall, &other); i++)
-        if (other.up && other.behind_ns > STOP_QUIET_MS * MS_NS) return true;
+        if (other.up && other.behind_ns > 0 &&
+            other.behind_ns + MS_NS >= s->now.ns - before.ns)
+            return true;
     return false;
+}
+
+static bool is_idle(const struct server *s)
+{
+    if (!departure_is_drained(s) || departure_has_unfinished_requests(s)) return false;
+    for (uint32_t i = 0; i < s->n_slots; i++) {
+        const struct shard *shard = s->all_groups[i]->shard;
+        if (shard != NULL && shard_holds_events(shard)) return false;
+    }
+    return true;
+}
+
+/* Begins or continues steps 2 and 3. Returns true if they are complete. */
+static bool depart(struct server *s)
+{
+    struct instant *idle_since = &s->lifecycle->idle_since;
+
+    if (s->route->departure.number == 0) idle_since->ns = 0;
+    departure_begin(s);
+    departure_on_iteration(s);
+    if (!is_idle(s)) {
+        idle_since->ns = 0;
+        return false;
+    }
+    if (idle_since->ns == 0) {
+        *idle_since = s->now;
+        pubsub_sync_begin(s);
+    }
+    if (!pubsub_sync_is_done(s)) return false;
+    for (uint32_t i = 0; i < s->n_slots; i++)
+        if (has_lagging_site(s, s->all_groups[i], *idle_since)) return false;
+    return true;
+}
+
+void stop_before_removal(struct server *s)
+{
+    struct lifecycle *life = s->lifecycle;
+
+    if (UNLIKELY(life->removal_seen != s->meta.version)) {
+        const struct meta_server *self = meta_server(&s->meta, s->identity.server);
+        life->removal_seen = s->meta.version;
+        life->awaits_removal = self != NULL && self->state == SERVER_LEAVING &&
+                               meta_held(&s->meta, self->id) == 0;
+    }
+    if (UNLIKELY(life->awaits_removal)) {
+        if (depart(s)) departure_finish(s);
+    } else if (UNLIKELY(s->route->departure.number != 0)) {
+        departure_cancel(s);
+    }
 }
 
 static void note_commits(struct server *s)
@@ -89,7 +140,7 @@ static bool owes_reply(const struct group_state *gs)
 }
 
 /* Returns whether other servers may still forward requests to this server or wait for its
- * replies. The quiet period must cover the time in which they learn of the new leaders.
+ * replies, in a cluster whose servers do not all understand a departure. The quiet period must cover the time in which they learn of the new leaders.
  * That time depends on the network and the load, as the duration of the leadership
  * transfers does, so the period includes that duration. */
 static bool is_still_needed(const struct server *s)
@@ -101,13 +152,14 @@ static bool is_still_needed(const struct server *s)
                                  ? s->route->forwarded_at.ns
                                  : life->stop_owed.ns;
 
-    return last_ns != 0 && s->now.ns < last_ns + quiet_ns;
+    return s->meta.cluster.feature < META_FEATURE_DEPARTURE && last_ns != 0 &&
+           s->now.ns < last_ns + quiet_ns;
 }
 
 void stop_on_iteration(struct server *s)
 {
-    const uint64_t deadline_ns = s->lifecycle->stop_began.ns +
-                                 server_timeout_ns(s, STOP_MS, 8);
+    const uint64_t limit_ns = server_timeout_ns(s, STOP_MS, STOP_ROUND_TRIPS);
+    const uint64_t deadline_ns = s->lifecycle->stop_began.ns + limit_ns;
     bool waits = false;
 
     for (uint32_t i = 0; i < s->n_slots; i++) {
@@ -120,9 +172,12 @@ void stop_on_iteration(struct server *s)
         /* Leader balancing may give leadership back to this server. If the server exited
          * as a candidate, the shard would have no leader for an election timeout. */
         if (shard_status(gs->shard).role == RAFT_CANDIDATE) waits = true;
-        if (has_lagging_site(s, gs)) waits = true;
         if (owes_reply(gs)) s->lifecycle->stop_owed = s->now;
     }
+    /* A transfer that does not succeed must leave time for the departure. */
+    if (!waits || s->route->departure.number != 0 ||
+        s->now.ns + limit_ns / 3 >= deadline_ns)
+        waits = !depart(s) || waits;
     if ((waits || is_still_needed(s)) && s->now.ns < deadline_ns) return;
     /* Write each shard's commit index to the write-ahead log. After the restart, this
      * server can then apply the committed entries without contacting the other

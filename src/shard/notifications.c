@@ -185,6 +185,11 @@ static enum shard_condition_state fate_of(const struct shard *s, const struct he
                : CONDITION_LOST;
 }
 
+bool shard_holds_events(const struct shard *s)
+{
+    return s->held_at < s->held_events.len;
+}
+
 bool shard_events(struct shard *s, struct bytes *events)
 {
     struct buf *all = &s->held_events;

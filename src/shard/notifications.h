@@ -64,6 +64,8 @@ bool notifications_next(struct cursor *in, struct notifications_change *out);
  * buffers. */
 void notifications_sweep(struct notifications *n, struct wall now);
 
+/* Returns whether the shard has events that shard_events() has not returned yet. */
+bool shard_holds_events(const struct shard *s);
 /* Gets the events of the next committed request, to be decoded with event_next(). Returns
  * false if none are ready. Call this after shard_end_iteration(). The events are valid
  * until the next call on the shard. */

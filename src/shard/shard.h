@@ -697,6 +697,9 @@ bool shard_prefetch(struct shard *s, struct bytes key, struct instant now);
  * `old`. */
 void shard_members(struct shard *s, uint64_t epoch, const struct server_id *ids,
                    uint32_t n, const struct server_id *old, uint32_t n_old);
+/* These two functions call paxos_pause() and paxos_has_pending_writes(). */
+bool shard_pause_writes(struct shard *s, uint64_t epoch, bool has_old);
+bool shard_has_pending_writes(const struct shard *s);
 /* Stores the current members in `ids` and returns their number. Returns 0 during a
  * membership change. */
 uint32_t shard_members_now(const struct shard *s,

@@ -29,6 +29,9 @@ struct transaction {
     /* `ends` starts again with the next attempt. The time limit is for conflicts, and
      * moving a large value must not use it up. */
     bool renews;
+    /* The sum of the shards' terms at the last NOLEADER, and how often that sum has changed. */
+    uint64_t terms;
+    uint32_t leader_changes;
     /* Number of times that the delay between attempts has been doubled. */
     uint32_t doubled;
     enum error_code last; /* The reason why the last attempt failed. */

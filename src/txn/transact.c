@@ -11,7 +11,7 @@
 #include "txn/attempt.h"
 #include "txn/move.h"
 
-enum { PAUSE_MS = 1, DOUBLED_MAX = 6 };
+enum { PAUSE_MS = 1, DOUBLED_MAX = 6, LEADER_CHANGES_MAX = 8 };
 
 static struct transaction *transaction_of(struct task *t)
 {
@@ -172,8 +172,22 @@ static bool answer(struct server *s, struct transaction *x)
 
 /* ---- handling refusals ---- */
 
+/* Restarts the time limit if a shard has a new leader. Rebalancing moves several leaders in a
+ * row, and each move can cost an attempt. */
+static void note_leader_change(struct server *s, struct transaction *x)
+{
+    uint64_t terms = 0;
+    struct term term;
+
+    for (uint32_t i = 0; i < x->plan->n_parts; i++)
+        if (request_term(s, x->plan->parts[i].group, &term)) terms += term.v;
+    x->renews |= terms != x->terms && x->leader_changes++ < LEADER_CHANGES_MAX;
+    x->terms = terms;
+}
+
 static bool retry(struct server *s, struct transaction *x, enum error_code why)
 {
+    if (why == ERROR_NOLEADER) note_leader_change(s, x);
     attempt_end(s, x, TXN_ENDS);
     x->last = why;
     s->stats.transaction_conflicts += why == ERROR_TXNABORT;

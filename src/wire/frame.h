@@ -162,6 +162,12 @@ enum message_kind {
     /* A query of the change feed, or its outcome (src/wire/feed_message.h). Since feature
      * level 4. */
     MESSAGE_FEED,
+    /* The sender is about to stop or to be removed, or the reply to that
+     * (src/route/departure.h). Since feature level 5. */
+    MESSAGE_DEPARTURE,
+    /* A MODE paxos replica is ready for a new member list (src/controller/paxos_change.c).
+     * Since feature level 5. */
+    MESSAGE_PAUSED,
     MESSAGE_KIND_END,
 };
 

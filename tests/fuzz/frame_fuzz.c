@@ -157,6 +157,8 @@ static void walk_messages(struct bytes in, struct mem *mem)
         case MESSAGE_INTEGRITY:      /* Decoded in src/wire/integrity.c. */
         case MESSAGE_RESHARD:        /* See reshard_batch_fuzz.c. */
         case MESSAGE_ACCESSES:       /* The body contains only numbers. */
+        case MESSAGE_DEPARTURE:      /* The body contains only numbers. */
+        case MESSAGE_PAUSED:         /* The body contains only numbers. */
         case MESSAGE_THROTTLE:       /* The body is one byte. */
         case MESSAGE_WAITER:         /* Decoded in src/route/blocking/waiters.c. */
         case MESSAGE_CHANNEL: break; /* Decoded in src/pubsub/peer_messages.c. */

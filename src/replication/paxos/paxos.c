@@ -193,6 +193,7 @@ void paxos_members(struct paxos *p, uint64_t epoch, const struct server_id *ids,
     struct server_id up[PAXOS_MEMBERS_MAX];
     uint32_t n_up = 0;
 
+    p->is_paused = false;
     if (epoch < p->epoch || epoch == p->epoch_known) return;
     paxos_hear_epoch(p, epoch);
     own_nothing(p);
@@ -205,6 +206,25 @@ void paxos_members(struct paxos *p, uint64_t epoch, const struct server_id *ids,
     p->self = paxos_place(p, p->config.self);
     while (n_up-- > 0)
         paxos_peer_up(p, up[n_up]);
+}
+
+bool paxos_pause(struct paxos *p, uint64_t epoch, bool has_old)
+{
+    if (epoch <= p->epoch || (p->epoch_known == 0 && !has_old)) return false;
+    p->is_paused = true;
+    return true;
+}
+
+bool paxos_has_pending_writes(const struct paxos *p)
+{
+    uint64_t at = 0, id;
+    void *value;
+
+    while (hmap_next(&p->tickets, &at, &id, &value)) {
+        const struct paxos_ticket *t = value;
+        if (t->number != 0 && t->outcome == PAXOS_WAITS) return true;
+    }
+    return false;
 }
 
 static void look_at_reads(struct paxos *p)

@@ -212,6 +212,12 @@ void paxos_save(const struct paxos *p, uint32_t bucket, struct buf *out);
  * requests. */
 void paxos_members(struct paxos *p, uint64_t epoch, const struct server_id *ids,
                    uint32_t n, const struct server_id *old, uint32_t n_old);
+/* Makes paxos_owns() return false until paxos_members() is called with the list `epoch`.
+ * `has_old` is set if that list belongs to a membership change. Returns false and does nothing
+ * if a pause would protect no write, because the list is already in use or is the first. */
+bool paxos_pause(struct paxos *p, uint64_t epoch, bool has_old);
+/* Returns whether a write of this server has no outcome yet. */
+bool paxos_has_pending_writes(const struct paxos *p);
 /* Reports that a member is connected. The core resends what that member may have
  * missed. */
 void paxos_peer_up(struct paxos *p, struct server_id peer);

@@ -256,6 +256,7 @@ struct paxos {
     uint64_t epoch; /* The highest member list version seen in a message or log entry. */
     uint64_t epoch_logged; /* The highest member list version in this server's log. */
     uint64_t epoch_known;  /* The version of the member list in `members`. */
+    bool is_paused;        /* See paxos_pause(). */
     struct paxos_member members[PAXOS_MEMBERS_MAX];
     /* `self` is this server's position in `members`, or n_members for a non-member. */
     uint32_t n_members, self;

@@ -196,8 +196,9 @@ bool paxos_owns(struct paxos *p, uint32_t bucket, struct instant now)
     struct paxos_bucket *b = paxos_bucket(p, bucket);
 
     p->now = now;
-    return paxos_acquire(p, b, NEED_NOW) && b->owner->phase == PHASE_OWNS &&
-           b->doubt == NULL && !paxos_turn_is_over(p, b->owner);
+    return !p->is_paused && paxos_acquire(p, b, NEED_NOW) &&
+           b->owner->phase == PHASE_OWNS && b->doubt == NULL &&
+           !paxos_turn_is_over(p, b->owner);
 }
 
 void paxos_yield(struct paxos *p, uint32_t bucket, struct instant now)

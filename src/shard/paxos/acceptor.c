@@ -112,6 +112,16 @@ void shard_members(struct shard *s, uint64_t epoch, const struct server_id *ids,
     a->members_change = n_old > 0;
 }
 
+bool shard_pause_writes(struct shard *s, uint64_t epoch, bool has_old)
+{
+    return paxos_pause(s->acceptor->core, epoch, has_old);
+}
+
+bool shard_has_pending_writes(const struct shard *s)
+{
+    return paxos_has_pending_writes(s->acceptor->core);
+}
+
 uint32_t shard_members_now(const struct shard *s, struct server_id ids[PAXOS_MEMBERS_MAX])
 {
     return paxos_members_now(s->acceptor->core, ids);

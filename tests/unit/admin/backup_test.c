@@ -434,6 +434,12 @@ void pending_reply_free(struct server *s, struct pending_reply *a)
     rig->n_freed++;
 }
 
+void request_ask_leader(struct server *s, struct group_id group)
+{
+    (void)s;
+    (void)group;
+}
+
 struct request *request_new(struct server *s, enum forward_kind kind,
                             struct group_id group, uint8_t resp)
 {

@@ -135,15 +135,12 @@ bool shard_sweeps(const struct shard *s)
     return false;
 }
 
-void shard_members(struct shard *s, uint64_t epoch, const struct server_id *ids,
-                   uint32_t n, const struct server_id *old, uint32_t n_old)
+void paxos_change_follow(struct server *s, struct group_state *gs,
+                         const struct meta_shard *record)
 {
     (void)s;
-    (void)epoch;
-    (void)ids;
-    (void)n;
-    (void)old;
-    (void)n_old;
+    (void)gs;
+    (void)record;
 }
 
 void shard_policy(struct shard *s, const struct policy *p)

@@ -51,6 +51,17 @@ void reroute_retry_client(struct server *s, const struct client_ctx *c)
     (void)s, (void)c;
 }
 
+void request_restart_lock_wait(struct server *s, struct request *r)
+{
+    (void)s, (void)r;
+}
+
+struct instant server_deadline(const struct server *s, uint64_t bytes)
+{
+    (void)bytes;
+    return s->now;
+}
+
 void reroute_queue(struct server *s, struct request_queue *queue)
 {
     (void)s, (void)queue;
@@ -338,6 +349,21 @@ static void a_line_lets_go_of_whose_time_is_over_and_whose_server_is_lost(void *
     end();
 }
 
+static void waiters_are_retried_in_order_when_the_leader_changes(void **state)
+{
+    (void)state;
+    line_up(3);
+    request_queues_unpark_all(&w.s, &w.gs);
+    assert_null(line());
+    w.free = 5;
+    request_queues_try(&w.s, &w.gs);
+    assert_int_equal(w.finished, 0);
+    assert_int_equal(w.n_tried, 3);
+    for (uint32_t i = 0; i < 3; i++)
+        assert_int_equal(w.tried[i], i);
+    end();
+}
+
 static void a_line_ends_with_its_leader_and_its_client(void **state)
 {
     (void)state;
@@ -385,6 +411,7 @@ int main(void)
         cmocka_unit_test(one_that_is_refused_for_something_else_holds_up_nobody),
         cmocka_unit_test(a_line_lets_go_of_whose_time_is_over_and_whose_server_is_lost),
         cmocka_unit_test(a_line_ends_with_its_leader_and_its_client),
+        cmocka_unit_test(waiters_are_retried_in_order_when_the_leader_changes),
         cmocka_unit_test(one_that_waits_for_claimed_keys_outlives_its_client),
     };
     return cmocka_run_group_tests_name("lane", tests, NULL, NULL);

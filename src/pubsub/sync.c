@@ -1,0 +1,127 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Keeps messages from being lost when this server starts or departs (route/departure.h).
+ *
+ * A server sends messages and events only to the servers whose subscriptions it knows. So a
+ * starting server executes no command until it has the subscriptions of every other member
+ * that is running. A departing server waits until its last messages have arrived. Both send
+ * SYNC, which follows all earlier pub/sub messages, and wait for SYNCED.
+ *
+ *    SYNC    u64 number of the round; u8 1 if the sender has no subscription changes of the
+ *            receiver yet, and otherwise 0.
+ *    SYNCED  u64 number of the round; u64 number of the sender's last subscription change; u32
+ *            the next server id in the sender's metadata. A higher id than the receiver's
+ *            shows that a server has joined which the receiver does not know yet. */
+#include "pubsub/pubsub.h"
+
+#include "route/outage.h"
+
+enum {
+    REPEAT_MS = 100,
+    /* A starting server waits at most this long for a member that does not reply. */
+    START_WAIT_MS = 2000,
+    START_WAIT_ROUND_TRIPS = 8,
+};
+
+static bool has_sync(const struct server *s)
+{
+    return s->meta.cluster.feature >= META_FEATURE_DEPARTURE;
+}
+
+void pubsub_sync_begin(struct server *s)
+{
+    s->channel->sync_round++;
+}
+
+/* Returns whether server `o` has replied in the current round, and otherwise sends SYNC if
+ * that is due. */
+static bool has_replied(struct server *s, struct other *o)
+{
+    const uint64_t round = s->channel->sync_round;
+    size_t start;
+
+    if (o->sync.replied == round) return true;
+    if (o->sync.asked == round && s->now.ns < o->sync.repeat_at.ns) return false;
+    struct buf *body = channel_say(s, o->id, CHANNEL_SYNC, &start);
+    if (body == NULL) return false;
+    buf_put_u64(body, round);
+    buf_put_u8(body, o->theirs == 0);
+    peer_said(s, o->id, start);
+    o->sync.asked = round;
+    o->sync.repeat_at.ns = s->now.ns + server_timeout_ns(s, REPEAT_MS, 2);
+    return false;
+}
+
+bool pubsub_sync_is_done(struct server *s)
+{
+    bool done = true;
+
+    for (uint32_t i = 0; has_sync(s) && i < s->meta.n_servers; i++) {
+        const struct server_id id = s->meta.servers[i]->id;
+        if (outage_may_ask(s, id)) done = has_replied(s, channel_other(s, id)) && done;
+    }
+    return done;
+}
+
+bool sync_take_request(struct server *s, struct other *o, struct cursor *in)
+{
+    uint64_t round;
+    uint8_t has_none;
+    size_t start;
+
+    if (!get_u64(in, &round) || !get_u8(in, &has_none)) return false;
+    /* SUBSCRIBE does not wait for a server that is not a member here yet. */
+    if (meta_server(&s->meta, o->id) == NULL) return true;
+    /* A server drops the messages that arrive before its log is open. */
+    if (has_none != 0 && o->heard == 0) o->said = 0;
+    o->late = false;
+    s->channel->has_unsent |= s->channel->changes > 0;
+    struct buf *body = channel_say(s, o->id, CHANNEL_SYNCED, &start);
+    if (body == NULL) return true;
+    buf_put_u64(body, round);
+    buf_put_u64(body, s->channel->changes);
+    buf_put_u32(body, s->meta.cluster.next_server);
+    peer_said(s, o->id, start);
+    return true;
+}
+
+bool sync_take_reply(struct other *o, struct cursor *in)
+{
+    return get_u64(in, &o->sync.replied) && get_u64(in, &o->sync.changes) &&
+           get_u32(in, &o->sync.next_server);
+}
+
+/* ---- starting ---- */
+
+/* Returns whether this server has the subscriptions of a member, or the member is down. */
+static bool knows_subscriptions(struct server *s, const struct meta_server *member)
+{
+    const struct peer *p = peer_find(s, member->id);
+
+    if (member->id.v == s->identity.server.v || member->peer.len == 0) return true;
+    if (p == NULL) return false;
+    if (!peer_reachable(s, member->id)) return p->dial_tries > 0;
+    struct other *o = channel_other(s, member->id);
+    return has_replied(s, o) && o->theirs >= o->sync.changes &&
+           o->sync.next_server <= s->meta.cluster.next_server;
+}
+
+void sync_on_starting(struct server *s)
+{
+    struct channels *all = s->channel;
+    bool known = true;
+
+    if (!s->wal_open || meta_server(&s->meta, s->identity.server) == NULL) return;
+    if (all->sync_began.ns == 0) {
+        all->sync_began = s->now;
+        pubsub_sync_begin(s);
+    }
+    for (uint32_t i = 0; has_sync(s) && i < s->meta.n_servers; i++)
+        known = knows_subscriptions(s, s->meta.servers[i]) && known;
+    if (!known && s->config.mutant != MUTANT_start_ignores_subscribers &&
+        s->now.ns < all->sync_began.ns +
+                        server_timeout_ns(s, START_WAIT_MS, START_WAIT_ROUND_TRIPS))
+        return;
+    s->route->awaits_subscriptions = false;
+    for (uint32_t i = 0; i < s->n_slots; i++)
+        requests_way(s, s->all_groups[i]);
+}

@@ -102,6 +102,8 @@ sim_sources = files(
     'workloads/job_queues.c',
     'workloads/key_lister.c',
     'workloads/exec_steps.c',
+    'workloads/planned_clients.c',
+    'workloads/planned_operations.c',
     'workloads/point_in_time.c',
     'workloads/publish_order.c',
     'workloads/secret_rotation.c',

@@ -123,9 +123,9 @@ static bool group_converged(struct world *w, struct group_id group, struct buf *
     if (is_dropped(w, group)) return true;
     if (leader < 0) return tell(why, "group %u has no leader", group.v);
     const struct shard *s = world_replica(&w->machines[leader], group);
-    /* Skip the remaining Raft checks in MODE paxos, where each replica has an independent
-     * local log. */
-    if (shard_is_acceptor(s)) return true;
+    /* Skip the remaining Raft checks in MODE paxos and MODE multi, where each replica has
+     * an independent local log. */
+    if (shard_is_acceptor(s) || shard_is_site(s)) return true;
     const struct raft_info info = shard_status(s);
     if (!info.ready) return tell(why, "group %u: its leader is not ready", group.v);
     if (info.joint || !info.config_committed)

@@ -119,6 +119,17 @@ static const struct plan plans[] = {
         .n_marks = 5,
     },
     {
+        .name = "planned",
+        .about = "failovers, restarts, drains, removals and joins cause no error and lose no "
+                 "event at other servers",
+        .machines = 5, .shards = 1, .faults_ms = 28000, .measures_speed = true,
+        .workload = &workload_planned_operations,
+        .net_us_low = 100, .net_us_high = 20000, .sync_us_low = 100, .sync_us_high = 3000,
+        .marks = {MARK_failovers, MARK_stops, MARK_removed, MARK_server_orders, MARK_locked,
+                  MARK_heard},
+        .n_marks = 6,
+    },
+    {
         .name = "channels",
         .about = "pub/sub without faults: clients subscribe and unsubscribe while "
                  "others publish",

@@ -157,6 +157,8 @@ extern const struct workload workload_exec_steps;
 extern const struct workload workload_contention;
 /* Tests that PUBLISH does not overtake earlier writes. See publish_order.c. */
 extern const struct workload workload_publish_order;
+/* Tests that planned operations cause no errors. See planned_operations.c. */
+extern const struct workload workload_planned_operations;
 /* Tests the limit on client buffers. See slow_readers.c. */
 extern const struct workload workload_slow_readers;
 /* Tests TTL extensions that are concurrent with MODE multi writes. See

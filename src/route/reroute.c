@@ -74,7 +74,8 @@ void request_restart_lock_wait(struct server *s, struct request *r)
     }
     decoded_free(s, &d);
     r->born = s->now;
-    r->deadline.ns = s->now.ns + server_request_timeout_ns(s) + ms * MS_NS;
+    /* Once the wait is over, further refusals must not postpone the timeout. */
+    if (ms > 1) r->deadline.ns = s->now.ns + server_request_timeout_ns(s) + ms * MS_NS;
 }
 
 /* Takes `r` out of its queue, and resets everything that refers to the old shard. That

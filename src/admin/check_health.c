@@ -44,7 +44,9 @@ static struct tally count_replicas(const struct gather *g, const struct meta_sha
             t.unreachable = part->server;
         if (row == NULL) continue;
         const enum integrity_state state = integrity_of_problem(row->problem);
-        t.healthy += state == INTEGRITY_HEALTHY;
+        /* A new learner has no data to repair with. */
+        t.healthy += state == INTEGRITY_HEALTHY &&
+                     (row->role != REPORT_LEARNER || row->applied.v > 0);
         t.corrupt += integrity_needs_repair(state);
         t.halted += state > INTEGRITY_CORRUPT;
         struct bytes problem = row->problem;

@@ -236,7 +236,8 @@ bool survivors_are_verified(struct server *s, struct group_state *gs,
                                      : verify_members(s, gs, v, record);
 
     /* A rebuild ends only after this change, although the replica already has all data. */
-    if (state == INTEGRITY_REBUILDING) state = INTEGRITY_HEALTHY;
+    if (state == INTEGRITY_REBUILDING && shard_integrity(gs->shard) == INTEGRITY_HEALTHY)
+        state = INTEGRITY_HEALTHY;
     /* An older server would take the report for a refusal of writes. */
     if (s->meta.cluster.feature >= META_FEATURE_SURVIVORS &&
         s->now.ns >= v->began.ns + REPORT_AFTER_MS * MS_NS)

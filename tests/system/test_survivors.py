@@ -97,6 +97,20 @@ def test_a_shrinking_drain_keeps_good_values(make_cluster):
         assert kept.ask("GET", f"{mode}:key") == value
 
 
+@pytest.mark.long
+def test_a_corrupt_only_replica_moves_once_its_key_is_written(cluster):
+    value = create(cluster, "only", "MODE", "raft", "REGIONS", "eu:1")
+    cluster.wait_equal_digests("only", replicas=1)
+    flip_stored_byte(cluster[0], value)
+    with cluster[0].conn() as operator:
+        operator.send("KEYSPACE", "ALTER", "only", "REGIONS", "us:1")
+        wait_until(lambda: b"write or delete them" in table(
+            cluster[0].ask("KEYSPACE", "HEALTH", "only")[0])["help"], 60)
+    assert cluster[0].ask("SET", "only:key", "new") == "OK"
+    assert wait_holders(cluster, "only", 1) == [cluster[1]]
+    assert cluster[0].ask("GET", "only:key") == b"new"
+
+
 @pytest.mark.long_except("multi")
 @pytest.mark.parametrize("mode", ["raft", "multi"])
 def test_status_shows_why_a_removal_waits(make_cluster, tmp_path_factory, tmp_path, mode):

@@ -111,6 +111,7 @@ unit_tests = [
     ['shard/catch_up/session', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/catch_up/session_test.c']],
     ['shard/evict/history', ['shard/evict/history_test.c']],
     ['shard/close', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/close_test.c']],
+    ['shard/evict/size', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/evict/size_test.c']],
     ['shard/mirror', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/mirror_test.c']],
     ['shard/mirror_apply', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/mirror_apply_test.c']],
     ['controller/keyspace_close', ['meta/meta_world.c', 'controller/keyspace_close_test.c']],

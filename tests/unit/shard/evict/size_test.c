@@ -1,0 +1,82 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Tests that a wrong data size is counted again. */
+#include "shard/evict/limit.h"
+#include "shard/repair.h"
+#include "shard/shard_world.h"
+#include "store/disk/record.h"
+
+struct removal {
+    struct kv_job job;
+    struct ekey key;
+};
+
+static int remove_record(struct kv_job *job, struct kv_txn *txn)
+{
+    return job->ops->remove(txn, ekey_bytes(&((struct removal *)(void *)job)->key));
+}
+
+/* Restarts replica `id` without the stored record of the key `name`. */
+static void hide(struct shards *w, uint32_t id, struct bytes name)
+{
+    struct kv_memory *kv = w->at[id].kv;
+    struct removal j = {
+        .job = {.run = remove_record, .writes = true, .ops = kv_memory_kv(kv).ops}};
+
+    (void)shards_digest(w, id);
+    shards_crash(w, id);
+    ekey_data(&j.key, 1, key_place_of(name).v, name);
+    assert_int_equal(kv_memory_run(kv, &j.job, 0), 0);
+    shards_start(w, id, false);
+}
+
+static void set_limit(struct shards *w)
+{
+    for (uint32_t id = 1; id <= w->n; id++)
+        w->at[id].shard->limit.maxmemory_bytes = 1 << 20;
+}
+
+static void transfer(struct shards *w, uint32_t to)
+{
+    shards_run(w, 500);
+    const uint32_t from = shards_lead(w);
+    if (from != to) shard_transfer(w->at[from].shard, (struct server_id){to}, w->now);
+    shards_run(w, 500);
+    assert_int_equal(shards_lead(w), to);
+}
+
+static void test_a_repair_corrects_the_size_that_a_damaged_leader_logged(void **state)
+{
+    struct shards *w = shards_new(3, 3);
+    const uint32_t healthy = shards_lead(w), damaged = shards_follower(w, healthy, 0);
+    struct shard *leader = w->at[healthy].shard;
+
+    (void)state;
+    set_limit(w);
+    shards_expect(w, healthy, "SET key value", "+OK\r\n");
+    shards_assert_equal(w);
+    const uint64_t bytes = shard_data_size(leader).bytes;
+    assert_true(bytes > 0);
+
+    hide(w, damaged, BYTES_OF("key"));
+    set_limit(w);
+    transfer(w, damaged);
+    shards_expect(w, damaged, "SET key value", "+OK\r\n");
+    transfer(w, healthy);
+    assert_int_equal(shard_data_size(leader).bytes, 2 * bytes);
+
+    shard_send_snapshot(leader, (struct server_id){damaged}, shard_applied(leader),
+                        w->now);
+    shards_run(w, 500);
+    for (uint32_t id = 1; id <= w->n; id++)
+        assert_int_equal(shard_data_size(w->at[id].shard).bytes, bytes);
+    shards_free(w);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_a_repair_corrects_the_size_that_a_damaged_leader_logged),
+    };
+
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

@@ -43,7 +43,7 @@ static struct store *open_store(struct world *w, uint32_t group)
 
     return store_open(
         &(struct store_config){
-            {group}, kv_memory_kv(w->engine), &w->mem, &w->kept, 6, false, {0}},
+            {group}, kv_memory_kv(w->engine), &w->mem, &w->kept, 6, false, false, {0}},
         &found);
 }
 

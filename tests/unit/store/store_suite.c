@@ -212,7 +212,7 @@ struct world {
 static void open_store(struct world *w)
 {
     const struct store_config config = {w->group,     w->engine.kv, &w->mem, &w->kept,
-                                        w->part_keys, false,        {0}};
+                                        w->part_keys, false,        false,   {0}};
     bool found;
 
     w->store = store_open(&config, &found);
@@ -919,7 +919,7 @@ static const struct group_id copy_group = {4};
 static struct store *open_copy(struct world *w, bool expect)
 {
     const struct store_config config = {copy_group, w->engine.kv, &w->mem, &w->kept,
-                                        0,          false,        {0}};
+                                        0,          false,        false,   {0}};
     bool found;
     struct store *s = store_open(&config, &found);
 

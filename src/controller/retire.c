@@ -30,6 +30,7 @@
  * A removed replica leaves a tombstone (context/tombstone.h). */
 #include "context/tombstone.h"
 #include "controller/controller.h"
+#include "meta/reshard.h"
 #include "peer/idle_heartbeat.h"
 #include "shard/multi/site_recovery.h"
 #include "shard/multi/site_replicated.h"
@@ -224,11 +225,10 @@ static void keep_unreplicated(struct server *s, struct group_state *gs)
  * committed. If the replica missed a forced failover (a new epoch), even committed
  * entries may be lost and cannot be compared with another log, so the whole remaining log
  * is saved. */
-static void keep_unconfirmed(struct server *s, struct group_state *gs,
-                             const struct meta_shard *target)
+static void keep_unconfirmed(struct server *s, struct group_state *gs, uint32_t epoch)
 {
     const struct raft_info info = shard_status(gs->shard);
-    const bool left_behind = term_epoch(info.last_term) < target->epoch;
+    const bool left_behind = term_epoch(info.last_term) < epoch;
     const bool early = raft_answers_early(shard_raft(gs->shard));
     const uint64_t unknown = info.apart                       ? info.apart_unknown.v
                              : left_behind && info.base.v > 1 ? info.base.v
@@ -248,7 +248,7 @@ static void begin(struct server *s, struct group_state *gs,
     if (target != NULL && meta_has_sites(&s->meta, target))
         keep_unreplicated(s, gs);
     else if (target != NULL)
-        keep_unconfirmed(s, gs, target);
+        keep_unconfirmed(s, gs, target->epoch);
     gs->controller->retiring = RETIRE_WAIT;
     gs->withheld = true;
     gs->is_site_learner = false;
@@ -256,9 +256,23 @@ static void begin(struct server *s, struct group_state *gs,
     group_state_retry(s, gs);
 }
 
+/* Saves in rollback/ the entries of a shard that a resharding has replaced and that has
+ * been dropped since. The keyspace may lack these writes. */
+static void keep_of_dropped_source(struct server *s, struct group_state *gs)
+{
+    const struct meta_cutover *cutover = meta_reshard_cutover_from(&s->meta, gs->group);
+
+    if (gs->shard != NULL && gs->controller->retiring == RETIRE_NOT && cutover != NULL &&
+        meta_keyspace(&s->meta, cutover->keyspace) != NULL)
+        keep_unconfirmed(s, gs, cutover->epoch);
+}
+
 void retire_begin(struct server *s, struct group_state *gs)
 {
-    begin(s, gs, meta_shard(&s->meta, gs->group));
+    const struct meta_shard *target = meta_shard(&s->meta, gs->group);
+
+    if (target == NULL) keep_of_dropped_source(s, gs);
+    begin(s, gs, target);
 }
 
 void retire_all(struct server *s)

@@ -32,6 +32,7 @@
 #include "data/collection/batch.h"
 #include "data/collection/field_ttl.h"
 #include "data/string/chunks.h"
+#include "meta/reshard.h"
 #include "shard/multi/site_replicated.h"
 
 static void put_text(struct buf *out, const char *name, struct bytes text)
@@ -180,10 +181,14 @@ static void add_event(struct server *s, struct group_id group, uint64_t changes,
                       const char *file)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, group);
-    const struct meta_keyspace *k = shard == NULL
-                                        ? NULL
-                                        : meta_keyspace(&s->meta, shard->keyspace);
+    /* A shard that a resharding has replaced no longer names its keyspace. */
+    const struct meta_cutover *cutover = meta_reshard_cutover_from(&s->meta, group);
+    const struct meta_keyspace *k = NULL;
 
+    if (cutover != NULL)
+        k = meta_keyspace(&s->meta, cutover->keyspace);
+    else if (shard != NULL)
+        k = meta_keyspace(&s->meta, shard->keyspace);
     if (changes == 0 || k == NULL) return;
     event_log_add(s, CLUSTER_EVENT_WRITES_DISCARDED, bytes_of_str(s->identity.name),
                   bytes_of_str(k->name.at),

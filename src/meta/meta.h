@@ -124,6 +124,7 @@ enum {
     META_FEATURE_MIRROR = 4,         /* The keyspace option MIRROR. */
     META_FEATURE_FEED = 4,           /* The change feed and MESSAGE_FEED. */
     META_FEATURE_RESHARD = 4,        /* Online resharding (reshard_record.h). */
+    META_FEATURE_CUTOVER_EPOCH = 5,  /* A cutover records the epoch of its sources. */
     META_FEATURE_RESHARD_RESUME = 5, /* Stream positions (shard/reshard/resume.h). */
     /* MODE multi replicas save, and ask for, the writes that other replicas have. */
     META_FEATURE_REPLICATED = 5,

@@ -214,6 +214,18 @@ static bool is_in_use(const struct meta *m, const struct meta_cutover *c)
     return false;
 }
 
+/* Returns the value for the field `epoch` of the running resharding's cutover. */
+static uint32_t epoch_of_sources(const struct meta *m)
+{
+    const struct meta_shard *source;
+    uint32_t epoch = 0;
+
+    if (m->cluster.feature < META_FEATURE_CUTOVER_EPOCH) return 0;
+    for (uint32_t i = 0; (source = meta_shard_of(m, m->reshard.source, i)) != NULL; i++)
+        if (source->epoch > epoch) epoch = source->epoch;
+    return epoch;
+}
+
 /* Adds the running resharding to the history. Of the cutovers whose shards are gone,
  * only the newest RESHARD_HISTORY_MAX stay. */
 static void extend_history(const struct meta *m, struct meta_change *out)
@@ -226,7 +238,8 @@ static void extend_history(const struct meta *m, struct meta_change *out)
             reshard_cutover_clear(out->effects, &m->cutovers[i - 1]);
     reshard_cutover_put(out->effects,
                         &(struct meta_cutover){r->kind, r->keyspace, r->sources,
-                                               r->destinations, r->round});
+                                               r->destinations, r->round,
+                                               epoch_of_sources(m)});
 }
 
 /* Moves the sources into the staging keyspace. */

@@ -121,6 +121,7 @@ void reshard_cutover_put(struct buf *effects, const struct meta_cutover *cutover
     buf_put_u32(&v, cutover->keyspace);
     buf_put_u64(&v, cutover->round);
     put_shards(&v, cutover->sources, cutover->destinations);
+    if (cutover->epoch > 0) buf_put_u32(&v, cutover->epoch);
     record_put(effects, cutover_key(key, cutover), &v, true);
 }
 
@@ -262,14 +263,16 @@ void reshard_cutover_remove(struct meta *m, uint32_t first_destination)
 bool reshard_cutover_apply(struct meta *m, uint32_t first_destination, struct bytes value)
 {
     struct cursor in = cursor_of(value);
-    struct meta_cutover c;
+    struct meta_cutover c = {.epoch = 0};
     uint8_t kind;
 
     if (!record_get_version(&in) || !get_enum(&in, 1, RESHARD_KIND_END, &kind) ||
         !get_u32(&in, &c.keyspace) || !get_u64(&in, &c.round) ||
         !get_shards(m, &in, &c.sources, &c.destinations))
         return false;
-    if (cursor_left(&in) > 0 || c.destinations.first.v != first_destination) {
+    const bool has_valid_epoch = cursor_left(&in) == 0 || get_u32(&in, &c.epoch);
+    if (!has_valid_epoch || cursor_left(&in) > 0 ||
+        c.destinations.first.v != first_destination) {
         list_free(m, c.sources);
         return false;
     }

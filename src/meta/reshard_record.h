@@ -99,4 +99,7 @@ struct meta_cutover {
     struct group_list sources;
     struct group_range destinations;
     uint64_t round;
+    /* The highest epoch of the sources. A replica that returns after its shard has been
+     * dropped learns from this whether it has missed a forced failover. */
+    uint32_t epoch;
 };

@@ -411,6 +411,26 @@ static void the_history_is_limited_but_keeps_the_origin_of_every_shard(void **st
     meta_world_free(&w);
 }
 
+static void a_cutover_records_the_epoch_from_its_feature_level_on(void **state)
+{
+    (void)state;
+    for (uint32_t is_known = 0; is_known < 2; is_known++) {
+        struct meta_world w;
+        meta_world_found(&w, "");
+        assert_accepted(&w, "KEYSPACE CREATE a MODE primary");
+        meta_world_arrive(&w);
+        const struct group_id source = route(&w, "a:1")->group;
+        assert_accepted(&w, "KEYSPACE ALTER a SHARDS 2");
+        assert_true(
+            meta_force(&w.meta, named(&w, "a")->id, (struct server_id){0}, CHANGE(&w)));
+        meta_world_commit(&w);
+        w.meta.cluster.feature = META_FEATURE_CUTOVER_EPOCH - !is_known;
+        cut_over(&w);
+        assert_int_equal(meta_reshard_cutover_from(&w.meta, source)->epoch, is_known);
+        meta_world_free(&w);
+    }
+}
+
 /* ---- former shards ---- */
 
 static uint32_t count_former(const struct meta_world *w)
@@ -526,6 +546,7 @@ int main(void)
         cmocka_unit_test(each_attempt_has_new_destinations_until_the_limit),
         cmocka_unit_test(an_adopted_prefix_stays_away_until_the_cleanup_ends),
         cmocka_unit_test(recovery_cancels_and_ends_rounds_that_it_cannot_know),
+        cmocka_unit_test(a_cutover_records_the_epoch_from_its_feature_level_on),
         cmocka_unit_test(the_history_is_limited_but_keeps_the_origin_of_every_shard),
         cmocka_unit_test(only_the_newest_former_shards_are_kept),
         cmocka_unit_test(former_shards_end_with_their_keyspace_or_their_servers),

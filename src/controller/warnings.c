@@ -37,13 +37,14 @@ static struct status_activity measure(struct server *s, uint32_t keyspace,
     return a;
 }
 
-void warnings_put_activity(struct server *s, const struct report *ask, struct buf *out)
+void warnings_put_activity(struct server *s, const struct report *request,
+                           struct buf *out)
 {
-    struct cursor in = cursor_of(ask->records);
+    struct cursor in = cursor_of(request->records);
     struct status_record record;
 
     if (!status_record_find(&in, STATUS_RECORD_ACTIVITY, &record)) return;
-    record.as.activity = measure(s, ask->keyspace, record.as.activity.prefix);
+    record.as.activity = measure(s, request->keyspace, record.as.activity.prefix);
     status_record_put(out, &record);
 }
 
@@ -62,18 +63,19 @@ void warning_check_begin(struct server *s, struct warning_check *c,
                          const struct bytes *args, uint32_t n_args)
 {
     const struct keyspace_transition *t = &c->transition;
-    struct status_record ask = {.kind = STATUS_RECORD_ACTIVITY};
+    struct status_record request = {.kind = STATUS_RECORD_ACTIVITY};
     struct buf records = buf_new(s->mem);
 
     *c = (struct warning_check){.text = buf_new(s->mem)};
     if (!warnings_of_command(&s->meta, args, n_args, &c->transition, &c->text)) return;
     const bool is_new = t->kind == TRANSITION_CREATE || t->kind == TRANSITION_ADOPT;
-    ask.as.activity = (struct status_activity){.prefix = is_new ? args[2] : BYTES_OF("")};
-    status_record_put(&records, &ask);
+    request.as.activity = (struct status_activity){.prefix = is_new ? args[2]
+                                                                    : BYTES_OF("")};
+    status_record_put(&records, &request);
     c->gather = gather_open_with(s, REPORT_ASK_ACTIVITY, t->source, buf_bytes(&records));
     buf_free(&records);
 
-    const struct status_activity own = measure(s, t->source, ask.as.activity.prefix);
+    const struct status_activity own = measure(s, t->source, request.as.activity.prefix);
     add_activity(&c->activity, &own);
 }
 

@@ -35,5 +35,6 @@ void warning_check_free(struct server *s, struct warning_check *c);
 bool warnings_dry_run(struct server *s, struct client_ctx *c,
                       const struct command *command, const struct bytes *args,
                       uint32_t n_args);
-/* Appends this server's reply to the REPORT_ASK_ACTIVITY `ask`, as a status record. */
-void warnings_put_activity(struct server *s, const struct report *ask, struct buf *out);
+/* Appends this server's reply to the REPORT_ASK_ACTIVITY `request`, as a status record. */
+void warnings_put_activity(struct server *s, const struct report *request,
+                           struct buf *out);

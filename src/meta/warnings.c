@@ -30,14 +30,19 @@ static bool keeps_keys(const struct keyspace_transition *t)
 
 /* ---- regions ---- */
 
-static void warn_of_regions(const struct keyspace_transition *t, struct command_line line,
-                            struct buf *out)
+static void warn_of_regions(const struct meta *m, const struct keyspace_transition *t,
+                            struct command_line line, struct buf *out)
 {
     const char *name = t->name.at;
+    const bool inherits = t->kind == TRANSITION_ADOPT && t->before.n_regions > 0 &&
+                          !has_option(line, "regions");
 
-    if (t->kind == TRANSITION_ADOPT && t->before.n_regions > 0 &&
-        !has_option(line, "regions") &&
-        (has_option(line, "replicas") || has_option(line, "learners")))
+    if (inherits && m->cluster.feature < META_FEATURE_WARNINGS)
+        buf_putf(out,
+                 "until all servers are upgraded, ADOPT can copy the keys of keyspace %s "
+                 "to any region; add REGIONS\n",
+                 name);
+    else if (inherits && (has_option(line, "replicas") || has_option(line, "learners")))
         buf_putf(out,
                  "keyspace %s gets the REGIONS of keyspace default, so REPLICAS and "
                  "LEARNERS are ignored; give the numbers with REGIONS\n",
@@ -107,6 +112,13 @@ static void warn_of_defaults(const struct keyspace_transition *t,
                  "keyspace %s gets READ any by default, so reads can be stale; add READ "
                  "to choose\n",
                  name);
+    if (t->kind == TRANSITION_ALTER && before->maxmemory_bytes > 0 &&
+        after->maxmemory_bytes == 0 && after->evict != EVICT_NONE &&
+        !has_option(line, "evict"))
+        buf_putf(out,
+                 "keyspace %s keeps EVICT %s, so without MAXMEMORY it evicts keys at its "
+                 "share of --memory; add EVICT none for no limit\n",
+                 name, policy_evict_name(after->evict));
     if (t->kind != TRANSITION_ADOPT) return;
     if (after->replicas < before->replicas && !has_option(line, "replicas") &&
         !has_option(line, "regions"))
@@ -318,16 +330,15 @@ bool warnings_of_command(const struct meta *m, const struct bytes *args, uint32_
         return false;
     }
     if (!read_transition(m, line, t)) return false;
-    warn_of_regions(t, line, out);
+    warn_of_regions(m, t, line, out);
     if (keeps_keys(t)) warn_of_defaults(t, line, out);
     if (keeps_keys(t) && lacks_followers(m, &t->after, none) &&
         !lacks_followers(m, &t->before, none))
         put_unwritable(t->name.at, &t->after, out);
     if (t->kind == TRANSITION_ADOPT && t->before.mirror)
-        buf_putf(
-            out,
-            "keyspace default has MIRROR yes, and a `sennit mirror` of default cannot "
-            "update the keys that move to keyspace %s\n",
-            t->name.at);
+        buf_putf(out,
+                 "keyspace default has MIRROR yes, and `sennit mirror` stops when it "
+                 "receives a key that has moved to keyspace %s\n",
+                 t->name.at);
     return ends_locks(t) || tightens_limit(t) || splits_slots(t) || takes_prefix(t);
 }

@@ -179,6 +179,8 @@ def test_size_limits_warn(make_cluster):
     wait_until(lambda: info(server, "default")["data_size"] == 5067)
     assert_warns(server, "KEYSPACE ALTER default MAXMEMORY 6000")
     assert_warns(server, "KEYSPACE ALTER default MAXMEMORY 1000", "holds 5067 bytes")
+    assert_warns(server, "KEYSPACE ALTER default MAXMEMORY 0", "its share of --memory")
+    assert_warns(server, "KEYSPACE ALTER default MAXMEMORY 0 EVICT none")
     adopt = "KEYSPACE CREATE a MODE raft ADOPT"
     assert_warns(server, adopt, "REPLICAS 3 by default", "its size is unlimited")
     assert_warns(server, f"{adopt} REPLICAS 3 MAXMEMORY 1000 EVICT lru", "keys are evicted")
@@ -193,6 +195,8 @@ def test_separating_the_keys_of_scripts_warns(cluster, name):
     assert_warns(operator, f"KEYSPACE CREATE {name} MODE raft SHARDS 2 ADOPT", "hash tags")
     assert_warns(operator, f"KEYSPACE CREATE {name}x MODE raft ADOPT", "inside and outside")
     assert_warns(operator, "KEYSPACE CREATE other MODE raft SHARDS 2 ADOPT")
+    assert command(user, f"KEYSPACE CREATE {name}x MODE raft ADOPT") == "OK"
+    assert user.ask("EVAL", "return 1", 2, f"{name}x:{{t}}", "{t}").code == "CROSSSLOT"
 
 
 def test_mirrors_warn_of_regions_and_of_adopt(make_cluster):

@@ -110,26 +110,28 @@ static void gather_begin(struct server *s, struct gather *g, struct bytes record
     if (g->ask == REPORT_ASK_DIGESTS) g->own = digests_begin(s, g->keyspace);
 }
 
-struct gather *gather_open(struct server *s, enum report_kind ask, uint32_t keyspace)
+static struct gather *open_internal(struct server *s, enum report_kind ask,
+                                    uint32_t keyspace, struct bytes records)
 {
     struct gather *g = gather_new(s, ask, keyspace);
 
     g->wanted = 1;
     g->is_internal = true;
-    gather_begin(s, g, BYTES_OF(""));
+    gather_begin(s, g, records);
     return g;
+}
+
+struct gather *gather_open(struct server *s, enum report_kind ask, uint32_t keyspace)
+{
+    return open_internal(s, ask, keyspace, BYTES_OF(""));
 }
 
 struct gather *gather_open_with(struct server *s, enum report_kind ask, uint32_t keyspace,
                                 struct bytes records)
 {
-    struct gather *g = gather_new(s, ask, keyspace);
-    struct gather_part *own;
+    struct gather *g = open_internal(s, ask, keyspace, records);
+    struct gather_part *own = &g->parts[0];
 
-    g->wanted = 1;
-    g->is_internal = true;
-    gather_begin(s, g, records);
-    own = &g->parts[0];
     own->state = PART_ANSWERED;
     own->n_rows = report_replicas(s, keyspace, &own->rows, &own->body);
     return g;

@@ -13,17 +13,25 @@
 #include <string.h>
 #include <unistd.h>
 
+struct limit_file {
+    const char *name;
+    const char *label; /* The start of the line that has the limit. */
+};
+
 struct hierarchy {
     const char *file_system;
     const char *controller; /* Empty for cgroup v2, which has only one hierarchy. */
-    const char *limit_files[2];
+    struct limit_file limit_files[2];
 };
 
 static const struct hierarchy hierarchies[] = {
-    {"cgroup", "memory", {"memory.limit_in_bytes", NULL}},
+    /* memory.stat includes the limits of the ancestors that a container cannot see. */
+    {"cgroup",
+     "memory",
+     {{"memory.limit_in_bytes", ""}, {"memory.stat", "hierarchical_memory_limit "}}},
     /* Above memory.high the kernel throttles the process, which is as bad as a crash for
      * a server that must send heartbeats. */
-    {"cgroup2", "", {"memory.max", "memory.high"}},
+    {"cgroup2", "", {{"memory.max", ""}, {"memory.high", ""}}},
 };
 
 uint64_t memory_size_of_machine(void)
@@ -90,13 +98,18 @@ static void unescape(char *path)
 }
 
 /* Lowers *size to the number in a limit file. A missing file or "max" is no limit. */
-static void apply_limit(const char *directory, const char *name, struct memory_size *size)
+static void apply_limit(const char *directory, const struct limit_file *file,
+                        struct memory_size *size)
 {
-    char path[MEMORY_SIZE_PATH_MAX], text[32];
-    FILE *f = open_in(directory, name, path);
+    char path[MEMORY_SIZE_PATH_MAX], line[128];
+    FILE *f = open_in(directory, file->name, path);
+    const size_t label_len = strlen(file->label);
+    uint64_t limit = 0;
 
     if (f == NULL) return;
-    const uint64_t limit = fgets(text, sizeof text, f) ? strtoull(text, NULL, 10) : 0;
+    while (limit == 0 && fgets(line, sizeof line, f) != NULL)
+        if (strncmp(line, file->label, label_len) == 0)
+            limit = strtoull(line + label_len, NULL, 10);
     fclose(f);
     if (limit == 0 || (size->bytes != 0 && limit >= size->bytes)) return;
     size->bytes = limit;
@@ -117,8 +130,8 @@ static void apply_mount(const struct hierarchy *h, const char *cgroup, const cha
         (int)sizeof directory)
         return;
     for (;;) {
-        for (size_t i = 0; i < 2 && h->limit_files[i] != NULL; i++)
-            apply_limit(directory, h->limit_files[i], size);
+        for (size_t i = 0; i < 2; i++)
+            apply_limit(directory, &h->limit_files[i], size);
         char *slash = strrchr(directory + strlen(mount_point), '/');
         if (slash == NULL) return;
         *slash = 0;

@@ -105,6 +105,19 @@ static void v1_container_mounts_its_cgroup_as_the_root(void **state)
     assert_limit(200000000, "v 1/memory.limit_in_bytes");
 }
 
+static void v1_limit_of_a_hidden_parent_applies(void **state)
+{
+    (void)state;
+    put("proc/cgroup", "4:memory:/pod/container\n");
+    put("proc/mountinfo", "33 23 0:28 /pod/container v1 ro - cgroup cgroup rw,memory\n");
+    put("v1/memory.limit_in_bytes", V1_UNLIMITED);
+    put("v1/memory.stat", "cache 4096\nhierarchical_memory_limit " V1_UNLIMITED);
+    assert_limit(memory_size_of_machine(), "");
+    put("v1/memory.stat", "cache 4096\nhierarchical_memory_limit 300000000\n"
+                          "hierarchical_memsw_limit 400000000\ntotal_rss 1\n");
+    assert_limit(300000000, "v1/memory.stat");
+}
+
 static void missing_or_malformed_files_mean_no_limit(void **state)
 {
     (void)state;
@@ -125,6 +138,7 @@ int main(void)
         TEST(v2_container_sees_its_cgroup_as_the_root),
         TEST(v2_lowest_limit_of_all_ancestors_applies),
         TEST(v1_container_mounts_its_cgroup_as_the_root),
+        TEST(v1_limit_of_a_hidden_parent_applies),
         TEST(missing_or_malformed_files_mean_no_limit),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -36,6 +36,7 @@ host_sources = files(
     'net/conn.c',
     'net/core_events.c',
     'net/dial.c',
+    'net/name_lookup.c',
     'net/http_listener.c',
     'net/listen.c',
     'net/port_offer.c',

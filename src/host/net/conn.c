@@ -124,24 +124,12 @@ struct host_conn *conn_new(struct net *net, struct conn_id id, enum conn_kind ki
         check(uv_tcp_init(net->uv, &c->tcp) == 0);
     c->tcp.data = c;
     c->write.data = c;
-    c->resolve.data = c;
     c->connect.data = c;
     check(hmap_put(&net->conns, id.v, c) == NULL);
     net->n_clients += conn_is_client(c);
     net->n_http += kind == CONN_HTTP;
     net->n_peers += is_accepted_peer(c);
     return c;
-}
-
-/* Frees the connection only once its libuv handle is closed and any name lookup has
- * finished, because libuv uses the connection's memory until then. */
-void conn_free_if_done(struct host_conn *c)
-{
-    if (!c->handle_closed || c->resolving) return;
-    tls_session_free(c->tls);
-    free(c->address);
-    free(c->out);
-    free(c);
 }
 
 void conn_on_handle_closed(uv_handle_t *handle)
@@ -155,8 +143,10 @@ void conn_on_handle_closed(uv_handle_t *handle)
         dial_next(c);
         return;
     }
-    c->handle_closed = true;
-    conn_free_if_done(c);
+    tls_session_free(c->tls);
+    free(c->address);
+    free(c->out);
+    free(c);
 }
 
 void conn_close(struct host_conn *c)

@@ -4,14 +4,16 @@
  * unreachable address does not use up the time for the others. */
 #include <string.h>
 
+#include "host/net/name_lookup.h"
 #include "host/net/net.h"
 #include "host/os/allocation.h"
 
 void dial_end(struct host_conn *c)
 {
-    if (c->addresses != NULL) uv_freeaddrinfo(c->addresses);
+    if (c->addresses != NULL) freeaddrinfo(c->addresses);
     c->addresses = c->current_address = c->next_address = NULL;
-    if (c->resolving) uv_cancel((uv_req_t *)&c->resolve);
+    if (c->lookup != NULL) name_lookup_cancel(c->lookup);
+    c->lookup = NULL;
 }
 
 /* Moves on to the next address after a failed connect, or reports the failure if no
@@ -50,7 +52,7 @@ void dial_plain_text(struct host_conn *c)
 
 void dial_timeout(struct host_conn *c)
 {
-    if (c->resolving)
+    if (c->lookup != NULL)
         conn_lost(c, "host name lookup timed out");
     else if (!c->again)
         try_another(c, UV_ETIMEDOUT);
@@ -70,18 +72,13 @@ void dial_next(struct host_conn *c)
     if (error != 0) try_another(c, error);
 }
 
-static void on_resolved(uv_getaddrinfo_t *req, int status, struct addrinfo *addresses)
+static void on_resolved(void *ctx, struct addrinfo *addresses, const char *error)
 {
-    struct host_conn *c = req->data;
+    struct host_conn *c = ctx;
 
-    c->resolving = false;
-    if (c->state != CONN_DIALING) {
-        if (addresses != NULL) uv_freeaddrinfo(addresses);
-        conn_free_if_done(c);
-        return;
-    }
-    if (status != 0) {
-        conn_lost(c, uv_strerror(status));
+    c->lookup = NULL;
+    if (error != NULL) {
+        conn_lost(c, error);
         return;
     }
     exit_unless_allocated(addresses);
@@ -91,12 +88,7 @@ static void on_resolved(uv_getaddrinfo_t *req, int status, struct addrinfo *addr
 
 void dial_begin(struct host_conn *c, const char *address)
 {
-    static const struct addrinfo hints = {.ai_family = AF_UNSPEC,
-                                          .ai_socktype = SOCK_STREAM,
-                                          .ai_protocol = IPPROTO_TCP,
-                                          .ai_flags = AI_NUMERICSERV};
     struct endpoint to;
-    char port[8];
 
     c->address = strdup(address);
     exit_unless_allocated(c->address);
@@ -106,9 +98,5 @@ void dial_begin(struct host_conn *c, const char *address)
         conn_fail_later(c, UV_EINVAL);
         return;
     }
-    snprintf(port, sizeof port, "%u", (unsigned)to.port);
-    const int error = uv_getaddrinfo(c->net->uv, &c->resolve, on_resolved, to.host, port,
-                                     &hints);
-    c->resolving = error == 0;
-    if (error != 0) conn_fail_later(c, error);
+    c->lookup = name_lookup_start(c->net->uv, to.host, to.port, on_resolved, c);
 }

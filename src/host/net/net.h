@@ -77,10 +77,9 @@ struct host_conn {
     char *address;
     struct handshake *handshake; /* Set in the state CONN_HANDSHAKE. */
 
-    uv_getaddrinfo_t resolve;
+    struct name_lookup *lookup; /* The name lookup in progress, or NULL. */
     uv_connect_t connect;
     struct addrinfo *addresses, *current_address, *next_address;
-    bool resolving, handle_closed;
     /* True if a connection attempt failed, and `next_address` must be tried with a new
      * socket once the old socket's libuv handle has closed. */
     bool again;
@@ -215,8 +214,6 @@ void conn_fail_later(struct host_conn *c, int error);
 void conn_close(struct host_conn *c);
 /* Frees a closed connection, or dials its next address. This is a libuv callback. */
 void conn_on_handle_closed(uv_handle_t *handle);
-/* Frees a connection if libuv no longer uses the handle. */
-void conn_free_if_done(struct host_conn *c);
 /* Sets a timeout of `ms` for a connection that is connecting, or that is writing its last
  * output before it closes. */
 void conn_set_deadline(struct host_conn *c, uint64_t ms);

@@ -1,0 +1,137 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Resolves host names on detached threads. See name_lookup.h. */
+#include "host/net/name_lookup.h"
+
+#include <pthread.h>
+#include <signal.h>
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/check.h"
+#include "host/os/allocation.h"
+
+/* The most lookups in progress, including abandoned ones. A further lookup fails. */
+enum { THREADS_MAX = 256 };
+
+struct name_lookup {
+    uv_async_t finished;
+    name_lookup_done_fn *done;
+    void *ctx;
+    atomic_int references; /* Of the handle `finished` and of the thread. */
+    pthread_mutex_t mutex; /* Protects the next three fields. */
+    bool is_cancelled;
+    int status;
+    struct addrinfo *addresses;
+    char port[8], host[];
+};
+
+static atomic_int n_threads;
+
+static void release(struct name_lookup *l)
+{
+    if (atomic_fetch_sub(&l->references, 1) > 1) return;
+    if (l->addresses != NULL) freeaddrinfo(l->addresses);
+    pthread_mutex_destroy(&l->mutex);
+    free(l);
+}
+
+static int resolve(const struct name_lookup *l, int flags, struct addrinfo **addresses)
+{
+    const struct addrinfo hints = {.ai_family = AF_UNSPEC,
+                                   .ai_socktype = SOCK_STREAM,
+                                   .ai_protocol = IPPROTO_TCP,
+                                   .ai_flags = AI_NUMERICSERV | flags};
+
+    return getaddrinfo(l->host, l->port, &hints, addresses);
+}
+
+static void report(struct name_lookup *l, int status, struct addrinfo *addresses)
+{
+    pthread_mutex_lock(&l->mutex);
+    l->status = status;
+    l->addresses = status == 0 ? addresses : NULL;
+    if (!l->is_cancelled) check(uv_async_send(&l->finished) == 0);
+    pthread_mutex_unlock(&l->mutex);
+}
+
+static void *run_thread(void *arg)
+{
+    struct addrinfo *addresses = NULL;
+    const int status = resolve(arg, 0, &addresses);
+
+    report(arg, status, addresses);
+    release(arg);
+    atomic_fetch_sub(&n_threads, 1);
+    return NULL;
+}
+
+static bool start_thread(struct name_lookup *l)
+{
+    sigset_t all, before;
+    pthread_t thread;
+
+    if (atomic_load(&n_threads) >= THREADS_MAX) return false;
+    atomic_fetch_add(&n_threads, 1);
+    atomic_fetch_add(&l->references, 1);
+    /* The thread may outlive the event loop, and must not run the loop's signal handlers. */
+    sigfillset(&all);
+    pthread_sigmask(SIG_SETMASK, &all, &before);
+    const int error = pthread_create(&thread, NULL, run_thread, l);
+    pthread_sigmask(SIG_SETMASK, &before, NULL);
+    if (error == 0) {
+        pthread_detach(thread);
+        return true;
+    }
+    atomic_fetch_sub(&l->references, 1);
+    atomic_fetch_sub(&n_threads, 1);
+    return false;
+}
+
+static void on_closed(uv_handle_t *handle)
+{
+    release(handle->data);
+}
+
+void name_lookup_cancel(struct name_lookup *l)
+{
+    pthread_mutex_lock(&l->mutex);
+    l->is_cancelled = true;
+    pthread_mutex_unlock(&l->mutex);
+    uv_close((uv_handle_t *)&l->finished, on_closed);
+}
+
+static void on_finished(uv_async_t *handle)
+{
+    struct name_lookup *l = handle->data;
+
+    /* This also waits until report() has returned. */
+    name_lookup_cancel(l);
+    struct addrinfo *addresses = l->addresses;
+    l->addresses = NULL;
+    l->done(l->ctx, addresses, l->status != 0 ? gai_strerror(l->status) : NULL);
+}
+
+struct name_lookup *name_lookup_start(uv_loop_t *uv, const char *host, uint16_t port,
+                                      name_lookup_done_fn *done, void *ctx)
+{
+    struct name_lookup *l = calloc(1, sizeof *l + strlen(host) + 1);
+    struct addrinfo *addresses = NULL;
+
+    exit_unless_allocated(l);
+    check(uv_async_init(uv, &l->finished, on_finished) == 0);
+    check(pthread_mutex_init(&l->mutex, NULL) == 0);
+    atomic_init(&l->references, 1);
+    l->finished.data = l;
+    l->done = done;
+    l->ctx = ctx;
+    snprintf(l->port, sizeof l->port, "%u", (unsigned)port);
+    memcpy(l->host, host, strlen(host) + 1);
+    if (resolve(l, AI_NUMERICHOST, &addresses) == 0)
+        report(l, 0, addresses);
+    else if (!start_thread(l))
+        report(l, EAI_AGAIN, NULL);
+    return l;
+}

@@ -41,6 +41,7 @@ struct admin {
     struct server_stats reset_stats;
     struct shard_counts reset_counts;
     struct status *status; /* See status.h. */
+    uint32_t n_scrapes;    /* The scrapes between metrics_open() and metrics_close(). */
 };
 
 /* ---- admin.c ---- */

@@ -499,6 +499,7 @@ struct scrape *metrics_open(struct server *s, struct buf *out)
     enum { SPECIAL_LABELS = 3 };
     struct scrape *m = mem_zero(s->mem, sizeof *m);
 
+    s->admin->n_scrapes++;
     m->s = s;
     m->writer = prometheus_new(out);
     m->p = &m->writer;
@@ -533,6 +534,7 @@ void metrics_close(struct scrape *m)
 {
     struct mem *mem = m->s->mem;
 
+    m->s->admin->n_scrapes--;
     for (uint32_t i = 0; i < m->n_series; i++) {
         buf_free(&m->series[i].multi_lags);
         buf_free(&m->series[i].regions);

@@ -254,6 +254,25 @@ static bool has_missed(const struct server *s, const struct other *o)
 
 static bool deliver_early(struct server *s, struct other *o, bool skips_gaps);
 
+/* Frees the state of one server that has left the cluster, if there is such a server. */
+static void free_removed_server(struct server *s)
+{
+    uint64_t at = 0, key;
+    void *value;
+
+    while (hmap_next(&s->channel->others, &at, &key, &value)) {
+        struct other *o = value;
+        if (!meta_was_removed(&s->meta, o->id) || peer_way(s, o->id).v != 0) continue;
+        if (o->early.len > 0) (void)deliver_early(s, o, true);
+        forget_subscriptions(s, o);
+        hmap_remove(&s->channel->others, key);
+        buf_free(&o->part);
+        buf_free(&o->early);
+        mem_free(s->mem, o, sizeof *o);
+        return;
+    }
+}
+
 void pubsub_sweep(struct server *s)
 {
     struct channels *all = s->channel;
@@ -261,6 +280,7 @@ void pubsub_sweep(struct server *s)
     void *value;
 
     (void)subscriptions_clear(&all->going, CLEARED_PER_SWEEP);
+    free_removed_server(s);
     pubsub_update_interests(s);
     feeds_sweep(s);
     while (hmap_next(&all->others, &at, &key, &value)) {

@@ -17,6 +17,8 @@ struct lifecycle {
     /* Index of the next group whose storage reader is moved to the storage engine's
      * latest state, so that old pages can be reused. */
     uint32_t renew_at;
+    uint32_t
+        dropped_at;   /* Index of the next group that free_dropped_groups() examines. */
     uint32_t trim_at; /* Index of the next group whose read cache is trimmed. */
     /* Number of consecutive groups that had no item to evict from the read cache. */
     uint32_t trim_in_vain;

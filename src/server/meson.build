@@ -5,6 +5,7 @@ core_sources += files(
     'lost_disk.c',
     'multi_budget.c',
     'recover.c',
+    'dropped_groups.c',
     'role_log.c',
     'server.c',
     'stage.c',

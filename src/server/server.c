@@ -26,6 +26,7 @@
 #include "route/outage.h"
 #include "script/cache.h"
 #include "server/access_reports.h"
+#include "server/dropped_groups.h"
 #include "server/lifecycle.h"
 #include "server/multi_budget.h"
 #include "server/role_log.h"
@@ -60,6 +61,8 @@ enum {
     /* Number of shards whose storage reader is moved to the latest state after each
      * storage job (see renew_some()). */
     RENEW_PER_JOB = 256,
+    /* Each sweep examines at most this many groups in vain, and frees at most this many. */
+    DROPPED_PER_SWEEP = 256,
 };
 
 /* ---- setup and teardown ---- */
@@ -87,14 +90,29 @@ static struct group_state *group_state_new(struct server *s)
     return &w->gs;
 }
 
+static void group_free(struct server *s, struct group_state *gs)
+{
+    controller_group_free(s, gs);
+    if (gs->shard != NULL) shard_free(gs->shard);
+    mem_free(s->mem, gs, sizeof(struct group_allocation));
+}
+
+static void free_dropped_groups(struct server *s)
+{
+    uint32_t budget = s->n_slots < DROPPED_PER_SWEEP ? s->n_slots : DROPPED_PER_SWEEP;
+
+    for (uint32_t i = 0; i < DROPPED_PER_SWEEP; i++) {
+        struct group_state *gs = dropped_group_take(s, &s->lifecycle->dropped_at,
+                                                    &budget);
+        if (gs == NULL) return;
+        group_free(s, gs);
+    }
+}
+
 static void groups_free(struct server *s)
 {
-    for (uint32_t i = 0; i < s->n_slots; i++) {
-        struct group_state *gs = s->all_groups[i];
-        controller_group_free(s, gs);
-        if (gs->shard != NULL) shard_free(gs->shard);
-        mem_free(s->mem, gs, sizeof(struct group_allocation));
-    }
+    for (uint32_t i = 0; i < s->n_slots; i++)
+        group_free(s, s->all_groups[i]);
 }
 
 static heard_fn on_multi_message;
@@ -734,6 +752,7 @@ static void sweep_on_iteration(struct server *s)
     if (s->now.ns < s->lifecycle->next_sweep.ns) return;
     s->lifecycle->next_sweep.ns = s->now.ns + SWEEP_MS * MS_NS;
     s->lifecycle->swept_wall = s->wall;
+    free_dropped_groups(s);
     for (node = heap_min(&s->due); node != NULL && (int64_t)node->key < s->wall.ms;
          node = heap_min(&s->due)) {
         struct group_state *gs =

@@ -13,6 +13,7 @@ core_sources += files(
     'mirror.c',
     'mirror_cursor.c',
     'mirror_effects.c',
+    'float80.c',
     'number.c',
     'synopsis.c',
     'archive/cut.c',

@@ -9,6 +9,7 @@
 #include <string.h>
 
 #include "base/text.h"
+#include "data/float80.h"
 
 /* Returns whether a valid number has a non-zero digit before its exponent. */
 static bool mantissa_nonzero(const char *text)
@@ -119,7 +120,12 @@ bool number_put_sum(struct buf *out, struct bytes base, struct amount sum)
         return true;
     }
     if (base.len > 0 && !number_parse(base, &v)) return false;
-    v += (long double)sum.whole + (long double)sum.part;
+    if (!isinf(v)) {
+        struct float80 start = {0};
+        if (base.len > 0 && !float80_parse(base, &start)) return false;
+        v = float80_value(float80_add(start, float80_add(float80_from_integer(sum.whole),
+                                                         float80_from_double(sum.part))));
+    }
     buf_put(out, parts, number_format(parts, v));
     return true;
 }

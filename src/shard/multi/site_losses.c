@@ -145,14 +145,17 @@ static void check_increments(struct shard *s, const struct site_cell *at)
     const struct cell *c = at->cell;
     struct buf text = buf_new(s->config.mem);
     struct shown shown;
-    long double number;
     uint32_t i = 0;
 
     if (c->counter.n == 0 || c->reg.n == 0 || at->name.type == ITEM_ZSET) return;
     if (!cell_shown(c, time_of(s, at), &shown) || !shown.counts || shown.value == NULL)
         return;
     const struct bytes base = shown.value->value;
-    if (base.len == 0 || (base.at != NULL && number_parse(base, &number))) return;
+    const bool is_number = base.len == 0 ||
+                           (base.at != NULL &&
+                            number_put_sum(&text, base, (struct amount){0}));
+    buf_free(&text);
+    if (is_number) return;
     while (counter_row_is_empty(&c->counter.at[i]))
         i++;
     buf_putf(&text, "INCRBY ");

@@ -1,27 +1,35 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements the zstd streams that compression.h describes. zstd works inside one
- * allocation from struct mem, so the memory limit covers it. */
+/* Implements the zstd streams that compression.h describes.
+ *
+ * The shared library may be used only through its stable API, which has no custom allocators.
+ * zstd therefore allocates by itself, and this file adds those bytes to struct mem, so that the
+ * memory limit covers them. */
 #include "peer/compression.h"
 
-#define ZSTD_STATIC_LINKING_ONLY /* Declares the functions that take a workspace. */
 #include <zstd.h>
 #include <zstd_errors.h>
 
-enum { LEVEL = 1, WINDOW_BYTES = 1 << COMPRESSION_WINDOW_LOG };
+enum { LEVEL = 1, COMPRESSOR_BYTES = 1 << 20 };
 
 struct compressor {
     struct mem *mem;
-    size_t size;
+    size_t charged_bytes;
     ZSTD_CCtx *stream;
-    uint64_t workspace[];
 };
 
 struct decompressor {
     struct mem *mem;
-    size_t size;
+    size_t charged_bytes;
     ZSTD_DCtx *stream;
-    uint64_t workspace[];
+    bool has_started;
 };
+
+/* Changes the part of mem->used that stands for one stream from *charged to `bytes`. */
+static void charge(struct mem *mem, size_t *charged, size_t bytes)
+{
+    mem->used += bytes - *charged;
+    *charged = bytes;
+}
 
 static void set_parameter(struct compressor *z, ZSTD_cParameter name, int value)
 {
@@ -30,19 +38,14 @@ static void set_parameter(struct compressor *z, ZSTD_cParameter name, int value)
 
 size_t compressor_bytes(void)
 {
-    ZSTD_compressionParameters parameters = ZSTD_getCParams(LEVEL, 0, 0);
-
-    parameters.windowLog = COMPRESSION_WINDOW_LOG;
-    return ZSTD_estimateCStreamSize_usingCParams(parameters);
+    return COMPRESSOR_BYTES;
 }
 
 struct compressor *compressor_new(struct mem *mem)
 {
-    const size_t bytes = compressor_bytes();
-    struct compressor *z = mem_alloc(mem, sizeof *z + bytes);
-    z->mem = mem;
-    z->size = sizeof *z + bytes;
-    z->stream = ZSTD_initStaticCStream(z->workspace, bytes);
+    struct compressor *z = mem_alloc(mem, sizeof *z);
+
+    *z = (struct compressor){.mem = mem, .stream = ZSTD_createCCtx()};
     check(z->stream != NULL);
     set_parameter(z, ZSTD_c_compressionLevel, LEVEL);
     set_parameter(z, ZSTD_c_windowLog, COMPRESSION_WINDOW_LOG);
@@ -51,7 +54,10 @@ struct compressor *compressor_new(struct mem *mem)
 
 void compressor_free(struct compressor *z)
 {
-    if (z != NULL) mem_free(z->mem, z, z->size);
+    if (z == NULL) return;
+    ZSTD_freeCCtx(z->stream);
+    charge(z->mem, &z->charged_bytes, 0);
+    mem_free(z->mem, z, sizeof *z);
 }
 
 static void compress(struct compressor *z, struct bytes bytes, ZSTD_EndDirective mode,
@@ -79,16 +85,14 @@ void compressor_put(struct compressor *z, enum frame_kind kind, struct bytes hea
     buf_put_varint(out, len);
     if (head.len > 0) compress(z, head, ZSTD_e_continue, out);
     compress(z, rest, ZSTD_e_flush, out);
+    charge(z->mem, &z->charged_bytes, ZSTD_sizeof_CCtx(z->stream));
 }
 
 struct decompressor *decompressor_new(struct mem *mem)
 {
-    const size_t bytes = ZSTD_estimateDStreamSize(WINDOW_BYTES);
-    struct decompressor *z = mem_alloc(mem, sizeof *z + bytes);
+    struct decompressor *z = mem_alloc(mem, sizeof *z);
 
-    z->mem = mem;
-    z->size = sizeof *z + bytes;
-    z->stream = ZSTD_initStaticDStream(z->workspace, bytes);
+    *z = (struct decompressor){.mem = mem, .stream = ZSTD_createDCtx()};
     check(z->stream != NULL);
     check(!ZSTD_isError(
         ZSTD_DCtx_setParameter(z->stream, ZSTD_d_windowLogMax, COMPRESSION_WINDOW_LOG)));
@@ -97,7 +101,10 @@ struct decompressor *decompressor_new(struct mem *mem)
 
 void decompressor_free(struct decompressor *z)
 {
-    if (z != NULL) mem_free(z->mem, z, z->size);
+    if (z == NULL) return;
+    ZSTD_freeDCtx(z->stream);
+    charge(z->mem, &z->charged_bytes, 0);
+    mem_free(z->mem, z, sizeof *z);
 }
 
 const char *decompressor_take(struct decompressor *z, struct frame *f, struct buf *space)
@@ -110,6 +117,11 @@ const char *decompressor_take(struct decompressor *z, struct frame *f, struct bu
         (kind != FRAME_BATCH && kind != FRAME_PIECE))
         return "malformed compressed frame";
     if (len > COMPRESSION_BODY_MAX) return "the compressed frame is too large";
+    /* zstd would also decode its obsolete formats, and not limit their window. */
+    if (!z->has_started &&
+        (cursor_left(&body) < 4 || load_u32le(body.at) != ZSTD_MAGICNUMBER))
+        return "the compressed stream is corrupt";
+    z->has_started = true;
 
     /* The extra byte reveals data that is longer than announced. */
     space->len = 0;
@@ -117,6 +129,7 @@ const char *decompressor_take(struct decompressor *z, struct frame *f, struct bu
     ZSTD_inBuffer in = {body.at, cursor_left(&body), 0};
     ZSTD_outBuffer out = {space->at, len + 1, 0};
     const size_t result = ZSTD_decompressStream(z->stream, &out, &in);
+    charge(z->mem, &z->charged_bytes, ZSTD_sizeof_DCtx(z->stream));
     if (ZSTD_getErrorCode(result) == ZSTD_error_frameParameter_windowTooLarge)
         return "the compressed stream's window is too large";
     /* A result of 0 is the end of the stream, which a sender never writes. */

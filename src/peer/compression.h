@@ -7,7 +7,7 @@
  *
  *    FRAME_COMPRESSED body: u8 original frame kind, varint original body size, zstd data
  *
- * A compressor or decompressor allocates a fixed amount of memory when it is created. */
+ * A compressor or decompressor allocates a fixed amount of memory at its first frame. */
 #pragma once
 
 #include "wire/frame.h"
@@ -18,7 +18,7 @@ enum { COMPRESSION_WINDOW_LOG = 17, COMPRESSION_BODY_MAX = FRAME_MAX / 4 * 3 };
 struct compressor;
 struct decompressor;
 
-/* Returns the size of a compressor's workspace. A decompressor's is smaller. */
+/* Returns the approximate size of a compressor. A decompressor's is smaller. */
 size_t compressor_bytes(void);
 /* Creates the sending end of a stream. */
 struct compressor *compressor_new(struct mem *mem);

@@ -159,6 +159,30 @@ static void a_bomb_takes_no_memory(void **state)
     assert_in_range(space.cap, 0, 4096);
 }
 
+static void the_memory_limit_covers_the_streams(void **state)
+{
+    (void)state;
+    buf_put(&plain, "some text", 9);
+    const size_t at_start = mem.used;
+    compress_plain();
+    const size_t with_sender = mem.used;
+    expect_plain();
+    assert_in_range(with_sender - at_start, compressor_bytes() / 2, compressor_bytes());
+    assert_in_range(mem.used - with_sender, 1 << COMPRESSION_WINDOW_LOG,
+                    compressor_bytes());
+}
+
+static void an_obsolete_format_is_rejected(void **state)
+{
+    (void)state;
+    /* A frame of zstd 0.7 with a window of 128 MB, and a raw block of one byte. */
+    static const uint8_t frame[] = {FRAME_BATCH, 1,       0x27, 0xb5, 0x2f, 0xfd,
+                                    0,           17 << 3, 0x40, 0,    1,    'x'};
+
+    buf_put(&body, frame, sizeof frame);
+    expect_error("corrupt");
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -167,6 +191,8 @@ int main(void)
         cmocka_unit_test_setup_teardown(every_truncation_is_rejected, begin, end),
         cmocka_unit_test_setup_teardown(bad_streams_are_rejected, begin, end),
         cmocka_unit_test_setup_teardown(a_bomb_takes_no_memory, begin, end),
+        cmocka_unit_test_setup_teardown(the_memory_limit_covers_the_streams, begin, end),
+        cmocka_unit_test_setup_teardown(an_obsolete_format_is_rejected, begin, end),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

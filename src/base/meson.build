@@ -4,6 +4,7 @@ core_sources += files(
     'buf.c',
     'bytes.c',
     'file_error.c',
+    'glob.c',
     'hash.c',
     'heap.c',
     'hex.c',

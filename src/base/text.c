@@ -2,6 +2,8 @@
 /* Parses and formats numbers, and matches Redis glob patterns; see text.h. */
 #include "base/text.h"
 
+#include "base/glob.h"
+
 /* Parses the leading decimal digits of `b`. Returns the number of digits, or 0 if there
  * are none or the number overflows. */
 static size_t parse_digits(struct bytes b, uint64_t *out)
@@ -88,91 +90,7 @@ size_t format_i64(char text[I64_TEXT_MAX], int64_t v)
     return len;
 }
 
-/* Returns whether `c` matches the character class [...], and advances `*p` from after the
- * '[' to after the class. As in Redis, ']' closes the class even as the first character,
- * a range may be reversed, and the end of the pattern also closes the class. */
-static bool class_match(const uint8_t **p, const uint8_t *end, uint8_t c)
-{
-    const uint8_t *at = *p;
-    const bool negate = at < end && *at == '^';
-    bool hit = false;
-
-    at += negate;
-    while (at < end && *at != ']') {
-        if (*at == '\\' && end - at >= 2) {
-            hit |= at[1] == c;
-            at += 2;
-        } else if (end - at >= 3 && at[1] == '-') {
-            const uint8_t lo = at[0] < at[2] ? at[0] : at[2];
-            const uint8_t hi = at[0] < at[2] ? at[2] : at[0];
-            hit |= c >= lo && c <= hi;
-            at += 3;
-        } else {
-            hit |= *at == c;
-            at++;
-        }
-    }
-    *p = at < end ? at + 1 : at;
-    return hit != negate;
-}
-
-/* Returns whether `c` matches the pattern element at `*p`, which must not be '*'.
- * Advances `*p` past the element on a match. */
-static bool element_match(const uint8_t **p, const uint8_t *end, uint8_t c)
-{
-    const uint8_t *at = *p;
-    bool hit;
-
-    switch (*at) {
-    case '?':
-        hit = true;
-        at++;
-        break;
-    case '[':
-        at++;
-        hit = class_match(&at, end, c);
-        break;
-    case '\\':
-        if (end - at >= 2) at++;
-        hit = *at++ == c;
-        break;
-    default: hit = *at++ == c; break;
-    }
-    if (hit) *p = at;
-    return hit;
-}
-
-/* Every element except '*' matches exactly one byte. After a mismatch, it is therefore
- * enough to backtrack to the most recent '*' and let that '*' match one more byte. */
 bool glob_match(struct bytes pattern, struct bytes text)
 {
-    if (text.len == 0) {
-        size_t stars = 0;
-        while (stars < pattern.len && pattern.at[stars] == '*')
-            stars++;
-        return stars == pattern.len;
-    }
-    if (pattern.len == 0) return false;
-
-    const uint8_t *p = pattern.at, *const p_end = p + pattern.len;
-    const uint8_t *t = text.at, *const t_end = t + text.len;
-    const uint8_t *star_p = NULL, *star_t = NULL;
-
-    while (t < t_end) {
-        if (p < p_end && *p == '*') {
-            star_p = ++p;
-            star_t = t;
-            if (p == p_end) return true;
-        } else if (p < p_end && element_match(&p, p_end, *t)) {
-            t++;
-        } else if (star_p != NULL) {
-            p = star_p;
-            t = ++star_t;
-        } else {
-            return false;
-        }
-    }
-    while (p < p_end && *p == '*')
-        p++;
-    return p == p_end;
+    return glob_test(&(struct glob){.pattern = pattern}, text);
 }

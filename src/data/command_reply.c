@@ -9,6 +9,7 @@
 #include <string.h>
 
 #include "base/check.h"
+#include "base/glob.h"
 #include "base/text.h"
 #include "data/category.h"
 #include "data/eval.h"
@@ -315,14 +316,17 @@ static void list(struct reply *r, const struct bytes *args, uint32_t n_args)
         return;
     }
 
+    struct glob glob = glob_open(r->out->mem, filter == LIST_PATTERN ? by : BYTES_OF(""));
+    const struct bytes wanted = filter == LIST_PATTERN ? glob.pattern : by;
     uint32_t n = 0;
     for (uint32_t i = 1; i < COMMAND_END; i++)
-        n += list_wants(command_row((enum command_id)i), filter, by);
+        n += list_wants(command_row((enum command_id)i), filter, wanted);
     reply_array(r, n);
     for (uint32_t i = 1; i < COMMAND_END; i++) {
         const struct command *c = command_row((enum command_id)i);
-        if (list_wants(c, filter, by)) reply_bulk_str(r, c->name);
+        if (list_wants(c, filter, wanted)) reply_bulk_str(r, c->name);
     }
+    glob_close(&glob);
 }
 
 static void getkeys(struct reply *r, const struct bytes *args, uint32_t n_args)

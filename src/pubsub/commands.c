@@ -2,6 +2,7 @@
 /* This file implements the subscribe and unsubscribe commands and PUBSUB. */
 #include <stdio.h>
 
+#include "base/glob.h"
 #include "base/text.h"
 #include "pubsub/pubsub.h"
 
@@ -301,9 +302,11 @@ static void channels(struct reply *r, const struct client_ctx *c, enum channel_k
     struct buf names = buf_new(s->mem);
     struct reply out = {&names, r->version};
     struct listing l = {.out = &out, .reader = c, .kind = kind};
+    struct glob glob = glob_open(s->mem, n_args == 3 ? args[2] : (struct bytes){NULL, 0});
 
-    if (n_args == 3) l.pattern = args[2];
+    l.pattern = glob.pattern;
     list_all(s, &l);
+    glob_close(&glob);
     reply_array(r, l.n);
     buf_put(r->out, names.at, names.len);
     buf_free(&names);

@@ -10,7 +10,7 @@
  * receives consecutive messages only lengthens its reference. */
 #include "pubsub/pubsub.h"
 
-#include "base/text.h"
+#include "base/glob.h"
 
 enum {
     FRAME_BLOCK_BYTES = 32 << 10,
@@ -206,6 +206,6 @@ void channel_deliver(struct server *s, enum channel_kind kind, struct bytes name
 
     if (c != NULL) deliver_to(s, c, &d);
     for (c = own->patterns; kind == CHANNEL_NAME && c != NULL; c = c->next_pattern)
-        if (c->n > 0 && glob_match(channel_name(c), name)) deliver_to(s, c, &d);
+        if (c->n > 0 && glob_test(c->glob, name)) deliver_to(s, c, &d);
     block_unref(d.shared);
 }

@@ -2,8 +2,8 @@
 /* This file implements the table of channels and patterns. See subscriptions.h. */
 #include "pubsub/subscriptions.h"
 
+#include "base/glob.h"
 #include "base/hash.h"
-#include "base/text.h"
 
 struct subscriptions subscriptions_new(struct mem *mem)
 {
@@ -34,7 +34,7 @@ uint64_t subscriptions_listeners(const struct subscriptions *r, enum channel_kin
 
     if (kind != CHANNEL_NAME) return n;
     for (c = r->patterns; c != NULL; c = c->next_pattern)
-        if (glob_match(channel_name(c), name)) n += c->n;
+        if (glob_test(c->glob, name)) n += c->n;
     return n;
 }
 
@@ -50,6 +50,8 @@ struct channel *subscriptions_add(struct subscriptions *r, enum channel_kind kin
     c->next = hmap_put(&r->by_hash, hash_of(kind, name), c);
     r->n[kind]++;
     if (kind != CHANNEL_PATTERN) return c;
+    c->glob = mem_alloc(r->mem, sizeof *c->glob);
+    *c->glob = glob_open(r->mem, channel_name(c));
     c->next_pattern = r->patterns;
     c->prev_pattern = &r->patterns;
     if (r->patterns != NULL) r->patterns->prev_pattern = &c->next_pattern;
@@ -69,6 +71,8 @@ void subscriptions_remove(struct subscriptions *r, struct channel *c)
     if (first != NULL) hmap_put(&r->by_hash, hash, first);
     r->n[c->kind]--;
     if (c->kind == CHANNEL_PATTERN) {
+        glob_close(c->glob);
+        mem_free(r->mem, c->glob, sizeof *c->glob);
         *c->prev_pattern = c->next_pattern;
         if (c->next_pattern != NULL) c->next_pattern->prev_pattern = c->prev_pattern;
     }

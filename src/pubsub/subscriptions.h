@@ -27,6 +27,7 @@ struct channel {
     /* Links of the list of channels, which is ordered by when their subscriber count last
      * changed. */
     struct channel *older, *newer;
+    struct glob *glob; /* For CHANNEL_PATTERN, the prepared pattern. Otherwise NULL. */
     uint32_t len;
     uint8_t name[];
 };

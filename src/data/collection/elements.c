@@ -6,6 +6,7 @@
 #include <math.h>
 
 #include "base/check.h"
+#include "base/glob.h"
 #include "base/text.h"
 #include "data/collection/bulk.h"
 #include "data/collection/hash_order.h"
@@ -475,14 +476,16 @@ static void scan(struct elements *e, int64_t cursor, elements_give *give, uint32
 
     if (e->item.type != ITEM_NONE && !options_read(call, &o)) return;
     const bool whole = begin_scan(e, cursor, &w);
+    struct glob glob = glob_open(found_buf.mem, o.pattern);
     bool more;
     while (
         (more = ordered_walk_next(&w, &element) && !part_is_timed(element.key.at[0]))) {
         const uint64_t after = load_u32be(element.key.at + 1) + UINT64_C(1);
-        if (!whole && looked >= o.count && after != next) break;
+        const bool is_enough = looked >= o.count || glob.steps >= GLOB_BATCH_STEPS;
+        if (!whole && is_enough && after != next) break;
         looked++;
         next = after;
-        if (o.matching && !glob_match(o.pattern, part_member(element.key))) continue;
+        if (o.matching && !glob_test(&glob, part_member(element.key))) continue;
         if (elements_is_past(e, element.key)) continue;
         if (o.names_only)
             reply_bulk(&found, part_member(element.key));
@@ -491,6 +494,7 @@ static void scan(struct elements *e, int64_t cursor, elements_give *give, uint32
         n_found += o.names_only ? 1 : each;
     }
     ordered_walk_end(&w);
+    glob_close(&glob);
 
     reply_array(call->reply, 2);
     reply_bulk_int(call->reply, more ? (int64_t)next : 0);

@@ -6,6 +6,7 @@
  * here would turn every scan into a log write. They also skip the keys that the client's
  * user may not access, and the old copies of keys that another keyspace has adopted. */
 #include "base/check.h"
+#include "base/glob.h"
 #include "base/text.h"
 #include "data/caller.h"
 #include "data/collection/field_ttl.h"
@@ -72,11 +73,12 @@ struct scan {
     struct bytes pattern, type;
 };
 
-static bool scan_wants(const struct scan *s, struct bytes key, const struct item *item)
+static bool scan_wants(const struct scan *s, struct glob *glob, struct bytes key,
+                       const struct item *item)
 {
     if (s->typed && !bytes_equal_nocase(s->type, eval_type_name(item->type)))
         return false;
-    return !s->matching || glob_match(s->pattern, key);
+    return !s->matching || glob_test(glob, key);
 }
 
 /* Replies to SCAN with [next position, [key ...]], where a position is a point in the
@@ -91,6 +93,7 @@ static void scan_reply(const struct command_call *call, const struct scan *s)
     struct walk w = walk_from(call, s->from);
     struct buf found_buf = scratch_new(call);
     struct reply found = {&found_buf, call->reply->version};
+    struct glob glob = glob_open(found_buf.mem, s->pattern);
     uint64_t looked = 0, hidden = 0, n_found = 0, last = 0;
     struct bytes key;
     struct item item;
@@ -99,6 +102,7 @@ static void scan_reply(const struct command_call *call, const struct scan *s)
     while (walk_next(&w, &key, &item)) {
         const uint64_t stop = w.place.v >> KEY_PLACE_CURSOR_CUT;
         const bool enough = looked >= s->count || found_buf.len >= FOUND_BYTES_MAX ||
+                            glob.steps >= GLOB_BATCH_STEPS ||
                             (hidden > 0 && looked + hidden >= call->steps_max);
         if (enough && stop != last) {
             end = false;
@@ -110,7 +114,7 @@ static void scan_reply(const struct command_call *call, const struct scan *s)
             continue;
         }
         looked++;
-        if (!lives(call, &item) || !scan_wants(s, key, &item)) continue;
+        if (!lives(call, &item) || !scan_wants(s, &glob, key, &item)) continue;
         reply_bulk(&found, key);
         n_found++;
     }
@@ -122,6 +126,7 @@ static void scan_reply(const struct command_call *call, const struct scan *s)
         reply_bulk_int(call->reply, (int64_t)((last + 1) << KEY_PLACE_CURSOR_CUT));
     reply_array(call->reply, n_found);
     buf_put(call->reply->out, found_buf.at, found_buf.len);
+    glob_close(&glob);
     buf_free(&found_buf);
 }
 
@@ -187,6 +192,7 @@ void eval_keys(const struct command_call *call)
     const struct scan s = {.matching = !bytes_equal(call->args[1], BYTES_OF("*")),
                            .pattern = call->args[1]};
     struct buf found = scratch_new(call);
+    struct glob glob = glob_open(found.mem, s.pattern);
     uint64_t n_found = 0;
     struct bytes key;
     struct item item;
@@ -194,13 +200,15 @@ void eval_keys(const struct command_call *call)
                 (uint64_t)KEYS_SCANS * call->steps_max;
 
     while (fits && walk_next(&w, &key, &item)) {
-        if (!lives(call, &item) || !scan_wants(&s, key, &item) ||
-            !is_permitted(call, key))
-            continue;
-        reply_bulk(&(struct reply){&found, call->reply->version}, key);
-        n_found++;
-        fits = found.len <= FOUND_BYTES_MAX;
+        if (lives(call, &item) && scan_wants(&s, &glob, key, &item) &&
+            is_permitted(call, key)) {
+            reply_bulk(&(struct reply){&found, call->reply->version}, key);
+            n_found++;
+        }
+        fits = found.len <= FOUND_BYTES_MAX &&
+               glob.steps <= (uint64_t)KEYS_SCANS * GLOB_BATCH_STEPS;
     }
+    glob_close(&glob);
     if (fits) {
         reply_array(call->reply, n_found);
         buf_put(call->reply->out, found.at, found.len);

@@ -3,6 +3,7 @@
  * decodes dumps for FUNCTION RESTORE. */
 #include "data/script/function.h"
 
+#include "base/glob.h"
 #include "base/text.h"
 #include "data/eval.h"
 #include "data/rdb/dump.h"
@@ -104,12 +105,14 @@ void eval_function_list(const struct command_call *call)
     if (!listing_read(call, &o) || !has_room(call)) return;
     const struct bytes pattern = lower_case(
         &pattern_room, o.pattern != NULL ? *o.pattern : BYTES_OF("*"));
+    struct glob glob = glob_open(pattern_room.mem, pattern);
     for (uint32_t i = 0; i < set->n; i++)
-        if (glob_match(pattern, lower_case(&name_room, set->libraries[i]->name)))
+        if (glob_test(&glob, lower_case(&name_room, set->libraries[i]->name)))
             found[n++] = set->libraries[i];
     reply_array(call->reply, n);
     for (uint32_t i = 0; i < n; i++)
         reply_library(call->reply, found[i], o.with_code);
+    glob_close(&glob);
     buf_free(&pattern_room);
     buf_free(&name_room);
 }

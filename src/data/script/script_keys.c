@@ -104,6 +104,7 @@ static void list_keys(lua_State *L, struct script_run *r, const struct command_c
         scan_once(r, call, l, count);
         l->count -= count;
         sandbox_count(L, count * STEPS_PER_KEY);
+        sandbox_check_time(L);
         if (r->found.len > SCRIPT_BYTES_MAX)
             sandbox_stop(
                 L,

@@ -33,6 +33,16 @@
         {FAULT_KILL, 0, 3, 10, 1500, 0, 0}, {FAULT_CUT_BOTH, 0, 3, 100, 2500, 0, 0},     \
     },                                                                                   \
     .marks = {MARK_flips}, .n_marks = 1
+#define WAL_FLIPS_AND_DRAINS(more_traits)                                                \
+    .machines = 4, .shards = 1, .faults_ms = 8000,                                       \
+    .traits = PLAN_ONE_VICTIM | PLAN_HALVES | (more_traits),                             \
+    .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,    \
+    .faults = {                                                                          \
+        {FAULT_FLIP, 1, 3, 100, 1500, 2, 8}, {FAULT_FLIP_LIVE, 1, 4, 0, 0, 2, 8},        \
+        {FAULT_KILL_HALVED, 2, 6, 50, 500, 0, 0},                                        \
+        {FAULT_SERVER, 2, 4, 0, 0, META_COMMAND_DRAIN, META_COMMAND_ACTIVATE},           \
+    },                                                                                   \
+    .marks = {MARK_flips, MARK_server_orders}, .n_marks = 2
 
 static const struct plan plans[] = {
     {
@@ -147,6 +157,18 @@ static const struct plan plans[] = {
         .about = "bits are flipped in the WAL of one MODE multi server, which catches up",
         WAL_FLIPS(PLAN_SITES),
         .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
+    },
+    {
+        .name = "wal-drain-paxos",
+        .about = "bits are flipped in a WAL while MODE paxos servers are drained",
+        WAL_FLIPS_AND_DRAINS(0),
+        .policies = {"MODE paxos"},
+    },
+    {
+        .name = "wal-drain-multi",
+        .about = "bits are flipped in a WAL while MODE multi servers are drained",
+        WAL_FLIPS_AND_DRAINS(PLAN_SITES | PLAN_SNAPSHOTS),
+        .policies = {"MODE multi CONFLICT crdt"},
     },
 };
 /* clang-format on */

@@ -254,6 +254,9 @@ static void load_shards(struct server *s)
 static void restore(struct server *s, const struct wal_record *r)
 {
     if (r->kind == WAL_MARK) return;
+    if (s->config.mutant == MUTANT_site_rollback_unasked && r->kind == WAL_BASE &&
+        r->index.v == 0)
+        return;
     /* A WAL_FORGET record means that the group's earlier log records belong to a replica
      * that was removed from this server. Discard what was restored from them. */
     if (r->kind == WAL_FORGET) {

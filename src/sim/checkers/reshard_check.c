@@ -413,6 +413,9 @@ void reshard_check_entry(struct world *w, struct group_id group,
     for (size_t i = 0; (d = departure_at(shard, i)) != NULL; i++) {
         struct cursor in = entry_effects(e->payload, NULL);
         bool is_final = false;
+        /* A partitioned leader keeps committing after a forced failover has replaced it.
+         * Those writes are lost with or without a cutover, and must reach rollback/. */
+        if (term_epoch(e->term) < term_epoch(d->term)) continue;
         while (!d->has_ended && effect_decode(&in, &effect) == EFFECT_OK) {
             const bool is_cleanup = d->prefix.len > 0
                                         ? effect.kind == EFFECT_CLEAR

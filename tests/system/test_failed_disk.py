@@ -195,3 +195,24 @@ def test_real_disks_fill_one_after_another(make_cluster, small_disk):  # noqa: F
     for i, server in enumerate(cluster):
         assert server.ask("STRLEN", f"fill{n - 1}") == 1000000
         assert server.ask("DEL", f"fill{i}") == 1
+
+
+def test_multi_clients_keep_their_data_while_all_disks_fill(make_cluster, library):
+    """The first server stops receiving writes, so its clients must stay at another replica."""
+    cluster, disks = start(make_cluster, library, 3, {"multi": "MODE multi"})
+    cluster.wait_ready()
+    with cluster[0].conn() as c:
+        for i, (server, disk) in enumerate(zip(cluster, disks)):
+            assert c("SET", f"multi:{i}", i) == "OK"
+            disk.order(errno.ENOSPC, STORE, "write")
+            with server.conn() as digest:
+                digest.send("KEYSPACE", "DIGEST", "multi")
+                wait_until(lambda s=server: "cannot write the store" in s.log_text())
+        assert c("SET", "multi:more", "1").code == "FULL"
+        for i in range(3):
+            assert c("GET", f"multi:{i}") == b"%d" % i
+            assert c("DEL", f"multi:{i}") == 1
+        for disk in disks:
+            disk.order(0)
+        wait_until(lambda: c("SET", "multi:more", "1") == "OK")
+    cluster.wait_equal_digests("multi")

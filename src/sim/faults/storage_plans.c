@@ -5,10 +5,10 @@
 #include "sim/workloads/workload.h"
 
 /* The fourth server has no replica of some shards, and forwards their requests. */
-#define ONE_DISK(fault)                                                                  \
+#define ONE_DISK(fault, clients)                                                         \
     .machines = 4, .shards = 1, .faults_ms = 20000, .traits = PLAN_ANY_POLICY,           \
     .net_us_low = 100, .net_us_high = 1000, .sync_us_low = 100, .sync_us_high = 3000,    \
-    .segment_bytes = 64 << 10, .workload = &workload_failed_disk,                        \
+    .segment_bytes = 64 << 10, .workload = &(clients),                                   \
     .faults = {{fault, 1, 1, 12000, 16000, 0, 0}}, .marks = {MARK_disk_failovers},       \
     .n_marks = 1
 
@@ -148,27 +148,27 @@ static const struct plan plans[] = {
     {
         .name = "one-full-disk",
         .about = "one full disk fails no request in MODE raft and primary",
-        ONE_DISK(FAULT_DISK_FULL),
+        ONE_DISK(FAULT_DISK_FULL, workload_failed_disk),
         .policies = {"MODE raft SHARDS 4", "MODE raft SHARDS 4 READ any",
                      "MODE primary ACK 1 SHARDS 4", "MODE primary ACK async SHARDS 4"},
     },
     {
-        .name = "one-full-disk-sites",
+        .name = "one-full-disk-leaderless",
         .about = "one full disk fails no request in MODE multi and paxos",
-        ONE_DISK(FAULT_DISK_FULL),
+        ONE_DISK(FAULT_DISK_FULL, workload_failed_disk_leaderless),
         .policies = {"MODE multi SHARDS 4", "MODE paxos SHARDS 4"},
     },
     {
         .name = "one-hung-disk",
         .about = "leadership leaves a hung disk in MODE raft and primary",
-        ONE_DISK(FAULT_DISK_STALL),
+        ONE_DISK(FAULT_DISK_STALL, workload_failed_disk),
         .policies = {"MODE raft SHARDS 4", "MODE raft SHARDS 4 READ any",
                      "MODE primary ACK 1 SHARDS 4", "MODE primary ACK async SHARDS 4"},
     },
     {
-        .name = "one-hung-disk-sites",
+        .name = "one-hung-disk-leaderless",
         .about = "clients leave a hung disk in MODE multi and paxos",
-        ONE_DISK(FAULT_DISK_STALL),
+        ONE_DISK(FAULT_DISK_STALL, workload_failed_disk_leaderless),
         .policies = {"MODE multi SHARDS 4", "MODE paxos SHARDS 4"},
     },
     {

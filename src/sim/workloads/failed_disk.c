@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A workload (workload.h) and a liveness checker for a single disk that is full or hangs. The
- * plan must have only that fault. One client at each server increments and reads its own
- * counter. The first client also changes the cluster metadata.
+/* A workload (workload.h) and a liveness checker for a single disk that is full or hangs.
+ * The plan must have only that fault. Each client increments and reads its own counter. In
+ * the modes with a leader, it also acquires a lock and writes to several shards. The first
+ * client also sends a command to the meta leader.
  *
  *    DK1  A full disk fails no request. A hung disk fails no request that is sent after
  *         FAILOVER_MS.
@@ -12,7 +13,7 @@
 #include "sim/workloads/workload.h"
 #include "sim/world/distance.h"
 
-enum { FAILOVER_MS = 5000, FAILOVER_ROUND_TRIPS = 8, METADATA_EVERY = 40 };
+enum { FAILOVER_MS = 5000, FAILOVER_ROUND_TRIPS = 8 };
 
 struct failed_disk_state {
     int64_t counter[WORKLOAD_CLIENTS];
@@ -58,13 +59,20 @@ static void ask(struct workload_client *m)
         return;
     }
     if (m->run->world->faults_began_ns == 0) return;
-    state->asks_counter[m->number] = m->number != 0 ||
-                                     prng_below(&m->prng, METADATA_EVERY) != 0;
-    if (!state->asks_counter[m->number])
+    const uint64_t choice = prng_below(&m->prng, 100);
+    const bool has_leaders = m->run->world->plan->workload == &workload_failed_disk;
+    state->asks_counter[m->number] = false;
+    if (m->number == 0 && choice < 3) {
         workload_send(m, "SERVER ACTIVATE s1");
-    else
-        workload_send(m, "%s own:disk%u", prng_chance(&m->prng, 600) ? "INCR" : "GET",
+    } else if (has_leaders && choice < 10) {
+        workload_send(m, "LOCK ACQUIRE disk-lock%u 200", m->number);
+    } else if (has_leaders && choice < 25) {
+        workload_send(m, "MSET own:a%u 1 own:b%u 2 own:c%u 3", m->number, m->number,
                       m->number);
+    } else {
+        state->asks_counter[m->number] = true;
+        workload_send(m, "%s own:disk%u", choice < 70 ? "INCR" : "GET", m->number);
+    }
 }
 
 static void told(struct workload_client *m, enum fate fate, struct bytes reply)
@@ -84,12 +92,12 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
     state->counter[m->number] = value;
 }
 
-const struct workload workload_failed_disk = {
-    .state_bytes = sizeof(struct failed_disk_state),
-    .ask = ask,
-    .told = told,
-    .inspect = inspect,
-    .pause_ms = 100,
-    .owns_keyspace = true,
-    .stuck = "a client of the failed disk's workload got no reply",
-};
+#define FAILED_DISK                                                                      \
+    {                                                                                    \
+        .state_bytes = sizeof(struct failed_disk_state), .ask = ask, .told = told,       \
+        .inspect = inspect, .pause_ms = 100, .owns_keyspace = true,                      \
+        .stuck = "a client of the failed disk's workload got no reply"                   \
+    }
+
+const struct workload workload_failed_disk = FAILED_DISK;
+const struct workload workload_failed_disk_leaderless = FAILED_DISK;

@@ -96,8 +96,9 @@ extern const struct workload workload_streams;
 extern const struct workload workload_functions;
 /* Tests ACL users. See users.c. */
 extern const struct workload workload_users;
-/* Tests that one full or hung disk fails no request. See failed_disk.c. */
-extern const struct workload workload_failed_disk;
+/* Test that one full or hung disk fails no request, in the modes with and without a leader.
+ * See failed_disk.c. */
+extern const struct workload workload_failed_disk, workload_failed_disk_leaderless;
 /* Tests partial and complete partitions. See broken_links.c. */
 extern const struct workload workload_links;
 /* Checks the placement of a keyspace with REGIONS. See checkers/regions.c. */

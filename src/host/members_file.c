@@ -54,11 +54,19 @@ static const char *read_list(struct members_file *f)
     const int error = read(fd, f->initial, sizeof f->initial - 1) < 0 ? errno : 0;
     close(fd);
     if (error != 0) return strerror(error);
-    f->initial[strcspn(f->initial, "\n")] = 0;
-    return is_address_list(f->initial) ? NULL : "it is not a list of peer addresses";
+    /* An editor may have added a byte order mark, a carriage return or spaces. */
+    const char *line = f->initial + (strncmp(f->initial, "\xEF\xBB\xBF", 3) == 0 ? 3 : 0);
+    const size_t len = strcspn(line, " \t\r\n");
+    const bool has_more = line[len + strspn(line + len, " \t\r\n")] != 0;
+    memmove(f->initial, line, len);
+    f->initial[len] = 0;
+    return !has_more && is_address_list(f->initial)
+               ? NULL
+               : "it is not a list of peer addresses";
 }
 
-struct members_file *members_file_open(const char *path, const struct log *log)
+struct members_file *members_file_open(const char *path, bool has_data,
+                                       const struct log *log)
 {
     struct members_file *f = calloc(1, sizeof *f);
 
@@ -68,6 +76,11 @@ struct members_file *members_file_open(const char *path, const struct log *log)
     const char *problem = read_list(f);
     if (problem == NULL) {
         memcpy(f->list, f->initial, sizeof f->list);
+        return f;
+    }
+    if (has_data) {
+        log_linef(log, LOG_WARNING, "replacing the members file %s: %s", path, problem);
+        f->initial[0] = 0;
         return f;
     }
     log_linef(log, LOG_ERROR, "cannot use the members file %s: %s; correct or remove it",

@@ -33,6 +33,8 @@ def test_the_members_file_prevents_a_cluster_while_all_others_are_down(make_clus
     for s in cluster.others(first):
         s.kill9()
     lose_disk(first)
+    edited = b"\xef\xbb\xbf" + (tmp_path / "members").read_bytes().strip() + b" \r\n"
+    (tmp_path / "members").write_bytes(edited)
     first.start()
     wait_until(lambda: "rejoining the cluster at" in first.log_text())
     time.sleep(2)  # A new cluster would serve keys by now.
@@ -65,6 +67,14 @@ def test_a_malformed_members_file_stops_the_start(make_cluster, tmp_path):
     server = make_cluster(0).new_server(args=["--members-file", tmp_path / "members"]).start()
     assert server.process.wait(20) == 2
     assert "cannot use the members file" in server.log_text()
+
+
+def test_a_server_with_data_replaces_a_malformed_members_file(make_cluster, tmp_path):
+    cluster = start_with_members_file(make_cluster, tmp_path / "members", 2)
+    assert cluster[0].terminate() == 0
+    (tmp_path / "members").write_text("not a list")
+    cluster.restart(cluster[0])
+    wait_until(lambda: (tmp_path / "members").read_text().strip() == cluster[1].advertised)
 
 
 def test_an_unwritable_members_file_is_reported(make_cluster, tmp_path):

@@ -143,8 +143,8 @@ static const struct policy_option options[OPTION_END] = {
          "Other values require MODE raft or primary.\n\n"
          "The data size consists of keys, values, collection pages and 64 bytes per "
          "key, whether they are in memory or on disk. The shards share the limit: "
-         "nothing "
-         "is evicted until their total exceeds it, and then the largest shards evict.\n\n"
+         "nothing is evicted until their total exceeds it, and then the largest shards "
+         "evict.\n\n"
          "Above the limit, the leader deletes keys according to EVICT. Above 105 % of "
          "the limit, writes that add data wait for that, and fail with OOM if no key "
          "can be evicted."},

@@ -88,6 +88,8 @@ def test_a_corrupt_string_fails_until_it_is_overwritten(single, mode):
                          2, key, near)):
             assert is_corrupt(c(*command)), command
         assert is_corrupt(c.pipeline([("MULTI",), ("INCR", near), ("GET", key), ("EXEC",)])[-1])
+        if mode != "paxos":  # MODE paxos does not let scripts list keys.
+            assert is_corrupt(c("EVAL", "return redis.call('KEYS', ARGV[1])", 1, near, f"{mode}:*"))
         assert c("GET", near) == b"2"
         assert number(server, "corrupt_records") == 1
         assert f"key '{key}' failed its checksum" in server.log_text()

@@ -660,9 +660,6 @@ void faults_plan(struct world *w)
     timeline_at(&w->time, w->faults_began_ns + 5 * SEC_NS, on_supervisor, w, 0, 0);
 }
 
-/* Ends the fault phase. Every fault has a scheduled end, so this function runs the
- * simulation until the last fault has ended, and then starts the machines that are still
- * down. */
 /* Returns a time at which all faults have ended, and that is not in the past. */
 static uint64_t faults_end_ns(const struct world *w)
 {
@@ -676,6 +673,9 @@ static uint64_t faults_end_ns(const struct world *w)
     return last;
 }
 
+/* Ends the fault phase. Every fault has a scheduled end, so this function runs the
+ * simulation until the last fault has ended, and then starts the machines that are still
+ * down. */
 void world_heal(struct world *w)
 {
     /* A fault that waits for an event may begin during this wait, and then ends later. */

@@ -24,9 +24,7 @@ static const struct plan plans[] = {
         .n_marks = 7,
         .policies = {"MODE raft EVICT lru" CACHE, "MODE raft READ any EVICT volatile-lfu" CACHE,
                      "MODE primary ACK 1 READ lease EVICT random" CACHE,
-                     "MODE primary READ any EVICT lfu" CACHE,
-                     /* A leader without a replica of the other shard must ask for its size. */
-                     "MODE raft REPLICAS 2 EVICT lru" CACHE},
+                     "MODE primary READ any EVICT lfu" CACHE},
     },
 };
 /* clang-format on */

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The plan that tests eviction (workloads/eviction.c). plan.h describes the fields. */
+/* The plans that test eviction (workloads/eviction.c). plan.h describes the fields. */
 #include "sim/faults/plan.h"
 #include "sim/workloads/workload.h"
 
@@ -25,6 +25,20 @@ static const struct plan plans[] = {
         .policies = {"MODE raft EVICT lru" CACHE, "MODE raft READ any EVICT volatile-lfu" CACHE,
                      "MODE primary ACK 1 READ lease EVICT random" CACHE,
                      "MODE primary READ any EVICT lfu" CACHE},
+    },
+    {
+        .name = "evict-spread",
+        .about = "shards on different servers share one MAXMEMORY: kills, partitions and failovers",
+        .machines = 5, .shards = 1, .faults_ms = 7000, .workload = &workload_eviction,
+        .traits = PLAN_ANY_POLICY, .log_cache_bytes = 1 << 20, .is_long = true,
+        .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_KILL, 1, 2, 50, 2000, 0, 0}, {FAULT_FAILOVER, 1, 3, 0, 0, 0, 0},
+            {FAULT_CUT_BOTH, 0, 1, 200, 2500, 0, 0},
+        },
+        .marks = {MARK_evictions, MARK_evict_waits},
+        .n_marks = 2,
+        .policies = {"MODE raft EVICT lru" CACHE, "MODE primary READ any EVICT lfu" CACHE},
     },
 };
 /* clang-format on */

@@ -79,6 +79,23 @@ static uint64_t count(const struct vector *has, const struct vector *lacks)
     return sum;
 }
 
+/* Returns the number of changes that the peer has logged and this replica lacks. Changes
+ * that the peer has not synced count too. The peer will acknowledge those to its clients, so
+ * a leaving peer must not be removed before they have arrived. */
+static uint64_t count_to_come(const struct causal *c, const struct causal_peer *p)
+{
+    uint64_t sum = count(&p->vector, &c->on_disk);
+
+    for (uint32_t i = 0; i < p->more.n; i++) {
+        const struct dot logged = p->more.at[i];
+        const uint64_t synced = vector_of(&p->vector, logged.writer);
+        const uint64_t here = vector_of(&c->on_disk, logged.writer);
+        const uint64_t counted = synced > here ? synced : here;
+        if (logged.n > counted) sum += logged.n - counted;
+    }
+    return sum;
+}
+
 static bool lacks_received(const struct causal *c, const struct causal_peer *p)
 {
     for (uint32_t i = 0; i < c->vector.n; i++)
@@ -100,7 +117,7 @@ bool causal_site(const struct causal *c, uint32_t i, struct instant now,
         .follows = p->members == c->members,
         .relay = p->relay,
         .to_send = count(&c->on_disk, &p->vector),
-        .to_come = count(&p->vector, &c->on_disk),
+        .to_come = count_to_come(c, p),
         .behind_ns = lag_ns(c, p, now),
         .lacks_received = lacks_received(c, p),
         .bytes_sent = p->bytes_sent,

@@ -141,7 +141,7 @@ struct dot rig_write(struct rig *r, uint32_t site, size_t bytes)
     struct block *block = block_take(&payload);
     log_add(s, buf_bytes(&block->bytes), block);
     causal_logged(s->core, (struct log_index){s->last}, &stamp);
-    causal_durable(s->core, (struct log_index){s->last});
+    if (!s->is_sync_stalled) causal_durable(s->core, (struct log_index){s->last});
     return stamp.dot;
 }
 
@@ -163,7 +163,7 @@ const struct causal_out *rig_turn(struct rig *r, uint32_t site)
 {
     struct rig_site *s = &r->sites[site];
 
-    causal_durable(s->core, (struct log_index){s->last});
+    if (!s->is_sync_stalled) causal_durable(s->core, (struct log_index){s->last});
     causal_end_iteration(s->core, r->now, r->wall, r->forgets, &s->out);
     for (uint32_t i = 0; i < s->out.n_msgs; i++)
         post(r, site, &s->out.msgs[i]);

@@ -23,6 +23,7 @@ struct rig_site {
     uint64_t memory;
     struct causal_out out;
     bool refuses;
+    bool is_sync_stalled; /* New entries do not become durable. */
     uint32_t taken, loads;
 };
 

@@ -161,6 +161,37 @@ static void a_failed_state_transfer_changes_the_source(void **state)
     rig_free(r);
 }
 
+/* Returns the number of changes that site 2 still expects from site 1. */
+static uint64_t to_come_from_first(const struct rig *r)
+{
+    struct causal_site site;
+
+    assert_true(causal_site(r->sites[2].core, 0, r->now, &site));
+    assert_int_equal(site.id.v, 1);
+    return site.to_come;
+}
+
+static void an_unsynced_write_of_a_peer_is_still_to_come(void **state)
+{
+    struct rig *r = rig_new();
+
+    (void)state;
+    r->sites[1].is_sync_stalled = true;
+    const struct dot unsynced = rig_write(r, 1, 10);
+    /* A new member list makes site 1 send its status. */
+    const struct server_id ids[] = {{1}, {2}, {3}};
+    causal_members(r->sites[1].core, r->sites[1].core->members + 1, ids, 3, true);
+    rig_carry(r);
+    assert_false(rig_has(r, 2, unsynced));
+    assert_int_equal(to_come_from_first(r), 1);
+
+    r->sites[1].is_sync_stalled = false;
+    rig_carry(r);
+    assert_true(rig_has(r, 2, unsynced));
+    assert_int_equal(to_come_from_first(r), 0);
+    rig_free(r);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -171,6 +202,7 @@ int main(void)
         cmocka_unit_test(a_third_site_helps_where_the_log_is_cut),
         cmocka_unit_test(a_state_is_needed_when_all_logs_are_cut),
         cmocka_unit_test(a_failed_state_transfer_changes_the_source),
+        cmocka_unit_test(an_unsynced_write_of_a_peer_is_still_to_come),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

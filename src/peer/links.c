@@ -116,3 +116,10 @@ void links_on_iteration(struct server *s)
     }
     buf_free(&report);
 }
+
+bool links_is_connecting(const struct server *s, struct server_id id)
+{
+    for (const struct peer_conn *c = peer_conns_of(s, id); c != NULL; c = c->sibling)
+        if (c->dialed && c->state != PEER_UP) return true;
+    return false;
+}

@@ -22,3 +22,6 @@ uint64_t links_relayed_bytes(const struct server *s);
 void links_on_iteration(struct server *s);
 /* Stores another server's report of its broken links. */
 heard_fn links_message;
+/* Returns whether a connection that this server has opened to server `id` is not up yet. That
+ * connection may still replace the current one. */
+bool links_is_connecting(const struct server *s, struct server_id id);

@@ -13,6 +13,7 @@
  *            shows that a server has joined which the receiver does not know yet. */
 #include "pubsub/pubsub.h"
 
+#include "peer/links.h"
 #include "route/outage.h"
 
 enum {
@@ -99,9 +100,13 @@ static bool knows_subscriptions(struct server *s, const struct meta_server *memb
 
     if (member->id.v == s->identity.server.v || member->peer.len == 0) return true;
     if (p == NULL) return false;
-    if (!peer_reachable(s, member->id)) return p->dial_tries > 0;
+    /* A member that has replied may refuse this server until it notices that the previous
+     * process has ended. */
+    if (!peer_reachable(s, member->id)) return p->dial_tries > (p->heard.ns != 0 ? 2 : 0);
     struct other *o = channel_other(s, member->id);
-    return has_replied(s, o) && o->theirs >= o->sync.changes &&
+    /* Requests on a connection that a newer one replaces would end as UNCERTAIN. */
+    return has_replied(s, o) && !links_is_connecting(s, member->id) &&
+           o->theirs >= o->sync.changes &&
            o->sync.next_server <= s->meta.cluster.next_server;
 }
 

@@ -121,9 +121,7 @@ static void take_reply(struct server *s, struct server_id from,
      * because the request has timed out. */
     if (r == NULL || r->target.v != from.v) return;
     struct group_state *gs = server_group_state(s, r->group);
-    if (reply->status == FORWARD_DONE ||
-        (reply->status == FORWARD_REFUSED &&
-         (r->only.v == 0 || s->config.mutant != MUTANT_prepare_keeps_leader)))
+    if (reply->status == FORWARD_DONE || reply->status == FORWARD_REFUSED)
         learn_leader(s, gs, r, reply);
     if (reply->status != FORWARD_DONE && r->only.v != 0) {
         request_finish(s, r, NULL, ERROR_NOLEADER);

@@ -120,7 +120,8 @@ static void put_other(struct planned_client *c, struct buf *out)
 {
     const char *keyspace = keyspaces[prng_below(&c->prng, ROLE_TRANSACTIONS)];
 
-    switch (prng_below(&c->prng, 4)) {
+    /* Only one server gets DBSIZE, which corrects the presumed leaders of all shards. */
+    switch (prng_below(&c->prng, c->machine == 0 ? 4 : 3)) {
     case 0: buf_putf(out, "PUBLISH news #%u\r\n", expect_write(c, ":")); break;
     case 1:
         buf_putf(out, "SET %s:{w%u}#%u x\r\nWAIT 1 0\r\n", keyspace, c->machine,
@@ -198,7 +199,8 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
     struct planned_clients *all = c->all;
     struct world *w = all->world;
     const struct process *p = w->machines[c->machine].process;
-    const bool is_eager = w->time.now_ns < all->eager_until_ns;
+    /* A MODE paxos write should be pending whenever the shard's members change. */
+    const bool is_eager = w->time.now_ns < all->eager_until_ns || c->role == ROLE_PAXOS;
 
     (void)unused;
     (void)unused_too;

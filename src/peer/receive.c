@@ -36,11 +36,31 @@ static bool on_raft(struct server *s, struct peer_conn *c, const struct message 
     return true;
 }
 
+/* Handles a message that arrives before the log is open. Most messages are sent again and can
+ * be dropped. A forwarded request is refused, because its sender would wait for the timeout and
+ * report UNCERTAIN. */
+static bool on_early_message(struct server *s, const struct peer_conn *c,
+                             const struct message *m)
+{
+    struct forward f;
+    size_t start;
+
+    if (m->kind != MESSAGE_FORWARD) return true;
+    if (!forward_decode(m->body, &f)) return false;
+    struct buf *body = peer_say(s, c->id, m->group, MESSAGE_FORWARD_REPLY, &start);
+    if (body == NULL) return true;
+    forward_reply_encode(body,
+                         &(struct forward_reply){.id = f.id, .status = FORWARD_REFUSED});
+    peer_said(s, c->id, start);
+    return true;
+}
+
 static bool on_message(struct server *s, struct peer_conn *c, const struct message *m,
                        struct block *block)
 {
     const struct heard heard = {c->id, m->group, m->body, block};
 
+    if (UNLIKELY(!s->wal_open)) return on_early_message(s, c, m);
     switch (m->kind) {
     case MESSAGE_RAFT: return on_raft(s, c, m, block);
     case MESSAGE_IDLE: return vouch_message(s, c, m->group, m->body);
@@ -148,7 +168,7 @@ static bool on_data(struct server *s, struct peer_conn *c, const struct frame *r
     }
     if (p != NULL) p->traffic[PEER_RECEIVED] += FRAME_HEAD + received->body.len;
     if (p != NULL) p->traffic[PEER_RECEIVED_UNCOMPRESSED] += FRAME_HEAD + f.body.len;
-    if (c->id.v == 0 || !s->wal_open) return true;
+    if (c->id.v == 0) return true;
     return f.kind == FRAME_BATCH ? on_batch(s, c, f.body, NULL) : on_piece(s, c, f.body);
 }
 

@@ -11,6 +11,7 @@
 
 #include "controller/rollback.h"
 #include "mem_test_alloc.h"
+#include "meta/reshard.h"
 #include "server/rooms.h"
 #include "shard/multi/site_recovery.h"
 #include "shard/multi/site_replicated.h"
@@ -138,6 +139,14 @@ const struct meta_keyspace *meta_keyspace(const struct meta *m, uint32_t id)
 {
     (void)m;
     (void)id;
+    return NULL;
+}
+
+const struct meta_cutover *meta_reshard_cutover_from(const struct meta *m,
+                                                     struct group_id group)
+{
+    (void)m;
+    (void)group;
     return NULL;
 }
 

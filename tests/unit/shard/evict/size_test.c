@@ -32,7 +32,8 @@ static void hide(struct shards *w, uint32_t id, struct bytes name)
 static void set_limit(struct shards *w)
 {
     for (uint32_t id = 1; id <= w->n; id++)
-        w->at[id].shard->limit.maxmemory_bytes = 1 << 20;
+        w->at[id].shard->limit.maxmemory_bytes = w->at[id].shard->limit.part_bytes =
+            1 << 20;
 }
 
 static void transfer(struct shards *w, uint32_t to)

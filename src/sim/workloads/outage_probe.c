@@ -6,6 +6,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 
+#include "route/route.h"
 #include "sim/workloads/reply.h"
 
 enum {
@@ -84,6 +85,11 @@ static bool is_running(const struct machine *m)
     return m->process != NULL && m->process->ready && m->power && m->paused == 0;
 }
 
+static bool has_started(const struct machine *m)
+{
+    return is_running(m) && !m->process->server->route->awaits_subscriptions;
+}
+
 static uint32_t count_bits(uint32_t mask)
 {
     uint32_t n = 0;
@@ -139,7 +145,8 @@ static void look(struct outage_probes *p)
             o->process = m->process->number;
             o->life_ns = now_ns;
         }
-        const bool knows = is_running(m) && p->leader >= 0 &&
+        const bool knows = has_started(m) && p->leader >= 0 &&
+                           has_started(&w->machines[p->leader]) &&
                            (s == NULL ||
                             (shard_leader(s).v != 0 && shard_term(s).v == p->term.v));
         if (!knows) o->knows_ns = 0;

@@ -6,6 +6,7 @@
  *       it rejects further requests within 100 ms while there is no majority.
  *       A server without a replica may add one round trip between regions.
  *   P2  Once a server knows the new leader, requests there complete within 100 ms.
+ *       A starting server first waits for the other servers' subscriptions (pubsub/sync.c).
  *   P3  Requests wait for an ordinary failover. A server rejects quickly only if
  *       the majority or the leader has been missing for longer than a failover.
  *   P4  WAIT replies 0 after UNCERTAIN, because no replica is known to have the

@@ -44,9 +44,9 @@ export long
 fuzz_seconds=${SENNIT_FUZZ_SECONDS:-2}
 fuzz_seed=1 # A fixed seed makes runs repeatable. --long uses random seeds.
 model_search=(--seconds 5 --seed 1)
-sim_seconds=900
+sim_seconds=1500
 sim_options=(--ci --seeds 2)
-system_seconds=1500
+system_seconds=2400
 if [ $long = yes ]; then
     fuzz_seconds=${SENNIT_FUZZ_SECONDS:-600}
     package_groups+=(long)

@@ -61,7 +61,7 @@ enum {
     /* Number of shards whose storage reader is moved to the latest state after each
      * storage job (see renew_some()). */
     RENEW_PER_JOB = 256,
-    /* Each sweep examines at most this many groups in vain, and frees at most this many. */
+    /* Each sweep examines and keeps at most this many groups, and frees at most this many. */
     DROPPED_PER_SWEEP = 256,
 };
 

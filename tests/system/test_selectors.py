@@ -169,13 +169,14 @@ def own_admin_commands(server):
 
 def test_only_admin_categories_grant_the_administrative_commands_of_sennit(cluster):
     server = cluster[0]
-    own = own_admin_commands(server)
-    assert {b"client|import", b"mirror|swapdb", b"keyspace|flush", b"txdump"} <= own
+    own = own_admin_commands(server) - {b"keyspace|flush"}  # As FLUSHDB, it is in @write.
+    assert {b"client|import", b"mirror|swapdb", b"txdump"} <= own
     for category in set(server.ask("ACL", "CAT")) - {b"admin", b"dangerous", b"slow"}:
         assert own & set(server.ask("ACL", "CAT", category)) == set(), category
     for c in clients(cluster, "~*", "+@read", "+@write", "+@connection"):
         for command in ("CLIENT IMPORT ON", "MIRROR SWAPDB 0 1 default", "MIRROR ADVANCE a 1 2"):
             assert c(*command.split()).code == "NOPERM"
+        assert c("KEYSPACE", "FLUSH", "absent").code == "NOKEYSPACE"
 
 
 def test_a_user_without_writes_cannot_write_with_an_administrative_command(cluster):

@@ -247,17 +247,18 @@ static void assess(struct server *s, bool drains)
     struct throttle *t = &s->route->throttle;
     const uint64_t sixteenth = throttle_share(s, 16);
     const uint64_t checkpoint = disk_has_space(s) ? largest_checkpoint_bytes(s) : 0;
+    const uint64_t unwritten = t->memtable_bytes +
+                               (s->wal != NULL ? wal_backlog(s->wal) : 0);
     const bool was_short = t->is_short;
 
     if (!drains) t->drains_all = false;
     t->is_short = (drains && (t->drains_all || is_crowded(s, t->wanted_bytes))) ||
                   checkpoint > CHECKPOINT_HOLDS * sixteenth || log_exceeds(s, LOG_HOLDS);
-    t->is_over = !disk_has_space(s)
-                     ? is_crowded(s, 0)
-                     : checkpoint > CHECKPOINT_PAUSES * sixteenth ||
-                           log_exceeds(s, LOG_PAUSES) ||
-                           (t->memtable_bytes > throttle_share(s, DRAINING_PART) &&
-                            throttle_needed(s) > throttle_share(s, 1));
+    t->is_over = !disk_has_space(s) ? is_crowded(s, 0)
+                                    : checkpoint > CHECKPOINT_PAUSES * sixteenth ||
+                                          log_exceeds(s, LOG_PAUSES) ||
+                                          (unwritten > throttle_share(s, DRAINING_PART) &&
+                                           throttle_needed(s) > throttle_share(s, 1));
     if (t->is_short && !was_short) throttle_job_done(s);
 }
 

@@ -103,6 +103,10 @@ bool peer_adjust_announced_level(struct server *s, const struct peer_conn *c,
 void peer_send_hello(struct server *s, struct peer_conn *c)
 {
     c->said = announced_level(s);
+    /* An outdated server must accept this HELLO in order to receive the refusal that makes it
+     * exit. The connection is refused in any case, so the lower level weakens nothing. */
+    if (c->hello_got && peer_conn_is_outdated(s, c) && c->feature + 1 < c->said)
+        c->said = c->feature + 1;
     const struct meta_server *to = meta_server(&s->meta, c->id);
     struct hello h = {.name = bytes_of_str(s->identity.name),
                       .to_name = bytes_of_str(to == NULL ? "" : to->name.at),

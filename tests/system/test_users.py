@@ -393,6 +393,9 @@ def test_a_server_without_users_is_no_way_around_them(make_cluster, tmp_path_fac
         assert "finish the upgrade" in first.ask(*command)
     assert first.ask("ACL", "DUMP") == b""
     upgrade(last)
+    # After skipping a level, the servers reconnect. A change of users does not wait for that.
+    wait_until(lambda: all(level_of(cluster, s) > 4 for s in cluster))
+    cluster.wait_ready()
     wait_until(lambda: first.ask("ACL", "SETUSER", "root", ">secret", *FULL) == "OK")
     wait_until(lambda: first.ask("SET", "private", "data") == "OK")
     assert first.ask("ACL", "SETUSER", "default", "off") == "OK"

@@ -55,11 +55,11 @@ static int fails(const char *call, int fd)
 }
 
 /* Returns whether a write to `fd` should fail. The call name "root" selects the writes of
- * LMDB's root page, which alone go through a descriptor with O_DSYNC. */
+ * LMDB's root page, which alone go through a descriptor with O_DSYNC. "write" excludes them,
+ * so that a failure which begins during a checkpoint has the same effect as before it. */
 static int write_fails(int fd)
 {
-    return fails("write", fd) ||
-           ((fcntl(fd, F_GETFL) & O_DSYNC) != 0 && fails("root", fd));
+    return fails((fcntl(fd, F_GETFL) & O_DSYNC) != 0 ? "root" : "write", fd);
 }
 
 #define REAL(name) ((__typeof__(&name))dlsym(RTLD_NEXT, #name))

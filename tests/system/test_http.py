@@ -194,7 +194,10 @@ def test_a_server_is_live_but_not_ready_while_it_stops_or_recovers(make_cluster,
     wait_until(lambda: s.ask("SET", "a", "1") == "OK")
     blocked.touch()
     with socket.create_connection((s.host, s.port)) as client:
+        client.sendall(encode("PING"))
+        assert client.recv(7) == b"+PONG\r\n"
         client.sendall(encode("SET", "a", "2"))
+        assert s.ask("PING") == "PONG"  # A server that is already stopping would not start the SET.
         s.process.terminate()
         wait_until(lambda: s.http_get("/readyz").text == "stopping\n")
     assert s.http_get("/livez").status == 200

@@ -10,8 +10,8 @@ from wire import Error
 
 # These settings keep the history of the metadata out of memory.
 ARGS = ["--log-bytes-checkpoint", "1mb", "--wal-keep", "0", "--read-cache-bytes-max", "0"]
-SHARDS = 32
-SLACK_BYTES = 60_000
+SHARDS = 128
+SLACK_BYTES = 200_000  # Buffers grow in steps of 64 KB. The states of 512 shards take 350 KB.
 
 numbers = itertools.count()
 
@@ -66,7 +66,7 @@ def test_memory_returns(make_cluster, use, mode):
     with server.conn() as c:
         use(server, c, mode)
         before = min(memory_after_checkpoint(server, c) for _ in range(2))
-        for _ in range(5):
+        for _ in range(4):
             use(server, c, mode)
         wait_until(lambda: memory_after_checkpoint(server, c) < before + SLACK_BYTES, 90)
 

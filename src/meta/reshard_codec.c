@@ -270,7 +270,8 @@ bool reshard_cutover_apply(struct meta *m, uint32_t first_destination, struct by
         !get_u32(&in, &c.keyspace) || !get_u64(&in, &c.round) ||
         !get_shards(m, &in, &c.sources, &c.destinations))
         return false;
-    const bool has_valid_epoch = cursor_left(&in) == 0 || get_u32(&in, &c.epoch);
+    const bool has_valid_epoch = cursor_left(&in) == 0 ||
+                                 (get_u32(&in, &c.epoch) && c.epoch > 0);
     if (!has_valid_epoch || cursor_left(&in) > 0 ||
         c.destinations.first.v != first_destination) {
         list_free(m, c.sources);

@@ -78,6 +78,7 @@ def crash_all(cluster):
 @pytest.mark.parametrize("policy", ["raft", "primary ACK 1 READ lease"])
 @pytest.mark.long_except("raft-stop")
 def test_the_copy_continues_with_each_new_leader(make_cluster, policy, change_leader):
+    """Covers the scenario P16."""
     cluster = make_cluster(3, args=["--transfer-rate", "150kb"])
     assert cluster[0].ask("KEYSPACE", "CREATE", "a", "MODE", *policy.split()) == "OK"
     data = Data(cluster[0])

@@ -1,0 +1,224 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Models of the keys that the clients write. A model knows which values its key may have.
+
+A write is acknowledged, refused, or has an unknown outcome. A write with an unknown outcome may
+have been applied, or may be applied later, so the model allows both results from then on. Each
+model also keeps its recent history, to judge a restore of an earlier time.
+"""
+import collections
+import threading
+import time
+
+from wire import Error, table
+
+TYPES = ("string", "counter", "hash", "set", "zset", "list", "stream")
+ELEMENTS = 40  # The largest size of a collection.
+HISTORY_S = 900
+# After these errors, nothing was applied.
+REFUSALS = ("NOLEADER", "NOQUORUM", "STALE", "TXNABORT", "LOADING", "TRYAGAIN", "FULL", "FENCED")
+UNKNOWN = Error("UNCERTAIN the connection was lost")
+
+
+def is_refused(reply):
+    return isinstance(reply, Error) and reply.code in REFUSALS
+
+
+def shorten(value):
+    shown = repr(value)
+    return shown if len(shown) <= 1500 else f"{shown[:1500]}... ({len(shown)} characters)"
+
+
+def random_write(rng, data_type, key, number):
+    """Returns a write command. `number` is unique and increases with each call."""
+    unique = b"v%d" % number
+    member = b"m%d" % rng.randrange(ELEMENTS)
+    if data_type != "stream" and rng.random() < 0.02:
+        return ("DEL", key)
+    return rng.choice({
+        "string": [("SET", key, unique), ("SET", key, unique, "EX", 86400), ("APPEND", key, unique),
+                   ("SET", key, unique * rng.choice((2, 2, 20, 1000)))],
+        "counter": [("INCRBY", key, rng.randint(1, 9))],
+        "hash": [("HSET", key, member, unique)] * 2 + [("HDEL", key, member)],
+        "set": [("SADD", key, member)] * 2 + [("SREM", key, member)],
+        "zset": [("ZADD", key, number, member), ("ZINCRBY", key, 3, member), ("ZREM", key, member)],
+        "list": [("RPUSH", key, unique)] * 3 + [("LPOP", key), ("LTRIM", key, -ELEMENTS, -1)],
+        "stream": [("XADD", key, "MAXLEN", ELEMENTS // 4, b"%d-1" % number, b"field", unique)],
+    }[data_type])
+
+
+def execute(value, command):
+    """Returns a key's value after a write, and the reply. None is a missing key."""
+    name, _, *args = command
+    if name == "DEL":
+        return None, int(value is not None)
+    if name == "SET":
+        return args[0], "OK"
+    if name == "APPEND":
+        value = (value or b"") + args[0]
+        return value, len(value)
+    if name == "INCRBY":
+        value = (value or 0) + args[0]
+        return value, value
+    if name in ("RPUSH", "LPOP", "LTRIM", "XADD"):
+        return execute_on_sequence(value or (), name, args)
+    return execute_on_map(dict(value or {}), name, args)
+
+
+def execute_on_sequence(items, name, args):
+    if name == "RPUSH":
+        return (*items, args[0]), len(items) + 1
+    if name == "LPOP":
+        return items[1:] or None, items[0] if items else None
+    if name == "LTRIM":
+        return items[args[0]:] or None, "OK"
+    return (*items, [args[2], args[3:]])[-args[1]:], args[2]
+
+
+def execute_on_map(members, name, args):
+    """Hashes, sets and sorted sets are all dicts. The members of a set have the value None."""
+    if name in ("HDEL", "SREM", "ZREM"):
+        reply = int(args[0] in members)
+        members.pop(args[0], None)
+    elif name == "ZINCRBY":
+        members[args[1]] = members.get(args[1], 0) + args[0]
+        reply = b"%d" % members[args[1]]
+    else:
+        member, value = {"HSET": args, "SADD": (args[0], None), "ZADD": args[::-1]}[name]
+        reply = int(member not in members)
+        members[member] = value
+    return members or None, reply
+
+
+def read_command(data_type, key):
+    return {"string": ("GET", key), "counter": ("GET", key), "hash": ("HGETALL", key),
+            "set": ("SMEMBERS", key), "zset": ("ZRANGE", key, 0, -1, "WITHSCORES"),
+            "list": ("LRANGE", key, 0, -1), "stream": ("XRANGE", key, "-", "+")}[data_type]
+
+
+def parse(data_type, reply):
+    """Converts the reply to read_command() into the form that execute() uses."""
+    if not reply or isinstance(reply, Error):
+        return reply or None
+    if data_type == "counter":
+        return int(reply)
+    if data_type == "hash":
+        return {field.encode(): value for field, value in table(reply).items()}
+    if data_type == "set":
+        return dict.fromkeys(reply)
+    if data_type == "zset":
+        return {member.encode(): float(score) for member, score in table(reply).items()}
+    return reply if data_type == "string" else tuple(reply)
+
+
+class Model:
+    """The common part of the models: a history of (time of day, allowed values, cause)."""
+
+    def __init__(self, keyspace, key, data_type, allowed):
+        self.keyspace, self.key, self.data_type = keyspace, key, data_type
+        self.read = read_command(data_type, key)
+        self.history = collections.deque([(0.0, allowed, "created")])
+        self.lock = threading.RLock()
+
+    @property
+    def allowed(self):
+        return self.history[-1][1]
+
+    def record(self, allowed, cause):
+        with self.lock:
+            now = time.time()
+            self.history.append((now, allowed, cause))
+            while self.history[1][0] < now - HISTORY_S:
+                self.history.popleft()
+
+    def verify(self, reply, where, period=None):
+        """Raises AssertionError unless the reply to `read` shows a value that is allowed now, or
+        was allowed at some time of the period (first, last)."""
+        with self.lock:
+            steps = list(self.history) if period else [self.history[-1]]
+        if period:
+            before = [step for step in steps if step[0] <= period[0]]
+            steps = before[-1:] + [step for step in steps if period[0] < step[0] <= period[1]]
+        value = parse(self.data_type, reply)
+        if isinstance(value, Error) or not any(self.contains(step[1], value) for step in steps):
+            self.fail(f"{where} has {shorten(value)}", steps)
+
+    def fail(self, problem, steps):
+        with self.lock:
+            until = [step for step in self.history if step[0] <= steps[-1][0]]
+        lines = [f"  {time.strftime('%T', time.gmtime(at))}.{int(at % 1 * 1000):03} {cause}"
+                 for at, _, cause in until[-8:]]
+        raise AssertionError(f"wrong data in {self.key}: {problem}; the model allows "
+                             f"{shorten([step[1] for step in steps])}; last steps:\n"
+                             + "\n".join(lines))
+
+
+class OwnedKey(Model):
+    """A key with a single writer, so the model predicts each reply. `allowed` is a list of values.
+
+    The writer gives up the key after an unknown outcome, because that write could take effect
+    between any two later writes."""
+
+    def __init__(self, keyspace, key, data_type):
+        super().__init__(keyspace, key, data_type, [None])
+        self.values = [None]
+        self.is_retired = False
+
+    @staticmethod
+    def contains(allowed, value):
+        return value in allowed
+
+    def begin(self, commands):
+        """Allows every result of commands that are about to be sent."""
+        values = list(self.values)
+        for command in commands:
+            if command != self.read:
+                values += [execute(value, command)[0] for value in values]
+        self.record(values, f"sending {[command[0] for command in commands]}")
+
+    def end(self, results, where):
+        """Takes the (command, reply) pairs in the order in which the commands were sent."""
+        for command, reply in results:
+            if command == self.read:
+                if not isinstance(reply, Error) and parse(self.data_type, reply) not in self.values:
+                    self.fail(f"{where} has {shorten(reply)}", [(time.time(), self.values)])
+            elif not isinstance(reply, Error):
+                self.acknowledge(command, reply, where)
+            elif not is_refused(reply):
+                self.values = self.values + [execute(v, command)[0] for v in self.values]
+                self.is_retired = True
+        self.record(self.values, f"{where} replied {shorten(results)[:300]}")
+
+    def acknowledge(self, command, reply, where):
+        outcomes = [execute(value, command) for value in self.values]
+        values = [value for value, expected in outcomes if expected == reply]
+        if not values:
+            self.fail(f"{where} replied {shorten(reply)} to {shorten(command)}",
+                      [(time.time(), self.values)])
+        self.values = values
+
+
+class SharedCounter(Model):
+    """A number to which several clients add. `allowed` is the lowest and the highest sum."""
+
+    def __init__(self, keyspace, key):
+        super().__init__(keyspace, key, "counter", (0, 0))
+
+    @staticmethod
+    def contains(allowed, value):
+        return allowed[0] <= (value or 0) <= allowed[1]
+
+    def move(self, low, high, cause):
+        with self.lock:
+            self.record((self.allowed[0] + low, self.allowed[1] + high), cause)
+
+    def begin(self, amount):
+        self.move(min(amount, 0), max(amount, 0), f"adding {amount}")
+
+    def end(self, amount, reply, where):
+        cause = f"{where} replied {reply!r} to adding {amount}"
+        if is_refused(reply):
+            self.move(-min(amount, 0), -max(amount, 0), cause)
+        elif isinstance(reply, Error):
+            self.move(0, 0, cause)
+        else:
+            self.move(max(amount, 0), min(amount, 0), cause)

@@ -1,0 +1,395 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The operations of the feature matrix and the soak test.
+
+Each operation checks its own effect, and can be repeated on one cluster. An operation that
+destroys data uses a *scratch keyspace*, so that the models of the clients stay valid. After it
+has prepared that keyspace, the operation calls catch_up_observers().
+"""
+import collections
+import json
+
+import state
+from corrupt import flip_stored_byte
+from state import fields
+from testbed import MODE_OPTIONS, MODES, SECRET, add_server, eventually, sample_writes
+
+# `why_not` maps each mode in which the operation has no meaning to the reason. `not_yet` maps
+# each mode that should have the operation, but refuses it, to a part of the error.
+# During a planned operation, no client may see an error.
+Operation = collections.namedtuple("Operation", "name run is_planned modes why_not not_yet")
+OPERATIONS = []
+
+NO_LEADER = {mode: f"MODE {mode} has no leader" for mode in ("multi", "paxos")}
+SWITCHED_OPTIONS = {"raft": ("read", "linearizable", "lease"), "primary": ("maxlag", 0, 60000),
+                    "multi": ("durability", "fsync", "memory")}
+
+
+def operation(is_planned=True, why_not={}, not_yet={}):
+    def register(run):
+        modes = tuple(mode for mode in MODES if mode not in {**why_not, **not_yet})
+        OPERATIONS.append(Operation(run.__name__, run, is_planned, modes, why_not, not_yet))
+        return run
+    return register
+
+
+def leaderless(error):
+    return {"multi": error, "paxos": error}
+
+
+def drop_scratch(testbed):
+    existing = testbed.ask("KEYSPACE", "LIST")
+    for name in testbed.scratch:
+        if name.encode() in existing:
+            testbed.administer("keyspace", "drop", name, "--yes")
+    testbed.scratch.clear()
+
+
+def new_scratch_name(testbed, keyspace):
+    testbed.scratch.append(f"{keyspace.name}-{next(testbed.numbers)}")
+    return testbed.scratch[-1]
+
+
+def prepare_scratch(testbed, keyspace, *options):
+    """Replaces the scratch keyspaces with a new one that has sample keys. Returns its name."""
+    drop_scratch(testbed)
+    name = new_scratch_name(testbed, keyspace)
+    testbed.create_keyspace(name, keyspace.mode, "SHARDS", 2, *options)
+    writes = sample_writes(f"{name}:", keyspace.mode)
+    testbed.execute_all(writes)
+    wait_keys(testbed, f"{name}:", [command[1] for command in writes])
+    testbed.catch_up_observers()
+    return name
+
+
+def read_prefix(testbed, prefix):
+    with testbed.conn() as c:
+        return state.dump(c, [0], f"{prefix}*")
+
+
+def wait_keys(testbed, prefix, expected):
+    """Waits, because a write in MODE multi reaches the other servers later."""
+    def check():
+        assert set(read_prefix(testbed, prefix)) == {key.encode() for key in expected}
+    eventually(check)
+
+
+def replicas(testbed, name):
+    return [fields(row) for row in testbed.ask("SHARD", "LIST", name)]
+
+
+def leaders(testbed, name):
+    return {row["name"] for row in replicas(testbed, name) if row["role"] == "leader"}
+
+
+def member_named(testbed, name):
+    return next(s for s in testbed.members if s.name == name)
+
+
+def choose_holder(testbed, keyspace):
+    """Returns a member other than the first that has a replica of the keyspace."""
+    names = {row["name"] for row in replicas(testbed, keyspace.name)}
+    return testbed.rng.choice([s for s in testbed.members[1:] if s.name in names])
+
+
+# ---- keyspaces ----
+
+@operation()
+def create(testbed, keyspace):
+    drop_scratch(testbed)
+    testbed.catch_up_observers()
+    name = new_scratch_name(testbed, keyspace)
+    testbed.create_keyspace(name, keyspace.mode, "SHARDS", 3)
+    writes = sample_writes(f"{name}:", keyspace.mode)
+    testbed.execute_all(writes)
+    assert testbed.keyspace_info(name)["mode"] == keyspace.mode
+    wait_keys(testbed, f"{name}:", [command[1] for command in writes])
+
+
+@operation()
+def alter(testbed, keyspace):
+    """Changes the number of replicas and back. Also switches an option, if the mode has one."""
+    def set_option(option, value):
+        testbed.administer("keyspace", "alter", keyspace.name, option, value)
+        testbed.wait_healthy()
+        assert testbed.keyspace_info(keyspace.name)[option] == value
+    info = testbed.keyspace_info(keyspace.name)
+    if keyspace.mode in SWITCHED_OPTIONS:
+        option, first, second = SWITCHED_OPTIONS[keyspace.mode]
+        set_option(option, second if info[option] == first else first)
+    if "regions" not in info:
+        set_option("replicas", 5 if keyspace.mode == "paxos" and len(testbed.members) >= 5 else 4)
+        set_option("replicas", 3)
+
+
+@operation()
+def drop(testbed, keyspace):
+    """Afterwards, a new key with the keyspace's prefix belongs to `default`."""
+    name = prepare_scratch(testbed, keyspace)
+    testbed.bulk_changes.add(f"{name}:".encode())
+    drop_scratch(testbed)
+    testbed.execute("SET", f"{name}:public-after", 1)
+    assert name.encode() not in testbed.ask("KEYSPACE", "LIST")
+    wait_keys(testbed, f"{name}:", [f"{name}:public-after"])
+
+
+@operation(not_yet=leaderless("ADOPT requires MODE raft or primary"))
+def adopt(testbed, keyspace):
+    drop_scratch(testbed)
+    name = new_scratch_name(testbed, keyspace)
+    testbed.execute_all(sample_writes(f"{name}:", keyspace.mode))
+    before = read_prefix(testbed, f"{name}:")
+    testbed.catch_up_observers()
+    testbed.create_keyspace(name, keyspace.mode, "SHARDS", 2, "ADOPT")
+    assert read_prefix(testbed, f"{name}:") == before
+    assert testbed.keyspace_info(name)["mode"] == keyspace.mode
+
+
+@operation(not_yet=leaderless("changing SHARDS requires MODE raft or primary"))
+def reshard(testbed, keyspace):
+    before = testbed.keyspace_info(keyspace.name)["shards"]
+    shards = testbed.rng.choice([n for n in (1, 2, 3, 5) if n != before])
+    testbed.administer("keyspace", "alter", keyspace.name, "SHARDS", shards)
+    assert len({row["shard"] for row in replicas(testbed, keyspace.name)}) == shards
+
+
+@operation(not_yet=leaderless("MODE can't be altered"))
+def change_mode(testbed, keyspace):
+    """The clients' keyspace returns to its mode, and the scratch keyspace keeps the new mode."""
+    other = "primary" if keyspace.mode == "raft" else "raft"
+    scratch = prepare_scratch(testbed, keyspace)
+    for name, mode in (keyspace.name, other), (scratch, other), keyspace:
+        testbed.administer("keyspace", "alter", name, "MODE", mode, *MODE_OPTIONS[mode])
+        assert testbed.keyspace_info(name)["mode"] == mode
+    testbed.execute("SET", f"{scratch}:public-after", 1)
+
+
+@operation(why_not={"multi": "SWAPDB refuses MODE multi, whose replicas accept writes without "
+                             "the cluster metadata"})
+def swapdb(testbed, keyspace):
+    drop_scratch(testbed)
+    for number in 1, 2:
+        name = new_scratch_name(testbed, keyspace)
+        testbed.create_keyspace(name, keyspace.mode, "DATABASE", number)
+        testbed.execute_all([("SELECT", number), ("SET", "public-origin", number),
+                             *sample_writes(f"from{number}-", keyspace.mode)])
+    testbed.catch_up_observers()
+    testbed.bulk_changes.update((b"1/", b"2/"))
+    testbed.execute("SWAPDB", 1, 2)
+
+    def check():
+        for server in testbed.running_members():
+            with testbed.conn(server) as c:
+                assert c.pipeline([("SELECT", 1), ("GET", "public-origin")]) == ["OK", b"2"]
+    eventually(check)
+    testbed.execute_all([("SELECT", 1), ("SET", "public-after", 1)])
+
+
+# ---- data ----
+
+@operation()
+def flush(testbed, keyspace):
+    name = prepare_scratch(testbed, keyspace)
+    testbed.bulk_changes.add(f"{name}:".encode())
+    testbed.execute("KEYSPACE", "FLUSH", name, server=testbed.running_members()[0])
+    wait_keys(testbed, f"{name}:", [])
+    testbed.execute("SET", f"{name}:public-after", 1)
+    wait_keys(testbed, f"{name}:", [f"{name}:public-after"])
+
+
+@operation(why_not={"paxos": "MODE paxos has no size limit"},
+           not_yet={"multi": "requires MODE primary or raft"})
+def evict(testbed, keyspace):
+    name = prepare_scratch(testbed, keyspace, "MAXMEMORY", "64kb", "EVICT", "lru")
+    for i in range(60):
+        testbed.execute("SET", f"{name}:public-{i}", "x" * 4000)
+
+    def check():
+        info = testbed.keyspace_info(name)
+        assert 0 < info["data_size"] <= info["data_limit"] and info["evicted_keys"] > 0, info
+    eventually(check)
+    assert 0 < len(read_prefix(testbed, f"{name}:")) < 60
+
+
+@operation()
+def expire(testbed, keyspace):
+    """Keys of every type expire in the clients' keyspace."""
+    prefix = f"{keyspace.name}:expiring{next(testbed.numbers)}-"
+    writes = sample_writes(prefix, keyspace.mode)
+    keys = [command[1] for command in writes]
+    testbed.execute_all(writes)
+    wait_keys(testbed, prefix, keys)
+    testbed.catch_up_observers()
+    replies = testbed.execute_all([("PEXPIRE", key, 200) for key in keys],
+                                  testbed.running_members()[0])
+    assert replies == [1] * len(keys)
+    wait_keys(testbed, prefix, [])
+
+
+@operation(why_not={mode: "locks require MODE raft" for mode in MODES[1:]})
+def lock(testbed, keyspace):
+    """A lock changes its owner, and stays held."""
+    name = f"{keyspace.name}:{{guarded}}lock"
+    key = f"{keyspace.name}:{{guarded}}public"
+    old = testbed.execute("LOCK", "ACQUIRE", name, 86400000, "OWNER", "operator")
+    assert testbed.execute("LOCK", "ACQUIRE", name, 1000, "OWNER", "other") is None
+    assert testbed.execute("LOCK", "RELEASE", name, old) == 1
+    new = testbed.execute("LOCK", "ACQUIRE", name, 86400000, "OWNER", "operator")
+    assert new > old
+    testbed.execute_all([("MULTI",), ("FENCE", name, new), ("SET", key, new), ("EXEC",)])
+    with testbed.conn() as c:
+        assert c.transaction(("FENCE", name, old), ("SET", key, old)).code == "FENCED"
+    assert testbed.ask("GET", key) == b"%d" % new
+
+
+@operation()
+def request_id(testbed, keyspace):
+    """Every member gets the same request, which is executed once."""
+    key = f"{keyspace.name}:public-requests"
+    request = [("CLIENT", "REQUEST", f"request-{next(testbed.numbers)}"), ("INCR", key)]
+    count = testbed.execute_all(request)[1]
+    for server in testbed.running_members():
+        def check():  # A replica in MODE multi knows the id once it has the write.
+            assert testbed.ask("GET", key, server=server) == b"%d" % count
+        eventually(check)
+        assert testbed.execute_all(request, server)[1] == count
+        check()
+
+
+@operation(why_not={"multi": "a transaction in MODE multi stays in one shard",
+                    "paxos": "a transaction in MODE paxos stays in one hash slot"})
+def transaction(testbed, keyspace):
+    """Transfers between the shards of the keyspace and of `default`."""
+    accounts = ["public-account"] + [f"{keyspace.name}:public-account{i}" for i in range(6)]
+    for _ in range(10):
+        writes = [("INCRBY", key, 1) for key in accounts]
+        writes.append(("DECRBY", testbed.rng.choice(accounts), len(accounts)))
+        replies = testbed.execute_all([("MULTI",), *writes, ("EXEC",)])[-1]
+        assert [type(reply) for reply in replies] == [int] * len(writes), replies
+    assert sum(map(int, testbed.ask("MGET", *accounts))) == 0
+
+
+# ---- users and functions ----
+
+@operation()
+def change_users(testbed, keyspace):
+    """Replaces a user with another one, who may write one key."""
+    with testbed.conn() as c:
+        old = [name for name in state.read_users(c) if name.startswith("app-")]
+    name, key = f"app-{next(testbed.numbers)}", f"{keyspace.name}:public-app"
+    testbed.execute("ACL", "SETUSER", name, "on", f">{SECRET}", f"~{key}", "+set")
+    if old:
+        assert testbed.execute("ACL", "DELUSER", *old) == len(old)
+    for server in testbed.running_members():
+        with testbed.conn(server, user=name, password=SECRET) as c:
+            assert c("SET", key, name) == "OK"
+            assert c("SET", key + "-other", name).code == "NOPERM"
+            assert all(c("AUTH", user, SECRET).code == "WRONGPASS" for user in old)
+
+
+@operation()
+def change_functions(testbed, keyspace):
+    version, key = next(testbed.numbers), f"{keyspace.name}:public-version"
+    testbed.execute("FUNCTION", "LOAD", "REPLACE", f"""#!lua name=versions
+        redis.register_function('store_version', function(keys)
+            redis.call('SET', keys[1], {version})
+            return {version}
+        end)""")
+    for server in testbed.running_members():
+        assert testbed.execute("FCALL", "store_version", 1, key, server=server) == version
+
+
+# ---- servers ----
+
+def transfer_leadership(testbed, keyspace):
+    """Moves the leadership of at least one shard."""
+    rows = replicas(testbed, keyspace.name)
+    shards = {row["shard"] for row in rows}
+    candidates = [s for s in testbed.members[1:] if leaders(testbed, keyspace.name) != {s.name} and
+                  {r["shard"] for r in rows if r["name"] == s.name and r["role"] != "learner"}
+                  == shards]
+    before = {(row["shard"], row["name"]) for row in rows if row["role"] == "leader"}
+    target = ("TO", testbed.rng.choice(candidates).name) if candidates else ()
+    assert testbed.execute("FAILOVER", keyspace.name, *target) == "OK"
+
+    def check():
+        after = {(row["shard"], row["name"]) for row in replicas(testbed, keyspace.name)
+                 if row["role"] == "leader"}
+        assert len(after) == len(shards) and after != before
+    eventually(check)
+
+
+@operation(why_not=NO_LEADER)
+def failover(testbed, keyspace):
+    transfer_leadership(testbed, keyspace)
+
+
+@operation(is_planned=False, why_not=NO_LEADER)
+def force_failover(testbed, keyspace):
+    """Kills a leader, forces a failover and restarts the server. The two remaining voters have
+    every acknowledged write."""
+    while not (names := eventually(lambda: leaders(testbed, keyspace.name))
+               - {testbed.members[0].name}):
+        transfer_leadership(testbed, keyspace)
+    victim = member_named(testbed, testbed.rng.choice(sorted(names)))
+    epoch = max(row["epoch"] for row in replicas(testbed, keyspace.name))
+    testbed.note_fault()
+    victim.kill9()
+    try:
+        assert testbed.execute("FAILOVER", keyspace.name, "FORCE").startswith("OK")
+    finally:
+        testbed.cluster.restart(victim)
+    testbed.wait_healthy()
+    testbed.note_fault()
+    assert max(row["epoch"] for row in replicas(testbed, keyspace.name)) > epoch
+
+
+@operation()
+def drain(testbed, keyspace):
+    server = choose_holder(testbed, keyspace)
+    testbed.administer("cluster", "drain", server.name)
+    try:
+        def check():
+            assert server.name not in {row["name"] for row in replicas(testbed, keyspace.name)}
+        eventually(check)
+    finally:
+        testbed.administer("cluster", "activate", server.name)
+
+
+@operation()
+def replace(testbed, keyspace):
+    """The clients leave a server, and a new server takes its place."""
+    old = choose_holder(testbed, keyspace)
+    new = add_server(testbed.cluster, testbed.running_members()[0], old.zone, old.region)
+    testbed.members = [new if s is old else s for s in testbed.members]
+    testbed.administer("cluster", "replace", old.name, new.name, "--yes")
+    assert old.process.wait(60) == 1
+    assert ({fields(row)["name"] for row in testbed.ask("SERVER", "LIST")} ==
+            {s.name for s in testbed.members})
+
+
+@operation()
+def repair(testbed, keyspace):
+    """Changes a byte of a value on one server's disk, and runs `sennit keyspace check`."""
+    key, value = f"{keyspace.name}:public-repaired", testbed.rng.randbytes(16).hex().encode()
+    testbed.execute("SET", key, value)
+
+    def corrupt():
+        testbed.ask("KEYSPACE", "DIGEST", keyspace.name)  # Each replica writes a checkpoint.
+        victim = choose_holder(testbed, keyspace)
+        victim.pause()  # Otherwise the page could be reused between the search and the write.
+        try:
+            flip_stored_byte(victim, value)
+        finally:
+            victim.resume()
+        return victim
+    log_sizes = {s: len(s.log_text()) for s in testbed.members}
+    victim = eventually(corrupt)
+    rows = json.loads(testbed.administer("keyspace", "check", keyspace.name, "--json"))
+    assert all(row["result"] in ("healthy", "repaired") for row in rows), rows
+
+    def check():
+        log = victim.log_text()[log_sizes[victim]:]
+        assert f"of keyspace {keyspace.name}: the replica was repaired" in log, log[-2000:]
+    eventually(check)
+    for server in testbed.running_members():
+        assert testbed.ask("GET", key, server=server) == value

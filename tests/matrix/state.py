@@ -1,0 +1,127 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Reads the state of a cluster in a form that compares with the state of another cluster.
+
+A *state* maps each *aspect* to a dict:
+
+    keys        (keyspace, key) -> (type, expiry time or 0, value), as in feed_reader.py
+    keyspaces   name -> options
+    functions   library -> code
+    users       name -> rules, without the user `default`
+    locks       name -> token
+"""
+from feed_reader import read_keys
+from wire import Error, table, text
+
+# The options that a mirror and a restore keep, whatever servers the target has.
+OPTIONS = ("mode", "shards", "ack", "durability", "failover", "read", "maxlag", "conflict",
+           "maxmemory", "evict", "database")
+
+
+class Mismatch(AssertionError):
+    """An observer disagrees with the cluster. `details` maps each wrong aspect to a text."""
+
+    def __init__(self, details):
+        super().__init__("; ".join(f"{aspect}: {text}" for aspect, text in details.items()))
+        self.details = details
+
+
+def checked(reply):
+    assert not isinstance(reply, Error), reply
+    return reply
+
+
+def fields(reply):
+    return {name: text(value) for name, value in table(checked(reply)).items()}
+
+
+def read_keyspace_infos(c):
+    return {name: fields(c("KEYSPACE", "INFO", name))
+            for name in map(text, checked(c("KEYSPACE", "LIST")))}
+
+
+def read_keyspaces(c):
+    return {name: {option: info[option] for option in OPTIONS if option in info}
+            for name, info in read_keyspace_infos(c).items()}
+
+
+def read_functions(c):
+    libraries = map(fields, checked(c("FUNCTION", "LIST", "WITHCODE")))
+    return {library["library_name"]: library["library_code"] for library in libraries}
+
+
+def read_users(c):
+    lines = [text(line).split() for line in checked(c("ACL", "LIST"))]
+    return {name: rules for _, name, *rules in lines if name != "default"}
+
+
+def read_locks(c):
+    return {lock["name"]: lock["token"] for lock in map(fields, checked(c("LOCK", "LIST")))}
+
+
+def read_databases(c, numbers, pattern="*"):
+    """Returns {database: {key: value}}, and leaves database 0 selected."""
+    found = {}
+    for number in sorted({0, *numbers}, reverse=True):
+        checked(c("SELECT", number))
+        found[number] = read_keys(c, pattern)
+    return found
+
+
+def database_numbers(keyspaces):
+    return {options.get("database", 0) for options in keyspaces.values()}
+
+
+def qualified(database, key):
+    """Returns the name of a key in a dump: `key` in database 0, and `N/key` in database N."""
+    return b"%d/%s" % (database, key) if database else key
+
+
+def dump(c, numbers=None, pattern="*"):
+    """Returns {qualified key: value} for the given databases, by default for all."""
+    numbers = database_numbers(read_keyspaces(c)) if numbers is None else numbers
+    return {qualified(number, key): value
+            for number, keys in read_databases(c, numbers, pattern).items()
+            for key, value in keys.items()}
+
+
+def keyspace_of(database, key, keyspaces):
+    if database:
+        return next(name for name in keyspaces if keyspaces[name].get("database") == database)
+    prefix = key.removeprefix(b"{").split(b":")[0].decode(errors="replace")
+    return prefix if b":" in key and prefix in keyspaces else "default"
+
+
+def read_state(c):
+    keyspaces = read_keyspaces(c)
+    keys = {(keyspace_of(number, key, keyspaces), key): value
+            for number, found in read_databases(c, database_numbers(keyspaces)).items()
+            for key, value in found.items()}
+    return {"keys": keys, "keyspaces": keyspaces, "functions": read_functions(c),
+            "users": read_users(c), "locks": read_locks(c)}
+
+
+def keys_in(state, names):
+    """Returns a state that has only the keys of the named keyspaces."""
+    return {"keys": {key: value for key, value in state["keys"].items() if key[0] in names}}
+
+
+def without(state, *aspects):
+    return {aspect: entries for aspect, entries in state.items() if aspect not in aspects}
+
+
+def differences(expected, found):
+    """Describes each aspect of `expected` in which `found` differs."""
+    details = {}
+    for aspect, entries in expected.items():
+        other = found[aspect]
+        names = sorted(n for n in entries.keys() | other.keys() if entries.get(n) != other.get(n))
+        if names:
+            details[aspect] = f"{len(names)} differ, such as " + ", ".join(
+                f"{n} (expected {entries.get(n)!s:.300}, found {other.get(n)!s:.300})"
+                for n in names[:3])
+    return details
+
+
+def assert_same(expected, found):
+    if details := differences(expected, found):
+        raise Mismatch(details)

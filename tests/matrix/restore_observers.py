@@ -1,0 +1,161 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Loads a backup, a continuous backup or an export elsewhere, and compares it with the cluster."""
+import datetime
+import json
+import os
+import shutil
+import threading
+import time
+
+import state
+from cluster import run
+from observer import LEADER_MODES, Background, Observer, address_of
+from redis_servers import DEBIAN, Redis
+from state import Mismatch
+from testbed import PATIENCE_S
+
+OPTIONS_DELAY_MS = 10000  # A continuous backup records changed keyspace options within this time.
+CLOCK_MARGIN_MS = 200  # Covers the difference between the servers' clocks.
+
+
+def restore(target, path, *options):
+    """Restores a backup into a new cluster, and returns that cluster's state."""
+    with target:
+        done = run("restore", "--server", address_of(target[0]), "--no-regions", "--yes", *options,
+                   path, timeout=3 * PATIENCE_S)
+        assert done.returncode == 0, f"the restore failed: {done.stderr}"
+        for name in target[0].ask("KEYSPACE", "LIST"):
+            target.wait_equal_digests(name, replicas=1, within_s=PATIENCE_S)
+        with target[0].conn() as c:
+            return state.read_state(c)
+
+
+class Backup(Observer):
+    """Takes backups all the time. Each must succeed, and a backup of the settled cluster must
+    restore everything except locks."""
+
+    name = "backup"
+    interval_s = 1
+    thread = None
+
+    def attach(self):
+        self.failures = []
+        self.closed = threading.Event()
+        self.thread = threading.Thread(target=self.repeat, daemon=True)
+        self.thread.start()
+
+    def repeat(self):
+        while not self.closed.is_set():
+            path = self.testbed.new_path("backup")
+            try:
+                self.testbed.cli_output("backup", path)
+                verified = run("backup", "--verify", path, timeout=PATIENCE_S)
+                assert verified.returncode == 0, verified.stderr
+            except Exception as error:
+                self.failures.append(repr(error))
+            shutil.rmtree(path, ignore_errors=True)
+            self.closed.wait(self.interval_s)
+
+    def check(self):
+        failures, self.failures = self.failures, []
+        assert self.take_fault() or not failures, f"a backup failed: {failures}"
+        path = self.testbed.new_path("backup")
+        self.testbed.cli_output("backup", path)
+        found = restore(self.new_target(), path)
+        state.assert_same(state.without(self.testbed.read_state(), "locks"), found)
+        shutil.rmtree(path)
+
+    def detach(self):
+        if self.thread is not None:
+            self.closed.set()
+            self.thread.join()
+
+
+class PointInTime(Observer):
+    """Restores the present from a continuous backup. Without `is_strict`, compares only the keys
+    of the clients' keyspaces.
+
+    With `is_strict`, also restores the time before the operation, to recover the scratch
+    keyspaces. All times since then must be restorable.
+    """
+
+    name = "point_in_time"
+    modes = LEADER_MODES
+    process = None
+
+    def attach(self):
+        self.path = self.testbed.new_path("archive")
+        self.process = Background("backup", "--follow", *self.testbed.cli_flags(), self.path)
+
+    def spans(self):
+        """Returns the ranges of restorable times, as (first, last) in milliseconds."""
+        if self.process.has_ended:
+            raise RuntimeError(f"the continuous backup has ended: {self.process.text}")
+        done = run("backup", "--list", "--json", self.path)
+        assert done.returncode == 0, done.stderr
+        return [(span["from_ms"], span["to_ms"]) for span in json.loads(done.stdout)["spans"]]
+
+    def wait_restorable(self):
+        """Returns a restorable time that is after all earlier writes and before all later ones."""
+        def attempt():
+            time_ms = int(time.time() * 1000) + CLOCK_MARGIN_MS
+
+            def last_span():
+                spans = self.spans()
+                assert spans and spans[-1][1] >= time_ms + CLOCK_MARGIN_MS, self.process.text
+                return spans[-1]
+            assert self.eventually(last_span)[0] <= time_ms, "the time is in a gap"
+            return time_ms
+        return self.eventually(attempt)
+
+    def catch_up(self):
+        self.earlier_ms = self.wait_restorable()
+        self.scratch = list(self.testbed.scratch) if self.is_strict else []
+        if self.scratch:
+            self.earlier = state.keys_in(self.testbed.read_state(), self.scratch)
+
+    def restore(self, time_ms, *options):
+        epoch = datetime.datetime.fromtimestamp(0, datetime.timezone.utc)
+        moment = epoch + datetime.timedelta(milliseconds=time_ms)
+        return restore(self.new_target(), self.path, "--work-dir", self.testbed.directory,
+                       "--to", moment.isoformat(timespec="milliseconds"), *options)
+
+    def check(self):
+        time_ms = self.wait_restorable()
+        expected = state.without(self.testbed.read_state(), "locks")
+        if not self.is_strict:
+            names = self.client_keyspaces()
+            found = self.restore(time_ms, *[word for n in names for word in ("--keyspace", n)])
+            return state.assert_same(state.keys_in(expected, names), found)
+        details = state.differences(expected, self.restore(time_ms))
+        if "keyspaces" in details:
+            time.sleep(max(0, (time_ms + OPTIONS_DELAY_MS) / 1000 - time.time()))
+            details = state.differences(expected, self.restore(self.wait_restorable()))
+        if self.scratch:
+            found = state.keys_in(self.restore(self.earlier_ms), self.scratch)
+            if wrong := state.differences(self.earlier, found):
+                details["earlier keys"] = wrong["keys"]
+        if self.spans()[-1][0] > self.earlier_ms and not self.take_fault():
+            details["times"] = f"the backup has a gap: {self.process.text}"
+        if details:
+            raise Mismatch(details)
+
+    def detach(self):
+        if self.process is not None:
+            self.process.close()
+
+
+class Export(Observer):
+    """Redis loads the output of `sennit export`, and has the same keys and functions."""
+
+    name = "export"
+
+    def check(self):
+        path = self.testbed.new_path("export")
+        self.testbed.cli_output("export", path)
+        with self.testbed.conn() as c:
+            expected = {"keys": state.dump(c), "functions": state.read_functions(c)}
+        with Redis(DEBIAN, load=path) as redis, redis.conn() as c:
+            found = {"keys": state.dump(c, range(16)), "functions": state.read_functions(c)}
+        state.assert_same(expected, found)
+        os.remove(path)

@@ -1,0 +1,53 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Compares `sennit status` with the servers, keyspaces and keys that the cluster has."""
+import collections
+import json
+
+import state
+from observer import Observer
+from state import fields
+
+
+class Status(Observer):
+    """Every member reports a healthy cluster, and the true members, options and key counts."""
+
+    name = "status"
+
+    def check(self):
+        for server in self.testbed.members:
+            self.eventually(lambda: self.compare(server))
+
+    def compare(self, server):
+        report = json.loads(self.testbed.cli_output("status", "--json", server=server))
+        actual = self.testbed.read_state()
+        state.assert_same(self.expected(actual), self.reported(report))
+        assert not report["attention"], report["attention"]
+        assert not [row for row in report["shards"] if row["problem"]], report["shards"]
+        words = self.testbed.cli_output("status", server=server).split()
+        names = [*actual["keyspaces"], *(s.name for s in self.testbed.members)]
+        assert set(names) <= set(words), " ".join(words)
+
+    def expected(self, actual):
+        """Each server is asked only for the roles of its own replicas."""
+        roles = {(row["shard"], s.name): row["role"] for s in self.testbed.members
+                 for row in map(fields, self.testbed.ask("SHARD", "LIST", server=s))
+                 if row["name"] == s.name}
+        counts = collections.Counter(keyspace for keyspace, _ in actual["keys"])
+        return {"servers": {s.name: (f"{s.host}:{s.port}", "active", True)
+                            for s in self.testbed.members},
+                "keyspaces": actual["keyspaces"], "roles": roles,
+                "key counts": {name: counts[name] for name in actual["keyspaces"]}}
+
+    @staticmethod
+    def reported(report):
+        keys_of_shard = {(row["keyspace"], row["shard"]): row["keys"] for row in report["shards"]
+                         if row["role"] in ("leader", "site", "acceptor")}
+        return {"servers": {s["name"]: (s["address"], s["state"], s["connected"])
+                            for s in report["servers"]},
+                "keyspaces": {k["name"]: {option: value for option, value in k["policy"].items()
+                                          if option in state.OPTIONS}
+                              for k in report["keyspaces"]},
+                "roles": {(row["shard"], row["name"]): row["role"] for row in report["shards"]},
+                "key counts": {k["name"]: sum(keys for (name, _), keys in keys_of_shard.items()
+                                              if name == k["name"])
+                               for k in report["keyspaces"]}}

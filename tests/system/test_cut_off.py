@@ -31,6 +31,9 @@ def start_blocked(server):
     for conn, command in zip(conns, BLOCKING):
         conn.send(*command)
     wait_until(lambda: int(server.info()["blocked_clients"]) >= len(conns))
+    # The leader replies to this write after it has queued the commands. A command that is still on
+    # its way when the leader fails would get UNCERTAIN.
+    assert server.ask("XGROUP", "CREATECONSUMER", "log", "g", "last") == 1
     return conns
 
 

@@ -4,58 +4,58 @@ import fcntl
 import os
 import shutil
 import subprocess
+import tempfile
 
 import pytest
 
 from cluster import ROOT
 
-LEVEL_1 = "0e4bdefdedb5b84f28b24710171cc0949ad98c9f"
-LEVEL_3 = "4e1c9e570a2a738f2309dab67297a6611b520d05"
-LEVEL_4 = "2e9f217c3e0c16c5412022238522add5910ca5e1"
+CACHE = os.path.expanduser("~/.cache/sennit")
 
 
-def build_release(commit, source, *options):
-    """Builds a commit in the empty directory `source`."""
+def build_release(commit, program, options):
+    """Builds a commit without optimization, and stores its server as `program`."""
     archive = subprocess.run(["git", "-C", ROOT, "archive", commit], capture_output=True,
                              check=False)
     if archive.returncode != 0:
-        pytest.skip("the released commit is not here (no repository, or a shallow one)")
-    subprocess.run(["tar", "-x", "-C", source], input=archive.stdout, check=True)
-    env = {**os.environ, "CC": "ccache gcc" if shutil.which("ccache") else "gcc",
-           "CCACHE_BASEDIR": source, "CCACHE_NOHASHDIR": "1"}
-    for command in (["meson", "setup", "build", "-Ddebug=false", "-Dwerror=false", *options],
-                    ["ninja", "-C", "build", "sennit"]):
-        made = subprocess.run(command, cwd=source, env=env, capture_output=True, text=True,
-                              check=False)
-        assert made.returncode == 0, made.stdout[-4000:] + made.stderr[-4000:]
+        pytest.fail(f"the upgrade tests need commit {commit}; run `git fetch --unshallow`, or name "
+                    "a binary of that release as tests/system/README.md describes")
+    with tempfile.TemporaryDirectory() as source:
+        subprocess.run(["tar", "-x", "-C", source], input=archive.stdout, check=True)
+        setup = ["meson", "setup", "build", "-Ddebug=false", "-Dwerror=false", "-Doptimization=0"]
+        for command in ([*setup, *options], ["ninja", "-C", "build", "sennit"]):
+            made = subprocess.run(command, cwd=source, env={**os.environ, "CC": "gcc"},
+                                  capture_output=True, text=True, check=False)
+            assert made.returncode == 0, made.stdout[-4000:] + made.stderr[-4000:]
+        shutil.copy(os.path.join(source, "build", "sennit"), program + ".new")
+    os.replace(program + ".new", program)
 
 
-def released(commit, tmp_path_factory, *options):
-    """Returns the program of a commit. It is built once per test run, without optimization."""
-    shared = tmp_path_factory.getbasetemp()
-    if "PYTEST_XDIST_WORKER" in os.environ:
-        shared = shared.parent
-    source = shared / commit
-    with open(shared / f"{commit}.lock", "w", encoding="ascii") as lock:
+def released(commit, variable, *options):
+    """Returns the program that the variable names, or the cached build of the commit."""
+    if os.environ.get(variable):
+        return os.path.abspath(os.environ[variable])
+    directory = os.path.join(CACHE, commit)
+    program = os.path.join(directory, "sennit")
+    os.makedirs(directory, exist_ok=True)
+    with open(os.path.join(directory, "lock"), "w", encoding="ascii") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        program = source / "build" / "sennit"
-        if not program.exists():
-            source.mkdir(exist_ok=True)
-            build_release(commit, str(source), "-Doptimization=0", *options)
-    return str(program)
+        if not os.path.exists(program):
+            build_release(commit, program, options)
+    return program
 
 
-def level_3(tmp_path_factory):
+def level_1():
+    """Returns the program of the release with feature level 1."""
+    return released("0e4bdefdedb5b84f28b24710171cc0949ad98c9f", "SENNIT_OLD")
+
+
+def level_3():
     """Returns the program of the release with feature level 3."""
-    given = os.environ.get("SENNIT_LEVEL_3")
-    if given:
-        return os.path.abspath(given)
-    return released(LEVEL_3, tmp_path_factory, "-Dwhole=false")
+    return released("4e1c9e570a2a738f2309dab67297a6611b520d05", "SENNIT_LEVEL_3", "-Dwhole=false")
 
 
-def level_4(tmp_path_factory):
+def level_4():
     """Returns the program of the release with feature level 4."""
-    given = os.environ.get("SENNIT_LEVEL_4")
-    if given:
-        return os.path.abspath(given)
-    return released(LEVEL_4, tmp_path_factory, "-Dwhole=false", "-Dtests=false")
+    return released("2e9f217c3e0c16c5412022238522add5910ca5e1", "SENNIT_LEVEL_4", "-Dwhole=false",
+                    "-Dtests=false")

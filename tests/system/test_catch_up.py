@@ -116,8 +116,8 @@ def test_1000_changes_in_200000_keys_cost_less_than_2_mb(make_cluster, name, rtt
 
 @pytest.mark.long
 @pytest.mark.parametrize("old", ["senders", "receiver"])
-def test_a_mixed_cluster_uses_full_snapshots(make_cluster, tmp_path_factory, old):
-    cluster = make_cluster(3, args=ARGS, binary=level_3(tmp_path_factory))
+def test_a_mixed_cluster_uses_full_snapshots(make_cluster, old):
+    cluster = make_cluster(3, args=ARGS, binary=level_3())
     create(cluster, MODES)
     for server in [cluster[2]] if old == "senders" else cluster.others(cluster[2]):
         server.terminate()

@@ -213,8 +213,8 @@ def test_a_follower_never_returns_a_changed_value(make_cluster):
     wait_until(lambda: "key 'r:k' failed its checksum" in follower.log_text())
 
 
-def test_records_of_an_earlier_release_get_checksums(make_cluster, tmp_path_factory):
-    cluster, value = make_cluster(1, binary=level_3(tmp_path_factory)), unique()
+def test_records_of_an_earlier_release_get_checksums(make_cluster):
+    cluster, value = make_cluster(1, binary=level_3()), unique()
     server = cluster[0]
     cluster.wait_writes()
     assert server.ask("SET", "string", value, "EX", 1000) == "OK"

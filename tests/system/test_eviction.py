@@ -94,8 +94,8 @@ def test_options_are_checked_and_reported(one):
             assert c(*create, "MAXMEMORY", 0, "EVICT", "none") == "OK"
 
 
-def test_a_cluster_with_an_older_server_refuses_the_options(make_cluster, tmp_path_factory):
-    cluster = make_cluster(1, binary=level_3(tmp_path_factory))
+def test_a_cluster_with_an_older_server_refuses_the_options(make_cluster):
+    cluster = make_cluster(1, binary=level_3())
     cluster.binary = SENNIT
     new = cluster.add()
     cluster.wait_ready()
@@ -312,7 +312,8 @@ def test_small_shards_evict_if_the_largest_shard_cannot(one, make_cache):
     assert [cache.c("CLUSTER", "KEYSLOT", k) // 8192 for k in (tagged[0], keys[0])] == [1, 0]
     for key in keys[:160]:
         wait_until(lambda key=key: cache.c("SET", key, cache.value, "EX", 1000) == "OK")
-    assert cache.c("EXISTS", *tagged) == 900 and len(cache.keys()) <= 1055
+    wait_until(lambda: len(cache.keys()) <= 1055)  # The leaders compare their sizes periodically.
+    assert cache.c("EXISTS", *tagged) == 900
 
 
 def test_uneven_shards_lose_no_keys_below_the_shared_memory(make_cluster):

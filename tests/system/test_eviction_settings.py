@@ -103,8 +103,8 @@ def test_the_config_file_sets_the_policy_of_a_new_cluster_only(make_cluster, tmp
 
 
 @pytest.mark.long
-def test_the_policy_waits_for_the_upgrade(make_cluster, tmp_path_factory):
-    cluster = make_cluster(1, binary=level_3(tmp_path_factory))
+def test_the_policy_waits_for_the_upgrade(make_cluster):
+    cluster = make_cluster(1, binary=level_3())
     old, cluster.binary = cluster[0], SENNIT
     new = cluster.add()
     cluster.wait_ready()

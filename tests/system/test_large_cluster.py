@@ -119,8 +119,8 @@ def test_30_servers_with_600_shards(make_cluster):
 
 
 @pytest.mark.long
-def test_every_second_server_runs_the_previous_release(make_cluster, tmp_path_factory):
-    old = level_3(tmp_path_factory)
+def test_every_second_server_runs_the_previous_release(make_cluster):
+    old = level_3()
     cluster = start(make_cluster, 2 * ZONES, 60, lambda i: old if (i + i // ZONES) % 2 == 0
                     else SENNIT)
     wait_until(lambda: all(map(is_idle, cluster)), WITHIN_S, "all shards are idle", 1)

@@ -185,8 +185,8 @@ def test_a_restart_in_another_region_moves_the_replica(make_cluster):
 
 
 @pytest.mark.long
-def test_regions_are_recorded_after_a_rolling_upgrade(make_cluster, tmp_path_factory):
-    cluster = make_cluster(3, binary=level_3(tmp_path_factory))
+def test_regions_are_recorded_after_a_rolling_upgrade(make_cluster):
+    cluster = make_cluster(3, binary=level_3())
     new = make_cluster(0).binary
     for server, region in zip(cluster.servers, ["eu", "us", "ap"]):
         if server is not cluster[0]:

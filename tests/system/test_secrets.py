@@ -213,10 +213,10 @@ def test_a_second_secret_needs_a_first(one, files):
 
 
 @pytest.mark.long
-def test_a_released_server_takes_part_in_a_rotation(make_cluster, files, tmp_path_factory):
+def test_a_released_server_takes_part_in_a_rotation(make_cluster, files):
     old, new = str(files / "secret"), str(files / "new-secret")
     cluster = make_cluster(3, args=["--cluster-secret-file", old],
-                           binary=level_3(tmp_path_factory))
+                           binary=level_3())
     released, upgraded = cluster[2], cluster.servers[:2]
 
     def restart(server, binary, *args):

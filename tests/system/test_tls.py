@@ -19,7 +19,7 @@ import pytest
 from certs import Authority
 from cluster import Cluster, run, wait_until
 from load import Load, Workers, fill
-from releases import LEVEL_3, released
+from releases import level_3
 from test_broken_link import wait_relayed
 from test_busy import begin_spinning, steady_terms, terms
 from test_snapshot import KEEP, snapshots
@@ -602,13 +602,12 @@ def restart_each(cluster, load, change):
 
 @pytest.mark.long
 @pytest.mark.parametrize("start", ["this version", "the last release"])
-def test_a_running_cluster_changes_to_required_tls(make_cluster, tmp_path, tmp_path_factory, start):
+def test_a_running_cluster_changes_to_required_tls(make_cluster, tmp_path, start):
     """In the first round, each client moves to TLS when its server restarts."""
     cluster = make_cluster(0)
     program, authority = cluster.binary, Authority(tmp_path)
     if start == "the last release":
-        cluster.binary = (os.environ.get("SENNIT_LEVEL_3")
-                          or released(LEVEL_3, tmp_path_factory, "-Dwhole=false"))
+        cluster.binary = level_3()
     for _ in range(3):
         cluster.add()
     cluster.wait_ready()

@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """P32: a cluster of the last release becomes one of this build, server by server, under load; and
 back, where that is allowed."""
-import os
 import re
 import shutil
 
@@ -9,7 +8,7 @@ import pytest
 
 from cluster import SENNIT, run, wait_until
 from load import Load, RedisPyLoad
-from releases import LEVEL_1, released
+from releases import level_1
 from test_histories import KEYS, History
 from test_multi_operations import Work
 from wire import table, text
@@ -20,12 +19,9 @@ AT_A_RESTART = {"NOLEADER", "NOQUORUM", "UNCERTAIN", "Closed", "ConnectionError"
 
 
 @pytest.fixture(scope="module")
-def old(tmp_path_factory):
+def old():
     """The released program. It is built without optimization, which is faster."""
-    given = os.environ.get("SENNIT_OLD")
-    if given:
-        return os.path.abspath(given)
-    return released(LEVEL_1, tmp_path_factory)
+    return level_1()
 
 
 def level_of(cluster, server):

@@ -20,8 +20,8 @@ WITH_COLLECTIONS = ("raft", "primary", "multi")
 
 
 @pytest.fixture(scope="module")
-def old(tmp_path_factory):
-    return level_3(tmp_path_factory)
+def old():
+    return level_3()
 
 
 def wait_until_safe(server):

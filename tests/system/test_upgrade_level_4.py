@@ -12,8 +12,8 @@ def reshard(cluster, shards):
     wait_until_safe(cluster[0])
 
 
-def test_a_rolling_upgrade_under_load_keeps_all_data(make_cluster, tmp_path_factory):
-    old = level_4(tmp_path_factory)
+def test_a_rolling_upgrade_under_load_keeps_all_data(make_cluster):
+    old = level_4()
     cluster = make_cluster(3, binary=old)
     for name, policy in POLICIES.items():
         assert cluster[0].ask("KEYSPACE", "CREATE", name, *policy.split()) == "OK"

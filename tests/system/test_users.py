@@ -14,7 +14,7 @@ from redis.sentinel import Sentinel
 
 from cluster import SENNIT, Cluster, copy_data, run, wait_until
 from load import Workers
-from releases import LEVEL_3, released
+from releases import level_3
 from test_bootstrap import listed, start
 from test_upgrade import level_of
 from wire import Conn, Error
@@ -355,8 +355,8 @@ def test_nopass_works_only_on_loopback_or_with_insecure(tmp_path, flags, remote)
     assert done.stdout.split()[:3] == ["OK", "OK", remote], done
 
 
-def test_a_server_without_users_is_no_way_around_them(make_cluster, tmp_path_factory):
-    old = os.environ.get("SENNIT_LEVEL_3") or released(LEVEL_3, tmp_path_factory, "-Dwhole=false")
+def test_a_server_without_users_is_no_way_around_them(make_cluster):
+    old = level_3()
     cluster = make_cluster(2, binary=old)
     first, last = cluster.servers
     wait_until(lambda: level_of(cluster, last) == 3)
@@ -370,7 +370,7 @@ def test_a_server_without_users_is_no_way_around_them(make_cluster, tmp_path_fac
     def assert_locked_out(server, join=None):
         """The old program exits, and until then reads and forwards nothing."""
         server.binary = old
-        server.start(join)
+        server.start(join).process.expect_exit()
 
         def has_exited():
             if not server.is_running:

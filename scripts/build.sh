@@ -5,12 +5,12 @@
 # Builds one of the configurations below, and sets up its build directory on first use. If targets
 # are given, only those are built.
 #
-#   release    build/            the default; uses link-time and profile-guided optimization
-#   quick      build/            omits both optimizations, unless build/ is already a release build
+#   release    build/            the default, and what the packages ship; uses link-time optimization
+#   quick      build/            omits that optimization, unless build/ is already a release build
 #   asan       build-asan/       AddressSanitizer, UndefinedBehaviorSanitizer and slow checks
 #   tsan       build-tsan/       ThreadSanitizer; builds only the server
 #   tsan-fast  build-tsan-fast/  like tsan, but optimized, for tests with much data
-#   clang      build-clang/      like asan, but uses clang; builds only the unit tests and fuzz targets
+#   clang      build-clang/      like asan, but uses clang; builds the unit tests, fuzz targets and simulator
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -51,7 +51,7 @@ clang)
         -Doptimization=1 -Dfuzzers=true -Ddebug=false
         '-Dc_args=-g1 -fno-sanitize-recover=all -fno-sanitize=object-size -mllvm -fast-isel'
         -Dc_link_args=-fuse-ld=lld) # lld is faster, and about 140 programs are linked.
-    targets=(meson-test-prereq fuzzers)
+    targets=(meson-test-prereq fuzzers sennit-sim)
     ;;
 *)
     echo "usage: $0 [release|quick|asan|tsan|tsan-fast|clang] [TARGET...]" >&2

@@ -3,6 +3,7 @@ import os
 import socket
 import subprocess
 import sys
+import tempfile
 
 import pytest
 
@@ -10,8 +11,16 @@ SYSTEM = os.path.join(os.path.dirname(os.path.abspath(__file__)), "system")
 sys.path.insert(0, SYSTEM)
 
 import cluster as clusters  # noqa: E402
+import exits  # noqa: E402
+import retries  # noqa: E402
 
 LOG_TAIL_LINES = 40
+
+
+def pytest_addoption(parser):
+    parser.addoption("--only-long", action="store_true", help="run only the long tests")
+    parser.addoption("--part", default="1/1", metavar="K/N",
+                     help="divide the test files into N parts, and run part K")
 
 
 def pytest_configure(config):
@@ -26,21 +35,57 @@ def is_long(item):
     return item.get_closest_marker("long") is not None
 
 
+def select(config, items, is_wanted):
+    config.hook.pytest_deselected(items=[item for item in items if not is_wanted(item)])
+    items[:] = filter(is_wanted, items)
+
+
 def pytest_collection_modifyitems(config, items):
     """Long tests are left out visibly: as deselected, in the count of the last line."""
     # The upgrade tests build old releases. They start first so that no worker ends long after
     # the others.
     items.sort(key=lambda item: "test_upgrade" not in item.nodeid)
-    if os.environ.get("SENNIT_LONG") == "1":
+    if config.getoption("--only-long"):
+        select(config, items, is_long)
+    elif os.environ.get("SENNIT_LONG") != "1":
+        select(config, items, lambda item: not is_long(item))
+    part, parts = map(int, config.getoption("--part").split("/"))
+    files = set(sorted({item.path for item in items})[part - 1::parts])
+    select(config, items, lambda item: item.path in files)
+
+
+@pytest.fixture(scope="session", autouse=True)
+def sanitizer_reports():
+    with tempfile.TemporaryDirectory(prefix="sennit-reports-") as directory:
+        exits.collect_sanitizer_reports(directory)
+        yield
+
+
+def fail_for_unexpected_exits(report):
+    """Fails a test, even one that is expected to fail, if a program has crashed meanwhile."""
+    problems = exits.take_unexpected()
+    if not problems:
         return
-    left_out = [i for i in items if is_long(i)]
-    config.hook.pytest_deselected(items=left_out)
-    items[:] = [i for i in items if not is_long(i)]
+    report.longrepr = "\n\n".join([*problems, str(report.longrepr or "")])
+    report.outcome = "failed"
+    report.no_retry_reason = "an unexpected exit or a sanitizer report"
+    if hasattr(report, "wasxfail"):
+        del report.wasxfail
 
 
-@pytest.hookimpl(hookwrapper=True)
+def pytest_terminal_summary(terminalreporter):
+    """Prints the lines that keep scripts/test.sh from retrying the failed tests."""
+    for report in terminalreporter.getreports("failed") + terminalreporter.getreports("error"):
+        if hasattr(report, "no_retry_reason"):
+            terminalreporter.write_line(f"NO RETRY {report.nodeid}: {report.no_retry_reason}")
+
+
+@pytest.hookimpl(hookwrapper=True, tryfirst=True)
 def pytest_runtest_makereport(item, call):
     report = (yield).get_result()
+    if report.failed and call.excinfo and retries.shows_wrong_data(call.excinfo.value):
+        report.no_retry_reason = "wrong or lost data"
+    fail_for_unexpected_exits(report)
     if report.failed:
         for cluster in clusters.live:
             for s in cluster.servers:

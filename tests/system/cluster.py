@@ -16,9 +16,11 @@ import time
 
 import redis
 
+import exits
 from certs import Authority
 from distance import DistantNetwork
 from partition import Network
+from retries import WrongData
 from wire import Conn, Error, table, text
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
@@ -80,8 +82,10 @@ def wait_until(condition, within_s=20.0, what="", every_s=0.02):
 
 def run(*args, timeout=30, **kwargs):
     """The binary with these arguments, to its end."""
-    return subprocess.run([SENNIT, *map(str, args)], capture_output=True, text=True,
+    done = subprocess.run([SENNIT, *map(str, args)], capture_output=True, text=True,
                           timeout=timeout * slowdown(), check=False, **kwargs)
+    exits.note_command(done)
+    return done
 
 
 @functools.cache
@@ -90,9 +94,15 @@ def uses_thread_sanitizer():
         return b"__tsan_init" in f.read()
 
 
+@functools.cache
+def uses_address_sanitizer():
+    with open(SENNIT, "rb") as f:
+        return b"__asan_init" in f.read()
+
+
 def slowdown():
-    """Returns the factor by which time limits grow for a server with the thread sanitizer."""
-    return 8 if uses_thread_sanitizer() else 1
+    """Returns the factor by which time limits grow for a server with a sanitizer."""
+    return 8 if uses_thread_sanitizer() else 4 if uses_address_sanitizer() else 1
 
 
 @contextlib.contextmanager
@@ -189,10 +199,8 @@ class Server:
 
     def start(self, join=None):
         assert not self.is_running
-        with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(self.command(join), stdout=log, stderr=log,
-                                            stdin=subprocess.DEVNULL, start_new_session=True,
-                                            env={**os.environ, **self.env})
+        self.process = exits.ServerProcess(self.name, self.log, self.command(join),
+                                           {**os.environ, **self.env})
         if self.network is not None:
             self.network.pid_of[self.name] = self.process.pid
         return self
@@ -206,14 +214,12 @@ class Server:
         return self.process.pid
 
     def kill9(self):
-        self.process.kill()
-        self.process.wait(10)
+        self.process.stop(signal.SIGKILL, 10)
 
     def terminate(self, within_s=15):
         """SIGTERM; the exit code."""
         self.resume()
-        self.process.terminate()
-        return self.process.wait(within_s * slowdown())
+        return self.process.stop(signal.SIGTERM, within_s * slowdown())
 
     def pause(self):
         os.kill(self.pid, signal.SIGSTOP)
@@ -226,8 +232,7 @@ class Server:
 
     def end(self):
         if self.is_running:
-            self.process.kill()
-            self.process.wait(10)
+            self.kill9()
 
     # ---- clients ----
 
@@ -271,7 +276,7 @@ class Server:
 
     def rss_bytes(self):
         """Of its own: pages of the store that it has mapped are the kernel's to take back."""
-        if uses_thread_sanitizer():  # The sanitizer's own memory would exceed every limit.
+        if slowdown() > 1:  # A sanitizer's own memory would exceed every limit.
             return 0
         with open(f"/proc/{self.pid}/status", encoding="ascii") as f:
             return next(int(line.split()[1]) for line in f if line.startswith("RssAnon:")) << 10
@@ -365,6 +370,7 @@ class Cluster:
     def close(self, keep=False):
         for s in self.servers:
             s.end()
+        exits.examine_ended()
         if self.network is not None:
             self.network.close()
             self.network = None
@@ -519,7 +525,11 @@ class Cluster:
         try:
             wait_until(equal, within_s, "equal digests", 0.1)
         except AssertionError:
-            raise AssertionError(f"the replicas differ: {self.digests(keyspace)}") from None
+            shards = self.digests(keyspace)
+            is_wrong = any(len(set(found.values())) > len({at for at, _ in found.values()})
+                           for found in shards.values())  # Two digests at one position.
+            failure = WrongData if is_wrong else AssertionError
+            raise failure(f"the replicas differ: {shards}") from None
 
     def wait_writes(self, server=None, key="ready", within_s=20):
         """A write succeeds; the seconds that took."""

@@ -17,6 +17,7 @@ import base64
 import binascii
 import json
 
+from retries import WrongData
 from wire import Error, table, text
 
 
@@ -107,7 +108,8 @@ class Model:
                 if now_ms is None or not 0 < key.expire_at_ms < now_ms}
 
     def _expect(self, condition, change):
-        assert condition or not self.strict, f"the change does not fit: {str(change)[:300]}"
+        if self.strict and not condition:
+            raise WrongData(f"the change does not fit: {str(change)[:300]}")
         return condition
 
     def _put(self, change, name):

@@ -10,6 +10,7 @@ import time
 
 import redis
 
+from retries import require
 from wire import Closed, Error
 
 # Codes of errors that mean for a write: nothing was applied.
@@ -140,10 +141,10 @@ class Load(Workers):
                 part = refused[start:start + 500]
                 revived += [k for k, got in zip(part, c.pipeline([("GET", k) for k in part]))
                             if got is not None]
-        assert not missing, f"{len(missing)} of {len(items)} acknowledged writes are lost, " \
-            f"such as {missing[:5]}"
-        assert not wrong, f"wrong values: {wrong[:5]}"
-        assert not revived, f"refused, and there all the same: {revived[:5]}"
+        require(not missing, f"{len(missing)} of {len(items)} acknowledged writes are lost, "
+                f"such as {missing[:5]}")
+        require(not wrong, f"wrong values: {wrong[:5]}")
+        require(not revived, f"refused, and there all the same: {revived[:5]}")
         return found
 
 

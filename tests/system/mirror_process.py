@@ -9,6 +9,7 @@ import time
 
 from cluster import SENNIT, free_port, wait_until
 from live_migration import Import, address
+from retries import require
 from wire import Error, table, text
 
 
@@ -89,7 +90,8 @@ class Pusher(threading.Thread):
     def assert_stored_once(self, server):
         stored = [int(n) for i in range(16)
                   for n in server.ask("LRANGE", f"{self.keyspace}:{i}", 0, -1)]
-        assert len(stored) == len(set(stored)) and self.acknowledged <= set(stored)
+        require(len(stored) == len(set(stored)), "a write was applied twice")
+        require(self.acknowledged <= set(stored), "an acknowledged write is lost")
 
     def __enter__(self):
         return self

@@ -8,6 +8,7 @@ import pytest
 
 from linear import Op, violation
 from load import Workers
+from retries import WrongData
 from wire import Closed, Error
 
 APPLIED_NOT = ("NOLEADER", "NOQUORUM", "STALE", "FULL")
@@ -147,8 +148,8 @@ class History(Workers):
             print(f"{key}: {known} operations, {len(ops) - known} of unknown outcome")
             assert known > 50, "the history is too thin to show anything"
             bad = violation(ops)
-            assert bad is None, f"{key} is not linearizable around:\n" + \
-                "\n".join(map(repr, bad))
+            if bad is not None:
+                raise WrongData(f"{key} is not linearizable around:\n" + "\n".join(map(repr, bad)))
         self.check_counters()
 
     def check_counters(self):

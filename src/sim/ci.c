@@ -11,6 +11,9 @@
 
 enum { PLANS_MAX = 256, SHRINK_TRIES = 60, FAILURES_SHOWN = 3, SEED_LINES_MAX = 4096 };
 
+/* The largest number of additional seeds that a plan gets for its missing marks. */
+enum { MARK_SEEDS_MAX = 32 };
+
 enum { SCALE_TIME_FACTOR = 60, SCALE_SEEDS = 2 };
 
 /* The part of a report that two runs with the same seed must share. */
@@ -137,17 +140,31 @@ static uint64_t replay_seed(const struct ci_options *order, const struct plan *p
     return seed != 0 ? seed : distance_batch_seed(plan, order->first_seed);
 }
 
+static bool lacks_mark(const struct tally *t, uint32_t plan)
+{
+    const struct plan *p = plan_at(plan);
+
+    for (uint32_t i = 0; i < p->n_marks; i++)
+        if (t->marks[plan][p->marks[i]] == 0) return true;
+    return false;
+}
+
+/* Each round runs one seed of each plan. The ordinary rounds come first, then those with
+ * a reader of the change feed, and then those for missing marks. */
 static bool plan_next(void *ctx, uint32_t i, struct run_options *out)
 {
     const struct tally *t = ctx;
-    const uint32_t plan = i % plan_count(), round = i / plan_count();
+    const uint32_t plan = i % plan_count(), feed_rounds = count_feed_seeds(t->order);
+    uint32_t round = i / plan_count();
+    const bool is_for_marks = round >= t->order->seeds + feed_rounds;
 
-    if (!wants(t->order, plan)) return false;
+    if (!wants(t->order, plan) || (is_for_marks && !lacks_mark(t, plan))) return false;
+    if (is_for_marks) round -= feed_rounds;
     out->plan = plan_at(plan);
     out->seed = distance_batch_seed(out->plan, t->order->first_seed + round);
     out->distance = t->order->distance;
     out->seconds_max = t->order->run_seconds_max;
-    if (round >= t->order->seeds) {
+    if (!is_for_marks && round >= t->order->seeds) {
         out->seed = feed_seed(t->order, out->plan, round - t->order->seeds);
         return out->seed != 0;
     }
@@ -192,7 +209,7 @@ static void plan_verdict(struct tally *t, uint32_t plan)
            t->marks[plan][MARK_answered], t->marks[plan][MARK_unknown],
            t->marks[plan][MARK_histories]);
     printf(" longest wait for a reply %" PRIu64 " ms\n", t->longest_ns[plan] / MS_NS);
-    for (uint32_t i = 0; i < p->n_marks && t->order->seeds >= CI_SEEDS; i++) {
+    for (uint32_t i = 0; i < p->n_marks && t->order->marks; i++) {
         if (t->marks[plan][p->marks[i]] > 0) continue;
         printf("FAILED plan %s: no seed reached the mark: %s\n", p->name,
                mark_text(p->marks[i]));
@@ -203,8 +220,10 @@ static void plan_verdict(struct tally *t, uint32_t plan)
 
 static void run_plans(struct tally *t)
 {
+    const uint32_t rounds = t->order->seeds + count_feed_seeds(t->order) +
+                            (t->order->marks ? MARK_SEEDS_MAX : 0);
     const struct run_batch batch = {
-        .n = (t->order->seeds + count_feed_seeds(t->order)) * plan_count(),
+        .n = rounds * plan_count(),
         .jobs = t->order->jobs,
         .ctx = t,
         .next = plan_next,
@@ -219,37 +238,57 @@ static void run_plans(struct tally *t)
 
 /* ---- regression seeds ---- */
 
-static void run_seed_line(struct tally *t, char *line)
-{
-    struct run_options order = {.seconds_max = t->order->run_seconds_max};
-    struct report report;
-    char name[32];
-    uint64_t seed;
+struct seeds_file {
+    struct tally *tally;
+    FILE *file;
+};
 
-    if (line[0] == '#' || sscanf(line, "%31s %" SCNu64, name, &seed) != 2) return;
-    order.plan = plan_named(name);
-    order.seed = seed;
-    if (order.plan == NULL) {
-        printf("FAILED %s names an unknown plan: %s\n", t->order->seeds_file, name);
-        count(t, false);
-        return;
-    }
-    run_in_child(&order, &report);
-    count(t, report.verdict == REPORT_PASSED);
-    if (report.verdict != REPORT_PASSED) tell_failure(&order, &report);
+static bool seed_line_next(void *ctx, uint32_t i, struct run_options *out)
+{
+    const struct seeds_file *f = ctx;
+    char line[512], name[32];
+
+    (void)i;
+    if (fgets(line, sizeof line, f->file) == NULL || line[0] == '#' ||
+        sscanf(line, "%31s %" SCNu64, name, &out->seed) != 2)
+        return false;
+    out->plan = plan_named(name);
+    out->seconds_max = f->tally->order->run_seconds_max;
+    if (out->plan != NULL) return true;
+    printf("FAILED %s names an unknown plan: %s\n", f->tally->order->seeds_file, name);
+    count(f->tally, false);
+    return false;
+}
+
+static bool seed_line_done(void *ctx, uint32_t i, const struct run_options *order,
+                           const struct report *report)
+{
+    const struct seeds_file *f = ctx;
+
+    (void)i;
+    count(f->tally, report->verdict == REPORT_PASSED);
+    if (report->verdict != REPORT_PASSED) tell_failure(order, report);
+    return true;
 }
 
 static void run_seeds_file(struct tally *t)
 {
-    char line[512];
-
-    if (t->order->seeds_file == NULL) return;
-    FILE *file = fopen(t->order->seeds_file, "r");
-    if (file == NULL) return;
     const uint32_t before = t->passed + t->failed;
-    while (fgets(line, sizeof line, file) != NULL)
-        run_seed_line(t, line);
-    (void)fclose(file);
+    struct seeds_file f = {t, fopen(t->order->seeds_file, "r")};
+
+    if (f.file == NULL) {
+        printf("FAILED cannot read %s; run sennit-sim in the root of the repository\n",
+               t->order->seeds_file);
+        count(t, false);
+        return;
+    }
+    run_batch(&(struct run_batch){.n = SEED_LINES_MAX,
+                                  .jobs = t->order->jobs,
+                                  .ctx = &f,
+                                  .next = seed_line_next,
+                                  .done = seed_line_done});
+    check(feof(f.file));
+    (void)fclose(f.file);
     printf("regression seeds: %u run\n", t->passed + t->failed - before);
 }
 
@@ -398,33 +437,70 @@ static bool hunt_done(void *ctx, uint32_t i, const struct run_options *order,
     return false;
 }
 
+/* Prepares the search for a mutant. Returns false if the batch leaves the mutant out. */
+static bool hunt_init(struct hunt *h, struct tally *t, enum mutant mutant)
+{
+    const struct hunted *m = &mutants[mutant];
+    bool wanted = t->order->plan == NULL;
+
+    *h = (struct hunt){.tally = t, .mutant = mutant};
+    for (; h->n_plans < 4 && m->plans[h->n_plans] != NULL; h->n_plans++)
+        wanted = wanted || strcmp(m->plans[h->n_plans], t->order->plan) == 0;
+    h->seeds_skipped = seeds_before_hint(t->order, m->name);
+    return wanted;
+}
+
+/* `ctx` is an array with a search for each mutant. An unused search has no tally. */
+static bool first_run_next(void *ctx, uint32_t i, struct run_options *out)
+{
+    struct hunt *h = (struct hunt *)ctx + i;
+
+    return h->tally != NULL && hunt_next(h, 0, out);
+}
+
+static bool first_run_done(void *ctx, uint32_t i, const struct run_options *order,
+                           const struct report *report)
+{
+    struct hunt *h = (struct hunt *)ctx + i;
+
+    (void)hunt_done(h, 0, order, report);
+    h->runs_done = 1;
+    return true;
+}
+
+static void hunt_finish(struct hunt *h)
+{
+    const struct hunted *m = &mutants[h->mutant];
+
+    run_batch(&(struct run_batch){.n = h->caught ? 0 : m->runs_max - 1,
+                                  .jobs = h->tally->order->jobs,
+                                  .ctx = h,
+                                  .next = hunt_next,
+                                  .done = hunt_done});
+    count(h->tally, h->caught);
+    if (h->caught)
+        printf("mutant caught: %s (%s): plan %s, seed %" PRIu64 ": %s\n", m->name,
+               m->broken, h->plan->name, h->seed, h->text);
+    else
+        printf("FAILED mutant not caught within %u runs: %s (%s)\n", m->runs_max, m->name,
+               m->broken);
+    fflush(stdout);
+}
+
+/* The first run usually catches a mutant, so the first runs of all mutants form one batch. */
 static void run_mutants(struct tally *t)
 {
-    for (uint32_t i = 1; i < MUTANT_END; i++) {
-        const struct hunted *m = &mutants[i];
-        struct hunt h = {.tally = t, .mutant = (enum mutant)i};
-        bool wanted = t->order->plan == NULL;
-        for (; h.n_plans < 4 && m->plans[h.n_plans] != NULL; h.n_plans++)
-            wanted = wanted || strcmp(m->plans[h.n_plans], t->order->plan) == 0;
-        if (!wanted) continue;
-        h.seeds_skipped = seeds_before_hint(t->order, m->name);
-        /* The first run usually catches the mutant, so a concurrent run would be wasted. */
-        struct run_batch batch = {
-            .n = 1, .jobs = 1, .ctx = &h, .next = hunt_next, .done = hunt_done};
-        run_batch(&batch);
-        h.runs_done = 1;
-        batch.n = h.caught ? 0 : m->runs_max - 1;
-        batch.jobs = t->order->jobs;
-        run_batch(&batch);
-        count(t, h.caught);
-        if (h.caught)
-            printf("mutant caught: %s (%s): plan %s, seed %" PRIu64 ": %s\n", m->name,
-                   m->broken, h.plan->name, h.seed, h.text);
-        else
-            printf("FAILED mutant not caught within %u runs: %s (%s)\n", m->runs_max,
-                   m->name, m->broken);
-        fflush(stdout);
-    }
+    struct hunt hunts[MUTANT_END] = {0};
+
+    for (uint32_t i = 1; i < MUTANT_END; i++)
+        if (!hunt_init(&hunts[i], t, (enum mutant)i)) hunts[i].tally = NULL;
+    run_batch(&(struct run_batch){.n = MUTANT_END,
+                                  .jobs = t->order->jobs,
+                                  .ctx = hunts,
+                                  .next = first_run_next,
+                                  .done = first_run_done});
+    for (uint32_t i = 1; i < MUTANT_END; i++)
+        if (hunts[i].tally != NULL) hunt_finish(&hunts[i]);
 }
 
 int ci_run(const struct ci_options *order)
@@ -432,7 +508,7 @@ int ci_run(const struct ci_options *order)
     struct tally t = {.order = order};
 
     if (order->seeds > 0) run_plans(&t);
-    run_seeds_file(&t);
+    if (order->seeds_file != NULL) run_seeds_file(&t);
     if (order->replays) run_replays(&t);
     if (order->mutants) run_mutants(&t);
     printf("%u passed, %u failed\n", t.passed, t.failed);

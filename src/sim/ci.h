@@ -10,8 +10,7 @@
 #include "context/mutant.h"
 #include "sim/world/distance.h"
 
-/* Number of seeds per test plan in --ci. With at least this many seeds, a plan fails
- * unless every event that the plan must cover (mark, see report.h) occurs. */
+/* The default number of seeds per plan in --ci. */
 enum { CI_SEEDS = 8 };
 
 struct ci_options {
@@ -21,10 +20,13 @@ struct ci_options {
     uint32_t jobs;
     uint32_t run_seconds_max;
     bool replays, mutants;
+    /* Requires every event that a plan must cover (mark, see report.h). A plan gets
+     * additional seeds while one of its marks is missing. */
+    bool marks;
     bool long_plans; /* Includes the plans for which ci_is_long() is true. */
     struct distance_options distance; /* Applies to the seeds of the plans. */
     /* Path of the file that lists the regression seeds, which are seeds that failed in
-     * the past. No such seeds are run if this is NULL or the file is missing. */
+     * the past, or NULL. */
     const char *seeds_file;
 };
 

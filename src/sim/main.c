@@ -13,8 +13,8 @@
 
 static const char usage[] =
     "usage: sennit-sim [--plan NAME] --seed N [--keep I,J,...] [--verbose] [--here]\n"
-    "       sennit-sim --ci | --long | --mutants [--plan NAME] [--seeds N] [--first N]\n"
-    "                  [--jobs N]\n"
+    "       sennit-sim --ci | --long | --sample | --mutants [--plan NAME] [--seeds N]\n"
+    "                  [--first N] [--jobs N]\n"
     "       sennit-sim --list\n"
     "\n"
     "Runs sennit clusters with injected faults, deterministically and on virtual time.\n"
@@ -31,6 +31,7 @@ static const char usage[] =
     "  --mutant NAME  enable a deliberate bug that the checkers must detect\n"
     "  --ci           run 8 seeds per plan, regression seeds, replays and mutants\n"
     "  --long         run 10,000 seeds, spread over all plans\n"
+    "  --sample       run only the seeds, and do not require the plans' marks\n"
     "  --mutants      run only the mutants; each must be caught\n"
     "  --seeds N      number of seeds per plan\n"
     "  --first N      first seed (default: 1)\n"
@@ -39,7 +40,22 @@ static const char usage[] =
     "\n"
     "example: sennit-sim --plan power --seed 7 --verbose\n";
 
-enum mode { MODE_NONE, MODE_SEED, MODE_CI, MODE_LONG, MODE_MUTANTS, MODE_LIST };
+/* A run that takes longer in real time counts as hung. */
+#ifdef SENNIT_CHECK_SLOW
+enum { RUN_SECONDS_MAX = 1200 };
+#else
+enum { RUN_SECONDS_MAX = 120 };
+#endif
+
+enum mode {
+    MODE_NONE,
+    MODE_SEED,
+    MODE_CI,
+    MODE_LONG,
+    MODE_SAMPLE,
+    MODE_MUTANTS,
+    MODE_LIST
+};
 
 struct arguments {
     enum mode mode;
@@ -70,6 +86,7 @@ static int read_option(struct arguments *a, const char *option, const char *valu
 {
     if (strcmp(option, "--ci") == 0) return a->mode = MODE_CI, 1;
     if (strcmp(option, "--long") == 0) return a->mode = MODE_LONG, 1;
+    if (strcmp(option, "--sample") == 0) return a->mode = MODE_SAMPLE, 1;
     if (strcmp(option, "--mutants") == 0) return a->mode = MODE_MUTANTS, 1;
     if (strcmp(option, "--list") == 0) return a->mode = MODE_LIST, 1;
     if (strcmp(option, "--verbose") == 0) return a->run.verbose = true, 1;
@@ -170,7 +187,7 @@ int main(int argc, char **argv)
     struct arguments a = {0};
 
     a.ci.first_seed = 1;
-    a.ci.run_seconds_max = 120;
+    a.ci.run_seconds_max = RUN_SECONDS_MAX;
     a.ci.jobs = processors > 0 ? (uint32_t)processors : 1;
     for (int i = 1; i < argc;)
         i += read_option(&a, argv[i], i + 1 < argc ? argv[i + 1] : NULL);
@@ -182,12 +199,16 @@ int main(int argc, char **argv)
     case MODE_SEED: return run_seed(&a);
     case MODE_CI:
         if (a.ci.seeds == 0) a.ci.seeds = CI_SEEDS;
+        a.ci.marks = true;
         a.ci.replays = a.ci.mutants = a.ci.plan == NULL;
         a.ci.seeds_file = a.ci.plan == NULL ? "tests/seeds/failed.txt" : NULL;
         return ci_run(&a.ci);
     case MODE_LONG:
         if (a.ci.seeds == 0) a.ci.seeds = (10000 + plan_count() - 1) / plan_count();
-        a.ci.replays = a.ci.long_plans = true;
+        a.ci.marks = a.ci.replays = a.ci.long_plans = true;
+        return ci_run(&a.ci);
+    case MODE_SAMPLE:
+        if (a.ci.seeds == 0) a.ci.seeds = CI_SEEDS;
         return ci_run(&a.ci);
     case MODE_MUTANTS:
         a.ci.seeds = 0;
@@ -195,5 +216,5 @@ int main(int argc, char **argv)
         return ci_run(&a.ci);
     case MODE_NONE: break;
     }
-    wrong("specify --seed, --ci, --long, --mutants or --list", NULL);
+    wrong("specify --seed, --ci, --long, --sample, --mutants or --list", NULL);
 }

@@ -81,9 +81,8 @@ server = {
     'dependencies': [libuv, liburing, lmdb, libssl, libcrypto, threads, libm],
 }
 
-# The server is built with link-time and profile-guided optimization. The profile comes from a training
-# run of an instrumented build. This saves a tenth or more of the time of pipelined requests, but adds
-# two minutes to the build, so the many test programs link the ordinary library instead.
+# The release build of the server uses link-time optimization, and the option "trained" adds a profile
+# from a run of an instrumented build. Both are slow, so the test programs link the ordinary library.
 server_core = sennit_core
 whole = []
 whole_link = []
@@ -92,7 +91,9 @@ profile = []
 if is_whole
     # GCC would clear and copy structs with x86 string instructions, which are slow to start.
     whole = ['-O3', '-flto=auto'] + cc.get_supported_arguments('-mstringop-strategy=libcall')
-    whole_link = whole
+    # Debian's hardening flags, so that the tests and benchmarks run the code that the package ships.
+    whole += ['-fstack-protector-strong', '-U_FORTIFY_SOURCE', '-D_FORTIFY_SOURCE=2']
+    whole_link = whole + '-Wl,-z,relro,-z,now'
     trained = get_option('trained')
     if trained and not (meson.can_run_host_binaries() and
             cc.links('int main(void) { return 0; }', args: '-fprofile-generate', name: 'profiling'))

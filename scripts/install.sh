@@ -53,7 +53,7 @@ build=$(mktemp -d)
 trap 'rm -rf "$build"' EXIT
 # The warnings of a newer compiler must not prevent an installation.
 meson setup "$build" "$root" --prefix "$prefix" \
-    -Dtests=false -Dtrained=false -Dwerror=false -Ddebug=false "${options[@]}"
+    -Dtests=false -Dwerror=false -Ddebug=false "${options[@]}"
 ninja -C "$build" ${SENNIT_JOBS:+-j "$SENNIT_JOBS"}
 meson install -C "$build" --no-rebuild --quiet
 

@@ -15,6 +15,7 @@ import traceback
 from cluster import wait_until
 from data_models import (TYPES, UNKNOWN, OwnedKey, SharedCounter, is_refused, random_write,
                          shorten)
+from retries import require
 from wire import Closed, Error
 
 LEADER_MODES = ("raft", "primary")
@@ -64,6 +65,7 @@ class Client(threading.Thread):
             self.process = self.server.process
             try:
                 self.conn = self.group.testbed.conn(self.server)
+                self.conn("CLIENT", "SETINFO", "LIB-NAME", "application")
                 reply = self.conn("SESSION", "RESUME", self.token) if self.token else "OK"
             except (OSError, Closed, AssertionError):
                 reply = None  # The server is starting or stopping, and no request was sent.
@@ -211,7 +213,7 @@ class TransferClient(Client):
 
 def check_sum(balances, where):
     total = sum(int(balance or 0) for balance in balances)
-    assert total == 0, f"partial transaction: the balances {balances} of {where} sum to {total}"
+    require(total == 0, f"partial transaction: the balances {balances} of {where} sum to {total}")
 
 
 class LockClient(Client):
@@ -318,8 +320,8 @@ class Clients:
         return [error for error, process in taken if process is None or process.poll() is None]
 
     def check_replies(self):
-        """Raises AssertionError if a client has received a reply that its model does not allow."""
-        assert not self.violations, "\n".join(self.violations)
+        """Raises WrongData if a client has received a reply that its model does not allow."""
+        require(not self.violations, "\n".join(self.violations))
 
     def check(self):
         """Compares the data at every member with the models."""

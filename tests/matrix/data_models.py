@@ -9,6 +9,7 @@ import collections
 import threading
 import time
 
+from retries import WrongData
 from wire import Error, table
 
 TYPES = ("string", "counter", "hash", "set", "zset", "list", "stream")
@@ -131,7 +132,7 @@ class Model:
                 self.history.popleft()
 
     def verify(self, reply, where, period=None):
-        """Raises AssertionError unless the reply to `read` shows a value that is allowed now, or
+        """Raises WrongData unless the reply to `read` shows a value that is allowed now, or
         was allowed at some time of the period (first, last)."""
         with self.lock:
             steps = list(self.history) if period else [self.history[-1]]
@@ -147,9 +148,8 @@ class Model:
             until = [step for step in self.history if step[0] <= steps[-1][0]]
         lines = [f"  {time.strftime('%T', time.gmtime(at))}.{int(at % 1 * 1000):03} {cause}"
                  for at, _, cause in until[-8:]]
-        raise AssertionError(f"wrong data in {self.key}: {problem}; the model allows "
-                             f"{shorten([step[1] for step in steps])}; last steps:\n"
-                             + "\n".join(lines))
+        raise WrongData(f"wrong data in {self.key}: {problem}; the model allows "
+                        f"{shorten([step[1] for step in steps])}; last steps:\n" + "\n".join(lines))
 
 
 class OwnedKey(Model):

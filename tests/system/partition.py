@@ -124,7 +124,9 @@ class Network:
     async def _serve(self, name, port, to_port, reader, writer):
         out = None
         try:
-            dialer = self._dialer(_inode_of(writer.get_extra_info("peername")[1], port))
+            # On a busy machine, the search in /proc would hold up all other links for seconds.
+            from_port = writer.get_extra_info("peername")[1]
+            dialer = await asyncio.to_thread(lambda: self._dialer(_inode_of(from_port, port)))
             if dialer is None:
                 return
             in_from, out = await self._connect((dialer, name), to_port)

@@ -1,0 +1,71 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Compares the cluster, the observers, the mirror and restores with the clients' models."""
+import datetime
+import time
+
+import cluster
+from clients import LEADER_MODES, check_sum
+from data_models import HISTORY_S
+from observer import address_of
+from restore_observers import CLOCK_MARGIN_MS
+from testbed import MODES, PATIENCE_S
+
+RESTORES_PER_ROUND = 2
+
+
+def compare_everything(run, rng):
+    run.log("comparing the cluster with the models")
+    run.clients.pause()
+    run.check_errors(allowed=())
+    run.testbed.wait_settled()
+    run.clients.check()
+    for name, observer in run.observers.items():
+        if observer is not run.clients:
+            run.log(f"checking the observer {name}")
+            observer.check()
+    with run.mirror.target[0].conn() as c:
+        names = MODES if "leaderless-mirror" in run.exposed else LEADER_MODES
+        run.clients.compare(c, "the mirror", names)
+    run.check_processes()
+    run.testbed.catch_up_observers()
+    run.clients.resume()
+    for _ in range(RESTORES_PER_ROUND):
+        compare_restore(run, choose_time_ms(run, rng))
+    run.recover(allows_errors=False)
+
+
+def compare_running_mirror(run):
+    if "mirror-transactions" in run.exposed:
+        with run.mirror.target[0].conn() as c:
+            for _ in range(1000):
+                check_sum(c.transaction(*[a.read for a in run.clients.accounts]), "the mirror")
+
+
+def choose_time_ms(run, rng):
+    """Returns a time that the models remember, usually from the last minutes."""
+    age_s = rng.choice((120, 120, HISTORY_S - 3 * PATIENCE_S))
+    earliest_ms = int(max(run.started, time.time() - age_s) * 1000)
+    spans = [(max(first, earliest_ms), last) for first, last in run.archive.spans()
+             if last > earliest_ms]
+    if "backup-gaps" in run.exposed:
+        spans = [(earliest_ms, spans[-1][1])]
+    span, = rng.choices(spans, [last - first + 1 for first, last in spans])
+    return rng.randint(*span)
+
+
+def compare_restore(run, time_ms):
+    """Restores a time into a new cluster. Each key must have the value that it had then."""
+    epoch = datetime.datetime.fromtimestamp(0, datetime.timezone.utc)
+    moment = (epoch + datetime.timedelta(milliseconds=time_ms)).isoformat(timespec="milliseconds")
+    names = MODES if "leaderless-restore" in run.exposed else LEADER_MODES
+    run.log(f"restoring {moment}")
+    run.counts["restores"] += 1
+    with run.archive.new_target() as target:
+        done = cluster.run("restore", "--server", address_of(target[0]), "--yes", "--to", moment,
+                           "--work-dir", run.testbed.directory,
+                           *[word for name in names for word in ("--keyspace", name)],
+                           run.archive.path, timeout=3 * PATIENCE_S)
+        assert done.returncode == 0, f"the restore of {moment} failed: {done.stderr}"
+        period = ((time_ms - CLOCK_MARGIN_MS) / 1000, (time_ms + CLOCK_MARGIN_MS) / 1000)
+        with target[0].conn(timeout=PATIENCE_S) as c:
+            run.clients.compare(c, f"the restore of {moment}", names, period)

@@ -1,0 +1,103 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Chooses the settings of a soak run from its seed, and starts a cluster with them."""
+import collections
+import os
+import subprocess
+from dataclasses import dataclass
+
+from cluster import ROOT, Cluster, uses_address_sanitizer, uses_thread_sanitizer
+from observers import OBSERVERS
+from test_errnos import Refusals
+from testbed import Testbed, add_server
+
+REGIONS = ("eu", "us", "ap")
+PASSWORD = "soak-password"
+STALL_S = 0.6  # Most of the shortest election timeout.
+PERMANENT_OBSERVERS = ("clients", "feed", "mirror", "point_in_time")
+OTHER_OBSERVERS = [o.name for o in OBSERVERS if o.name not in PERMANENT_OBSERVERS]
+
+
+@dataclass
+class Configuration:
+    servers: int
+    tls: object  # False, True or "mutual"
+    has_password: bool
+    io_threads: int
+    has_regions: bool
+    present: str
+    has_read_cache: bool
+    has_frequent_checkpoints: bool
+    observers: list  # Besides the permanent ones. With all of them, a run does little but compare.
+
+    @classmethod
+    def choose(cls, rng):
+        return cls(servers=rng.choice((4, 4, 5)), tls=rng.choice((False, True, "mutual")),
+                   has_password=rng.random() < 0.5, io_threads=rng.choice((1, 1, 2, 4)),
+                   has_regions=rng.random() < 0.4,
+                   present=rng.choice(("auto", "single", "cluster", "sentinel")),
+                   has_read_cache=rng.random() < 0.5, has_frequent_checkpoints=rng.random() < 0.7,
+                   observers=rng.sample(OTHER_OBSERVERS, 2))
+
+    def server_flags(self, directory):
+        flags = ["--io-threads", str(self.io_threads), "--present", self.present,
+                 "--notify-keyspace-events", "EA"]
+        if self.has_password:
+            path = os.path.join(directory, "password")
+            with open(os.open(path, os.O_WRONLY | os.O_CREAT, 0o600), "w") as f:
+                f.write(PASSWORD + "\n")
+            flags += ["--password-file", path]
+        if not self.has_read_cache:
+            flags += ["--read-cache-bytes-max", "0"]
+        if self.has_frequent_checkpoints:
+            flags += ["--log-bytes-checkpoint", "1mb", "--scrub-interval", "1m"]
+        return flags
+
+
+def build_disk_library(directory):
+    """Compiles errnos.c. Returns None for a sanitized server, whose runtime must load first."""
+    if uses_address_sanitizer() or uses_thread_sanitizer():
+        return None
+    library = os.path.join(directory, "errnos.so")
+    source = os.path.join(ROOT, "tests", "system", "errnos.c")
+    subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", library, source, "-ldl"], check=True)
+    return library
+
+
+class SoakCluster(Cluster):
+    """A cluster whose links can be cut, and whose disks can be made full, also on later servers."""
+
+    def __init__(self, configuration, directory):
+        self.disk_library = build_disk_library(directory)
+        self.disks = {}  # server -> Refusals
+        super().__init__(0, args=configuration.server_flags(directory), partitions=True,
+                         directory=directory, tls=configuration.tls,
+                         password=PASSWORD if configuration.has_password else None,
+                         regions=() if configuration.has_regions else None, rtt_ms=20)
+        self.stalls = collections.deque()  # Their durations in seconds.
+        self.network.loop.call_soon_threadsafe(self.watch_proxy, self.network.loop, None)
+
+    def watch_proxy(self, loop, due):
+        """Records when a busy machine holds up the proxy, which is like cutting all links."""
+        if due is not None and loop.time() - due > STALL_S:
+            self.stalls.append(loop.time() - due)
+        loop.call_later(0.1, self.watch_proxy, loop, loop.time() + 0.1)
+
+    def start_servers(self, configuration):
+        for i in range(configuration.servers):
+            region = REGIONS[i % len(REGIONS)] if configuration.has_regions else None
+            add_server(self, self.servers[0] if self.servers else None, region=region)
+
+    def new_server(self, *args, **kwargs):
+        server = super().new_server(*args, **kwargs)
+        if self.disk_library is not None:
+            self.disks[server] = Refusals(self.disk_library, server)
+        return server
+
+
+class SoakTestbed(Testbed):
+    def conn(self, server=None, **options):
+        """With `--present cluster`, KEYS and SCAN cover all servers only under this name."""
+        conn = super().conn(server, **options)
+        if "cluster" in self.cluster.args:
+            conn("CLIENT", "SETINFO", "LIB-NAME", "sennit")
+        return conn

@@ -1,0 +1,21 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The known faults of the product that a soak run avoids. `--expose NAME` stops avoiding one.
+
+When a fault is fixed, delete its row, and the condition in the code that names the row.
+"""
+KNOWN_FAULTS = {
+    "store-structure":
+        "The pages of the storage engine have no checksums. A changed byte outside a record can "
+        "hide a key or stop the server, so the run changes only values and the write-ahead log.",
+    "mirror-transactions":
+        "A mirror applies each shard by itself, so it can have a part of a cross-shard "
+        "transaction. The run compares the mirror only after the mirror has caught up.",
+    "leaderless-mirror":
+        "MODE multi and MODE paxos have no mirror, so the run compares only the other modes.",
+    "leaderless-restore":
+        "A continuous backup has MODE multi and MODE paxos only as of its last full backup, so the "
+        "run compares only the other modes.",
+    "backup-gaps":
+        "A continuous backup has a gap whenever a keyspace is created or dropped, so the run "
+        "restores only times that `sennit backup --list` names.",
+}

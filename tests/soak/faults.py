@@ -1,0 +1,177 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The faults of the soak test. No fault may lose an acknowledged write.
+
+A fault is a context manager that takes the run, the victim and a random generator. The fault lasts
+until the end of the `with` block.
+"""
+import collections
+import contextlib
+import errno
+import itertools
+import os
+
+import state
+import walfile
+from corrupt import flip_stored_byte
+from testbed import PATIENCE_S, eventually
+from wire import Closed
+
+# `can_overlap` says whether an operation may run during the fault.
+Fault = collections.namedtuple("Fault", "name inject weight can_overlap")
+FAULTS = []
+
+
+def fault(weight, can_overlap=True):
+    def register(function):
+        FAULTS.append(Fault(function.__name__, contextlib.contextmanager(function), weight,
+                            can_overlap))
+        return function
+    return register
+
+
+@fault(weight=4)
+def kill(run, victim, _rng):
+    run.check_processes()
+    victim.kill9()
+    yield
+    run.cluster.restart(victim, PATIENCE_S)
+
+
+@fault(weight=1, can_overlap=False)
+def kill_all(run, _victim, rng):
+    run.check_processes()
+    servers = rng.sample(run.testbed.members, len(run.testbed.members))
+    for server in servers:
+        server.kill9()
+    yield
+    run.log(f"starting {[server.name for server in servers]}")
+    for server in servers:
+        server.start()
+    for server in servers:
+        eventually(lambda: run.testbed.ask("PING", server=server))
+
+
+@fault(weight=3)
+def pause(_run, victim, _rng):
+    victim.pause()
+    yield
+    victim.resume()
+
+
+@fault(weight=3)
+def isolate(run, victim, rng):
+    inbound, outbound = rng.choice(((True, True), (True, True), (True, False), (False, True)))
+    run.log(f"cutting the links of {victim.name}: inbound {inbound}, outbound {outbound}")
+    run.cluster.isolate(victim, inbound, outbound)
+    yield
+    run.cluster.heal()
+
+
+@fault(weight=2)
+def cut_link(run, victim, rng):
+    other = rng.choice([s for s in run.testbed.members if s is not victim])
+    run.log(f"cutting the link between {victim.name} and {other.name}")
+    run.cluster.network.cut((victim.name, other.name), (other.name, victim.name))
+    yield
+    run.cluster.heal()
+
+
+@fault(weight=3)
+def full_disk(run, victim, rng):
+    files = rng.choice(("wal/wal-", "store/data.mdb", f"/{victim.name}/"))
+    run.log(f"writes of {victim.name} to *{files}* fail with ENOSPC")
+    run.cluster.disks[victim].order(errno.ENOSPC, files, "write")
+    with contextlib.ExitStack() as stack:
+        with contextlib.suppress(OSError, Closed):  # A digest needs a checkpoint.
+            stack.enter_context(run.testbed.conn(victim)).send(
+                "KEYSPACE", "DIGEST", rng.choice(sorted(run.testbed.keyspaces)))
+        yield
+    run.cluster.disks[victim].order(0)
+
+
+@fault(weight=1, can_overlap=False)
+def kill_followers(run, _victim, _rng):
+    """Kills the mirror and the continuous backup. Both must continue where they were."""
+    processes = [*run.mirror.processes.values(), run.archive.process]
+    run.check_processes()
+    for process in processes:
+        process.kill()
+    yield
+    for process in processes:
+        process.start()
+
+
+def wait_multi_replicated(testbed):
+    """Waits until all replicas have the clients' writes in MODE multi. The clients are paused."""
+    def check():
+        with testbed.conn(testbed.members[0]) as first:
+            expected = state.dump(first, [0], "multi:*")
+        for server in testbed.members[1:]:
+            with testbed.conn(server) as c:
+                assert state.dump(c, [0], "multi:*") == expected, server.name
+    eventually(check)
+
+
+def wait_values(testbed, values):
+    def check():
+        for server, (key, value) in itertools.product(testbed.members, values.items()):
+            assert testbed.ask("GET", key, server=server) == value, (server.name, key)
+    eventually(check)
+
+
+@fault(weight=2, can_overlap=False)
+def change_log_byte(run, victim, rng):
+    """Changes a byte of a durable record in the write-ahead log of a killed server.
+
+    The clients pause around the kill, because MODE multi loses a write whose only copy is hit."""
+    run.clients.pause()
+    wait_multi_replicated(run.testbed)
+    run.check_processes()
+    victim.kill9()
+    run.clients.resume()
+    records = walfile.all_records(victim)
+    durable = [record for record in records if record.lsn < records[-1].watermark]
+    if durable:
+        record = rng.choice(durable[-rng.choice((50, 500, len(durable))):])
+        offset = rng.randrange(walfile.RECORD_HEAD + record.length)
+        run.log(f"changing byte {offset} of the record at {record.offset} in {record.path}: "
+                f"kind {record.kind}, shard {record.group}, index {record.index}")
+        walfile.flip(record.path, record.offset + offset, 1 << rng.randrange(8))
+    yield
+    run.cluster.restart(victim, PATIENCE_S)
+
+
+@fault(weight=2, can_overlap=False)
+def change_stored_byte(run, victim, rng):
+    """Changes a byte of a value in the victim's storage engine, in every keyspace that it has."""
+    testbed = run.testbed
+    values = {f"{name}:public-stored": rng.randbytes(16).hex().encode()
+              for name in testbed.keyspaces}
+    testbed.execute_all([("SET", key, value) for key, value in values.items()])
+    wait_values(testbed, values)
+    for name in testbed.keyspaces:
+        testbed.ask("KEYSPACE", "DIGEST", name)  # Each replica writes a checkpoint.
+    victim.pause()  # Otherwise a page could be reused between the search and the write.
+    for key, value in values.items():
+        with contextlib.suppress(AssertionError):  # The victim has no replica of the key.
+            flip_stored_byte(victim, value, rng.randrange(len(value)))
+            run.log(f"changed a byte of {key} on {victim.name}")
+    victim.resume()
+    for key, value in values.items():
+        assert testbed.ask("GET", key, server=victim) == value, key
+    yield
+    for name in testbed.keyspaces:
+        testbed.cli_output("keyspace", "check", name)
+
+
+@fault(weight=4, can_overlap=False)
+def change_store_page(run, victim, rng):
+    """Changes any byte in the storage engine of a killed server. See excused_faults.py."""
+    run.check_processes()
+    victim.kill9()
+    path = os.path.join(victim.data, "store", "data.mdb")
+    offset = rng.randrange(os.path.getsize(path) // 4096) * 4096 + rng.randrange(64)
+    run.log(f"changing byte {offset} of {path}")
+    walfile.flip(path, offset, 1 << rng.randrange(8))
+    yield
+    run.cluster.restart(victim, PATIENCE_S)

@@ -1,0 +1,75 @@
+# SPDX-License-Identifier: Apache-2.0
+"""What the operator does: the operations of the feature matrix, a restart, and cleaning up."""
+import subprocess
+
+from operations import OPERATIONS, Operation
+from state import fields
+from testbed import MODE_OPTIONS, MODES, PATIENCE_S, eventually
+from wire import Closed
+
+# A fault may end an operation with one of these errors.
+INTERRUPTIONS = (AssertionError, OSError, Closed, subprocess.TimeoutExpired)
+
+
+def restart(testbed, _keyspace):
+    """Restarts a server as in a rolling upgrade. The observers' subscriber keeps its server."""
+    server = testbed.rng.choice(testbed.members[1:])
+    testbed.log(f"restarting {server.name}")
+    members = testbed.members
+    testbed.members = [s for s in members if s is not server]
+    code = server.terminate(PATIENCE_S)
+    assert code == 0, f"{server.name} has exited with {code} after SIGTERM"
+    testbed.cluster.restart(server, PATIENCE_S)
+    testbed.members = members
+
+
+RESTART = Operation("restart", restart, True, MODES, {}, {})
+# These operations stop servers or corrupt data themselves. Another fault could exceed what three
+# replicas tolerate.
+RUN_ALONE = ("restart", "force_failover", "repair")
+# These operations move data or leadership under the clients, so they are chosen more often.
+FREQUENT = ("restart", "reshard", "failover", "drain", "replace", "alter")
+
+
+def choose(testbed, rng, may_be_unplanned, has_fault):
+    """Returns an operation and a keyspace in which the operation applies."""
+    choices = [operation for operation in (*OPERATIONS, RESTART)
+               if (operation.is_planned or may_be_unplanned)
+               and not (has_fault and operation.name in RUN_ALONE)]
+    operation, = rng.choices(choices, [3 if o.name in FREQUENT else 1 for o in choices])
+    return operation, testbed.keyspaces[rng.choice(operation.modes)]
+
+
+def choose_victim(testbed, operation, rng):
+    """Returns the server that gets a fault during the operation.
+
+    The replacement of an unreachable server loses that server's latest writes in MODE multi, as
+    documented. The first member is never replaced."""
+    victim = rng.choice(testbed.members)
+    return testbed.members[0] if operation.name == "replace" else victim
+
+
+def clean_up(testbed):
+    """Finishes or undoes whatever an interrupted operation has left half done."""
+    def restore_members():
+        names = {server.name for server in testbed.members}
+        for row in map(fields, testbed.ask("SERVER", "LIST")):
+            if row["name"] not in names:
+                testbed.cli_output("cluster", "remove", row["name"], "--yes")
+            elif row["state"] != "active":
+                testbed.cli_output("cluster", "activate", row["name"])
+
+    def restore_options():
+        for name, mode in testbed.keyspaces.values():
+            if testbed.keyspace_info(name)["mode"] != mode:
+                testbed.cli_output("keyspace", "alter", name, "MODE", mode, *MODE_OPTIONS[mode])
+            if testbed.keyspace_info(name)["replicas"] != 3:
+                testbed.cli_output("keyspace", "alter", name, "REPLICAS", 3)
+    eventually(restore_members)
+    eventually(restore_options)
+    for server in testbed.cluster.servers:
+        if server not in testbed.members and server.is_running:
+            server.end()
+    eventually(restore_members)  # A new server may have joined just before its end.
+    testbed.wait_healthy()
+    testbed.catch_up_observers()

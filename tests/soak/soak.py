@@ -1,0 +1,228 @@
+#!/usr/bin/python3
+# SPDX-License-Identifier: Apache-2.0
+"""Runs real servers, clients, observers, operations and faults together. See README.md."""
+import argparse
+import collections
+import concurrent.futures
+import contextlib
+import os
+import random
+import shutil
+import signal
+import sys
+import tempfile
+import time
+import traceback
+
+TESTS = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+sys.path[1:1] = [os.path.join(TESTS, "matrix"), os.path.join(TESTS, "system")]
+
+import comparisons  # noqa: E402
+import exits  # noqa: E402
+import operator_steps  # noqa: E402
+from clients import Clients  # noqa: E402
+from cluster import SENNIT  # noqa: E402
+from configuration import PERMANENT_OBSERVERS, Configuration, SoakCluster, SoakTestbed  # noqa: E402
+from data_models import REFUSALS  # noqa: E402
+from excused_faults import KNOWN_FAULTS  # noqa: E402
+from faults import FAULTS  # noqa: E402
+from observers import OBSERVERS  # noqa: E402
+from testbed import PATIENCE_S  # noqa: E402
+
+CLIENT_INTERVAL_S = 0.25
+BACKUP_INTERVAL_S = 15
+STEPS_PER_ROUND = 10
+FAULT_DURATIONS_S = (0.3, 1, 2, 4, 8)
+# A client may get these errors during a fault.
+FAULT_ERRORS = set(REFUSALS) - {"FENCED"} | {"UNCERTAIN", "READONLY"}
+LOG_TAIL_LINES = 25
+
+
+class Run:
+    """One run. Each *step* is an operation, a fault or both. After each *round* of steps, the
+    clients pause, and the cluster and all observers are compared."""
+
+    def __init__(self, seed, directory, exposed=()):
+        self.seed, self.directory, self.exposed = seed, directory, set(exposed)
+        self.rng = random.Random(seed)  # Only the plan draws from it, so a seed keeps its steps.
+        self.configuration = Configuration.choose(self.rng)
+        self.counts = collections.Counter()
+        self.cluster = self.testbed = self.clients = self.mirror = self.archive = None
+        self.observers = {}
+
+    def log(self, text):
+        """Adds a line to the timeline. The time is in UTC, as in the servers' logs."""
+        now = time.time()
+        line = f"{time.strftime('%T', time.gmtime(now))}.{int(now % 1 * 1000):03} {text}"
+        print(line, flush=True)
+        with open(os.path.join(self.directory, "timeline.txt"), "a") as timeline:
+            timeline.write(line + "\n")
+
+    def start(self, stack):
+        self.log(f"seed {self.seed}, server {SENNIT}, directory {self.directory}")
+        self.log(self.configuration)
+        self.cluster = stack.enter_context(SoakCluster(self.configuration, self.directory))
+        self.cluster.start_servers(self.configuration)
+        self.testbed = SoakTestbed(self.cluster, random.Random(self.rng.random()), self.log)
+        for observer_class in OBSERVERS:
+            if observer_class.name not in (*PERMANENT_OBSERVERS, *self.configuration.observers):
+                continue
+            observer = (Clients(self.testbed, CLIENT_INTERVAL_S) if observer_class is Clients
+                        else observer_class(self.testbed))
+            stack.callback(observer.close)
+            self.observers[observer.name] = observer
+        self.clients, self.mirror = self.observers["clients"], self.observers["mirror"]
+        self.archive = self.observers["point_in_time"]
+        if "backup" in self.observers:
+            self.observers["backup"].interval_s = BACKUP_INTERVAL_S
+        self.started = time.time()
+
+    def run(self, minutes):
+        deadline = time.monotonic() + minutes * 60
+        while time.monotonic() < deadline:
+            # Without any fault in a round, the observers allow no gap and no lost event.
+            has_faults = self.rng.random() < 0.8
+            self.counts["rounds"] += 1
+            self.log(f"round {self.counts['rounds']}, {'with' if has_faults else 'without'} faults")
+            for _ in range(STEPS_PER_ROUND):
+                if time.monotonic() < deadline:
+                    self.step(random.Random(self.rng.random()), has_faults)
+            comparisons.compare_everything(self, random.Random(self.rng.random()))
+        self.counts["client requests"] = self.clients.acknowledged
+
+    def step(self, rng, has_faults):
+        kind = rng.choice(("operation", "fault", "both")) if has_faults else "operation"
+        operation, keyspace = operator_steps.choose(self.testbed, rng, has_faults, kind == "both")
+        if kind == "operation":
+            self.operate(operation, keyspace)
+        elif kind == "fault":
+            fault = self.choose_fault(rng, FAULTS)
+            self.inject(fault, rng.choice(self.testbed.members), rng)
+            self.recover(allows_errors=fault.name not in ("change_stored_byte", "kill_followers"))
+        else:
+            self.operate_during_fault(operation, keyspace, rng)
+        comparisons.compare_running_mirror(self)
+
+    def choose_fault(self, rng, faults):
+        left_out = {"change_store_page": "store-structure" not in self.exposed,
+                    "full_disk": self.cluster.disk_library is None}
+        faults = [fault for fault in faults if not left_out.get(fault.name)]
+        return rng.choices(faults, [fault.weight for fault in faults])[0]
+
+    def operate(self, operation, keyspace):
+        self.log(f"operation {operation.name} in {keyspace.name}")
+        self.counts["operations"] += 1
+        operation.run(self.testbed, keyspace)
+        self.recover(allows_errors=not operation.is_planned)
+
+    def inject(self, fault, victim, rng):
+        duration_s = rng.choice(FAULT_DURATIONS_S)
+        self.log(f"fault {fault.name} at {victim.name} for {duration_s} s")
+        self.counts["faults"] += 1
+        self.testbed.note_fault()
+        with fault.inject(self, victim, rng):
+            time.sleep(duration_s)
+        self.log(f"fault {fault.name} has ended")
+
+    def operate_during_fault(self, operation, keyspace, rng):
+        """The operation may fail. It must then succeed when the operator repeats it."""
+        fault = self.choose_fault(rng, [fault for fault in FAULTS if fault.can_overlap])
+        victim = operator_steps.choose_victim(self.testbed, operation, rng)
+        self.log(f"operation {operation.name} in {keyspace.name}, with a fault")
+        self.counts["operations with a fault"] += 1
+        with concurrent.futures.ThreadPoolExecutor(1) as executor:
+            running = executor.submit(operation.run, self.testbed, keyspace)
+            time.sleep(rng.choice((0.1, 0.5, 3)) * rng.random())
+            self.inject(fault, victim, rng)
+            error = running.exception()
+        if error is None:
+            return self.recover(allows_errors=True)
+        if not isinstance(error, operator_steps.INTERRUPTIONS):
+            raise error
+        self.log(f"the fault has interrupted the operation: {error!r:.300}")
+        self.counts["interrupted operations"] += 1
+        operator_steps.clean_up(self.testbed)
+        self.recover(allows_errors=True)
+        self.operate(operation, keyspace)
+
+    def recover(self, allows_errors):
+        """Waits until the cluster is healthy and serves every client, and judges their errors."""
+        self.check_processes()
+        self.testbed.wait_healthy()
+        self.clients.wait_progress(2, PATIENCE_S)
+        self.check_processes()
+        if allows_errors:
+            self.testbed.note_fault()
+        self.check_errors(FAULT_ERRORS if allows_errors else ())
+
+    def check_errors(self, allowed):
+        errors = self.clients.take_errors()
+        while self.cluster.stalls:
+            self.log(f"the busy machine stalled all links for {self.cluster.stalls.pop():.1f} s")
+            self.counts["stalls"] += 1
+            self.testbed.note_fault()
+            allowed = FAULT_ERRORS
+        if errors:
+            self.log(f"client errors: {dict(collections.Counter(e.reply.code for e in errors))}")
+            with open(os.path.join(self.directory, "client-errors.txt"), "a") as file:
+                file.writelines(f"{error}\n" for error in errors)
+        wrong = [str(error) for error in errors if error.reply.code not in allowed]
+        assert not wrong, "clients got errors that this step must not cause:\n" + "\n".join(wrong)
+
+    def check_processes(self):
+        problems = exits.take_unexpected()
+        assert not problems, "\n".join(problems)
+        for server in self.testbed.members:
+            assert server.is_running, f"{server.name} has exited with {server.process.returncode}"
+        for process in (*self.mirror.processes.values(), self.archive.process):
+            assert not process.has_ended, f"{process.command} has exited: {process.text[-2000:]}"
+
+    def report_failure(self):
+        """Logs the error and the state, while the processes still run."""
+        self.log(f"FAILED\n{traceback.format_exc()}")
+        if self.clients is not None:
+            for text in (*self.clients.violations, *self.clients.take_errors()[-20:]):
+                self.log(f"client: {text}")
+            for name, process in (*self.mirror.processes.items(), ("backup", self.archive.process)):
+                with open(os.path.join(self.directory, f"follower-{name}.log"), "w") as file:
+                    file.write(process.text)
+        for server in self.cluster.servers if self.cluster else ():
+            code = server.process and server.process.poll()
+            tail = "\n".join(server.log_text().splitlines()[-LOG_TAIL_LINES:])
+            print(f"---- {server.name}, exit code {code}\n{tail}")
+        with contextlib.suppress(Exception):
+            self.log(self.testbed.cli("status").stdout)
+            with open(os.path.join(self.directory, "status.json"), "w") as file:
+                file.write(self.testbed.cli("status", "--json").stdout)
+
+
+def soak(seed, minutes, exposed=()):
+    """Returns whether the run has passed. A failed run keeps its directory."""
+    run = Run(seed, tempfile.mkdtemp(prefix=f"sennit-soak-{seed}-"), exposed)
+    with contextlib.ExitStack() as stack:
+        try:
+            run.start(stack)
+            run.run(minutes)
+        except (Exception, KeyboardInterrupt):
+            run.report_failure()
+            print(f"seed {seed} failed; the timeline, logs and data are in {run.directory}")
+            return False
+        counts = ", ".join(f"{count} {name}" for name, count in run.counts.items())
+        run.log(f"seed {seed} passed in {(time.time() - run.started) / 60:.1f} minutes: {counts}")
+    shutil.rmtree(run.directory)
+    return True
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--seed", type=int, default=random.randrange(1_000_000))
+    parser.add_argument("--minutes", type=float, default=10, help="no step starts after this time")
+    parser.add_argument("--expose", action="append", default=[], choices=KNOWN_FAULTS,
+                        help="stop avoiding a known fault")
+    args = parser.parse_args()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # Stops the servers, as Ctrl-C does.
+    return 0 if soak(args.seed, args.minutes, args.expose) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,51 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs the soak test, and shows that its models notice wrong data."""
+import os
+import random
+
+import pytest
+
+from soak import soak  # This import adds tests/matrix to the module path.
+from clients import Clients
+from retries import WrongData, require
+from testbed import PATIENCE_S, Testbed
+
+pytestmark = pytest.mark.long
+
+
+def test_soak():
+    seed = int(os.environ.get("SENNIT_SOAK_SEED") or random.randrange(1_000_000))
+    minutes = float(os.environ.get("SENNIT_SOAK_MINUTES") or 5)
+    # A retry with another seed would hide the failure.
+    require(soak(seed, minutes), f"soak.py --seed {seed} --minutes {minutes} has failed")
+
+
+def lose_write(clients, _conn):
+    """The model receives an acknowledgement for a write that no server has received."""
+    writer = clients.writers[0]
+    model = writer.current[0]
+    writer.run_batch([(model, ("SET", model.key, b"lost"))], lambda _: ["OK"])
+
+
+def double_increment(clients, conn):
+    counter = clients.writers[0].counter
+    counter.begin(1)
+    conn("INCR", counter.key)
+    counter.end(1, conn("INCR", counter.key), "the test")
+
+
+@pytest.mark.parametrize("plant", [lose_write, double_increment])
+def test_the_models_notice_wrong_data(make_cluster, plant):
+    cluster = make_cluster(1, args=("--request-timeout", "60s"))
+    testbed = Testbed(cluster, random.Random(1), modes=("raft",))
+    clients = Clients(testbed)
+    try:
+        clients.wait_progress(5, PATIENCE_S)
+        clients.pause()
+        clients.check()
+        with testbed.conn() as conn:
+            plant(clients, conn)
+        with pytest.raises(WrongData, match="wrong data in raft:"):
+            clients.check()
+    finally:
+        clients.close()

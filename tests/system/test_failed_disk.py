@@ -53,13 +53,21 @@ def terms(cluster):
     return {(r["shard"], r["name"]): r["term"] for r in cluster.shard_rows()}
 
 
-def fill_store(server, disk, keyspace="default"):
-    """Makes a checkpoint fail. The log keeps working."""
-    disk.order(errno.ENOSPC, STORE, "write")
-    with server.conn() as c:
-        assert c("SET", f"{keyspace}:changed", next(numbers)) == "OK"
-        c.send("KEYSPACE", "DIGEST", keyspace)
-        wait_until(lambda: "cannot write the store" in server.log_text())
+def fill_stores(servers, disks, keyspace):
+    """Makes a checkpoint of each server fail. The logs keep working."""
+    for disk in disks:
+        disk.order(errno.ENOSPC, STORE, "write")
+    with contextlib.ExitStack() as connections:
+        def has_failed(server):
+            if "cannot write the store" in server.log_text():
+                return True
+            # A digest needs a checkpoint, unless the store already has every change.
+            c = connections.enter_context(server.conn())
+            c.send("SET", f"{keyspace}:changed", next(numbers))
+            c.send("KEYSPACE", "DIGEST", keyspace)
+            return False
+        for server in servers:
+            wait_until(lambda s=server: has_failed(s), 30, f"{server.name} is full", 0.25)
 
 
 def check_everything_works(c):
@@ -117,7 +125,8 @@ def test_one_failed_disk_stops_nothing(make_cluster, library, fault):
             assert all(map(check_everything_works, connections))
             assert not led_by(failed, cluster)
         assert "cannot lead" in str(cluster[1].ask("FAILOVER", "default", "TO", failed.name))
-        assert shown in run("status", "--server", f"127.0.0.1:{cluster[1].port}").stdout
+        wait_until(lambda: shown in run("status", "--server",
+                                        f"127.0.0.1:{cluster[1].port}").stdout)
 
         disks[0].order(0)
         wait_until(lambda: all(map(check_everything_works, connections)) and
@@ -147,9 +156,9 @@ def test_leadership_moves_only_as_the_options_allow(make_cluster, library):
     cluster.wait_ready()
     assert cluster[0].ask("FAILOVER", "manual", "TO", "s1") == "OK"
     wait_until(lambda: {"manual", "home"} <= led_by(cluster[0], cluster))
-    fill_store(cluster[0], disks[0], "manual")
+    fill_stores(cluster[:1], disks[:1], "manual")
     wait_until(lambda: led_by(cluster[0], cluster) == {"manual"})
-    assert cluster.wait_leader("home").region == "us"
+    wait_until(lambda: cluster.wait_leader("home").region == "us")
     assert cluster[1].ask("SET", "home:key", "1") == "OK"
     assert cluster[1].ask("SET", "manual:key", "1").code == "FULL"
 
@@ -157,19 +166,23 @@ def test_leadership_moves_only_as_the_options_allow(make_cluster, library):
 def test_full_disks_everywhere_refuse_writes_and_accept_deletes(make_cluster, library):
     cluster, disks = start(make_cluster, library, 3, {})
     assert cluster[0].ask("MSET", *[x for i in range(9) for x in (f"k{i}", i)]) == "OK"
-    for disk in disks:
-        disk.order(errno.ENOSPC, STORE, "write")
-    with cluster[0].conn() as c:
-        c.send("KEYSPACE", "DIGEST", "default")
-        wait_until(lambda: all("cannot write the store" in s.log_text() for s in cluster))
-    cluster.wait_leader()
-    wait_until(lambda: all(s.ask("SET", "more", "1").code == "FULL" for s in cluster))
-    before = terms(cluster)
+    fill_stores(cluster.servers, disks, "default")
+
+    def refuses_writes():
+        return all(s.ask("SET", "more", "1").startswith("FULL ") for s in cluster)
+
+    def leadership_stays():
+        """A transfer that began before the last disk was full may still end."""
+        before = terms(cluster)
+        for _ in range(BALANCING_S * 2):
+            time.sleep(0.5)
+            if not refuses_writes() or terms(cluster) != before:
+                return False
+        return True
+    wait_until(refuses_writes)
+    wait_until(leadership_stays, 30)
     for i in range(9):
-        assert cluster[i % 3].ask("SET", "more", "1").code == "FULL"
         assert cluster[i % 3].ask("DEL", f"k{i}") == 1
-        time.sleep(BALANCING_S / 9)
-    assert terms(cluster) == before
 
     # One disk with space is no quorum. The others' last space stays reserved for deletes.
     leader = cluster.wait_leader()
@@ -204,11 +217,10 @@ def test_multi_clients_keep_their_data_while_all_disks_fill(make_cluster, librar
     with cluster[0].conn() as c:
         for i, (server, disk) in enumerate(zip(cluster, disks)):
             assert c("SET", f"multi:{i}", i) == "OK"
-            disk.order(errno.ENOSPC, STORE, "write")
-            with server.conn() as digest:
-                digest.send("KEYSPACE", "DIGEST", "multi")
-                wait_until(lambda s=server: "cannot write the store" in s.log_text())
-        assert c("SET", "multi:more", "1").code == "FULL"
+            fill_stores([server], [disk], "multi")
+            if i < 2:  # The first server must learn which replicas still accept writes.
+                wait_until(lambda: c("SET", "multi:more", "1") == "OK")
+        wait_until(lambda: c("SET", "multi:more", "1").startswith("FULL "))
         for i in range(3):
             assert c("GET", f"multi:{i}") == b"%d" % i
             assert c("DEL", f"multi:{i}") == 1

@@ -34,13 +34,7 @@ def count_up(server, names):
 
 
 def kill_when_durable(server):
-    """Kills the server after a later record has shown that its entries are on disk. Recovery
-    takes a corrupt record without such a successor for an incomplete write."""
-    def is_marked():
-        records = walfile.all_records(server)
-        last = max(r.lsn for r in records if r.kind == walfile.ENTRY)
-        return records[-1].watermark > last
-    wait_until(is_marked, every_s=0.2)
+    wait_until(lambda: walfile.is_marked_durable(server), every_s=0.2)
     server.kill9()
 
 
@@ -126,9 +120,9 @@ def test_a_replica_that_cannot_be_repaired_yet_is_reported(make_cluster):
     kill_when_durable(victim)
     corrupt(victim, group, "entry body")
     cluster.restart(victim)
-    assert check(healthy, "paxos")[victim.name] == "unrepaired"
-    report = status(healthy)
-    assert report.returncode != 0 and "the replica is corrupt" in report.stdout
+    wait_until(lambda: check(healthy, "paxos").get(victim.name) == "unrepaired", 60)
+    wait_until(lambda: "the replica is corrupt" in status(healthy).stdout)
+    assert status(healthy).returncode != 0
     assert not isinstance(healthy.ask("INCR", "paxos:other"), int)
     cluster.restart(down)
     wait_until(lambda: victim.info()["replicas_repaired"] != "0", 60)
@@ -174,7 +168,7 @@ def test_only_the_lost_writes_after_the_corrupt_record_are_listed(make_cluster):
     wait_until(lambda: rolled_back(cluster), 60)
     cluster.wait_ready()
     assert rolled_back(cluster) == {"m:lost": {"2"}}
-    assert victim.info()["rollback_entries"] == "1"
+    wait_until(lambda: victim.info()["rollback_entries"] == "1")
     cluster.wait_equal_digests("m")
 
 
@@ -191,4 +185,4 @@ def test_the_check_reports_the_corrupt_log_of_a_single_server(make_cluster):
     cluster.restart(server)
     for name in names:
         assert check(server, name) == {server.name: "unrepaired"}
-    assert "sennit recover" in status(server).stdout
+    wait_until(lambda: "sennit recover" in status(server).stdout)

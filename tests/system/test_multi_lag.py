@@ -27,7 +27,7 @@ def test_an_old_write_is_no_lag_while_another_region_keeps_writing(make_cluster)
         done = run("cluster", "wait", "--timeout", "30s", "--server", f"127.0.0.1:{rare.port}",
                    timeout=60)
         assert done.returncode == 0, done.stderr
-        assert len(lags_ms(rare)) == 2
+        wait_until(lambda: len(lags_ms(rare)) == 2)
         wait_until(lambda: all(s.info()["tombstones"] == "0" for s in cluster), 60)
 
         # A real lag is still reported.

@@ -28,4 +28,5 @@ def test_a_server_joins_while_other_lookups_hang(make_cluster, resolver, host):
     others = [f"slow{i}.invalid:1" for i in range(4)] + ["absent.invalid:1"]
     server.start(join=",".join([*others, f"{host}:{cluster[0].peer_port}"]))
     wait_until(lambda: len(cluster[0].ask("SERVER", "LIST")) == 2, 60)
-    assert "hangs" in server.log_text() and server.terminate() == 0
+    wait_until(lambda: "hangs" in server.log_text())
+    assert server.terminate() == 0

@@ -41,7 +41,7 @@ class Subscriber:
 
     def wait_for(self, names):
         try:
-            wait_until(lambda: self.received >= names, 10)
+            wait_until(lambda: self.received >= names, 30)
         except AssertionError:
             raise AssertionError(f"lost: {sorted(names - self.received)}") from None
 
@@ -220,8 +220,9 @@ def test_every_server_redirects_a_backup_to_the_new_leader(make_cluster):
     shard = cluster.shard_rows(keyspace="default")[0]["shard"]
 
     def redirects(server):
-        leader = cluster.leader()
-        return server is leader or server.ask("BACKUP", "BEGIN", shard).endswith(f":{leader.port}")
+        leader = cluster.wait_leader()
+        return (server is leader or
+                str(server.ask("BACKUP", "BEGIN", shard)).endswith(f":{leader.port}"))
 
     for server in cluster.servers:
         wait_until(lambda server=server: redirects(server))

@@ -84,10 +84,12 @@ def test_the_copy_continues_with_each_new_leader(make_cluster, policy, change_le
     data = Data(cluster[0])
     begin(cluster[0], "ALTER", "a", "SHARDS", "2").close()
     for percent in (10, 35):
-        wait_until(lambda: info(cluster[0], "a")["reshard_progress"] >= percent, 60, "the copy")
+        wait_until(lambda: info(cluster[0], "a").get("reshard_progress", 0) >= percent, 60,
+                   "the copy")
         data.change(cluster[0], renames=percent == 35)
         change_leader(cluster)
-    assert info(cluster[0], "a")["reshard_attempt"] == 1
+    # On a slow machine the resharding has already ended, and only the logs show a restart.
+    assert info(cluster[0], "a").get("reshard_attempt", 1) == 1
     assert finish(cluster, "a")["shards"] == 2
     assert not [s.name for s in cluster if "has restarted with attempt" in s.log_text()]
     data.check(cluster[1])

@@ -39,7 +39,7 @@ def test_the_members_file_prevents_a_cluster_while_all_others_are_down(make_clus
     wait_until(lambda: "rejoining the cluster at" in first.log_text())
     time.sleep(2)  # A new cluster would serve keys by now.
     try:
-        with first.conn(timeout=1) as c:
+        with first.conn() as c:
             assert c("SET", "a", "2").code == "LOADING"
     except OSError:  # With a single address, the client port opens only after the join.
         assert n == 2

@@ -9,7 +9,7 @@ import pytest
 from cluster import Cluster, run, wait_until
 from mirror_process import Mirror
 from terminal import on_a_terminal
-from test_regions import command, info, layout, start, wait_layout
+from test_regions import command, info, start, wait_layout
 
 numbers = itertools.count()
 
@@ -57,12 +57,17 @@ def wait_event(server, text):
 
 
 def acquire(server, lock):
-    return wait_until(lambda: server.ask("LOCK", "ACQUIRE", lock, 600000), what="the lock")
+    def attempt():
+        reply = server.ask("LOCK", "ACQUIRE", lock, 600000)
+        return isinstance(reply, int) and reply
+    return wait_until(attempt, what="the lock")
 
 
 def stores(server, value):
-    files = (path for path in pathlib.Path(server.data).rglob("*") if path.is_file())
-    return any(value in path.open("rb").read(64 << 20) for path in files)
+    def search():  # Fails, and is repeated, if the server renames a file meanwhile.
+        files = (path for path in pathlib.Path(server.data).rglob("*") if path.is_file())
+        return [any(value in path.open("rb").read(64 << 20) for path in files)]
+    return wait_until(search)[0]
 
 
 # ---- regions ----
@@ -74,7 +79,8 @@ def test_adopt_keeps_the_keys_in_their_regions(cluster, name, options, texts):
     create = f"KEYSPACE CREATE {name} MODE raft {options} ADOPT"
     assert_warns(cluster[0], create, *texts)
     assert command(cluster[0], create) == "OK"
-    assert info(cluster[0], name)["regions"] == "eu:1" and layout(cluster, name) == (["eu"], [])
+    assert info(cluster[0], name)["regions"] == "eu:1"
+    wait_layout(cluster, name, "eu")
     assert cluster[0].ask("GET", f"{name}:1") == secret
     assert [stores(server, secret) for server in cluster] == [True, False, False]
 
@@ -112,7 +118,7 @@ def test_a_terminal_is_asked_and_a_script_is_warned(cluster, name):
 
     shown, code = on_a_terminal(*words(server, f"{alter} eu:1,us:1 --yes"))
     assert code == 0 and warning in shown and "Continue?" not in shown
-    assert warning in server.log_text()
+    wait_until(lambda: warning in server.log_text())
     wait_event(cluster[2], warning)
     done = cli(server, f"{alter} eu:1,ap:1")
     assert (done.returncode, done.stdout) == (0, "OK\n") and warning in done.stderr
@@ -174,6 +180,7 @@ def test_size_limits_warn(make_cluster):
     server = make_cluster(1)[0]
     assert_warns(server, "KEYSPACE ALTER default MAXMEMORY 1000 EVICT lru")
     assert server.ask("SET", "a:1", "x" * 5000) == "OK"
+    wait_until(lambda: warnings(server, "KEYSPACE ALTER default MAXMEMORY 1000"))
     assert_warns(server, "KEYSPACE ALTER default MAXMEMORY 1000", "writes fail with OOM")
     assert command(server, "KEYSPACE ALTER default MAXMEMORY 1mb EVICT lru REPLICAS 5") == "OK"
     wait_until(lambda: info(server, "default")["data_size"] == 5067)
@@ -205,7 +212,7 @@ def test_mirrors_warn_of_regions_and_of_adopt(make_cluster):
     assert source[0].ask("MSET", "a:1", 1, "people:1", 1) == "OK"
     with Mirror(source[0], target[0], "default", "people") as mirror:
         wait_until(lambda: target[0].ask("EXISTS", "a:1", "people:1") == 2, 60)
-        assert "has REGIONS eu:1, but the target" in mirror.text
+        mirror.wait_for("has REGIONS eu:1, but the target")
     assert_warns(source[0], "KEYSPACE CREATE a MODE raft ADOPT", "moved keys as deleted")
     assert_warns(target[0], "KEYSPACE CREATE a MODE raft MIRROR yes ADOPT", "has MIRROR yes")
 
@@ -220,10 +227,10 @@ def test_a_drain_that_leaves_too_few_followers_warns(make_cluster):
     assert_warns(server, "SERVER REMOVE s2 SHRINK", warning)
     shown, code = on_a_terminal(*words(server, "cluster drain s2 --shrink"), typed="n\n")
     assert code == 1 and warning in shown
-    assert server.ask("SET", "a:1", 1) == "OK"
+    wait_until(lambda: server.ask("SET", "a:1", 1) == "OK")  # The follower may still be starting.
     done = cli(server, "cluster drain s2 --shrink --no-wait")
     assert (done.returncode, done.stdout) == (0, "OK\n") and warning in done.stderr
-    assert warning in server.log_text()
+    wait_until(lambda: warning in server.log_text())
 
 
 # ---- restore ----

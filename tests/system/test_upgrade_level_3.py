@@ -50,6 +50,8 @@ class Collections:
                         ("APPEND", f"{k}:text", f"{n},"), ("WAIT", 2, 20000)])
                     assert not [r for r in replies if isinstance(r, Error)], replies
                     assert replies[-1] == 2
+        # WAIT counts followers that have a write in their log. Reads need it to be applied.
+        self.cluster.wait_equal_digests("primary")
 
     def check(self):
         members = sorted(b"%d" % n for n in self.added)

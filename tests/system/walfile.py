@@ -65,6 +65,13 @@ def entries(server, group=None):
             if r.kind == ENTRY and (group is None or r.group == group)]
 
 
+def is_marked_durable(server):
+    """Returns whether a later record shows that all entries are on disk. Recovery takes a corrupt
+    record without such a successor for an incomplete write."""
+    found = all_records(server)
+    return found[-1].watermark > max(r.lsn for r in found if r.kind == ENTRY)
+
+
 def flip(path, offset, mask=0x40):
     with open(path, "r+b") as f:
         f.seek(offset)

@@ -485,18 +485,21 @@ def test_tls_and_a_user(make_cluster, redis, tmp_path):
 
 def test_a_terminal_shows_a_progress_bar(server, many_keys):
     main, end = pty.openpty()
-    process = subprocess.Popen([SENNIT, *command_for(server, many_keys)], stderr=end,
-                               stdout=subprocess.PIPE, text=True)
-    with server.conn() as c:
-        wait_until(lambda: c("DBSIZE") > 0, 60, every_s=0.001)
-    process.send_signal(signal.SIGSTOP)
-    time.sleep(0.25)  # The line is drawn five times per second.
+    assert server.ask("CLIENT", "PAUSE", 600000, "WRITE") == "OK"
+    try:
+        process = subprocess.Popen([SENNIT, *command_for(server, many_keys)], stderr=end,
+                                   stdout=subprocess.PIPE, text=True)
+        wait_until(lambda: server.info()["blocked_clients"] != "0", 60)
+        time.sleep(0.25)  # The line is drawn five times per second.
+    finally:
+        assert server.ask("CLIENT", "UNPAUSE") == "OK"
     code, out, _ = finished(process)
     os.close(end)
     seen = os.read(main, 65536)
     os.close(main)
     assert code == 0 and f"imported: {MANY_KEYS} keys in " in out
-    assert re.search(rb"\r\[#* *\] imported [0-9.]+ [KM]?B, \d+ keys", seen), seen
+    assert re.search(rb"\r\[#* *\] imported [0-9.]+ (bytes|KB|MB), \d+ keys", seen), seen
+    assert not re.search(rb" 0 bytes, [1-9]", seen), seen
     assert seen.endswith(b"\r\x1b[K")
 
 

@@ -93,6 +93,13 @@ void scan_report(struct scan *s, uint64_t offset, const struct rdb_record *recor
         problem("%s: offset %llu: %s", s->name, (unsigned long long)offset, cause);
 }
 
+/* Updates the progress line if the scan has not reached `offset` before. */
+static void show_progress(struct scan *s, uint64_t offset)
+{
+    if (offset > s->progress.bytes)
+        progress_add(&s->progress, 0, offset - s->progress.bytes);
+}
+
 /* Releases the pages before `offset`, and shows the progress. The offset goes back when a
  * large value is read again. */
 static void advance(void *scan, uint64_t offset)
@@ -107,8 +114,7 @@ static void advance(void *scan, uint64_t offset)
         madvise(address_of(s, start), (stop < s->all.len ? stop : s->all.len) - start,
                 MADV_DONTNEED);
     s->released = end;
-    if (offset > s->progress.bytes)
-        progress_add(&s->progress, 0, offset - s->progress.bytes);
+    show_progress(s, offset);
 }
 
 static bool is_eof_mark(struct bytes tail)
@@ -141,6 +147,7 @@ static bool visit_all(struct scan *s, scan_visit *visit, void *context)
 
     while (rdb_file_next(&s->file, &record)) {
         if (record.kind == RDB_END) return scan_is_unchanged(s) && ends_well(s, &record);
+        show_progress(s, record.offset);
         if (!visit(context, &record)) return false;
         s->progress.keys += record.kind == RDB_KEY;
     }

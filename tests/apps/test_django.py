@@ -81,13 +81,14 @@ def test_a_django_lock_excludes_other_processes(ports):
 
 
 def test_a_django_lock_is_its_owners_until_its_lease_ends(ports):
-    one = cache(ports[0]).lock("owned", timeout=1)
+    one = cache(ports[0]).lock("owned", timeout=100)
     other = cache(ports[1]).lock("owned", timeout=100, sleep=0.01)
-    began = time.monotonic()
     assert one.acquire() and not other.acquire(blocking=False)
     other.local.token = b"another"
     with pytest.raises(LockError):
         other.release()
+    began = time.monotonic()
+    assert one.extend(1, replace_ttl=True)
     assert other.acquire() and time.monotonic() - began > 0.99
     with pytest.raises(LockError):
         one.release()

@@ -10,6 +10,7 @@ import time
 
 import redis
 
+from cluster import wait_until
 from retries import require
 from wire import Closed, Error
 
@@ -231,6 +232,12 @@ def seconds_until_write(server, key="probe", within_s=20, patience_s=0.5):
         except (OSError, Closed, socket.timeout):
             time.sleep(0.01)
     raise AssertionError(f"no write in {within_s} s through {server.name}")
+
+
+def wait_idle_shards(servers, n):
+    """Waits until `n` shards of each server have stopped their heartbeats."""
+    wait_until(lambda: all(int(s.info()["shards_idle"]) >= n for s in servers), 60,
+               f"{n} shards are idle", 0.1)
 
 
 def fill(server, n, value_bytes=100, prefix="f", batch=1000):

@@ -7,14 +7,13 @@ import signal
 import struct
 import subprocess
 import termios
-import threading
 
 from cluster import SENNIT
 
 
-def on_a_terminal(*args, env=None, seconds=0.0, rows=40, columns=200, typed="", **kwargs):
-    """The text that a command writes to a terminal, and its exit code; interrupted if seconds are
-    given."""
+def on_a_terminal(*args, env=None, until=None, rows=40, columns=200, typed="", **kwargs):
+    """The text that a command writes to a terminal, and its exit code; interrupted once
+    until() returns true for the bytes so far."""
     main, side = pty.openpty()
     fcntl.ioctl(side, termios.TIOCSWINSZ, struct.pack("HHHH", rows, columns, 0, 0))
     process = subprocess.Popen([SENNIT, *map(str, args)], stdin=side, stdout=side, stderr=side,
@@ -22,8 +21,6 @@ def on_a_terminal(*args, env=None, seconds=0.0, rows=40, columns=200, typed="", 
     os.close(side)
     if typed:
         os.write(main, typed.encode())
-    if seconds:
-        threading.Timer(seconds, process.send_signal, (signal.SIGINT,)).start()
     text = b""
     while True:
         try:
@@ -33,5 +30,8 @@ def on_a_terminal(*args, env=None, seconds=0.0, rows=40, columns=200, typed="", 
         if not part:
             break
         text += part
+        if until is not None and until(text):
+            process.send_signal(signal.SIGINT)
+            until = None
     os.close(main)
     return text.decode(), process.wait(10)

@@ -103,9 +103,9 @@ def test_a_request_that_never_ends(one):
     s = one[0]
     before = s.rss_bytes()
     conns = [s.conn() for _ in range(50)]
-    for c in conns:
-        c.send_raw(b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$500000000\r\nabc")
-    time.sleep(0.3)
+    for c in conns:  # One segment, so the reply to PING shows that the server has read the rest.
+        c.send_raw(b"PING\r\n*3\r\n$3\r\nSET\r\n$1\r\na\r\n$500000000\r\nabc")
+    assert [c.read() for c in conns] == ["PONG"] * 50
     assert s.rss_bytes() < before + 64 * MB
     assert s.ask("PING") == "PONG"
     for c in conns:

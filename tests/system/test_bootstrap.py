@@ -102,8 +102,8 @@ def test_servers_wait_for_init_which_creates_one_cluster(make_cluster, tmp_path)
     for s in cluster.servers:
         assert cluster.ask(s, "SET", s.name, "1") == "OK"
     assert len({cluster_id(cluster, s) for s in cluster.servers}) == 1
-    assert sorted(r["role"] for r in cluster.shard_rows(a, "default")) == \
-        ["follower", "follower", "leader"]
+    wait_until(lambda: sorted(r["role"] for r in cluster.shard_rows(a, "default")) ==
+               ["follower", "follower", "leader"])
 
     again = init(c, *password, "--json")
     assert (again.returncode, json.loads(again.stdout)) == (0, {"ok": True, "created": False})

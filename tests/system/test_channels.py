@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """PUBLISH and SUBSCRIBE: every server's messages reach those who listen at any."""
 import random
-import time
 
 import pytest
 
@@ -212,9 +211,9 @@ def test_servers_that_go_and_come(make_cluster):
     assert cluster[2].ask("PUBLISH", "news", 1) == 2
     cluster[1].kill9()
     wait_until(lambda: cluster[2].ask("PUBLISH", "news", 2) == 1)
-    began = time.monotonic()
-    later = listen(cluster[0], "later")  # the dead one is not waited for long
-    assert time.monotonic() - began < 2
+    wait_until(lambda: cluster[0].info()["servers_reachable"] == "1")
+    assert cluster[0].ask("CONFIG", "SET", "request-timeout", "10m") == "OK"
+    later = listen(cluster[0], "later")  # the dead one is not waited for
     cluster.restart(cluster[1])
     again = listen(cluster[1], "news")
     wait_until(lambda: cluster[1].ask("PUBLISH", "news", 3) == 2)

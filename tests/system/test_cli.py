@@ -8,7 +8,6 @@ import shutil
 import signal
 import socket
 import subprocess
-import time
 
 import pytest
 
@@ -221,7 +220,8 @@ def test_colours_are_for_terminals_and_for_trouble(make_cluster):
 
 def test_watch_on_a_terminal_stays_in_the_window_and_puts_it_right(three):
     at = ["--server", f"127.0.0.1:{three[0].port}"]
-    text, code = on_a_terminal("status", "--watch", "0.1", *at, seconds=1.5, rows=10)
+    text, code = on_a_terminal("status", "--watch", "0.1", *at, rows=10,
+                               until=lambda shown: shown.count(b"\033[H") > 3)
     assert code == 0
     frames = text.split("\033[H")
     assert len(frames) > 3 and "servers connected" in frames[2]
@@ -412,7 +412,7 @@ class Up:
             return f"{nodes} servers are ready" in self.text() or \
                 nodes == 1 and "1 server is ready" in self.text()
         wait_until(ready, 60, every_s=0.05)
-        time.sleep(0.2)
+        wait_until(lambda: "Ctrl-C stops the cluster" in self.text())
 
     def pids(self):
         return [int(p) for p in re.findall(r"^ *s\d+ +\S+ +(\d+)", self.text(), re.M)]

@@ -55,8 +55,8 @@ def test_a_leader_whose_clock_jumps_removes_nothing_and_hands_over(make_cluster,
     cluster, clocks = three(make_cluster, wall_clock)
     leader = cluster.wait_leader()
     clock = clocks[cluster.servers.index(leader)]
-    set_keys(leader)
     began = time.monotonic()
+    set_keys(leader)
     clock.jump(hours * 3600)
     wait_until(lambda: state(leader) == "off", 10)
     assert abs(int(leader.info()["clock_offset_ms"]) - hours * 3600000) < 1000
@@ -64,9 +64,8 @@ def test_a_leader_whose_clock_jumps_removes_nothing_and_hands_over(make_cluster,
     for s in cluster.servers:
         check_keys(s)
         assert abs(int(s.ask("TIME")[0]) - time.time()) < 5
-    if time.monotonic() < began + 5:
-        assert other.ask("GET", "short") == b"v"
-    wait_until(lambda: other.ask("EXISTS", "short") == 0, began + 8 - time.monotonic())
+    wait_until(lambda: other.ask("EXISTS", "short") == 0)
+    assert time.monotonic() - began > 5
     way = "ahead of" if hours > 0 else "behind"
     for s in cluster.servers:  # whoever is asked names it
         assert any(re.search(rf"{leader.name}: its clock is . h {way} the other servers'", n)

@@ -69,6 +69,8 @@ def test_rolling_restart_under_load_loses_no_acknowledged_write(make_cluster):
             warnings = assert_safe(server)["warnings"]  # the server is still starting
             assert len(warnings) == 1 and "keyspace all " in warnings[0]
     assert_safe(cluster[0])
+    for name in "async", "all", "multi":  # Their replicas serve reads while they lag.
+        cluster.wait_equal_digests(name)
     for load in loads:
         for server in cluster:
             load.check(server)

@@ -7,7 +7,6 @@ import os
 import re
 import struct
 import subprocess
-import time
 
 import pytest
 
@@ -104,7 +103,6 @@ def test_what_is_broken_ends_the_server(refused, part, call, error):
     text = server.log_text()
     assert BROKEN[error] in text and os.path.join(server.data, part.split("/")[0]) in text
     refusals.order(0)
-    time.sleep(0.1)
     cluster.restart(server)
     cluster.wait_writes(server)
     assert server.ask("EXISTS", "a", "b", *acked) == 2 + len(acked)

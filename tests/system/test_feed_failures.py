@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """The change feed of MODE raft and primary during failures, and the retention of its log."""
 import shutil
-import time
 
 import pytest
 
 from cluster import copy_data, wait_until
 from feed_reader import FeedError, Stream, read_keys
+from load import wait_idle_shards
 from test_feed import changes_of, code_of, create, fill, tail, wait_blocked
 from wire import Error, table, text
 
@@ -180,7 +180,7 @@ def test_an_idle_shard_that_loses_its_majority_ends_a_blocked_read(make_cluster)
     leader = cluster.wait_leader(keyspace)
     stream = tail(leader.conn(timeout=60), name)
     stream.c.send("XREAD", "BLOCK", 0, "STREAMS", name, stream.cursor)
-    time.sleep(5)  # The shard stops its heartbeats.
+    wait_idle_shards(cluster.servers, 3)
     for server in cluster.others(leader):
         server.kill9()
     assert code_of(stream.c.read()) == "NOLEADER"

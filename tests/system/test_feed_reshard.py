@@ -156,7 +156,7 @@ def test_a_reader_that_was_away_finishes_the_old_streams(three):
     reader.assert_current(name)
     reader.assert_counted()
     assert set(reader.keys.values()) == {"3"} and len(reader.finished) == 5
-    assert len({row["shard"] for row in three.shard_rows(keyspace=name)}) == 1
+    wait_until(lambda: len({row["shard"] for row in three.shard_rows(keyspace=name)}) == 1)
 
 
 def test_the_ends_of_the_streams(three):

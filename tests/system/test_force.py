@@ -41,6 +41,14 @@ def make_manual(cluster, name="m"):
     return wait_until(lambda: with_role(cluster, cluster[0], name, "leader"), what="a primary")[0]
 
 
+def wait_back(cluster, asked):
+    """Waits until both followers of m reply to `asked`, and the meta shard has a leader."""
+    wait_until(lambda: len([r for r in rows(cluster, asked, "m") if r["keys"] >= 0]) == 2,
+               what="followers are back")
+    wait_until(lambda: any(r["keyspace"] == "(meta)" and r["role"] == "leader" and r["keys"] >= 0
+                           for r in cluster.shard_rows(asked)), what="a meta leader")
+
+
 def rolled_back(server):
     """Key and value of every change that a server has kept aside."""
     found = {}
@@ -121,8 +129,7 @@ def test_what_only_the_old_primary_had_is_kept_aside(make_cluster):
     primary.kill9()
     for f in followers:
         cluster.restart(f)
-    wait_until(lambda: ask(followers[0], "PING") == "PONG", what="followers are back")
-    time.sleep(1)
+    wait_back(cluster, asked)
     reply = ask(asked, "FAILOVER", "m", "FORCE")
     assert reply.startswith("OK but acknowledged writes may be lost"), reply
     wait_until(lambda: ask(asked, "SET", "m:new", "1") == "OK", what="a new primary")
@@ -150,29 +157,33 @@ def test_nothing_goes_before_it_is_kept_aside(make_cluster):
     primary.kill9()
     for f in followers:
         cluster.restart(f)
-    wait_until(lambda: ask(followers[0], "PING") == "PONG", what="followers are back")
-    time.sleep(1)
+    wait_back(cluster, asked)
     assert ask(asked, "FAILOVER", "m", "FORCE").startswith("OK")
     wait_until(lambda: ask(asked, "SET", "m:new", "1") == "OK", what="a new primary")
 
     in_the_way = pathlib.Path(primary.data, "rollback")
     in_the_way.write_text("")
-    for _ in range(2):  # a restart in between changes nothing
-        cluster.restart(primary)
+
+    def restart_and_fail():
         said = ": Not a directory; retrying every second"
-        wait_until(lambda: primary.log_text().count(said) > 0, within_s=20, what="it is told")
-        time.sleep(3)
+        before = primary.log_text().count(said)
+        cluster.restart(primary)
+        wait_until(lambda: primary.log_text().count(said) > before, within_s=20, what="it is told")
+
+    for _ in range(2):  # a restart in between changes nothing
+        restart_and_fail()
+        time.sleep(2)
         assert "removed the replica of shard" not in primary.log_text()
         primary.kill9()
-    cluster.restart(primary)
-    time.sleep(2)
+    restart_and_fail()
     in_the_way.unlink()
     wait_until(lambda: wanted.items() <= rolled_back(primary).items(),
                what="what it had is kept aside")
     wait_until(lambda: ask(primary, "GET", "m:new") == "1", within_s=30,
                what="the old one is made anew")
     wait_until(lambda: "after retrying" in primary.log_text(), what="it is told")
-    assert int(primary.info()["rollback_files"]) == len(list(in_the_way.glob("*.jsonl")))
+    wait_until(lambda: int(primary.info()["rollback_files"]) ==
+               len(list(in_the_way.glob("*.jsonl"))))
     cluster.wait_equal_digests()
 
 

@@ -6,6 +6,7 @@ import time
 
 import pytest
 
+from cluster import wait_until
 from linear import Op, violation
 from load import Workers
 from retries import WrongData
@@ -87,6 +88,18 @@ class History(Workers):
         self.cluster, self.keys, self.pause_s = cluster, keys, pause_s
         self.ops = {k: [] for k in keys}
         self.lock = threading.Lock()
+
+    def __exit__(self, error, *_):
+        try:
+            if error is None:
+                self.wait_known(51)
+        finally:
+            self.stop()
+
+    def wait_known(self, n):
+        """Waits until each key has `n` operations with a known outcome."""
+        wait_until(lambda: all(sum(not o.unknown for o in ops) >= n for ops in self.ops.values()),
+                   60, f"{n} operations on each key", 0.1)
 
     def _request(self, r, key, number):
         kind = r.choice(["write", "read", "read", "cas"])
@@ -181,7 +194,7 @@ def settle(cluster, *keyspaces):
 def test_history_without_faults(make_cluster):
     cluster = make_cluster(3)
     with History(cluster, KEYS, clients=6, seed=1) as history:
-        time.sleep(2)
+        history.wait_known(250)
     history.check()
 
 

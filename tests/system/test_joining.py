@@ -121,7 +121,7 @@ def test_a_joiner_waits_for_a_member_that_is_not_there_yet(make_cluster):
     first.kill9()
     s = cluster.new_server()
     s.start(join=first.advertised)
-    time.sleep(1.5)
+    wait_until(lambda: "connection refused" in s.log_text())
     assert s.is_running
     first.start()
     cluster.wait_ready()
@@ -212,13 +212,10 @@ def test_a_member_of_another_cluster_is_refused(make_cluster, tmp_path):
         copy_data(other[0].data, victim.data)
         victim.name = "s1"
         victim.start()
-        deadline = time.monotonic() + 5
-        while time.monotonic() < deadline and victim.is_running:
-            for s in cluster.servers[:2]:
-                assert s.ask("GET", "a") is None
-            time.sleep(0.1)
-        assert all("refused" in s.log_text() or "refuses" in s.log_text()
-                   for s in cluster.servers[:2])
+        wait_until(lambda: all("refused" in s.log_text() or "refuses" in s.log_text()
+                               for s in cluster.servers[:2]))
+        for s in cluster.servers[:2]:
+            assert s.ask("GET", "a") is None
         assert cluster[0].ask("SET", "b", "1") == "OK"
 
 
@@ -231,11 +228,11 @@ def test_a_wrong_cluster_secret_is_refused(make_cluster, tmp_path):
     for args in (["--cluster-secret-file", wrong], []):
         s = cluster.new_server(args=args)
         s.start(join=cluster[0].advertised)
-        time.sleep(2)
+        wait_until(lambda s=s: "cluster secret" in s.log_text())
         if s.is_running:  # it may go on trying, but is not let in
             s.kill9()
         cluster.servers.remove(s)
-        assert "secret" in s.log_text(), s.log_text()
+        assert "ready: " not in s.log_text(), s.log_text()
     assert len(cluster.nodes(cluster[0])) == 3
     assert cluster[1].ask("GET", "a") == b"1"
 
@@ -244,13 +241,10 @@ def test_joining_what_is_no_server_goes_on_trying_and_says_so(make_cluster):
     cluster = make_cluster(1)
     s = cluster.new_server()
     s.start(join=f"127.0.0.1:{cluster[0].port}")  # the client port of a member
-    time.sleep(2.5)
-    alive = s.is_running
-    text = s.log_text()
-    if alive:
+    wait_until(lambda: f"no sennit handshake from 127.0.0.1:{cluster[0].port}" in s.log_text())
+    if s.is_running:
         s.kill9()
     cluster.servers.remove(s)
-    assert f"127.0.0.1:{cluster[0].port}" in text, text
     assert cluster[0].ask("SET", "a", "1") == "OK"
 
 

@@ -62,6 +62,12 @@ class Writer(threading.Thread):
                     self.odd.append(reply)
 
 
+def wait_writing(writers):
+    """Waits until each writer has had ten more writes acknowledged, or has got an error."""
+    goals = [len(w.acked) + 10 for w in writers]
+    wait_until(lambda: all(w.odd or len(w.acked) >= goal for w, goal in zip(writers, goals)))
+
+
 def test_a_keyspace_that_comes_hides_no_key_that_was_acknowledged(make_cluster):
     """The keys are counted, or they are in the new keyspace, whoever wrote first."""
     cluster = make_cluster(3)
@@ -76,14 +82,16 @@ def test_a_keyspace_that_comes_hides_no_key_that_was_acknowledged(make_cluster):
                 create(cluster[turn % 3], name, "SHARDS", "8")))
             replies = []
             maker.start()
-            time.sleep(rng.random() * 0.02)
+            maker.join(None if turn == 1 else rng.random() * 0.02)  # CREATE wins at least once
         writers = [Writer(cluster[i], name, i) for i in range(3)]
         if start_writers_first:
             time.sleep(rng.random() * 0.003)
+            if turn == 0:  # and so do the writers
+                wait_writing(writers)
             replies = [create(cluster[turn % 3], name, "SHARDS", "8")]
         else:
             maker.join()
-        time.sleep(0.1)
+        wait_writing(writers)
         for w in writers:
             w.stop = True
         for w in writers:
@@ -211,7 +219,7 @@ def test_a_drop_loses_nothing_that_was_acknowledged_behind_it(three):
         name = f"drop{turn}"
         assert three[0].ask("KEYSPACE", "CREATE", name, "MODE", "raft", "SHARDS", "2") == "OK"
         writers = [Writer(three[i], name, i) for i in range(3)]
-        time.sleep(0.05)
+        wait_writing(writers)
         assert three[turn % 3].ask("KEYSPACE", "DROP", name) == "OK"
         dropped = time.monotonic()
         wait_until(lambda: any(w.acked[-2:-1] and w.acked[-2][2] > dropped for w in writers))

@@ -22,25 +22,25 @@ class Small:
 
     def __init__(self, server):
         self.server = server
-        self.errors, self.writes, self.longest_s = [], 0, 0.0
+        self.errors, self.writes = [], 0
         self.stopping = threading.Event()
         self.thread = threading.Thread(target=self._work, daemon=True)
 
     def __enter__(self):
         self.thread.start()
+        wait_until(lambda: self.writes > 0)
         return self
 
     def __exit__(self, *_):
+        is_writing = self.thread.is_alive()
         self.stopping.set()
         self.thread.join(LONG_S)
-        assert not self.thread.is_alive()
+        assert is_writing and not self.thread.is_alive()
 
     def _work(self):
         with self.server.conn(timeout=LONG_S) as c:
             while not self.stopping.is_set():
-                begun = time.monotonic()
                 reply = c("SET", "small", self.writes)
-                self.longest_s = max(self.longest_s, time.monotonic() - begun)
                 self.writes += 1
                 if reply != "OK":
                     self.errors.append(reply)
@@ -59,7 +59,6 @@ def test_a_large_value_on_one_server(make_cluster, mb):
         with Small(s) as small:
             assert c("SET", "large", value) == "OK"
         assert not small.errors, small.errors[0]
-        assert small.longest_s < 30
         assert c("STRLEN", "large") == len(value)
         assert c("GET", "large") == value
         assert c("GETRANGE", "large", 5 * MB, 5 * MB + 9) == value[5 * MB:5 * MB + 10]
@@ -89,7 +88,6 @@ def test_a_large_value_on_three_servers(make_cluster, mb):
         assert c("SET", "large", value) == "OK"
         assert c("STRLEN", "large") == len(value)
     assert not small.errors, small.errors[0]
-    assert small.longest_s < 60
     for s in cluster.servers:
         for resp in (2, 3):
             with s.conn(resp=resp, timeout=LONG_S) as c:

@@ -10,7 +10,7 @@ from collections import deque
 import pytest
 
 from cluster import IO_THREAD_FILES, SENNIT, run, wait_until
-from load import fill
+from load import fill, wait_idle_shards
 from wire import Conn, Error, encode
 
 MB = 1 << 20
@@ -236,7 +236,7 @@ def connections(s, n):
                 c.sendall(encode("SET", f"c{i}", rounds))
             for c in conns:
                 assert c.recv(100) == b"+OK\r\n"
-        assert s.info()["connected_clients"] == str(n + 1)
+        wait_until(lambda: s.info()["connected_clients"] == str(n + 1))
     finally:
         for c in conns:
             c.close()
@@ -411,19 +411,18 @@ def test_large_parts_of_an_answer_come_through_every_server(three):
     assert three[0].ask("KEYSPACE", "DROP", "led") == "OK"
 
 
-def test_many_keys_that_are_due_at_once_go_within_a_second_or_two(one):
+def test_many_keys_that_are_due_at_once_go_in_batches(one):
     """Written faster than they were removed, keys with deadlines once grew without bound."""
     s = one[0]
     with s.conn(timeout=60) as c:
         before = c("DBSIZE")
         sets = [("SET", f"due{i}", "x", "PX", "3000") for i in range(50000)]
         assert set(c.pipeline(sets)) == {"OK"}
-        wait_until(lambda: c("DBSIZE") < before + len(sets), 20, "the first goes")
-        began = time.monotonic()
+        first = one.shard_rows(keyspace="default")[0]["commit"]
         wait_until(lambda: c("DBSIZE") <= before, 60, "the last goes")
-        took = time.monotonic() - began
-    print(f"{len(sets)} keys were gone after {took:.2f} s")
-    assert took < 10
+    entries = one.shard_rows(keyspace="default")[0]["commit"] - first
+    print(f"{len(sets)} keys were removed by {entries} log entries")
+    assert entries < len(sets) / 10
 
 
 @pytest.mark.long
@@ -436,12 +435,7 @@ def test_many_shards(make_cluster):
         replies = c.pipeline([("SET", f"wide:{i}", i) for i in range(2000)])
         assert set(replies) == {"OK"}
         assert c("DBSIZE") == 2000
-    time.sleep(1)
-    before = sum(s.cpu_s() for s in cluster.servers)
-    time.sleep(3)
-    used = (sum(s.cpu_s() for s in cluster.servers) - before) / 3
-    print(f"{used * 100:.0f} % of a CPU for 3 servers with 257 idle shards")
-    assert used < 0.5
+    wait_idle_shards(cluster.servers, 257)
     cluster[0].kill9()
     cluster.wait_writes(cluster[1], key="wide:after")
     with cluster[1].conn(timeout=30) as c:

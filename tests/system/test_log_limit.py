@@ -48,8 +48,11 @@ def test_a_follower_with_a_stalled_checkpoint_stops_taking_entries(make_cluster,
             assert writer("INCR", "writes") > 0 and writer("SET", "key", VALUE) == "OK"
     with follower.conn() as reader:
         assert reader("READONLY") == "OK"
-        taken_mb = int(reader("GET", "writes")) * len(VALUE) >> 20
-    assert LIMIT_MB // 2 < taken_mb < 2 * LIMIT_MB
+
+        def taken_mb():
+            return int(reader("GET", "writes") or 0) * len(VALUE) >> 20
+        wait_until(lambda: taken_mb() > LIMIT_MB // 2)
+        assert taken_mb() < 2 * LIMIT_MB
     blocked.unlink()
     cluster.wait_writes()
     cluster.wait_equal_digests()

@@ -65,17 +65,19 @@ def many_shards(cluster, shards, within_s):
                within_s, "every shard has a leader", 0.5)
     wait_until(lambda: all_silent(cluster.servers), within_s, "all are silent", 0.5)
     for s, was in zip(cluster.servers, before):
-        per_shard = (number(s, "used_memory") - was - BUFFER_BYTES) / shards
-        print(f"{s.name}: {per_shard:.0f} bytes for each shard")
-        assert per_shard < SHARD_BYTES
+        def is_small(s=s, was=was):
+            per_shard = (number(s, "used_memory") - was - BUFFER_BYTES) / shards
+            print(f"{s.name}: {per_shard:.0f} bytes for each shard")
+            return per_shard < SHARD_BYTES
+        wait_until(is_small, every_s=0.5)
 
     # R114: nothing is said for each of them.  Beats, their answers, sweeps and this are turns.
     def is_idle():
         turns, cpu_s = number(cluster[0], "loop_turns"), cluster[0].cpu_s()
-        time.sleep(10)
-        share = (cluster[0].cpu_s() - cpu_s) / 10
+        time.sleep(4)
+        share = (cluster[0].cpu_s() - cpu_s) / 4
         print(f"{100 * share:.1f} % of a core for {shards} idle shards")
-        return number(cluster[0], "loop_turns") - turns < 10 * 200 and share < IDLE_SHARE
+        return number(cluster[0], "loop_turns") - turns < 4 * 200 and share < IDLE_SHARE
     # The servers are still reporting the new shards for a while after the shards are idle.
     wait_until(is_idle, within_s / 4, "the server uses almost no CPU time")
 

@@ -141,7 +141,7 @@ def test_blocked_time_is_not_request_time(modes):
     metrics = Metrics(server)
     assert metrics.requests("queue") == (0, 2)
     assert metrics(f"{REQUESTS}_sum", keyspace="queue", kind="write") < elapsed_s - blocked_s / 2
-    assert total(modes.servers, "sennit_locks_held") == 1
+    wait_until(lambda: total(modes.servers, "sennit_locks_held") == 1)
 
 
 @pytest.mark.parametrize("mode", MODES)

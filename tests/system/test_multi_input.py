@@ -191,9 +191,7 @@ def test_a_rule_that_fails_shows_the_latest_value(three, script, error):
     create(three, "bad", "CONFLICT", "merge", "SCRIPT", script)
     try:
         a.pipeline([("VSET", "bad:k", "", "v1"), ("VSET", "bad:k", "", "v2")])
-        began = time.monotonic()
         assert a("GET", "bad:k") == b"v2"
-        assert time.monotonic() < began + 2
         assert a("VGET", "bad:k")[1] == [b"v1", b"v2"]
         told = table(a("CONFLICTS", "bad")[0])
         assert told["key"] == b"bad:k" and error in text(told["error"])

@@ -67,7 +67,7 @@ def test_a_site_is_no_leader_and_any_one_is_enough(three):
     rows = sites(three[0], "cart")
     assert {r["role"] for r in rows.values()} == {"site"} and len(rows) == 3
     assert not {"leader", "term", "epoch", "ack", "copies"} & set(rows["s1"])
-    assert health(three[1], "cart") == (WELL, 1, 1, 2)
+    wait_until(lambda: health(three[1], "cart") == (WELL, 1, 1, 2))
     shown = screen(three[2], "status", "--all")
     assert re.search(r"cart +yes +yes +2 +multi +one server +fsync", shown)
     assert "leader of shard 2" not in three[0].log_text()

@@ -278,7 +278,7 @@ def test_lossy_links_lose_no_acknowledged_write(three):
     cluster.network.lose(0.2, *[(a, b) for a in names for b in names if a != b])
     with Load(cluster.servers, threads=4, prefix="p:w", pause_s=0.005) as load:
         time.sleep(6)
-    assert len(load.acked) > 0, load.errors
+        wait_until(lambda: load.acked, 60, "an acknowledged write")
     cluster.heal()
     wait_whole(cluster)
     for s in cluster.servers:

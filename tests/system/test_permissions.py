@@ -66,16 +66,15 @@ def key(mode, name):
 
 
 def put(cluster, *commands):
-    """Executes writes, and waits until they have reached the replicas in MODE multi too."""
+    """Executes writes, and waits until they have reached every replica that serves reads."""
     with cluster[0].conn() as c:
         replies = c.pipeline(commands)
         assert not any(isinstance(reply, Error) for reply in replies), replies
-        if not any(str(command[1]).startswith("multi:") for command in commands):
-            return
-        mark = b"%d" % next(numbers)
-        assert c("SET", "multi:mark", mark) == "OK"
-    for server in cluster:
-        wait_until(lambda s=server: s.ask("GET", "multi:mark") == mark, every_s=0.002)
+        for mode in "primary", "multi":
+            if any(str(command[1]).startswith(f"{mode}:") for command in commands):
+                name, mark = f"{mode}:mark", b"%d" % next(numbers)
+                assert c("SET", name, mark) == "OK"
+                wait_until(lambda: all(s.ask("GET", name) == mark for s in cluster), every_s=0.002)
 
 
 def scan(c, *options):

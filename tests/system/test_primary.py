@@ -9,7 +9,7 @@ import pytest
 import redis
 
 from cluster import copy_data, wait_until
-from load import Load, rolled_back, seconds_until_write
+from load import Load, rolled_back, seconds_until_write, wait_idle_shards
 from wire import Closed, Error, table
 
 QUICK = ["--request-timeout", "2s"]
@@ -197,12 +197,11 @@ def test_an_isolated_primary_stops_acknowledging(make_cluster, ack):
     cluster.isolate(primary)
     with Load([primary], threads=2, prefix="p:alone", pause_s=0.005) as alone:
         seconds_until_write(rest[0], "p:probe")
-        time.sleep(2 * ELECTION_S)
+        wait_until(lambda: alone.errors.get("NOLEADER", 0) + alone.errors.get("NOQUORUM", 0) >= 4)
         acked = len(alone.acked)
         time.sleep(ELECTION_S)
         assert len(alone.acked) == acked, "it acknowledges without a majority"
     assert set(alone.errors) <= set(CUT_OFF), alone.errors
-    assert alone.errors.get("NOLEADER", 0) + alone.errors.get("NOQUORUM", 0) > 0
     assert (acked > 0) == (ack == "async")
     cluster.heal()
     wait_whole(cluster)
@@ -366,7 +365,7 @@ def test_an_emptied_primary_that_is_quick_does_not_win(make_cluster):
     primary.start(join=rest[0].advertised)
     seconds_until_write(rest[0], "p:after")
     assert cluster.leader("p", rest[0]) in rest
-    time.sleep(2 * ELECTION_S)
+    wait_until(lambda: "sennit cluster replace" in primary.log_text())
     for s in rest:
         load.check(s)
     assert rest[0].ask("SERVER", "REPLACE", primary.name) == "OK"
@@ -642,7 +641,7 @@ def test_an_alter_that_needs_force_says_so(make_cluster):
         assert reply.code == "UNCERTAIN" and "FAILOVER ... FORCE" in reply, reply
     assert a.ask("FAILOVER", "p", "FORCE").startswith("OK")
     assert wait_until(lambda: reply_of(a, "SET", "p:b", "1") == "OK", 10)
-    assert b.ask("GET", "p:a") == b"1"
+    wait_until(lambda: b.ask("GET", "p:a") == b"1")
     cluster.restart(primary)
     cluster.voters["p"] = 3
     wait_whole(cluster)
@@ -770,7 +769,7 @@ def test_reads_go_on_when_one_is_back_after_all_were_down(make_cluster, how):
         assert c.pipeline([("SET", f"p:{i}", "1") for i in range(50)]) == ["OK"] * 50
     wait_until(lambda: all(s.ask("GET", "p:49") == b"1" for s in cluster.servers))
     if how == "killed":
-        time.sleep(1)  # the log stands still
+        wait_idle_shards(cluster.servers, 3)  # the log stands still
         kill_all(cluster)
     else:
         for s in cluster.servers:
@@ -864,11 +863,17 @@ def test_followers_remove_nothing_by_themselves(make_cluster):
     cluster = with_primary(make_cluster(3, args=QUICK), "FAILOVER", "manual")
     primary = cluster.wait_leader("p")
     rest = cluster.others(primary)
-    with primary.conn() as c:
-        c.pipeline([("SET", f"p:e{i}", "1", "PX", "700") for i in range(50)])
-    cluster.wait_equal_digests("p")
-    before = {s.name: position(cluster, s) for s in rest}
-    primary.pause()
+
+    def pause_before_expiry():
+        """Returns the followers' positions, or None if the keys may already have expired."""
+        began = time.monotonic()
+        with primary.conn() as c:
+            c.pipeline([("SET", f"p:e{i}", "1", "PX", "1000") for i in range(50)])
+        cluster.wait_equal_digests("p")
+        positions = {s.name: position(cluster, s) for s in rest}
+        primary.pause()
+        return positions if time.monotonic() - began < 0.9 else primary.resume()
+    before = wait_until(pause_before_expiry, 60)
     time.sleep(1.5)
     for s in rest:
         with s.conn() as c:

@@ -120,7 +120,7 @@ def test_alter_moves_the_data_to_the_listed_region(small, mode):
     assert small[2].ask("SET", f"{mode}:a", "1") == "OK"
     assert command(small[2], f"KEYSPACE ALTER {mode} REGIONS us:3") == "OK"
     wait_layout(small, mode, "us")
-    assert small[2].ask("GET", f"{mode}:a") == b"1"
+    wait_value(small[2], f"{mode}:a", b"1")
 
 
 def test_a_planned_failover_to_a_learner_loses_nothing(small):

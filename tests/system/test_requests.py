@@ -193,7 +193,8 @@ def test_kill9_of_the_leader_between_write_and_answer(make_cluster, mode):
     for t in threads:
         t.start()
     for i in range(4):
-        time.sleep(1)
+        goals = {name: told.get(name, 0) + 20 for name in range(6)}
+        wait_until(lambda: failures or all(told.get(n, 0) >= goals[n] for n in goals), 60)
         victim = cluster.wait_leader("once") if mode == "raft" else cluster[i % 3]
         victim.kill9()
         time.sleep(0.5)

@@ -45,7 +45,7 @@ def change(server, *command):
 
 def reshard(cluster, name, shards):
     change(cluster[0], "ALTER", name, "SHARDS", shards)
-    assert len({row["shard"] for row in cluster.shard_rows(cluster[0], name)}) == shards
+    wait_until(lambda: len({r["shard"] for r in cluster.shard_rows(cluster[0], name)}) == shards)
 
 
 @contextlib.contextmanager

@@ -96,7 +96,7 @@ def test_cancel_leaves_the_old_shards_and_allows_another_resharding(make_cluster
     after = info(cluster[2], "a")
     assert "reshard_phase" not in after and "CANCEL" in after["reshard_last_failure"]
     assert (after["shards"], after["read"]) == (2, "any")
-    assert {row["shard"] for row in cluster.shard_rows(cluster[2])} == shards
+    wait_until(lambda: {row["shard"] for row in cluster.shard_rows(cluster[2])} == shards)
     assert_intact(cluster[0], "a")
 
     finish(cluster, "a")

@@ -4,6 +4,7 @@ import re
 import time
 
 from cluster import Cluster, wait_until
+from load import wait_idle_shards
 
 DEFAULT = r"shard 1 \(keyspace 'default'\)"
 
@@ -46,7 +47,7 @@ def test_a_learner_and_its_promotion_are_logged():
 def test_waking_an_idle_shard_logs_nothing():
     with Cluster(3) as cluster:
         cluster.wait_writes()
-        time.sleep(4)  # A shard becomes idle after two seconds without requests.
+        wait_idle_shards(cluster.servers, 2)
         before = [role_lines(s, "default") for s in cluster.servers]
         for s in cluster.servers:
             assert s.ask("SET", "a", "1") == "OK"

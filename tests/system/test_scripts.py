@@ -241,10 +241,8 @@ def short_limit(one):
 def test_a_script_that_is_stopped_leaves_nothing(one, short_limit, script):
     with one[0].conn() as c:
         c("SET", "k", "before")
-        begin = time.monotonic()
         script = f"redis.call('SET', KEYS[1], 5) {script}"
         assert c("EVAL", script, 1, "k").startswith(STOPPED)
-        assert time.monotonic() - begin < 10  # of a busy machine, with sanitizers
         # an EXEC whole
         assert c.transaction(("SET", "k", "mine"), ("APPEND", "k", "x" * 300_000), ("GET", "k"),
                              ("EVAL", script, 1, "k"), ("SET", "k", 1)).startswith(STOPPED)

@@ -237,7 +237,7 @@ def test_role_and_wait_count_servers_that_are_up(make_cluster):
     wait_until(lambda: replicas() == ({down.port, up.port}, 2), 10)
     down.kill9()
     wait_until(lambda: replicas() == ({up.port}, 1), 10)
-    assert leader.info()["connected_slaves"] == "1"
+    wait_until(lambda: leader.info()["connected_slaves"] == "1")
 
 
 # ---- the cluster, in Redis Cluster's words ----
@@ -631,13 +631,15 @@ def test_info_tells_rates_and_the_most_memory(make_cluster):
         c("SET", "large", "x" * 20 * MB)
         c("DEL", "large")
         wait_until(lambda: int(s.info()["used_memory_peak"]) > 20 * MB, 5)
-        deadline = time.monotonic() + 2
-        while time.monotonic() < deadline:
-            c.pipeline([("PING",)] * 100)
-        info = s.info()
-    assert int(info["instantaneous_ops_per_sec"]) > 500
-    assert float(info["instantaneous_input_kbps"]) > 1
-    assert float(info["instantaneous_output_kbps"]) > 1
+
+        def shows_rates():
+            c.pipeline([("PING",)] * 1000)
+            info = s.info()
+            assert int(info["instantaneous_ops_per_sec"]) > 500
+            assert float(info["instantaneous_input_kbps"]) > 1
+            assert float(info["instantaneous_output_kbps"]) > 1
+            return info
+        info = wait_until(shows_rates)
     assert int(info["total_system_memory"]) > 100 * MB
     assert float(info["mem_fragmentation_ratio"]) > 0
 
@@ -669,6 +671,7 @@ def test_redis_cli_looks_at_all_keys(make_cluster):
         keys = [f"{space}{i}" for space in ("", "wide:", "quick:") for i in range(200)]
         assert set(c.pipeline([("SET", k, "x" * 10) for k in keys])) == {"OK"}
         c("SET", "wide:large", "x" * 100000)
+    cluster.wait_equal_digests("quick")
     for s in cluster.servers:
         for option, size in (("--bigkeys", 100000), ("--memkeys", 100074)):
             told = redis_cli(s, option)
@@ -677,7 +680,6 @@ def test_redis_cli_looks_at_all_keys(make_cluster):
         assert sorted(redis_cli(s, "--scan").split()) == sorted(keys + ["wide:large"])
         told = redis_cli(s, "--hotkeys")
         assert "Error: ERR access frequency is not tracked" in told, told
-        lines = redis_cli(s, "--stat", "-i", "0.2", seconds=1).splitlines()
-        rows = [line.split() for line in lines if line[:1].isdigit()]
-        assert len(rows) >= 2 and rows[-1][0] == "601", lines
-        assert "samples" in redis_cli(s, "--latency", seconds=1)
+        wait_until(lambda: len(re.findall(
+            r"^601 ", redis_cli(s, "--stat", "-i", "0.2", seconds=1), re.M)) >= 2)
+        wait_until(lambda: "samples" in redis_cli(s, "--latency", seconds=1))

@@ -4,7 +4,6 @@ import os
 import signal
 import socket
 import subprocess
-import time
 
 import pytest
 import redis
@@ -148,13 +147,7 @@ def test_data_of_a_newer_version(make_cluster, tmp_path):
     with open(path, "w", encoding="ascii") as f:
         f.write(kept)
     s.start()
-    deadline = time.monotonic() + 10
-    while time.monotonic() < deadline:
-        try:
-            assert s.ask("PING") == "PONG"
-            break
-        except OSError:
-            time.sleep(0.05)
+    wait_until(lambda: s.ask("PING") == "PONG")
 
 
 def test_a_log_without_an_identity(make_cluster, tmp_path):
@@ -251,10 +244,7 @@ def test_few_file_descriptors_make_fewer_clients_and_are_told(tmp_path):
             ["bash", "-c", f'ulimit -n {800 + IO_THREAD_FILES}; exec "$@"', "-", SENNIT, "server",
              *map(str, places(tmp_path))], stderr=out)
     try:
-        deadline = time.monotonic() + 10
-        while "at most 288 clients instead of 10000" not in log.read_text():
-            assert time.monotonic() < deadline, log.read_text()
-            time.sleep(0.05)
+        wait_until(lambda: "at most 288 clients instead of 10000" in log.read_text())
     finally:
         process.kill()
         process.wait(10)
@@ -331,7 +321,9 @@ def test_two_starts_at_once_on_a_new_directory(tmp_path):
                 "--client", f"127.0.0.1:{free_port()}", "--peer", f"127.0.0.1:{free_port()}"]
     both = [subprocess.Popen(args(), stderr=subprocess.PIPE) for _ in range(2)]
     try:
-        time.sleep(1.5)
+        wait_until(lambda: any(p.poll() is not None for p in both))
+        (winner,) = [p for p in both if p.returncode is None]
+        assert any(b"ready: " in line for line in winner.stderr)
         assert sorted((p.poll() for p in both), key=str) == [1, None]
     finally:
         for p in both:

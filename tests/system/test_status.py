@@ -3,7 +3,6 @@
 may fail, and what is to be done.  tests/unit/admin/health_test.c has more cases, a line each."""
 import json
 import re
-import time
 
 import pytest
 
@@ -40,6 +39,7 @@ def test_losses_one_after_the_other(make_cluster):
     first, second, third = cluster.servers
     assert first.ask("KEYSPACE", "CREATE", "stale", "MODE", "raft", "READ", "any") == "OK"
     assert first.ask("SET", "stale:a", "1") == "OK"
+    wait_until(lambda: first.ask("GET", "stale:a") == b"1")
     wait_until(lambda: health(second) == (WELL, 1, 1, 1), 20)
     assert "healthy: every keyspace is writable, and the cluster tolerates 1 more server failure" \
         in run("status", "--server", f"127.0.0.1:{second.port}").stdout
@@ -53,7 +53,7 @@ def test_losses_one_after_the_other(make_cluster):
 
     second.kill9()
     wait_until(lambda: health(first) == (REFUSES, 0, 0, 0), 20)
-    assert health(first, "stale") == (REFUSES, 1, 0, 0)
+    wait_until(lambda: health(first, "stale") == (REFUSES, 1, 0, 0))
     assert first.ask("GET", "stale:a") == b"1"
     seen = look(first)
     assert "partitioned" in seen["summary"] and seen["help"]
@@ -70,11 +70,11 @@ def test_a_keyspace_that_refuses_writes_is_told_though_a_majority_is_there(make_
     s = cluster[0]
     assert s.ask("KEYSPACE", "CREATE", "p", "MODE", "primary", "ACK", "2") == "OK"
     wait_until(lambda: health(s, "p") == (WEAK, 1, 1, 0), 20)
-    assert look(s)["attention"] == []  # that is as somebody wanted it
+    wait_until(lambda: look(s)["attention"] == [])  # that is as somebody wanted it
     victim = next(f for f in cluster.followers("p") if f is not s)
     victim.kill9()
     wait_until(lambda: health(s, "p")[:3] == (REFUSES, 1, 0), 20)
-    assert health(s)[1:] == (1, 1, 0)
+    wait_until(lambda: health(s)[1:] == (1, 1, 0))
     reply = s.ask("SET", "p:a", "1")  # the first may still have waited for it
     assert isinstance(reply, Error) and reply.code in ("NOQUORUM", "UNCERTAIN")
     text = run("status", "--server", f"127.0.0.1:{s.port}").stdout
@@ -209,7 +209,7 @@ def test_a_terminal_of_80_columns_shows_it_whole(make_cluster):
     for policy in (["p", "MODE", "primary", "ACK", "2", "MAXLAG", "1500", "READ", "any"],
                    [keyspace, "MODE", "raft", "SHARDS", "3"]):
         assert s.ask("KEYSPACE", "CREATE", *policy) == "OK"
-    time.sleep(1)
+    cluster.wait_ready()
     cluster[1].kill9()
     at = ["--server", f"127.0.0.1:{s.port}"]
     wait_until(lambda: look(s)["code"] == REFUSES, 20)

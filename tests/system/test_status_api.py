@@ -103,8 +103,9 @@ def modes():
 
 def test_all_four_modes(modes):
     for name in MODES:
-        assert modes[1].ask("SET", f"{name}:a", "1") == "OK"
-        assert modes[1].ask("GET", f"{name}:a") == b"1"
+        with modes[1].conn() as c:  # A follower may lag for any other connection.
+            assert c("SET", f"{name}:a", "1") == "OK"
+            assert c("GET", f"{name}:a") == b"1"
         assert modes[1].ask("LPUSH", f"{name}:a", "1").code == "WRONGTYPE"
     seen = wait_status(modes[0], lambda seen: all(
         k["keys"] == 1 and k["traffic"]["s2"]["errors"] == 1

@@ -303,6 +303,10 @@ class Tellers:
                 client = None
                 time.sleep(0.02)
 
+    def go_on(self):
+        goal = self.moved + 20
+        wait_until(lambda: self.moved > goal, 60, "transfers go on")
+
     def stop(self):
         self.stopped = True
         for t in self.threads:
@@ -342,7 +346,7 @@ def test_money_is_never_half_moved_whoever_dies(make_cluster):
     tellers = Tellers(bank)
     rng = random.Random(5)
     for hurt, heal in (("kill9", "start"), ("pause", "resume")):
-        time.sleep(0.7)
+        tellers.go_on()
         victim, alone = rng.sample(bank.servers, 2)
         getattr(victim, hurt)()
         time.sleep(1.5)
@@ -352,19 +356,18 @@ def test_money_is_never_half_moved_whoever_dies(make_cluster):
         time.sleep(1.5)
         bank.heal()
         bank.wait_ready()
-    before = tellers.moved
-    wait_until(lambda: tellers.moved > before + 20, 20, "transfers go on")
+    tellers.go_on()
     tellers.stop()
     assert tellers.torn == []
     check_balance(bank)
 
 
-def test_a_transaction_outlives_its_coordinator_and_a_shard_by_two_seconds(bank):
-    """Both die at the same moment; what it had claimed is free 2 s after there is a leader."""
+def test_a_transaction_outlives_its_coordinator_and_a_shard_only_until_an_election(bank):
+    """Both die at the same moment; what it had claimed is freed while they are still down."""
     open_account(bank)
     for _ in range(3):
         tellers = Tellers(bank, movers=8, auditors=0)
-        time.sleep(0.7)
+        tellers.go_on()
         victim = bank.wait_leader("a")
         victim.kill9()
         tellers.stopped = True
@@ -372,10 +375,8 @@ def test_a_transaction_outlives_its_coordinator_and_a_shard_by_two_seconds(bank)
         leaders = [bank.wait_leader(name, server=rest[0], other_than=victim)
                    for name, _ in KEYSPACES]
         assert all(leaders)
-        led = time.monotonic()
         with rest[0].redis(socket_timeout=8) as client:
-            wait_until(lambda c=client: answers(lambda: touch(c)) is True, 10)
-            assert time.monotonic() - led < 2.5
+            wait_until(lambda c=client: answers(lambda: touch(c)) is True)
         tellers.stop()
         victim.start()
         bank.wait_ready()

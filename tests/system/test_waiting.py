@@ -349,7 +349,7 @@ def test_many_waiters_cost_nothing(cluster):
     for c in conns:
         c.send("BLPOP", "many", 0)
     wait_queued(cluster, n)
-    assert figure(cluster.servers, "blocked_clients") == n
+    wait_until(lambda: figure(cluster.servers, "blocked_clients") == n)
 
     def spent():
         return (figure(cluster.servers, "forwarded_requests"), figure(cluster.servers, "log_syncs"),

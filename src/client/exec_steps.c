@@ -287,6 +287,15 @@ static void order_make(struct server *s, struct client *c)
     reply_error(&(struct reply){&x->failure, 2}, error_row(ERROR_EXEC_SPLIT)->text);
 }
 
+static bool has_whole_replies(struct cursor in, int64_t n)
+{
+    struct bytes reply;
+
+    while (n > 0 && reply_read_whole(&in, &reply))
+        n--;
+    return n == 0;
+}
+
 static void batch_collect(struct server *s, struct client *c, struct bytes replies)
 {
     struct exec_steps *x = c->steps;
@@ -310,13 +319,19 @@ static void batch_collect(struct server *s, struct client *c, struct bytes repli
         step_fail(s, x, replies);
         return;
     }
+    if (!has_whole_replies(in, n)) {
+        struct buf error = buf_new(s->mem);
+        reply_error(&(struct reply){&error, 2}, error_row(ERROR_UNCERTAIN)->text);
+        step_fail(s, x, buf_bytes(&error));
+        buf_free(&error);
+        return;
+    }
     x->guards_passed |= x->is_guarded;
     for (uint32_t i = x->first; i < x->end; i++) {
         struct exec_command *e = exec_order_at(&x->order, i);
         struct buf converted = buf_new(s->mem);
         struct bytes reply;
         const bool is_whole = reply_read_whole(&in, &reply);
-        /* A server of this cluster wrote the reply, so the reply is well-formed. */
         check(is_whole);
         if (e->command->id == COMMAND_SCAN &&
             fanout_scan_reply(&s->meta, x->order.home, reply, &converted))

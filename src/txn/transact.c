@@ -41,11 +41,14 @@ static struct bytes replies_of(const struct transaction *x, uint32_t i)
 {
     const enum forward_kind kind = x->round->kind;
     struct cursor in = cursor_of(buf_bytes(&x->round->of[i].reply));
+    const size_t head_bytes = kind == FORWARD_PREPARE ? 1
+                              : kind == FORWARD_LOOK  ? look_head(x, i)
+                                                      : 0;
+    struct bytes head;
     int64_t n;
 
-    if (kind == FORWARD_PREPARE) in.at++;
-    if (kind == FORWARD_LOOK) in.at += look_head(x, i);
-    if (kind != FORWARD_PREPARE && !reply_read_head(&in, '*', &n))
+    if (!get_bytes(&in, head_bytes, &head) ||
+        (kind != FORWARD_PREPARE && !reply_read_head(&in, '*', &n)))
         return (struct bytes){NULL, 0};
     return (struct bytes){in.at, cursor_left(&in)};
 }
@@ -132,17 +135,17 @@ static bool learn_unchecked(struct transaction *x)
     return news;
 }
 
-static void join_replies(struct server *s, const struct transaction *x)
+/* Builds the client's reply. If a shard's reply is malformed, the transaction still commits,
+ * because every shard has agreed, and the client gets UNCERTAIN. */
+static void join_replies(struct server *s, struct transaction *x)
 {
     const uint32_t n = x->round->n;
     struct bytes *replies = mem_alloc(s->mem, n * sizeof *replies);
 
     for (uint32_t i = 0; i < n; i++)
         replies[i] = replies_of(x, i);
-    const bool joined = plan_join(x->plan, replies, &x->task.answer->bytes);
-    /* Joining the shards' replies cannot fail. They come from sennit servers that support
-     * cross-shard transactions, so they match the plan's commands. */
-    check(joined);
+    if (!plan_join(x->plan, replies, &x->task.answer->bytes))
+        task_fail(&x->task, ERROR_UNCERTAIN);
     mem_free(s->mem, replies, n * sizeof *replies);
 }
 
@@ -303,9 +306,7 @@ static bool look_done(struct server *s, struct transaction *x)
 
     for (uint32_t i = 0; i < c->n; i++) {
         const struct buf *reply = &c->of[i].reply;
-        /* The reply must start with the full header, because every server that supports
-         * FORWARD_LOOK sends one. */
-        check(reply->len > look_head(x, i));
+        if (reply->len <= look_head(x, i)) return end(s, x, ERROR_UNCERTAIN);
         unchanged = unchanged && load_u64le(reply->at + 1) / 2 >= s->now.ns - c->begun.ns;
     }
     if (unchanged || s->config.mutant == MUTANT_txn_once_read) return answer(s, x);

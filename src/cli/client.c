@@ -281,6 +281,7 @@ static enum parse_result parse_one(struct client *c, size_t *at, uint32_t *eleme
         v->kind = VALUE_BULK;
         v->text = (struct bytes){c->in + next, (size_t)v->integer};
         next += v->text.len + 2;
+        if (memcmp(c->in + next - 2, "\r\n", 2) != 0) return PARSE_BROKEN;
     } else if (line[0] == '*') {
         if (v->integer < 0 || v->integer > CLIENT_REPLY_MAX / 4) return PARSE_BROKEN;
         v->kind = VALUE_ARRAY;

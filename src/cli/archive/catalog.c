@@ -90,7 +90,7 @@ static bool apply_keyspace(struct catalog *c, const struct archive_record *r)
     struct catalog_keyspace *k = catalog_keyspace(c, r->name);
 
     if (r->name.len == 0 || r->name.len > MANIFEST_NAME_MAX ||
-        r->policy.len > MANIFEST_POLICY_MAX)
+        memchr(r->name.at, 0, r->name.len) != NULL || r->policy.len > MANIFEST_POLICY_MAX)
         return false;
     if (k == NULL) {
         k = mem_alloc(c->mem, sizeof *k);
@@ -129,7 +129,9 @@ static bool apply_stream(struct catalog *c, const struct archive_record *r)
 {
     struct feed_name name;
 
-    if (!feed_name_parse(r->name, &name) || r->slot_last >= SLOTS) return false;
+    if (!feed_name_parse(r->name, &name) || r->slot_first > r->slot_last ||
+        r->slot_last >= SLOTS)
+        return false;
     struct catalog_keyspace *k = catalog_keyspace(c, name.keyspace);
     struct catalog_stream *s = catalog_stream(c, name.shard);
     if (k == NULL) return false;

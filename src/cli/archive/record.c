@@ -47,6 +47,7 @@ static void code_entry(struct codec *c, struct archive_record *r)
     uint64_t shard = e->shard;
 
     code_number(c, &shard);
+    c->failed |= shard > UINT32_MAX;
     e->shard = (uint32_t)shard;
     code_position(c, &r->position);
     e->index = r->position.index;

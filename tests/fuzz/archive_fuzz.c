@@ -1,0 +1,126 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Fuzzes the reader of a continuous backup. The input is a sequence of record bodies, each
+ * in a blob. The target adds valid checksums, and writes them as a segment and the file
+ * `end` to a temporary directory.
+ *
+ * A record that decodes must encode to the same bytes. If the generation loads, its catalog
+ * must be consistent, and one changed or missing byte must make the load fail. */
+#include <fcntl.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#include "base/hash.h"
+#include "cli/archive/generation.h"
+#include "cli/archive/timestamp.h"
+#include "mem_test_alloc.h"
+
+#define SEGMENT "segment-00000001"
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+static char directory[] = "/tmp/sennit-fuzz-XXXXXX";
+static int directory_fd = -1, segment_fd, end_fd;
+
+static void remove_files(void)
+{
+    unlinkat(directory_fd, SEGMENT, 0);
+    unlinkat(directory_fd, "end", 0);
+    rmdir(directory);
+}
+
+static void create_files(void)
+{
+    check(mkdtemp(directory) != NULL);
+    directory_fd = open(directory, O_RDONLY | O_DIRECTORY);
+    segment_fd = openat(directory_fd, SEGMENT, O_WRONLY | O_CREAT, 0600);
+    end_fd = openat(directory_fd, "end", O_WRONLY | O_CREAT, 0600);
+    check(segment_fd >= 0 && end_fd >= 0 && atexit(remove_files) == 0);
+}
+
+static void write_file(int fd, struct bytes content)
+{
+    check(pwrite(fd, content.at, content.len, 0) == (ssize_t)content.len);
+    check(ftruncate(fd, (off_t)content.len) == 0);
+}
+
+static void write_end(uint64_t segment_bytes, uint64_t checksum)
+{
+    uint8_t end[32];
+
+    store_u64le(end, 1);
+    store_u64le(end + 8, segment_bytes);
+    store_u64le(end + 16, checksum);
+    store_u64le(end + 24, hash64((struct bytes){end, 24}));
+    write_file(end_fd, (struct bytes){end, sizeof end});
+}
+
+static void check_round_trip(struct mem *mem, struct bytes body)
+{
+    struct buf again = buf_new(mem);
+    struct archive_record r;
+
+    if (archive_record_decode(body, &r) != ARCHIVE_DECODED) return;
+    archive_record_encode(&again, &r);
+    check(bytes_equal(buf_bytes(&again), body));
+    buf_free(&again);
+}
+
+static void check_catalog(const struct catalog *c)
+{
+    const struct catalog_keyspace *k;
+    const struct catalog_stream *s;
+    char text[TIMESTAMP_TEXT_MAX];
+
+    for (uint64_t at = 0; (k = catalog_next(&c->keyspaces, &at)) != NULL;)
+        check(catalog_keyspace(c, bytes_of_str(k->name)) == k);
+    for (uint64_t at = 0; (s = catalog_next(&c->streams, &at)) != NULL;) {
+        check(catalog_keyspace(c, bytes_of_str(s->keyspace->name)) == s->keyspace);
+        check(s->slot_first <= s->slot_last && s->slot_last < SLOTS);
+    }
+    for (size_t i = 0; i < catalog_n_spans(c); i++) {
+        const struct archive_span span = catalog_span(c, i);
+        check(i == 0 || catalog_span(c, i - 1).from_ms < span.from_ms);
+        check(strlen(timestamp_text(span.to_ms, text)) < sizeof text);
+    }
+}
+
+static bool load(struct mem *mem, struct bytes segment)
+{
+    struct generation g;
+
+    write_file(segment_fd, segment);
+    const bool is_loaded = generation_open(&g, mem, directory) &&
+                           generation_load(&g, false);
+    check_catalog(&g.catalog);
+    generation_close(&g);
+    return is_loaded;
+}
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    struct mem mem = mem_for_test();
+    struct buf segment = buf_new(&mem);
+    uint64_t checksum = 0;
+    struct bytes body;
+
+    if (directory_fd < 0) create_files();
+    for (struct cursor in = cursor_of((struct bytes){data, size});
+         get_blob(&in, &body);) {
+        check_round_trip(&mem, body);
+        checksum = hash64_seed(body, checksum);
+        buf_put_u32(&segment, (uint32_t)body.len);
+        buf_put(&segment, body.at, body.len);
+        buf_put_u64(&segment, checksum);
+    }
+    write_end(segment.len, checksum);
+    if (segment.len > 0 && load(&mem, buf_bytes(&segment))) {
+        const size_t at = checksum % segment.len;
+        check(!load(&mem, (struct bytes){segment.at, at}));
+        segment.at[at] ^= 1 << (checksum >> 61);
+        check(!load(&mem, buf_bytes(&segment)));
+    }
+    buf_free(&segment);
+    check(mem.used == 0);
+    return 0;
+}

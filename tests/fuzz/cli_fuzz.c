@@ -1,0 +1,243 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Fuzzes the parsers of server replies and small files in src/cli and src/host. The first
+ * input byte selects the parser from the array `parsers`. */
+#include <stdlib.h>
+
+#include "base/hash.h"
+#include "base/prng.h"
+#include "cli/archive/timestamp.h"
+#include "cli/bench/replies.h"
+#include "cli/feed/cursor_file.h"
+#include "cli/feed/names.h"
+#include "cli/feed/streams.h"
+#include "host/members_file.h"
+#include "mem_test_alloc.h"
+#include "memory_file.h"
+
+#define STREAM BYTES_OF("__feed__:{k}:1:0123abcd")
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+/* ---- a transport that receives the input, and never sends ---- */
+
+static struct cursor unreceived;
+static struct prng *splits; /* Chooses the size of each read, unless NULL. */
+
+ssize_t transport_receive(struct transport *c, void *into, size_t size)
+{
+    const size_t most = splits != NULL ? prng_range(splits, 1, 32) : size;
+    const size_t len = most < cursor_left(&unreceived) ? most : cursor_left(&unreceived);
+
+    (void)c;
+    memcpy(into, unreceived.at, len);
+    unreceived.at += len;
+    return (ssize_t)len;
+}
+
+void transport_close(struct transport *c)
+{
+    (void)c;
+}
+
+void transport_use_tls(struct transport *c, SSL_CTX *context, const char *name)
+{
+    (void)c, (void)context, (void)name;
+    abort();
+}
+
+enum handshake_result transport_handshake(struct transport *c)
+{
+    (void)c;
+    abort();
+}
+
+ssize_t transport_send(struct transport *c, struct bytes bytes)
+{
+    (void)c, (void)bytes;
+    abort();
+}
+
+const char *transport_error(const struct transport *c, int error,
+                            char text[TRANSPORT_ERROR_MAX])
+{
+    (void)c, (void)error;
+    text[0] = 0;
+    return text;
+}
+
+/* ---- replies ---- */
+
+static void put_reply(struct buf *out, const struct value *reply)
+{
+    for (const struct value *v = reply; v < reply + reply->span; v++) {
+        const int len = (int)v->text.len;
+        if (v->kind == VALUE_ARRAY) buf_putf(out, "*%u", v->n);
+        if (v->kind == VALUE_NULL) buf_putf(out, "$-1");
+        if (v->kind == VALUE_BULK) buf_putf(out, "$%d\r\n", len);
+        if (v->kind == VALUE_SIMPLE) buf_put_u8(out, '+');
+        if (v->kind == VALUE_ERROR) buf_put_u8(out, '-');
+        if (v->kind == VALUE_INTEGER) buf_put_u8(out, ':');
+        buf_put(out, v->text.at, v->text.len);
+        buf_putf(out, "\r\n");
+        if (v->kind != VALUE_ARRAY || v->n == 0) continue;
+        const struct value *last = value_at(v, v->n - 1);
+        check(last + last->span == v + v->span);
+        check(value_of(v, "name") == NULL || value_of(v, "name") <= last);
+    }
+}
+
+/* Appends the replies in `in` to `out`, up to the first invalid reply. */
+static void receive_all(struct bytes in, struct prng *sizes, struct buf *out)
+{
+    struct client c = {.transport.fd = -1, .strict_timeout = true};
+    const struct value *reply;
+
+    unreceived = cursor_of(in);
+    splits = sizes;
+    while (client_receive(&c, &reply))
+        put_reply(out, reply);
+    check(c.error[0] != 0);
+    client_close(&c);
+}
+
+/* Appends the result of each reply that `sennit bench` finds in `in`. */
+static void scan_all(struct bytes in, size_t read_bytes, struct buf *out)
+{
+    struct replies r = {.each = 1};
+
+    for (size_t at = 0; at < in.len; at += read_bytes) {
+        struct cursor part = cursor_of((struct bytes){
+            in.at + at, in.len - at < read_bytes ? in.len - at : read_bytes});
+        for (enum reply got; (got = replies_next(&r, &part)) != REPLY_MORE;) {
+            buf_put_u8(out, (uint8_t)got);
+            if (got == REPLY_BROKEN) return;
+        }
+    }
+}
+
+/* The results must not depend on how the input is split into reads. The accepted replies
+ * must encode to the bytes that they were parsed from, except for the type of a null. */
+static void fuzz_replies(struct mem *mem, struct bytes in)
+{
+    struct buf whole = buf_new(mem), split = buf_new(mem);
+    struct prng sizes = prng_seed(hash64(in));
+
+    receive_all(in, NULL, &whole);
+    receive_all(in, &sizes, &split);
+    check(bytes_equal(buf_bytes(&whole), buf_bytes(&split)) && whole.len <= in.len);
+    for (size_t i = 0; i < whole.len; i++)
+        check(whole.at[i] == in.at[i] || (whole.at[i] == '$' && in.at[i] == '*'));
+    whole.len = split.len = 0;
+    scan_all(in, in.len, &whole);
+    scan_all(in, prng_range(&sizes, 1, 32), &split);
+    check(bytes_equal(buf_bytes(&whole), buf_bytes(&split)));
+    buf_free(&whole);
+    buf_free(&split);
+}
+
+/* ---- the change feed ---- */
+
+/* Checks that each stream is valid and is listed once, and frees the streams. */
+static void check_and_free_streams(struct feed_reader *r)
+{
+    struct feed_name name;
+
+    while (r->n_streams > 0) {
+        struct feed_stream *s = r->streams[r->n_streams - 1];
+        check(feed_name_parse(bytes_of_str(s->name), &name) && name.shard == s->shard);
+        check(feed_id_is_valid(bytes_of_str(s->id)));
+        check(feed_reader_find(r, bytes_of_str(s->name)) == s);
+        feed_reader_remove(r, s);
+    }
+    free(r->streams);
+}
+
+static void load_cursor_file(struct bytes content)
+{
+    const struct memory_file file = memory_file_new(content);
+    const struct cursor_file f = {.name = "cursor", .fd = file.fd};
+    struct feed_reader r = {.n_streams = 0};
+
+    feed_reader_add(&r, STREAM, BYTES_OF("0"), BYTES_OF(""));
+    if (cursor_file_load(&f, &r)) {
+        check(r.n_streams > 0);
+        for (uint32_t i = 0; i < r.n_streams; i++)
+            check(strcmp(r.streams[i]->keyspace, "k") == 0);
+    }
+    check_and_free_streams(&r);
+    close(file.fd);
+}
+
+/* Reads the input as a whole file, and as the stream lines of a file with a valid checksum. */
+static void fuzz_cursor_file(struct mem *mem, struct bytes in)
+{
+    struct buf content = buf_new(mem);
+
+    load_cursor_file(in);
+    buf_putf(&content, "sennit-feed-cursor 1\n");
+    buf_put(&content, in.at, in.len);
+    buf_putf(&content, "end %08x\n", (unsigned)hash64(in));
+    load_cursor_file(buf_bytes(&content));
+    buf_free(&content);
+}
+
+/* The reader must have every successor of a valid field `next`. */
+static void fuzz_successors(struct mem *mem, struct bytes in)
+{
+    struct feed_reader r = {.n_streams = 0};
+    struct feed_successor successor;
+
+    (void)mem;
+    if (!feed_next_is_valid(in)) return;
+    feed_stream_finish(&r, feed_reader_add(&r, STREAM, BYTES_OF("0"), BYTES_OF("")), in);
+    while (feed_successors_next(&in, &successor))
+        check(feed_reader_find(&r, successor.stream) != NULL);
+    check_and_free_streams(&r);
+}
+
+/* ---- others ---- */
+
+/* An accepted file must have a list of addresses, which is also part of the file. */
+static void fuzz_members_file(struct mem *mem, struct bytes in)
+{
+    const struct memory_file file = memory_file_new(in);
+    struct members_file *f = members_file_open(file.path, false, NULL);
+    struct endpoint first;
+
+    (void)mem;
+    if (f != NULL) {
+        const char *list = members_file_addresses(f);
+        check(endpoint_parse((struct bytes){(const uint8_t *)list, strcspn(list, ",")},
+                             &first));
+        check(memmem(in.at, in.len, list, strlen(list)) != NULL);
+    }
+    members_file_close(f);
+    close(file.fd);
+}
+
+/* A time must survive printing and parsing again. */
+static void fuzz_timestamp(struct mem *mem, struct bytes in)
+{
+    const int64_t year_10000_ms = INT64_C(253402300800000);
+    char *text = feed_copy_text(in), printed[TIMESTAMP_TEXT_MAX];
+    int64_t time_ms, again_ms;
+
+    (void)mem;
+    if (timestamp_parse(text, &time_ms) == NULL && time_ms < year_10000_ms)
+        check(timestamp_parse(timestamp_text(time_ms, printed), &again_ms) == NULL &&
+              again_ms == time_ms);
+    free(text);
+}
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    static void (*const parsers[])(struct mem *, struct bytes) = {
+        fuzz_replies, fuzz_cursor_file, fuzz_successors, fuzz_members_file,
+        fuzz_timestamp};
+    struct mem mem = mem_for_test();
+
+    if (size == 0 || data[0] >= sizeof parsers / sizeof *parsers) return 0;
+    parsers[data[0]](&mem, (struct bytes){data + 1, size - 1});
+    check(mem.used == 0);
+    return 0;
+}

@@ -1,0 +1,48 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Runs a cluster of three real servers in memory, on virtual time and without faults.
+ *
+ * Every input finds the cluster in the same state. Besides `default`, there are these
+ * keyspaces: `r` (MODE raft, two shards), `p` (primary), `m` (multi), `x` (paxos) and `i`
+ * (a mirror). */
+#pragma once
+
+#include "base/buf.h"
+#include "base/ids.h"
+
+enum { CLUSTER_SERVERS = 3 };
+
+/* One end of a connection. */
+struct socket {
+    struct buf unread; /* Received from the other end. */
+    struct socket *other;
+
+    /* The remaining fields are private. */
+    uint32_t owner; /* A server's index, or CLUSTER_SERVERS for the fuzz target. */
+    struct conn_id conn;
+    bool is_peer, is_open, is_reported, is_paused;
+    size_t sent_bytes; /* Not yet reported with server_sent(). */
+    /* The header fields of the last frame that the owner has sent. */
+    struct cluster_id cluster;
+    struct incarnation incarnation;
+};
+
+/* Restores the cluster's first state. */
+void memory_cluster_begin(void);
+/* Frees the cluster. Checks the servers' invariants, and that no memory has leaked. */
+void memory_cluster_end(void);
+
+/* Connects to the client port or peer port of a server, and returns the caller's end. */
+struct socket *memory_cluster_connect(uint32_t server, bool is_peer);
+/* Returns the end of server `from` of its connection to server `to`, or NULL. */
+struct socket *memory_cluster_link(uint32_t from, uint32_t to);
+/* Sends bytes to the other end. */
+void socket_send(struct socket *from, struct bytes bytes);
+/* Returns the id of the cluster. */
+struct cluster_id memory_cluster_id(void);
+
+/* Runs one event loop iteration of one server. Fails if the server exits, unless it was
+ * shut down or removed. */
+void memory_cluster_iterate(uint32_t server);
+/* Runs all servers until they have no more input. Then advances the time by `ms`, and does
+ * the same again. */
+void memory_cluster_run(uint32_t ms);

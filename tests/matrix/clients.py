@@ -64,7 +64,7 @@ class Client(threading.Thread):
             self.server = self.rng.choice(members)
             self.process = self.server.process
             try:
-                self.conn = self.group.testbed.conn(self.server)
+                self.conn = self.group.testbed.conn(self.server, **self.group.login)
                 self.conn("CLIENT", "SETINFO", "LIB-NAME", "application")
                 reply = self.conn("SESSION", "RESUME", self.token) if self.token else "OK"
             except (OSError, Closed, AssertionError):
@@ -248,12 +248,13 @@ class LockClient(Client):
 
 
 class Clients:
-    """The observer. `interval_s` is the mean time between two requests of a client."""
+    """The observer. `interval_s` is the mean time between two requests of a client. `login` has
+    the `user` and `password` of the clients, unless they are the testbed's."""
 
     name = "clients"
 
-    def __init__(self, testbed, interval_s=0.1):
-        self.testbed, self.interval_s = testbed, interval_s
+    def __init__(self, testbed, interval_s=0.1, **login):
+        self.testbed, self.interval_s, self.login = testbed, interval_s, login
         self.rng = random.Random(testbed.rng.random())
         self.prefix = f"c{next(instances)}"
         self.closed = threading.Event()

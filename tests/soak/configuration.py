@@ -22,6 +22,7 @@ class Configuration:
     servers: int
     tls: object  # False, True or "mutual"
     has_password: bool
+    has_client_user: bool
     io_threads: int
     has_regions: bool
     present: str
@@ -32,7 +33,8 @@ class Configuration:
     @classmethod
     def choose(cls, rng):
         return cls(servers=rng.choice((4, 4, 5)), tls=rng.choice((False, True, "mutual")),
-                   has_password=rng.random() < 0.5, io_threads=rng.choice((1, 1, 2, 4)),
+                   has_password=rng.random() < 0.5, has_client_user=rng.random() < 0.5,
+                   io_threads=rng.choice((1, 1, 2, 4)),
                    has_regions=rng.random() < 0.4,
                    present=rng.choice(("auto", "single", "cluster", "sentinel")),
                    has_read_cache=rng.random() < 0.5, has_frequent_checkpoints=rng.random() < 0.7,
@@ -101,3 +103,9 @@ class SoakTestbed(Testbed):
         if "cluster" in self.cluster.args:
             conn("CLIENT", "SETINFO", "LIB-NAME", "sennit")
         return conn
+
+    def create_client_user(self):
+        """Returns the login of a new user who may use only the clients' keyspaces."""
+        self.execute("ACL", "SETUSER", "clients", "on", f">{PASSWORD}", "+@all", "-@dangerous",
+                     *[f"~{name}:*" for name in self.keyspaces])
+        return {"user": "clients", "password": PASSWORD}

@@ -64,11 +64,12 @@ class Run:
         self.cluster = stack.enter_context(SoakCluster(self.configuration, self.directory))
         self.cluster.start_servers(self.configuration)
         self.testbed = SoakTestbed(self.cluster, random.Random(self.rng.random()), self.log)
+        login = self.testbed.create_client_user() if self.configuration.has_client_user else {}
         for observer_class in OBSERVERS:
             if observer_class.name not in (*PERMANENT_OBSERVERS, *self.configuration.observers):
                 continue
-            observer = (Clients(self.testbed, CLIENT_INTERVAL_S) if observer_class is Clients
-                        else observer_class(self.testbed))
+            observer = (Clients(self.testbed, CLIENT_INTERVAL_S, **login)
+                        if observer_class is Clients else observer_class(self.testbed))
             stack.callback(observer.close)
             self.observers[observer.name] = observer
         self.clients, self.mirror = self.observers["clients"], self.observers["mirror"]

@@ -3,7 +3,8 @@
 
 Each client is a thread with one connection. It moves to another server from time to time, and
 takes its session token along, so it must see its own writes in every mode. The models
-(data_models.py) allow no loss of an acknowledged write, so MODE primary needs ACK 1 or more.
+(data_models.py) allow no loss of an acknowledged write, so MODE primary needs ACK 1 or more,
+and check() needs READ lease there.
 """
 import collections
 import itertools
@@ -99,6 +100,9 @@ class Client(threading.Thread):
         for command, reply in errors:
             if not self.is_expected(reply):
                 self.report(shorten(command[:2]), reply)
+        if any(reply.code == "LOST" for _, reply in errors):
+            self.token = None  # A forced failover can end a session, even if no write was lost.
+            self.disconnect()
         self.acknowledged += not errors
         return replies
 
@@ -334,7 +338,8 @@ class Clients:
                     reply = conn.transaction(counter.read)  # Unlike a plain GET, this is not stale.
                     counter.verify(reply if isinstance(reply, Error) else reply[0], server.name)
                 for writer in self.writers:
-                    assert not writer.token or conn("SESSION", "RESUME", writer.token) == "OK"
+                    if writer.token and writer.keyspace.mode == "multi":
+                        assert conn("SESSION", "RESUME", writer.token) == "OK"
                     compare_models(conn, writer.models, server.name)
 
     def compare(self, conn, where, keyspaces, period=None):

@@ -16,7 +16,8 @@ TYPES = ("string", "counter", "hash", "set", "zset", "list", "stream")
 ELEMENTS = 40  # The largest size of a collection.
 HISTORY_S = 900
 # After these errors, nothing was applied.
-REFUSALS = ("NOLEADER", "NOQUORUM", "STALE", "TXNABORT", "LOADING", "TRYAGAIN", "FULL", "FENCED")
+REFUSALS = ("NOLEADER", "NOQUORUM", "STALE", "TXNABORT", "LOADING", "TRYAGAIN", "FULL", "FENCED",
+            "LOST")
 UNKNOWN = Error("UNCERTAIN the connection was lost")
 
 

@@ -34,7 +34,7 @@ BACKUP_INTERVAL_S = 15
 STEPS_PER_ROUND = 10
 FAULT_DURATIONS_S = (0.3, 1, 2, 4, 8)
 # A client may get these errors during a fault.
-FAULT_ERRORS = set(REFUSALS) - {"FENCED"} | {"UNCERTAIN", "READONLY"}
+FAULT_ERRORS = set(REFUSALS) - {"FENCED", "LOST"} | {"UNCERTAIN", "READONLY"}
 LOG_TAIL_LINES = 25
 
 
@@ -113,6 +113,7 @@ class Run:
     def operate(self, operation, keyspace):
         self.log(f"operation {operation.name} in {keyspace.name}")
         self.counts["operations"] += 1
+        self.counts["forced failovers"] += operation.name == "force_failover"
         operation.run(self.testbed, keyspace)
         self.recover(allows_errors=not operation.is_planned)
 
@@ -167,6 +168,8 @@ class Run:
             self.log(f"client errors: {dict(collections.Counter(e.reply.code for e in errors))}")
             with open(os.path.join(self.directory, "client-errors.txt"), "a") as file:
                 file.writelines(f"{error}\n" for error in errors)
+        if self.counts["forced failovers"]:  # A session notices only when it next uses the shard.
+            allowed = {*allowed, "LOST"}
         wrong = [str(error) for error in errors if error.reply.code not in allowed]
         assert not wrong, "clients got errors that this step must not cause:\n" + "\n".join(wrong)
 

@@ -184,9 +184,9 @@ static void run_quiet_period(struct world *w)
     queue_clients_finish(w);
     wait_clients(w, queue_clients_finished, calm_ns,
                  "in the quiet period, a blocked client gets no job (Q4)");
-    if (w->workload_run != NULL) {
-        w->workload_run->ends = true;
-        wait_clients(w, workload_finished, calm_ns, w->plan->workload->stuck);
+    for (struct workload_run *run = w->workload_run; run != NULL; run = run->next) {
+        run->ends = true;
+        wait_clients(w, workload_finished, calm_ns, run->workload->stuck);
     }
     lock_clients_finish(w);
     wait_clients(w, lock_clients_finished, calm_ns,

@@ -59,11 +59,19 @@ const struct plan *plan_at(uint32_t index)
     return &(*table)->plans[index];
 }
 
+const struct workload *plan_workload(const struct plan *plan, uint32_t index)
+{
+    if (index == 0) return plan->workload;
+    return index <= PLAN_MORE_WORKLOADS_MAX ? plan->more_workloads[index - 1] : NULL;
+}
+
 bool plan_reserves_keyspace(const struct plan *plan)
 {
-    return plan->collection_clients ||
-           (plan->workload != NULL &&
-            (plan->workload->open_loop || plan->workload->owns_keyspace));
+    const struct workload *workload;
+
+    for (uint32_t i = 0; (workload = plan_workload(plan, i)) != NULL; i++)
+        if (workload->open_loop || workload->owns_keyspace) return true;
+    return plan->collection_clients;
 }
 
 bool plan_has_feed_reader(const struct plan *plan, uint64_t seed)

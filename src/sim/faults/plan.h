@@ -19,7 +19,8 @@ enum {
     PLAN_FAULTS_MAX = 16,
     SCHEDULE_MAX = 160,
     PLAN_MARKS_MAX = 10,
-    PLAN_POLICIES_MAX = 6
+    PLAN_POLICIES_MAX = 6,
+    PLAN_MORE_WORKLOADS_MAX = 3,
 };
 /* A special machine index in struct fault. The fault then hits the machine that leads the
  * shard under test (world_first_group()) when the fault begins. */
@@ -418,6 +419,8 @@ struct plan {
         uint32_t zones, shards;
     } scale;
     const struct workload *workload; /* An additional workload (workload.h), or NULL. */
+    /* Further workloads that run concurrently with `workload`. Unused elements are NULL. */
+    const struct workload *more_workloads[PLAN_MORE_WORKLOADS_MAX];
 };
 
 /* The plans of one file. Each table is listed in plan.c. */
@@ -460,6 +463,8 @@ uint32_t plan_count(void);
 const struct plan *plan_at(uint32_t index);
 /* Returns the plan with this name, or NULL. */
 const struct plan *plan_named(const char *name);
+/* Returns the plan's workload with this index, or NULL if the plan has no more. */
+const struct workload *plan_workload(const struct plan *plan, uint32_t index);
 /* Returns whether the keyspace under test ("own") is reserved for the collection clients
  * or for a workload, so that the basic clients (client.h) must not use that
  * keyspace. */

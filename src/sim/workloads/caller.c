@@ -3,8 +3,6 @@
 #include "sim/workloads/caller.h"
 
 enum { PATIENCE_MS = 15000, DIAL_MS = 3000 };
-/* The high bits of a connection id hold the number of an attached caller. */
-enum { ATTACHED_SHIFT = 20 };
 
 void caller_ask(struct caller *c, const char *text)
 {
@@ -94,21 +92,10 @@ void caller_stream(struct caller *c, struct net_stream *s, enum input_kind kind)
 
 void caller_attach(struct caller *c, struct world *w)
 {
-    const uint32_t number = (uint32_t)w->attached_callers.count;
-
-    check(number <= UINT32_MAX >> ATTACHED_SHIFT);
     *c = (struct caller){.world = w,
                          .node = ATTACHED_NODE,
-                         .target = number % w->plan->machines,
-                         .conns = number << ATTACHED_SHIFT,
+                         .target = w->n_attached_callers++ % w->plan->machines,
                          .in = buf_new(&w->mem)};
-    (void)hmap_put(&w->attached_callers, number, c);
-}
-
-void caller_attached_stream(struct world *w, struct net_stream *s, enum input_kind kind)
-{
-    caller_stream(hmap_find(&w->attached_callers, s->ends[0].conn.v >> ATTACHED_SHIFT), s,
-                  kind);
 }
 
 bool caller_tick(struct caller *c, bool waits)
@@ -125,5 +112,6 @@ bool caller_tick(struct caller *c, bool waits)
     c->asked_ns = w->time.now_ns;
     c->stream = net_dial(&w->net, c->node, 0, (struct conn_id){++c->conns}, c->target,
                          false);
+    c->stream->caller = c;
     return false;
 }

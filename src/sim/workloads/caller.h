@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The connection of a simulated client. The connection sends commands to one server and
  * passes the replies to callbacks. If the server does not reply in time, the connection
- * moves to the next server. */
+ * moves to the next server. A struct caller must never move or be freed, because its
+ * streams point to it. */
 #ifndef SENNIT_SIM_CALLER_H
 #define SENNIT_SIM_CALLER_H
 
@@ -28,12 +29,9 @@ struct caller {
     void *ctx;
 };
 
-/* Initializes `c` as a connection that receives its network events without further code. A
- * run may have any number of them. `c` must never move or be freed. The client must then set
- * the callbacks. */
+/* Initializes `c` as a connection to the next server in turn. A run may have any number of
+ * them. The client must then set the callbacks. */
 void caller_attach(struct caller *c, struct world *w);
-/* Passes a network event to the connection that caller_attach() has initialized. */
-void caller_attached_stream(struct world *w, struct net_stream *s, enum input_kind kind);
 /* Handles a network event on the stream `s`. */
 void caller_stream(struct caller *c, struct net_stream *s, enum input_kind kind);
 /* Reconnects if the connection is closed or has timed out. The workload must call this

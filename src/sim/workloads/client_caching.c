@@ -247,12 +247,6 @@ struct caching_clients *caching_clients_new(struct world *w)
     return all;
 }
 
-void caching_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind)
-{
-    caller_stream(&w->caching_clients->list[s->ends[0].node - WORKLOAD_NODE].caller, s,
-                  kind);
-}
-
 void caching_clients_begin(struct world *w)
 {
     if (w->caching_clients == NULL) return;

@@ -12,8 +12,6 @@
 
 /* Creates the clients. Returns NULL if the plan does not use this workload. */
 struct caching_clients *caching_clients_new(struct world *w);
-/* Handles a network event on a client's connection. */
-void caching_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind);
 /* Starts the clients, if the plan has them. */
 void caching_clients_begin(struct world *w);
 /* Stops the writers. One client then reads every key for which a keyspace event was

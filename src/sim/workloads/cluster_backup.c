@@ -221,17 +221,6 @@ static void lose_reply(void *ctx)
 
 /* ---- connections and timers ---- */
 
-void cluster_backup_client_stream(struct world *w, struct net_stream *s,
-                                  enum input_kind kind)
-{
-    uint32_t i = 0;
-
-    while (i + 1 < w->plan->machines &&
-           w->cluster_backup_client->list[i].caller.stream != s)
-        i++;
-    caller_stream(&w->cluster_backup_client->list[i].caller, s, kind);
-}
-
 static void begin_anew(struct cluster_backup_client *h)
 {
     for (uint32_t i = 0; i < h->world->plan->machines; i++)

@@ -14,9 +14,6 @@
 /* Creates the client. Returns NULL unless the plan has PLAN_BACKUPS and
  * PLAN_CROSS_SHARD. */
 struct cluster_backup_client *cluster_backup_client_new(struct world *w);
-/* Handles a network event on one of the client's connections. */
-void cluster_backup_client_stream(struct world *w, struct net_stream *s,
-                                  enum input_kind kind);
 /* Starts the client, if the plan uses this workload. */
 void cluster_backup_client_begin(struct world *w);
 /* Makes the client take one last backup, which must succeed. */

@@ -426,13 +426,6 @@ static void gone(void *ctx)
     c->waits = c->owed = 0;
 }
 
-void collection_clients_stream(struct world *w, struct net_stream *s,
-                               enum input_kind kind)
-{
-    caller_stream(&w->collection_clients->list[s->ends[0].node - WORKLOAD_NODE].caller, s,
-                  kind);
-}
-
 static void on_tick(void *ctx, uint64_t number, uint64_t unused)
 {
     struct world *w = ctx;

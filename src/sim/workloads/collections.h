@@ -26,9 +26,6 @@
 
 /* Creates the clients. Returns NULL if the plan does not use this workload. */
 struct collection_clients *collection_clients_new(struct world *w);
-/* Handles a network event on a client's connection. */
-void collection_clients_stream(struct world *w, struct net_stream *s,
-                               enum input_kind kind);
 /* Starts the clients, and the periodic check of the collections in every replica's store
  * (trees.h). */
 void collection_clients_begin(struct world *w);

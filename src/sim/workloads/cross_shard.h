@@ -24,8 +24,6 @@
 
 /* Creates the clients. Returns NULL if the plan does not use this workload. */
 struct cross_shard *cross_shard_new(struct world *w);
-/* Handles a network event on a client's connection. */
-void cross_shard_stream(struct world *w, struct net_stream *s, enum input_kind kind);
 /* Starts the clients, if the plan has them. */
 void cross_shard_begin(struct world *w);
 /* Stops the clients from sending new transactions. */

@@ -134,11 +134,6 @@ static void lose_reply(void *ctx)
 
 /* ---- connections and timers ---- */
 
-void expiry_client_stream(struct world *w, struct net_stream *s, enum input_kind kind)
-{
-    caller_stream(&w->expiry_client->caller, s, kind);
-}
-
 static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
 {
     struct world *w = ctx;

@@ -15,8 +15,6 @@
 
 /* Creates the client. Returns NULL if the plan does not use this workload. */
 struct expiry_client *expiry_client_new(struct world *w);
-/* Handles a network event on the client's connection. */
-void expiry_client_stream(struct world *w, struct net_stream *s, enum input_kind kind);
 /* Starts the client, if the plan uses this workload. */
 void expiry_client_begin(struct world *w);
 /* Fails the run if a leader still stores a key that expired long ago (rule D3 in the file

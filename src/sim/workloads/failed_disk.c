@@ -60,7 +60,7 @@ static void ask(struct workload_client *m)
     }
     if (m->run->world->faults_began_ns == 0) return;
     const uint64_t choice = prng_below(&m->prng, 100);
-    const bool has_leaders = m->run->world->plan->workload == &workload_failed_disk;
+    const bool has_leaders = m->run->workload == &workload_failed_disk;
     state->asks_counter[m->number] = false;
     if (m->number == 0 && choice < 3) {
         workload_send(m, "SERVER ACTIVATE s1");

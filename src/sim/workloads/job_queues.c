@@ -444,12 +444,6 @@ static void on_tick(void *ctx, uint64_t number, uint64_t unused)
                 on_tick, w, number, 0);
 }
 
-void queue_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind)
-{
-    caller_stream(&w->queue_clients->list[s->ends[0].node - WORKLOAD_NODE].caller, s,
-                  kind);
-}
-
 struct queue_clients *queue_clients_new(struct world *w)
 {
     if (!w->plan->queue_clients) return NULL;

@@ -26,8 +26,6 @@
 
 /* Creates the clients. Returns NULL if the plan does not use this workload. */
 struct queue_clients *queue_clients_new(struct world *w);
-/* Handles a network event on a client's connection. */
-void queue_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind);
 /* Starts the clients, if the plan has them. */
 void queue_clients_begin(struct world *w);
 /* Makes the workers stop sending blocking commands. The producer pushes jobs until no

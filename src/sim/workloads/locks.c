@@ -346,12 +346,6 @@ static void lose_reply(void *ctx)
 
 /* ---- connections and timers ---- */
 
-void lock_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind)
-{
-    caller_stream(&w->lock_clients->list[s->ends[0].node - WORKLOAD_NODE].caller, s,
-                  kind);
-}
-
 static void on_tick(void *ctx, uint64_t number, uint64_t unused)
 {
     struct world *w = ctx;

@@ -18,8 +18,6 @@
 
 /* Creates the clients. Returns NULL if the plan does not use this workload. */
 struct lock_clients *lock_clients_new(struct world *w);
-/* Handles a network event on a client's connection. */
-void lock_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind);
 /* Starts the clients, if the plan has them. */
 void lock_clients_begin(struct world *w);
 /* Stops the lock requests. One client then reads the key to which every lock holder

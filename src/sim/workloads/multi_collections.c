@@ -150,15 +150,6 @@ static void on_tick(void *ctx, uint64_t machine, uint64_t unused)
 
 /* All clients share one network node, so search for the client that uses the connection
  * `s`. If no client does, client 0 gets the event and closes the connection. */
-void crdt_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind)
-{
-    uint32_t i = w->plan->machines - 1;
-
-    while (i > 0 && w->crdt_clients->at[i].caller.stream != s)
-        i--;
-    caller_stream(&w->crdt_clients->at[i].caller, s, kind);
-}
-
 struct crdt_clients *crdt_clients_new(struct world *w)
 {
     if (!w->plan->crdt_clients) return NULL;

@@ -8,7 +8,5 @@
 
 /* Creates the clients. Returns NULL if the plan does not use this workload. */
 struct crdt_clients *crdt_clients_new(struct world *w);
-/* Handles a network event on a client's connection. */
-void crdt_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind);
 /* Starts the clients. They stop when the faults have ended. */
 void crdt_clients_begin(struct world *w);

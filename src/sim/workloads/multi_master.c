@@ -399,12 +399,6 @@ static void lose_reply(void *ctx)
 
 /* ---- connections and timers ---- */
 
-void multi_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind)
-{
-    caller_stream(&w->multi_clients->list[s->ends[0].node - WORKLOAD_NODE].caller, s,
-                  kind);
-}
-
 static void on_tick(void *ctx, uint64_t index, uint64_t unused)
 {
     struct world *w = ctx;

@@ -14,8 +14,6 @@
 /* Creates the clients. Returns NULL unless the test plan has the flag PLAN_SITES, which
  * selects the MODE multi checker. */
 struct multi_clients *multi_clients_new(struct world *w);
-/* Handles a network event on a client's connection. */
-void multi_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind);
 /* Starts the clients, if the plan has them. */
 void multi_clients_begin(struct world *w);
 /* Stops the clients from sending new requests. */

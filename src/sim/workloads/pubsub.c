@@ -249,12 +249,6 @@ static void gone(void *ctx)
     hmap_free(&p->last);
 }
 
-void pubsub_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind)
-{
-    caller_stream(&w->pubsub_clients->list[s->ends[0].node - WORKLOAD_NODE].caller, s,
-                  kind);
-}
-
 static void on_tick(void *ctx, uint64_t number, uint64_t unused)
 {
     struct world *w = ctx;

@@ -14,8 +14,6 @@
 
 /* Creates the clients. Returns NULL if the plan does not use this workload. */
 struct pubsub_clients *pubsub_clients_new(struct world *w);
-/* Handles a network event on a client's connection. */
-void pubsub_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind);
 /* Starts the clients, if the plan has them. */
 void pubsub_clients_begin(struct world *w);
 /* Starts the final check (rule H3 in the file header), which publishes through each

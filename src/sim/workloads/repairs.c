@@ -481,7 +481,7 @@ static void inspect(struct workload_run *run, const struct machine *m)
 static void begin(struct workload_run *run)
 {
     struct repairs *r = run->state;
-    const struct workload *workload = run->world->plan->workload;
+    const struct workload *workload = run->workload;
 
     r->damaged_key = NO_KEY;
     r->kind = workload == &workload_divergence      ? DAMAGE_DIVERGE

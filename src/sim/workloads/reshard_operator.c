@@ -170,18 +170,6 @@ void reshard_operator_begin(struct world *w)
     on_tick(w, 0, 0);
 }
 
-void reshard_operator_stream(struct world *w, struct net_stream *s, enum input_kind kind)
-{
-    struct reshard_operator *o = w->reshard_operator;
-
-    if (s == o->main.caller.stream)
-        caller_stream(&o->main.caller, s, kind);
-    else if (s == o->second.caller.stream)
-        caller_stream(&o->second.caller, s, kind);
-    else
-        reshard_writer_stream(o->writer, s, kind);
-}
-
 bool reshard_operator_finished(struct world *w)
 {
     return w->reshard_operator == NULL ||

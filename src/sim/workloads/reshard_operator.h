@@ -11,8 +11,6 @@
 
 /* Starts the operator and the writer. */
 void reshard_operator_begin(struct world *w);
-/* Handles a network event on a connection of the operator or the writer. */
-void reshard_operator_stream(struct world *w, struct net_stream *s, enum input_kind kind);
 /* Sends KEYSPACE CANCEL for the running resharding, or KEYSPACE FLUSH for its sources. The
  * flush is omitted if another client's checker relies on those keys. */
 void reshard_operator_interfere(struct world *w, enum reshard_action action);

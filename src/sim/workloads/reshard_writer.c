@@ -146,12 +146,6 @@ static void gone(void *ctx)
     x->replies_left = 0;
 }
 
-void reshard_writer_stream(struct reshard_writer *x, struct net_stream *s,
-                           enum input_kind kind)
-{
-    caller_stream(&x->caller, s, kind);
-}
-
 struct reshard_writer *reshard_writer_new(struct world *w)
 {
     struct reshard_writer *x = mem_zero(&w->mem, sizeof *x);

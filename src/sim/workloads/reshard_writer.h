@@ -13,6 +13,3 @@ const char *reshard_draw_keyspace(const struct world *w, struct prng *prng);
 struct reshard_writer *reshard_writer_new(struct world *w);
 /* Connects, or sends the next pipeline if no reply is outstanding. */
 void reshard_writer_tick(struct reshard_writer *writer);
-/* Handles a network event on the writer's connection. */
-void reshard_writer_stream(struct reshard_writer *writer, struct net_stream *s,
-                           enum input_kind kind);

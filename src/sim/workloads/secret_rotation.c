@@ -154,8 +154,9 @@ static void advance(struct world *w, struct rotation *r)
 
 static void on_operator(void *ctx, uint64_t unused, uint64_t unused_too)
 {
-    struct world *w = ctx;
-    struct rotation *r = w->workload_run->state;
+    struct workload_run *run = ctx;
+    struct world *w = run->world;
+    struct rotation *r = run->state;
 
     (void)unused;
     (void)unused_too;
@@ -176,7 +177,7 @@ static void on_operator(void *ctx, uint64_t unused, uint64_t unused_too)
     timeline_at(&w->time,
                 w->time.now_ns + prng_range(&r->prng, PAUSE_MIN_MS, most_ms) * MS_NS +
                     2 * distance_rtt_ns(w),
-                on_operator, w, 0, 0);
+                on_operator, run, 0, 0);
 }
 
 /* ---- the clients ---- */
@@ -191,7 +192,7 @@ static void begin(struct workload_run *run)
         .forgotten = PLAN_MACHINES_MAX,
     };
     timeline_at(&w->time, w->time.now_ns + (has_faults(w) ? 0 : SETTLE_MS * MS_NS),
-                on_operator, w, 0, 0);
+                on_operator, run, 0, 0);
 }
 
 static void ask(struct workload_client *m)

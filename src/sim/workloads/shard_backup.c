@@ -118,12 +118,6 @@ static void handle_reply(void *ctx, const struct parsed_reply *a)
 
 /* ---- connections and timers ---- */
 
-void shard_backup_client_stream(struct world *w, struct net_stream *s,
-                                enum input_kind kind)
-{
-    caller_stream(&w->shard_backup_client->caller, s, kind);
-}
-
 static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
 {
     struct world *w = ctx;

@@ -13,9 +13,6 @@
 /* Creates the client. Returns NULL unless the plan has PLAN_BACKUPS without
  * PLAN_CROSS_SHARD. */
 struct shard_backup_client *shard_backup_client_new(struct world *w);
-/* Handles a network event on the client's connection. */
-void shard_backup_client_stream(struct world *w, struct net_stream *s,
-                                enum input_kind kind);
 /* Starts the client, if the plan uses this workload. */
 void shard_backup_client_begin(struct world *w);
 /* Makes the client take one last backup. */

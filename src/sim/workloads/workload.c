@@ -59,7 +59,7 @@ bool workload_is_fault_free_since(const struct world *w, uint64_t since_ns)
 static void tell(struct workload_client *m, enum fate fate, struct bytes reply)
 {
     struct world *w = m->run->world;
-    const struct workload *workload = w->plan->workload;
+    const struct workload *workload = m->run->workload;
 
     m->waits = m->sleeps = false;
     if (!workload->open_loop)
@@ -113,13 +113,13 @@ static void replied(void *ctx, struct bytes reply)
 
     say_reply(m, reply);
     if (reply_begins(reply, ">")) {
-        m->run->world->plan->workload->pushed(m, reply);
+        m->run->workload->pushed(m, reply);
         return;
     }
     check(m->waits);
     /* A repeated KEYSPACE CREATE finds that an earlier attempt has succeeded. */
     if (says_keyspace_exists(reply)) reply = BYTES_OF("+OK\r\n");
-    const char *expected = m->run->world->plan->workload->expected_error;
+    const char *expected = m->run->workload->expected_error;
     const bool is_expected = reply_begins(reply, "-ERR ACL failure in script") ||
                              (expected != NULL && reply_begins(reply, expected));
     if ((reply_begins(reply, "-ERR") && !is_expected) ||
@@ -149,26 +149,26 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
     (void)unused_too;
     if (m->run->done) return;
     if (caller_tick(&m->caller, m->waits && !m->sleeps) &&
-        (w->plan->workload->open_loop || (!m->waits && w->time.now_ns >= m->next_ns)))
-        w->plan->workload->ask(m);
+        (m->run->workload->open_loop || (!m->waits && w->time.now_ns >= m->next_ns)))
+        m->run->workload->ask(m);
     timeline_at(&w->time, w->time.now_ns + prng_range(&m->prng, MS_NS, 10 * MS_NS),
                 on_tick, m, 0, 0);
 }
 
-void workload_begin(struct world *w)
+/* Starts the plan's workload with this index. */
+static void begin_run(struct world *w, struct workload_run *run, uint32_t index)
 {
-    const struct workload *workload = w->plan->workload;
+    const struct workload *workload = plan_workload(w->plan, index);
 
-    if (workload == NULL) return;
-    struct workload_run *run = w->workload_run = mem_zero(&w->mem, sizeof *run);
     run->world = w;
+    run->workload = workload;
     run->state = mem_zero(&w->mem, workload->state_bytes);
     if (workload->begin != NULL) workload->begin(run);
     for (uint32_t i = 0; i < WORKLOAD_CLIENTS; i++) {
         struct workload_client *m = &run->clients[i];
         m->run = run;
         m->number = i;
-        m->prng = prng_for(w->seed, PRNG_CLIENTS + 600 + i);
+        m->prng = prng_for(w->seed, PRNG_CLIENTS + 600 + 10000 * index + i);
         m->caller = (struct caller){.world = w,
                                     .node = WORKLOAD_NODE + i,
                                     .target = i % w->plan->machines,
@@ -180,20 +180,27 @@ void workload_begin(struct world *w)
     }
 }
 
-void workload_stream(struct world *w, struct net_stream *s, enum input_kind kind)
+void workload_begin(struct world *w)
 {
-    caller_stream(&w->workload_run->clients[s->ends[0].node - WORKLOAD_NODE].caller, s,
-                  kind);
+    struct workload_run **link = &w->workload_run;
+
+    for (uint32_t i = 0; plan_workload(w->plan, i) != NULL; i++) {
+        *link = mem_zero(&w->mem, sizeof **link);
+        begin_run(w, *link, i);
+        link = &(*link)->next;
+    }
 }
 
 void workload_after_iteration(struct world *w, const struct machine *m)
 {
-    if (w->workload_run != NULL && w->plan->workload->inspect != NULL &&
-        m->process != NULL)
-        w->plan->workload->inspect(w->workload_run, m);
+    for (struct workload_run *run = w->workload_run; run != NULL; run = run->next)
+        if (run->workload->inspect != NULL && m->process != NULL)
+            run->workload->inspect(run, m);
 }
 
 bool workload_finished(struct world *w)
 {
-    return w->workload_run->done;
+    for (const struct workload_run *run = w->workload_run; run != NULL; run = run->next)
+        if (run->ends && !run->done) return false;
+    return true;
 }

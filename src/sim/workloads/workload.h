@@ -32,7 +32,9 @@ struct workload_client {
 
 struct workload_run {
     struct world *world;
-    void *state; /* The workload's own state, of `state_bytes` bytes. */
+    const struct workload *workload;
+    struct workload_run *next; /* The plan's next workload, or NULL. */
+    void *state;               /* The workload's own state, of `state_bytes` bytes. */
     struct workload_client clients[WORKLOAD_CLIENTS];
     /* All faults have ended, so the workload should make its final checks and set
      * `done`. */
@@ -81,13 +83,11 @@ uint64_t workload_round_trip_ns(const struct world *w);
 /* Returns whether all servers have been up and connected since this time. */
 bool workload_is_fault_free_since(const struct world *w, uint64_t since_ns);
 
-/* Starts the plan's workload, if it has one. */
+/* Starts the plan's workloads. */
 void workload_begin(struct world *w);
-/* Handles a network event on a client's connection. */
-void workload_stream(struct world *w, struct net_stream *s, enum input_kind kind);
-/* Lets the workload inspect a server after an event loop iteration. */
+/* Lets the workloads inspect a server after an event loop iteration. */
 void workload_after_iteration(struct world *w, const struct machine *m);
-/* Returns whether the workload has finished. */
+/* Returns whether every workload that has `ends` set has finished. */
 bool workload_finished(struct world *w);
 
 /* Tests streams and consumer groups. See streams.h. */

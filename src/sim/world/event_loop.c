@@ -10,25 +10,14 @@
 
 #include "base/hash.h"
 #include "sim/checkers/checks.h"
+#include "sim/checkers/sites.h"
 #include "sim/checkers/stalls.h"
 #include "sim/faults/bootstrap.h"
 #include "sim/workloads/caller.h"
 #include "sim/workloads/client.h"
-#include "sim/workloads/client_caching.h"
-#include "sim/workloads/cluster_backup.h"
-#include "sim/workloads/collections.h"
-#include "sim/workloads/cross_shard.h"
-#include "sim/workloads/expiry.h"
-#include "sim/workloads/job_queues.h"
-#include "sim/workloads/locks.h"
-#include "sim/workloads/multi_collections.h"
-#include "sim/workloads/multi_master.h"
 #include "sim/workloads/outage_probe.h"
-#include "sim/workloads/pubsub.h"
-#include "sim/workloads/reshard_operator.h"
 #include "sim/workloads/secret_rotation.h"
 #include "sim/workloads/sessions.h"
-#include "sim/workloads/shard_backup.h"
 #include "sim/workloads/workload.h"
 #include "sim/world/work.h"
 
@@ -443,36 +432,10 @@ static void stream_input(struct world *w, struct net_stream *s, int side,
                          enum input_kind kind, const char *why)
 {
     if (s->ends[side].node >= CLIENT_NODE) {
-        if (s->ends[side].node == ATTACHED_NODE)
-            caller_attached_stream(w, s, kind);
-        else if (s->ends[side].node == RESHARD_NODE)
-            reshard_operator_stream(w, s, kind);
-        else if (s->ends[side].node == EXPIRY_NODE && w->crdt_clients != NULL)
-            crdt_clients_stream(w, s, kind);
-        else if (s->ends[side].node == EXPIRY_NODE)
-            expiry_client_stream(w, s, kind);
+        if (s->caller != NULL)
+            caller_stream(s->caller, s, kind);
         else if (s->ends[side].node == PROBE_NODE)
             outage_probes_stream(w, s, kind);
-        else if (s->ends[side].node == BACKUP_NODE && w->cluster_backup_client != NULL)
-            cluster_backup_client_stream(w, s, kind);
-        else if (s->ends[side].node == BACKUP_NODE)
-            shard_backup_client_stream(w, s, kind);
-        else if (s->ends[side].node >= WORKLOAD_NODE && w->multi_clients != NULL)
-            multi_clients_stream(w, s, kind);
-        else if (s->ends[side].node >= WORKLOAD_NODE && w->queue_clients != NULL)
-            queue_clients_stream(w, s, kind);
-        else if (s->ends[side].node >= WORKLOAD_NODE && w->lock_clients != NULL)
-            lock_clients_stream(w, s, kind);
-        else if (s->ends[side].node >= WORKLOAD_NODE && w->caching_clients != NULL)
-            caching_clients_stream(w, s, kind);
-        else if (s->ends[side].node >= WORKLOAD_NODE && w->pubsub_clients != NULL)
-            pubsub_clients_stream(w, s, kind);
-        else if (s->ends[side].node >= WORKLOAD_NODE && w->cross_shard != NULL)
-            cross_shard_stream(w, s, kind);
-        else if (s->ends[side].node >= WORKLOAD_NODE && w->collection_clients != NULL)
-            collection_clients_stream(w, s, kind);
-        else if (s->ends[side].node >= WORKLOAD_NODE && w->workload_run != NULL)
-            workload_stream(w, s, kind);
         else if (s->ends[side].node >= WORKLOAD_NODE)
             session_clients_stream(w, s, kind);
         else

@@ -258,7 +258,6 @@ struct world *world_new(const struct plan *plan, uint64_t seed, uint8_t salt,
     w->server_mem = mem;
     w->rolled_back = buf_new(&w->mem);
     w->survived = buf_new(&w->mem);
-    w->attached_callers = hmap_new(&w->mem);
     timeline_init(&w->time, &w->mem);
     w->disks = prng_for(seed, PRNG_DISK);
     w->servers = prng_for(seed, PRNG_SERVERS);

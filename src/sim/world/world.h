@@ -31,7 +31,7 @@ enum {
     PROBE_NODE,
     EXPIRY_NODE,
     RESHARD_NODE,
-    ATTACHED_NODE, /* All connections that caller_attach() has registered. */
+    ATTACHED_NODE, /* All connections that caller_attach() has initialized. */
 };
 static_assert(ATTACHED_NODE + 1 == NET_NODES_MAX, "nodes");
 
@@ -272,7 +272,7 @@ struct world {
      * event (enum moment), this is 1 + the index in the fault schedule of the waiting
      * fault, or 0. */
     uint64_t waiting[MOMENT_END];
-    struct hmap attached_callers; /* The connections of caller_attach(), by number. */
+    uint32_t n_attached_callers; /* The number of calls of caller_attach(). */
     struct clients *clients;
     /* Each pointer from here to `workload_run` is NULL if the test plan does not use that
      * workload or checker. */
@@ -297,7 +297,7 @@ struct world {
     struct feed_readers *feed_readers;
 
     struct collection_clients *collection_clients;
-    /* The running workload (workload.h). NULL until the clients start. */
+    /* The first running workload (workload.h). NULL until the clients start. */
     struct workload_run *workload_run;
     struct bootstrap_run *bootstrap; /* NULL unless the plan uses a --join list. */
     struct checks *checks;

@@ -136,6 +136,21 @@ static const struct linear_op *last_write(const struct object *o)
     return NULL;
 }
 
+/* Returns whether the key is finally absent, and `write` or a write that may follow it has a
+ * TTL. */
+static bool may_have_expired(const struct object *o, const struct linear_op *write)
+{
+    bool has_ttl = false, is_absent = false;
+
+    for (uint32_t i = 0; i < o->n_ops; i++) {
+        const struct linear_op *op = &o->ops[i];
+        if (op->kind == LINEAR_READ && o->states[i] == OP_TOLD) is_absent = op->out == 0;
+        has_ttl |= op->lapses && o->states[i] != OP_DROPPED &&
+                   (op->unknown || op->done >= write->call);
+    }
+    return has_ttl && is_absent;
+}
+
 static bool answers_async(const struct clients *cs)
 {
     return cs->policy != NULL && strstr(cs->policy, "ACK async") != NULL;
@@ -208,7 +223,7 @@ static void check_lossy(struct world *w, const struct object *o)
         const bool given_up = told || was_given_up(w, value) ||
                               disaster_lost(w, value, op->done);
         if (last != NULL && (last->unknown || last->done >= op->call)) continue;
-        if (given_up) continue;
+        if (given_up || may_have_expired(o, op)) continue;
         world_fail(
             w,
             "%s: SET %.*s at %.3f ms was acknowledged, is lost, and is not in rollback/",

@@ -38,11 +38,15 @@ static bool is_done_record(const struct effect *e)
            e->value.at[1] == TXN_DONE;
 }
 
-static void classify_part(struct feed_log_entry *entry, uint8_t part)
+static void classify_effect(struct feed_log_entry *entry, const struct effect *e)
 {
+    const uint8_t part = e->field.len == 0 ? 0 : e->field.at[0];
+    /* XGROUP CREATE with MKSTREAM creates an empty stream. */
+    const bool creates_stream = part == PART_GROUPS && (e->flags & EFFECT_CREATED) != 0;
+
     if (part == PART_HEAD)
         entry->has_stream_head = true;
-    else if (part < PART_GROUPS || part > PART_OWNED)
+    else if (part < PART_GROUPS || part > PART_OWNED || creates_stream)
         entry->has_changes = true;
 }
 
@@ -56,10 +60,10 @@ static void classify(struct feed_log_entry *entry)
         if ((e.flags & EFFECT_SYSTEM) != 0) {
             entry->commits_transaction |= is_done_record(&e);
         } else if (e.field.len == 0 || e.field.at[0] != PART_BATCH) {
-            classify_part(entry, e.field.len == 0 ? 0 : e.field.at[0]);
+            classify_effect(entry, &e);
         } else {
             for (struct cursor all = cursor_of(e.value); batch_next(&e, &all, &element);)
-                classify_part(entry, element.field.at[0]);
+                classify_effect(entry, &element);
         }
     }
 }

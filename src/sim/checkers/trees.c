@@ -6,6 +6,7 @@
 
 #include "base/hash.h"
 #include "data/collection/hash_order.h"
+#include "shard/reshard/reshard.h"
 #include "sim/checkers/reshard_check.h"
 
 enum { ID_BYTES = PAGE_KEY_BYTES - sizeof(uint64_t) };
@@ -171,6 +172,8 @@ static void visit_all(struct audit *a, enum place_kind kind,
  * collections have been freed. */
 static bool audit(const struct machine *m, struct shard *s, struct hmap *states)
 {
+    /* Collections of MODE multi have another layout, which sites_elements.c checks. */
+    if (shard_is_site(s) && !shard_is_acceptor(s)) return true;
     struct audit a = {.world = m->world,
                       .machine = m,
                       .shard = s,
@@ -212,9 +215,12 @@ bool trees_audit(struct world *w, struct hmap *states, struct bytes expiring_key
             tidy = false;
             continue;
         }
-        for (uint32_t at = 0; (s = server_shard(m->process->server, &at)) != NULL;)
-            tidy &= !reshard_is_importing(w, s) && audit(m, s, states) &&
+        for (uint32_t at = 0; (s = server_shard(m->process->server, &at)) != NULL;) {
+            /* A former shard has deleted all its pages, but not the list of dead trees. */
+            const bool is_former = shard_reshard_final(s).v != 0;
+            tidy &= !reshard_is_importing(w, s) && (audit(m, s, states) || is_former) &&
                     !store_find(shard_store(s), expiring_key, &item);
+        }
     }
     return tidy;
 }

@@ -48,6 +48,8 @@ sim_sources = files(
     'faults/link_plans.c',
     'faults/lost_disk.c',
     'faults/paxos_plans.c',
+    'faults/swarm.c',
+    'faults/swarm_choices.c',
     'faults/plan.c',
     'faults/raft_plans.c',
     'faults/storage_plans.c',

@@ -17,6 +17,7 @@
 #include "sim/faults/disaster.h"
 #include "sim/faults/flipped_byte.h"
 #include "sim/faults/lost_disk.h"
+#include "sim/faults/swarm.h"
 #include "sim/scale/scale.h"
 #include "sim/workloads/client.h"
 #include "sim/workloads/client_caching.h"
@@ -197,14 +198,14 @@ static void run_quiet_period(struct world *w)
     pubsub_clients_finish(w);
     wait_clients(w, pubsub_clients_finished, calm_ns,
                  "in the quiet period, a message does not reach every subscriber (H3)");
+    collection_clients_finish(w);
+    wait_clients(w, collection_clients_finished, calm_ns,
+                 "in the quiet period, a collection is not read, expired or swept (E3)");
     cross_shard_finish(w);
     wait_clients(w, cross_shard_finished, calm_ns,
                  "in the quiet period, a client gets no reply");
     wait_clients(w, cross_shard_forgotten, settle_ns,
                  "in the quiet period, a shard still has an open transaction (A4)");
-    collection_clients_finish(w);
-    wait_clients(w, collection_clients_finished, calm_ns,
-                 "in the quiet period, a collection is not read, expired or swept (E3)");
     shard_backup_client_finish(w);
     cluster_backup_client_finish(w);
     wait_clients(w, shard_backup_client_finished, calm_ns,
@@ -249,8 +250,15 @@ static void run_phases(struct world *w, const struct run_options *order)
 
 _Noreturn void run_here(const struct run_options *order)
 {
-    struct world *w = world_new(order->plan, order->seed, order->salt, order->verbose);
+    struct swarm swarm;
+    const struct plan *plan = swarm_resolve(order->plan, order->seed, &swarm);
+    struct world *w = world_new(plan, order->seed, order->salt, order->verbose);
+    char choices[REPORT_TEXT_MAX] = "";
 
+    if (plan->is_swarm) {
+        swarm_describe(order->seed, choices, sizeof choices);
+        world_log(w, "%s", choices);
+    }
     w->mutant = order->mutant;
     if (order->seconds_max > 0) (void)alarm(order->seconds_max);
     if (plan_is_scale(w->plan))
@@ -305,7 +313,7 @@ static void child_start(struct child *c)
  * fit in the pipe's buffer. */
 static_assert(sizeof(struct report) < 60000, "a report must fit in a pipe");
 
-static void child_end(struct child *c, int status, struct report *out)
+static void read_report(struct child *c, int status, struct report *out)
 {
     const ssize_t got = read(c->from, out, sizeof *out);
 
@@ -320,6 +328,13 @@ static void child_end(struct child *c, int status, struct report *out)
     else
         snprintf(out->text, sizeof out->text, "exited with code %d and without a report",
                  WEXITSTATUS(status));
+}
+
+static void child_end(struct child *c, int status, struct report *out)
+{
+    read_report(c, status, out);
+    if (out->verdict == REPORT_FAILED && c->order.plan->is_swarm)
+        swarm_describe(c->order.seed, out->text, sizeof out->text);
 }
 
 static pid_t wait_for(pid_t pid, int *status)

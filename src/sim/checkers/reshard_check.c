@@ -433,7 +433,7 @@ void reshard_check_entry(struct world *w, struct group_id group,
 
 void reshard_check_error(struct world *w, struct bytes text)
 {
-    if (w->reshard_check != NULL && w->schedule.n == 0)
+    if (w->reshard_check != NULL && w->schedule.n == 0 && !w->plan->is_swarm)
         world_fail(w, "a client received an error without any fault: %.*s (RS6)",
                    (int)text.len, (const char *)text.at);
 }

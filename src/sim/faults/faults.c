@@ -440,6 +440,14 @@ void faults_moment(struct world *w, enum moment moment, uint32_t leader)
     ends_later(w, number, leader);
 }
 
+/* Returns whether the FAULT_SERVER would remove the founder while another server still has
+ * to join, and has only the founder's address in --join. */
+static bool strands_joiner(const struct world *w, const struct fault *f)
+{
+    if (f->n < META_COMMAND_REMOVE || f->a != w->founder) return false;
+    return w->disks_lost > 0 || (w->plan->traits & PLAN_START_ALONE) != 0;
+}
+
 /* Begins a fault. Returns true if the caller must schedule the end of the fault. */
 static bool begin_fault(struct world *w, uint64_t number, struct machine *m)
 {
@@ -492,7 +500,8 @@ static bool begin_fault(struct world *w, uint64_t number, struct machine *m)
     case FAULT_KILL_HALVED:
     case FAULT_CUT_AT_JOINT: w->waiting[moment_of(f)] = number + 1; return false;
     case FAULT_SERVER:
-        clients_server(w, (enum server_meta_command)f->n, f->a, f->b);
+        if (!strands_joiner(w, f))
+            clients_server(w, (enum server_meta_command)f->n, f->a, f->b);
         return false;
     case FAULT_REPLICAS: clients_replicas(w, (uint32_t)f->n); return false;
     case FAULT_ALTER: clients_alter(w, (uint32_t)f->n); return false;

@@ -127,14 +127,15 @@ static void on_found(void *ctx, uint64_t machine, uint64_t lost_number)
     world_start(w, m->index);
 }
 
-/* Makes a running member the machine that new servers contact, in place of `lost`. That
- * machine starts without --join, so with an empty disk it would found a second cluster. */
+/* Makes a running member the machine that new servers contact, in place of `lost`. The
+ * founder starts without --join, so with an empty disk it would found a second cluster. */
 static void replace_founder(struct world *w, const struct machine *lost)
 {
     w->founder = lost->index == 0;
     for (uint32_t i = w->plan->machines; i-- > 0;) {
         const struct machine *m = &w->machines[i];
-        if (m != lost && m->process != NULL && m->process->ready) w->founder = i;
+        if (m != lost && m->process != NULL && m->process->ready && !m->removal_asked)
+            w->founder = i;
     }
 }
 
@@ -144,7 +145,8 @@ static void give_up_server(struct world *w, struct machine *m)
     w->disks_lost++;
     w->report.marks[MARK_power_cuts]++;
     world_kill(w, m->index, true);
-    if (w->founder == m->index) replace_founder(w, m);
+    if (w->founder == m->index || w->machines[w->founder].removal_asked)
+        replace_founder(w, m);
 }
 
 static void lose(struct world *w, uint64_t number, struct machine *m)

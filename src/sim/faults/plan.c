@@ -29,6 +29,7 @@ extern const struct plan_table restore_plans;
 extern const struct plan_table reshard_plans;
 extern const struct plan_table scale_plans;
 extern const struct plan_table feed_plans;
+extern const struct plan_table swarm_plans;
 
 static const struct plan_table *const tables[] = {
     &raft_plans,       &storage_plans,   &cluster_plans,   &primary_plans,
@@ -37,7 +38,7 @@ static const struct plan_table *const tables[] = {
     &link_plans,       &placement_plans, &region_plans,    &far_plans,
     &repair_plans,     &checksum_plans,  &catch_up_plans,  &eviction_plans,
     &mirror_plans,     &reshard_plans,   &restore_plans,   &scale_plans,
-    &feed_plans,
+    &feed_plans,       &swarm_plans,
 };
 
 uint32_t plan_count(void)

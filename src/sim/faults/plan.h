@@ -397,6 +397,8 @@ struct plan {
     /* The clients of collections.h use only small hashes, and check the order of the
      * fields. */
     bool small_hashes;
+    /* The clients of collections.h never flush the keyspace, which has other users. */
+    bool shares_keyspace;
     /* The time that a server takes to produce or apply one effect (sim/world/work.h). If
      * 0, work takes no time. */
     uint32_t work_us;
@@ -412,7 +414,8 @@ struct plan {
     uint32_t part_keys_min;
     /* The reason why no seed has a reader of the change feed, or NULL. */
     const char *no_feed_reader;
-    bool is_long; /* Only --long and --plan run the plan. */
+    bool is_swarm; /* The seed draws the other fields. See swarm.h. */
+    bool is_long;  /* Only --long and --plan run the plan. */
     /* If `zones` is not 0, this is a scale plan (scale/scale.h). The machines take turns
      * among the zones, and the cluster has `shards` shards in total. */
     struct plan_scale {
@@ -443,6 +446,13 @@ static inline uint32_t plan_all_machines(const struct plan *plan)
 static inline bool plan_reshards(const struct plan *plan)
 {
     return plan->reshard.keyspaces[0] != NULL;
+}
+
+/* Returns whether the plan has no faults and a known load. Only then do the rules apply that
+ * forbid any error or delay. */
+static inline bool plan_is_undisturbed(const struct plan *plan)
+{
+    return plan->faults[0].kind == 0 && !plan->is_swarm;
 }
 
 /* Returns whether the plan measures a large cluster (scale/scale.h). */

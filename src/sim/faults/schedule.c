@@ -5,6 +5,7 @@
 
 #include "base/hash.h"
 #include "sim/faults/plan.h"
+#include "sim/faults/swarm.h"
 
 struct prng prng_for(uint64_t seed, uint64_t concern)
 {
@@ -158,6 +159,9 @@ uint32_t plan_victim(const struct plan *plan, uint64_t seed)
 
 void schedule_draw(struct schedule *schedule, const struct plan *plan, uint64_t seed)
 {
+    struct swarm swarm;
+
+    plan = swarm_resolve(plan, seed, &swarm);
     struct prng p = prng_for(seed, PRNG_SCHEDULE);
     const uint32_t victim = (uint32_t)prng_below(&p, plan->machines);
     uint32_t started = 1, upgraded = 0, errnos = 0;

@@ -63,7 +63,9 @@ static void hold(struct cluster_backup_client *h)
     h->adoption_round = cutover_adoption_round(meta);
     for (uint32_t i = 0; i < meta->n_shards; i++) {
         const struct meta_shard *shard = meta->shards[i];
-        if (shard->group.v == META_GROUP || meta_reshard_is_staged(meta, shard)) continue;
+        if (shard->group.v == META_GROUP || meta_reshard_is_staged(meta, shard) ||
+            meta_has_sites(meta, shard))
+            continue;
         buf_putf(&text, " %" PRIu32, shard->group.v);
         h->n_groups++;
     }
@@ -139,6 +141,8 @@ static void refused(struct one *c, struct bytes text)
     /* BACKUP HOLD fails if a resharding has replaced one of the shards. */
     bool known = plan_reshards(w->plan) && reply_begins(text, "TRYAGAIN ");
 
+    /* In a swarm, keyspaces are created and dropped meanwhile. `sennit backup` retries. */
+    known = known || (w->plan->is_swarm && reply_begins(text, "ERR no such shard;"));
     for (uint32_t i = 0; i < sizeof may_be / sizeof *may_be; i++)
         known = known || (text.len > strlen(may_be[i]) &&
                           memcmp(text.at, may_be[i], strlen(may_be[i])) == 0);

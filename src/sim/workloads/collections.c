@@ -218,7 +218,7 @@ static void act(struct collection_client *c)
     struct deed *d = &c->deed;
 
     *d = (struct deed){0};
-    if (one_shard && prng_chance(&c->prng, 4)) {
+    if (one_shard && !c->all->world->plan->shares_keyspace && prng_chance(&c->prng, 4)) {
         c->waits = 1;
         caller_ask(&c->caller, "KEYSPACE FLUSH own\r\n");
         return;
@@ -467,7 +467,7 @@ struct collection_clients *collection_clients_new(struct world *w)
                 : w->plan->small_hashes ? MODEL_SMALL_HASHES
                                         : MODEL_COLLECTIONS;
     const char *policy = w->plan->policies[0];
-    if (policy != NULL && strcmp(policy, "MODE paxos") == 0) all->kind = MODEL_PAXOS;
+    if (policy != NULL && strstr(policy, "MODE paxos") != NULL) all->kind = MODEL_PAXOS;
     all->deeds = all->text = all->words = buf_new(&w->mem);
     all->states = hmap_new(&w->mem);
     for (uint32_t i = 0; i < CLIENTS; i++) {

@@ -88,7 +88,7 @@ struct queue_clients {
 
 static bool nothing_fails(const struct queue_clients *all)
 {
-    return all->world->plan->faults[0].kind == 0;
+    return plan_is_undisturbed(all->world->plan);
 }
 
 static uint32_t number_of(const struct queue_client *p)
@@ -453,7 +453,7 @@ struct queue_clients *queue_clients_new(struct world *w)
     all->jobs = all->news = buf_new(&w->mem);
     all->sorted = w->seed % 2 == 0;
     const char *policy = w->plan->policies[0];
-    const bool in_paxos = policy != NULL && strcmp(policy, "MODE paxos") == 0;
+    const bool in_paxos = policy != NULL && strstr(policy, "MODE paxos") != NULL;
     all->has_streams = !in_paxos;
     /* BLMOVE needs both queues in one shard, and in MODE paxos in one hash slot. */
     const bool has_tag = in_paxos || plan_reshards(w->plan);

@@ -234,7 +234,7 @@ static void try_tokens(struct lock_client *l)
 /* Returns whether this client tests lock expiry by acquiring a lock and never releasing
  * it. Such a lock is guaranteed to expire soon after its TTL only if all leader changes
  * are planned (rule K5 in locks.h). No client therefore does this if the test has faults
- * other than leadership transfers and clean shutdowns. */
+ * other than leadership transfers and clean shutdowns, or if the load is random. */
 static bool abandons(const struct lock_client *l)
 {
     const struct plan_fault *faults = l->all->world->plan->faults;
@@ -242,7 +242,7 @@ static bool abandons(const struct lock_client *l)
     for (uint32_t i = 0; i < PLAN_FAULTS_MAX && faults[i].kind != 0; i++)
         if (faults[i].kind != FAULT_FAILOVER && faults[i].kind != FAULT_STOP)
             return false;
-    return l == &l->all->list[CLIENTS - 1];
+    return !l->all->world->plan->is_swarm && l == &l->all->list[CLIENTS - 1];
 }
 
 static void ask_for_abandoned(struct lock_client *l)

@@ -413,6 +413,13 @@ static void on_tick(void *ctx, uint64_t index, uint64_t unused)
                 on_tick, w, index, 0);
 }
 
+/* Returns whether the fault can make a server forward writes although it has a replica. */
+static bool hits_disk(enum fault_kind kind)
+{
+    return (kind >= FAULT_DISK_SLOW && kind <= FAULT_FLIP_LIVE) ||
+           (kind >= FAULT_SHORTEN && kind <= FAULT_ENGINE_ERROR) || kind == FAULT_RESHARD;
+}
+
 struct multi_clients *multi_clients_new(struct world *w)
 {
     if ((w->plan->traits & PLAN_SITES) == 0) return NULL;
@@ -422,7 +429,8 @@ struct multi_clients *multi_clients_new(struct world *w)
     m->all_serve = w->plan->machines == 3 && !flipped_byte_is_planned(w->plan);
     for (uint32_t i = 0; i < PLAN_FAULTS_MAX; i++)
         if (w->plan->faults[i].kind == FAULT_LOST ||
-            w->plan->faults[i].kind == FAULT_FLIP)
+            w->plan->faults[i].kind == FAULT_FLIP ||
+            (w->plan->is_swarm && hits_disk(w->plan->faults[i].kind)))
             m->all_serve = false;
     for (uint32_t i = 0; i < CLIENTS; i++) {
         struct one *c = &m->list[i];

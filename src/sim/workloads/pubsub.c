@@ -71,7 +71,7 @@ struct pubsub_clients {
 
 static bool nothing_fails(const struct pubsub_clients *all)
 {
-    return all->world->plan->faults[0].kind == 0;
+    return plan_is_undisturbed(all->world->plan);
 }
 
 static uint32_t number_of(const struct speaker *p)

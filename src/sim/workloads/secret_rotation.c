@@ -100,7 +100,7 @@ void secret_rotation_check(struct machine *m)
 
 static bool has_faults(const struct world *w)
 {
-    return w->plan->faults[0].kind != 0;
+    return !plan_is_undisturbed(w->plan);
 }
 
 static uint64_t count_refusals(const struct world *w)

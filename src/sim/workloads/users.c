@@ -194,7 +194,8 @@ static void send_step(struct workload_client *m)
     case STEP_LOGIN: workload_send(m, "AUTH app p%u", a->version); break;
     case STEP_WRITE:
         a->key = ++all->n_keys;
-        if (prng_chance(&m->prng, 500))
+        /* A script cannot write an undeclared key if `default` has several shards. */
+        if (prng_chance(&m->prng, 500) || plan_reshards(m->run->world->plan))
             workload_send(m, "SET acl:%u:%u x", a->version, a->key);
         else
             workload_send(m,

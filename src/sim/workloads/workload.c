@@ -200,7 +200,9 @@ void workload_after_iteration(struct world *w, const struct machine *m)
 
 bool workload_finished(struct world *w)
 {
-    for (const struct workload_run *run = w->workload_run; run != NULL; run = run->next)
-        if (run->ends && !run->done) return false;
-    return true;
+    const struct workload_run *run = w->workload_run;
+
+    while (run->next != NULL && run->next->ends)
+        run = run->next;
+    return run->done;
 }

@@ -87,7 +87,7 @@ bool workload_is_fault_free_since(const struct world *w, uint64_t since_ns);
 void workload_begin(struct world *w);
 /* Lets the workloads inspect a server after an event loop iteration. */
 void workload_after_iteration(struct world *w, const struct machine *m);
-/* Returns whether every workload that has `ends` set has finished. */
+/* Returns whether the last workload that has `ends` set has finished. */
 bool workload_finished(struct world *w);
 
 /* Tests streams and consumer groups. See streams.h. */

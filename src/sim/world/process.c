@@ -69,8 +69,9 @@ static bool relays(const struct world *w)
  * slow down a run. */
 static bool keeps_timeline(const struct world *w)
 {
-    return w->plan->workload == &workload_event_logs || plan_is_scale(w->plan) ||
-           w->seed % 3 == 0;
+    for (uint32_t i = 0; plan_workload(w->plan, i) != NULL; i++)
+        if (plan_workload(w->plan, i) == &workload_event_logs) return true;
+    return plan_is_scale(w->plan) || w->seed % 3 == 0;
 }
 
 void world_start(struct world *w, uint32_t index)

@@ -348,7 +348,8 @@ int world_leader(struct world *w, struct group_id group)
 
 struct group_id world_first_group(struct world *w)
 {
-    const struct meta *meta = plan_reshards(w->plan) ? reshard_newest_meta(w) : NULL;
+    const bool is_routed = plan_reshards(w->plan) || w->plan->is_swarm;
+    const struct meta *meta = is_routed ? reshard_newest_meta(w) : NULL;
     const struct meta_shard *routed = meta == NULL
                                           ? NULL
                                           : meta_route(meta, 0, BYTES_OF("own:"));

@@ -351,7 +351,7 @@ struct shard *world_replica(const struct machine *m, struct group_id group);
 /* Returns the Raft group under test, which faults and clients should target. If the test
  * plan creates its own keyspace, this is the group with the highest id. Otherwise this is
  * the group with the lowest id, excluding the meta shard, which stores the cluster
- * metadata. In a plan that reshards, this is the current first shard of "own" or, if that
+ * metadata. In a plan that reshards and in a swarm, this is the current first shard of "own" or, if that
  * keyspace does not exist, of `default`. */
 struct group_id world_first_group(struct world *w);
 

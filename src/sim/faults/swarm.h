@@ -1,0 +1,32 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The plan `swarm`, whose seed chooses the cluster, the settings, the workloads and the
+ * faults.
+ *
+ * Each of the other plans tests one feature, but many bugs need two. A swarm seed takes a
+ * random part of the choices in swarm_choices.c and leaves out the rest, because a run with
+ * everything enabled never builds up a rare state. The result is an ordinary plan.
+ *
+ * Every safety, liveness and memory rule of the chosen workloads holds for every seed. No
+ * rule on latency or throughput applies. Such a rule needs a known load and a known number of
+ * faults, so only the plans that fix both can check it. */
+#pragma once
+
+#include "sim/faults/plan.h"
+
+enum { SWARM_CHOICES_MAX = 48, SWARM_OPTIONS_BYTES = 128 };
+
+/* The choices of one seed. `plan` points into the struct, which therefore must not move. */
+struct swarm {
+    struct plan plan;
+    const struct swarm_choice *choices[SWARM_CHOICES_MAX];
+    uint32_t n_choices, n_faults, n_workloads;
+    char options[SWARM_OPTIONS_BYTES]; /* The options of the keyspace "own". */
+};
+
+/* Returns the plan that a run of `plan` executes. If plan->is_swarm is set, that plan is drawn
+ * from the seed and stored in `swarm`. Otherwise the function returns `plan`. */
+const struct plan *swarm_resolve(const struct plan *plan, uint64_t seed,
+                                 struct swarm *swarm);
+/* Appends a line with the choices of the seed to the string in `text`, a buffer of `size`
+ * bytes. The line replaces the end of a string that is too long. */
+void swarm_describe(uint64_t seed, char *text, size_t size);

@@ -1,0 +1,383 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The choices of the plan `swarm`, and the combinations that cannot run together.
+ * swarm_choices.h describes the columns, and plan.h the faults.
+ *
+ * The tags:
+ *
+ *   raft, primary, multi, paxos  The mode of the keyspace "own".
+ *   leader       "own" has MODE raft or MODE primary.
+ *   lease        Reads depend on a lease.
+ *   lossy        A failover of "own" may lose acknowledged writes.
+ *   sharded      The basic clients may have keys in more than one shard.
+ *   spare        The cluster has more servers than a shard has replicas.
+ *   owner        The workload reserves "own", so the basic clients use `default`.
+ *   own-keys     The workload expects that its keys in "own" remain.
+ *   side-multi   The workload creates a MODE multi keyspace.
+ *   numbered     The workload uses the databases from 1 on.
+ *   power        The fault cuts the power of any machine.
+ *   corruption   The fault destroys synced data on one machine.
+ *   leaves       A server leaves the cluster for good.
+ *   clock-error  A monotonic clock is wrong by more than the servers tolerate. */
+#include "sim/faults/swarm_choices.h"
+
+#include <stddef.h>
+
+#include "meta/meta.h"
+#include "sim/workloads/workload.h"
+
+/* ---- changes that have no column ---- */
+
+static void one_server(struct plan *plan)
+{
+    plan->machines = 1;
+}
+
+static void three_servers(struct plan *plan)
+{
+    plan->machines = 3;
+}
+
+static void four_servers(struct plan *plan)
+{
+    plan->machines = 4;
+}
+
+static void five_servers(struct plan *plan)
+{
+    plan->machines = 5;
+}
+
+static void two_regions(struct plan *plan)
+{
+    plan->machines = 5;
+    plan->regions = "aaabb";
+}
+
+static void three_regions(struct plan *plan)
+{
+    plan->machines = 5;
+    plan->regions = "aabbc";
+}
+
+static void limit_lag(struct plan *plan)
+{
+    plan->maxlag_ms = 1000;
+}
+
+static void add_wide_keyspace(struct plan *plan)
+{
+    plan->shards = 3;
+}
+
+static void use_tiny_segments(struct plan *plan)
+{
+    plan->segment_bytes = 8192;
+}
+
+static void use_tiny_budget(struct plan *plan)
+{
+    plan->multi_work_max = 4;
+}
+
+static void start_at_level_4(struct plan *plan)
+{
+    plan->first_feature = 4;
+}
+
+/* Some checkers read each committed entry from a log in memory. */
+static void cache_whole_log(struct plan *plan)
+{
+    plan->log_cache_bytes = 1 << 20;
+}
+
+static void prepare_cross_shard(struct plan *plan)
+{
+    cache_whole_log(plan);
+    if (plan->first_feature == 0) plan->first_feature = META_FEATURE;
+}
+
+static void forbid_flushes(struct plan *plan)
+{
+    plan->shares_keyspace = true;
+}
+
+static void allow_flushes(struct plan *plan)
+{
+    plan->shares_keyspace = false;
+}
+
+static void prepare_restores(struct plan *plan)
+{
+    plan->entry_times = true;
+    plan->part_keys_min = 16;
+}
+
+static void reshard_own(struct plan *plan)
+{
+    plan->reshard.keyspaces[0] = "own";
+}
+
+static void reshard_default(struct plan *plan)
+{
+    plan->reshard.keyspaces[0] = "default";
+    plan->reshard.keyspaces[1] = "fill";
+}
+
+static void add_policies(struct plan *plan)
+{
+    plan->policies[1] = "MODE raft READ lease";
+    plan->policies[2] = "MODE primary ACK 1 READ lease";
+    plan->policies[3] = "MODE primary ACK all READ lease";
+}
+
+static void prolong_for_operations(struct plan *plan)
+{
+    plan->faults_ms = 16000;
+    plan->measures_speed = true;
+}
+
+/* clang-format off */
+#define FLAG(field) .flag = offsetof(struct plan, field)
+
+static const struct swarm_choice clusters[] = {
+    {"one-server",     4, .apply = one_server},
+    {"three-servers", 46, .apply = three_servers},
+    {"four-servers",  20, "spare", .apply = four_servers},
+    {"five-servers",  16, "spare", .apply = five_servers},
+    {"two-regions",    7, "spare regions", .apply = two_regions},
+    {"three-regions",  7, "spare regions", .apply = three_regions},
+};
+
+static const struct swarm_choice modes[] = {
+    {"default-only",   10, .options = NULL},
+    {"raft-quorum",    18, "raft leader", .options = "MODE raft"},
+    {"raft-lease",     10, "raft leader lease", .options = "MODE raft READ lease"},
+    {"primary-one",    10, "primary leader lease", .options = "MODE primary ACK 1 READ lease"},
+    {"primary-all",     3, "primary leader lease", .options = "MODE primary ACK all READ lease"},
+    {"primary-manual",  3, "primary leader lease",
+     .options = "MODE primary FAILOVER manual READ lease"},
+    {"primary-memory",  3, "primary leader lease", .traits = PLAN_POWER_VICTIM,
+     .options = "MODE primary ACK 1 DURABILITY memory READ lease"},
+    {"primary-lag",     3, "primary leader", .options = "MODE primary ACK 1 READ any",
+     .apply = limit_lag},
+    {"primary-async",   8, "primary leader lossy", .traits = PLAN_LOSSY,
+     .options = "MODE primary ACK async READ any"},
+    {"multi-crdt",      7, "multi", .traits = PLAN_SITES, .options = "MODE multi CONFLICT crdt"},
+    {"multi-lww",       4, "multi", .traits = PLAN_SITES, .options = "MODE multi CONFLICT lww"},
+    {"multi-siblings",  3, "multi", .traits = PLAN_SITES,
+     .options = "MODE multi CONFLICT siblings"},
+    {"multi-memory",    3, "multi", .traits = PLAN_SITES,
+     .options = "MODE multi CONFLICT crdt DURABILITY memory"},
+    {"paxos",          15, .options = "MODE paxos"},
+};
+
+/* The settings, and the events that shape a whole run. */
+static const struct swarm_choice settings[] = {
+    {"shards",         40, "sharded", "leader", .options = "SHARDS 3"},
+    {"wide-keyspace",  12, "sharded", .apply = add_wide_keyspace},
+    {"lease-keyspace",  8, "sharded lease", .traits = PLAN_LEASE},
+    {"survive-zone",   60, "placed", "two-regions", .options = "REGIONS eu:3,us:2",
+     .workload = &workload_regions},
+    {"survive-region", 60, "placed", "three-regions",
+     .options = "REGIONS eu:2,us:2,ap:1 SURVIVE region", .workload = &workload_regions},
+    {"short-logs",     35, .traits = PLAN_SNAPSHOTS},
+    {"long-logs",      25, .traits = PLAN_LONG_LOGS},
+    {"checkpoints",    25, .traits = PLAN_HALVES},
+    {"tiny-segments",   8, .apply = use_tiny_segments},
+    {"single-entries",  8, .traits = PLAN_SINGLE_ENTRIES},
+    {"tiny-budget",    25, NULL, "multi", .apply = use_tiny_budget},
+    {"secret",         12, .traits = PLAN_SECRET},
+    {"wild-clocks",     5, .traits = PLAN_WILD_CLOCKS},
+    {"auto-replace",   15, NULL, "spare", .traits = PLAN_REPLACES},
+    {"feed",           30, FLAG(feed_reader)},
+    {"reshard-own",    20, "reshard sharded", "leader", .apply = reshard_own},
+    {"reshard-default", 12, "reshard sharded", .apply = reshard_default},
+    {"growth",         20, NULL, "five-servers", .traits = PLAN_START_ALONE,
+     .fault = {FAULT_START, 4, 4, 0, 0, 0, 0}},
+    {"upgrade",         6, .fault = {FAULT_UPGRADE, 5, 7, 200, 1000, 0, 0},
+     .apply = start_at_level_4},
+    {"force",          12, "lossy", "leader", .traits = PLAN_LOSSY,
+     .fault = {FAULT_FORCE, 1, 2, 2000, 6000, TROUBLE_NONE, TROUBLE_LATE}},
+    {"planned-operations", 15, "side-multi leaves", "five-servers",
+     .workload = &workload_planned_operations, .apply = prolong_for_operations},
+};
+
+static const struct swarm_choice workloads[] = {
+    {"cross-shard",    45, "own-keys", "shards reshard-own",
+     .traits = PLAN_CROSS_SHARD, .apply = prepare_cross_shard},
+    {"collections",    20, "owner", "leader paxos", FLAG(collection_clients),
+     .apply = forbid_flushes},
+    {"streams",        15, "own-keys", "leader", .workload = &workload_streams},
+    {"caching",        10, "own-keys", "leader paxos", FLAG(caching_clients)},
+    {"eviction",       12, "owner own-keys", "leader",
+     .options = "EVICT lru MAXMEMORY 24000", .workload = &workload_eviction,
+     .apply = cache_whole_log},
+    {"restores",       25, "owner own-keys", "long-logs",
+     .workload = &workload_point_in_time, .apply = prepare_restores},
+    {"multi-types",    60, NULL, "multi", FLAG(crdt_clients)},
+    {"retries",        12, "own-keys", .traits = PLAN_SESSIONS},
+    {"watches",         8, "own-keys", "leader", .traits = PLAN_WATCHERS,
+     .apply = cache_whole_log},
+    {"locks",          15, .traits = PLAN_LOCKS},
+    {"queues",         12, FLAG(queue_clients)},
+    {"pubsub",          8, FLAG(pubsub_clients)},
+    {"expiry",          6, .traits = PLAN_WRONG_CLOCK},
+    {"keyspaces",       8, "sharded", .traits = PLAN_KEYSPACES},
+    {"functions",       8, .workload = &workload_functions},
+    {"users",          10, .workload = &workload_users},
+    {"databases",       6, "numbered", .workload = &workload_databases},
+    {"exec-steps",      4, "numbered", .workload = &workload_exec_steps},
+    {"paxos-lists",     6, "numbered", .workload = &workload_key_lists},
+    {"mirror-feed",     8, "numbered", .workload = &workload_mirror_feed},
+    {"mirror",          8, .workload = &workload_mirror},
+    {"publish-order",   4, .workload = &workload_publish_order},
+    {"multi-counters",  6, "side-multi", .workload = &workload_counters},
+    {"multi-synced",    3, "side-multi", .workload = &workload_synced_writes},
+    {"multi-ttls",     10, "side-multi", "long-logs", .workload = &workload_ttl_extension},
+    {"scans",          15, NULL, "reshard", .workload = &workload_reshard_scans},
+    {"event-logs",      4, .workload = &workload_event_logs},
+    {"secret-rotation", 30, NULL, "secret", .workload = &workload_secret_rotation},
+};
+
+/* Additions to the basic clients and to the chosen workloads. */
+static const struct swarm_choice variants[] = {
+    {"bank",           45, .traits = PLAN_TRANSACTIONS},
+    {"pipelines",      20, .traits = PLAN_PIPELINES},
+    {"ttls",           30, .traits = PLAN_DEADLINES},
+    {"large-values",    4, .traits = PLAN_MIDDLING},
+    {"shard-backups",  35, .traits = PLAN_BACKUPS},
+    {"cluster-backups", 35, NULL, "cross-shard", .traits = PLAN_BACKUPS},
+    {"dropped-keys",   20, NULL, "cross-shard", .traits = PLAN_STRAYS},
+    {"long-strings",   20, NULL, "collections", FLAG(long_strings)},
+    {"small-hashes",   15, NULL, "collections", FLAG(small_hashes)},
+    {"flushes",        70, NULL, "collections", .apply = allow_flushes},
+    {"merge-rules",    50, NULL, "multi-types", FLAG(merges)},
+};
+
+static const struct swarm_choice faults[] = {
+    {"kill",           45, "fault", .fault = {FAULT_KILL, 1, 4, 50, 2500, 0, 0}},
+    {"power-cut",      25, "fault", .fault = {FAULT_POWER, 1, 3, 10, 2000, 0, 0}},
+    {"power-cut-all",   8, "fault power", .fault = {FAULT_POWER_ALL, 1, 2, 50, 1000, 0, 0}},
+    {"stop",           12, "fault", .fault = {FAULT_STOP, 1, 2, 100, 1000, 0, 0}},
+    {"pause",          15, "fault", .fault = {FAULT_PAUSE, 1, 2, 200, 4000, 0, 1}},
+    {"kill-new-leader", 8, "fault", .fault = {FAULT_KILL_NEW_LEADER, 1, 4, 50, 2000, 0, 1}},
+    {"kill-installed", 20, "fault", "short-logs",
+     .fault = {FAULT_KILL_INSTALLED, 1, 3, 50, 500, 0, 0}},
+    {"kill-checkpoint", 40, "fault power", "checkpoints",
+     .fault = {FAULT_KILL_HALVED, 2, 5, 20, 500, 0, 1}},
+    {"kill-coordinator", 40, "fault", "cross-shard restores",
+     .fault = {FAULT_KILL_ASKED, 1, 4, 50, 1500, 0, 1}},
+    {"pause-coordinator", 20, "fault", "cross-shard",
+     .fault = {FAULT_PAUSE_ASKED, 1, 2, 500, 3000, 0, 1}},
+    {"long-outage",    70, "fault power", "auto-replace",
+     .fault = {FAULT_AWAY, 1, 1, 7000, 12000, 0, 0}},
+
+    {"cut",            25, "fault network", .fault = {FAULT_CUT, 1, 4, 200, 3000, 0, 0}},
+    {"partition",      35, "fault network", .fault = {FAULT_CUT_BOTH, 1, 3, 200, 5000, 0, 0}},
+    {"cut-clients",     8, "fault", .fault = {FAULT_CUT_CLIENTS, 1, 2, 200, 3000, 0, 0}},
+    {"break",          25, "fault", .fault = {FAULT_BREAK, 1, 6, 0, 0, 0, 0}},
+    {"slow-links",     10, "fault", .fault = {FAULT_SLOW_LINKS, 1, 2, 500, 3000, 2, 20}},
+    {"frames",         10, "fault", .fault = {FAULT_FRAMES, 1, 2, 1000, 4000, 0, 0}},
+    {"region-outage",  40, "fault power", "regions",
+     .fault = {FAULT_REGION, 1, 1, 2000, 6000, REGION_LOST, REGION_CUT}},
+    {"wrong-secret",   30, "fault", "secret", .fault = {FAULT_WRONG_SECRET, 1, 2, 500, 3000, 0, 0}},
+
+    {"drift",           8, "fault", .fault = {FAULT_CLOCK_RATE, 1, 4, 1000, 5000, -200, 200}},
+    {"clock-rate",     12, "fault clock-error",
+     .fault = {FAULT_CLOCK_RATE, 1, 4, 1000, 4000, -300000, 300000}},
+    {"depose",         10, "fault clock-error network",
+     .fault = {FAULT_DEPOSE, 1, 2, 1500, 2500, 0, 0}},
+    {"clock-step",     12, "fault", .fault = {FAULT_WALL_JUMP, 1, 3, 0, 0, -2000, 2000}},
+    {"clock-jump",     60, "fault", "expiry wild-clocks",
+     .fault = {FAULT_WALL_JUMP, 1, 3, 0, 0, -3600000, 3600000}},
+
+    {"slow-disk",      10, "fault", .fault = {FAULT_DISK_SLOW, 1, 2, 500, 3000, 3, 30}},
+    {"hung-disk",      10, "fault", .fault = {FAULT_DISK_STALL, 1, 2, 500, 4000, 0, 0}},
+    {"full-disk",      10, "fault", .fault = {FAULT_DISK_FULL, 1, 2, 500, 4000, 0, 0}},
+    {"write-errors",    6, "fault", .fault = {FAULT_ERRNO, 1, 3, 200, 2000, 0, 0}},
+    {"sync-error",      5, "fault", .fault = {FAULT_SYNC_ERROR, 1, 1, 0, 0, 0, 0}},
+    {"engine-error",    4, "fault", .fault = {FAULT_ENGINE_ERROR, 1, 1, 0, 0, 0, 0}},
+    {"wal-flips",       7, "fault corruption", .traits = PLAN_ONE_VICTIM,
+     .fault = {FAULT_FLIP, 1, 2, 100, 1500, 1, 5}},
+    {"wal-flips-live",  3, "fault corruption", .traits = PLAN_ONE_VICTIM,
+     .fault = {FAULT_FLIP_LIVE, 1, 2, 0, 0, 1, 5}},
+    {"wal-truncated",   3, "fault corruption", .traits = PLAN_ONE_VICTIM,
+     .fault = {FAULT_SHORTEN, 1, 1, 100, 1500, 0, 0}},
+    {"wal-unreadable",  3, "fault corruption", .traits = PLAN_ONE_VICTIM,
+     .fault = {FAULT_SPOIL_LIVE, 1, 2, 1000, 4000, 1, 4}},
+    {"stored-flips",   30, "fault corruption", "checkpoints", .traits = PLAN_ONE_VICTIM,
+     .fault = {FAULT_FLIP_STORED, 1, 3, 0, 0, 1, 4}},
+    {"lost-disk",      10, "fault power", .fault = {FAULT_LOST, 1, 1, 50, 2000, 0, 0}},
+
+    {"failover",       25, "fault", .fault = {FAULT_FAILOVER, 1, 4, 0, 0, 0, 0}},
+    {"failover-cut",    6, "fault", .fault = {FAULT_DEAF_AT_FAILOVER, 1, 3, 300, 1500, 0, 0}},
+    {"alter",          12, "fault lease", "leader", .fault = {FAULT_ALTER, 1, 4, 0, 0, 1, 3},
+     .apply = add_policies},
+    {"replicas",       15, "fault", "spare", .fault = {FAULT_REPLICAS, 1, 3, 0, 0, 1, 5}},
+    {"drain",          30, "fault", "spare",
+     .fault = {FAULT_SERVER, 1, 4, 0, 0, META_COMMAND_DRAIN, META_COMMAND_ACTIVATE}},
+    {"remove",         15, "fault leaves", "spare",
+     .fault = {FAULT_SERVER, 1, 1, 0, 0, META_COMMAND_REMOVE, META_COMMAND_REPLACE}},
+    {"cut-at-joint",   15, "fault", "spare", .fault = {FAULT_CUT_AT_JOINT, 1, 2, 1000, 4000, 0, 0}},
+    {"reshard-outages", 60, "fault power network", "reshard",
+     .fault = {FAULT_RESHARD, 1, 4, 50, 2000, ACTION_KILL, ACTION_DISK_FULL}},
+    {"reshard-cancel", 25, "fault", "reshard",
+     .fault = {FAULT_RESHARD, 1, 2, 0, 0, ACTION_CANCEL, ACTION_FLUSH}},
+};
+
+#define TABLE(choices, most) {choices, sizeof(choices) / sizeof *(choices), most}
+
+const struct swarm_table swarm_tables[] = {
+    TABLE(clusters, 1), TABLE(modes, 1),     TABLE(settings, 10), TABLE(workloads, 3),
+    TABLE(variants, 10), TABLE(faults, 10), {0},
+};
+
+const struct swarm_conflict swarm_conflicts[] = {
+    /* Choices that contradict each other, or that the server rejects. */
+    {"long-logs", "short-logs tiny-segments", "they set the same limit"},
+    {"reshard-own", "reshard-default", "they set the same list of keyspaces"},
+    {"long-strings", "small-hashes", "the clients have one model"},
+    {"one-server", "primary network force", "there is no other server"},
+    {"growth", "primary", "the keyspace is created when there is no other server"},
+    {"placed", "default-only", "REGIONS is an option of \"own\""},
+    {"placed", "replicas", "REGIONS sets the number of replicas"},
+    {"survive-region", "primary multi paxos alter", "only MODE raft takes these options"},
+    {"restores", "default-only multi paxos", "a restore needs a log with one order"},
+    {"retries", "multi", "MODE multi does not deduplicate requests"},
+    {"cross-shard", "primary-async primary-memory",
+     "cross-shard transactions need writes that cannot be lost"},
+    {"long-strings small-hashes", "paxos", "the model of MODE paxos has its own commands"},
+
+    /* Faults beyond the guarantees. */
+    {"clock-error", "lease locks primary-lag retries expiry multi side-multi",
+     "leases, locks and time limits assume that clocks drift little"},
+    {"wild-clocks", "expiry multi side-multi", "a majority of the clocks must be right"},
+    {"expiry", "multi side-multi",
+     "a server that starts without a majority trusts its own clock in MODE multi"},
+    {"primary-memory", "power corruption replicas",
+     "DURABILITY memory tolerates power cuts of only a minority"},
+    {"corruption lost-disk", "one-server growth replicas primary-manual lossy",
+     "the machine may have the only replica of a write"},
+    {"corruption", "lost-disk", "together they can destroy a majority of the replicas"},
+    {"lossy", "bank streams cross-shard retries eviction",
+     "the checkers of these workloads allow no lost write"},
+    {"planned-operations", "fault growth upgrade force",
+     "the rule is that no client gets an error"},
+
+    /* Limits of the workloads and checkers. */
+    {"numbered", "numbered", "each of them assumes that no other client uses its databases"},
+    {"eviction flushes", "own-keys", "the keys of the other workload would be deleted"},
+    {"eviction", "collections", "the model of the collections has no eviction"},
+    {"multi", "side-multi", "the model of MODE multi follows one shard"},
+    {"shard-backups", "sharded owner multi lossy cross-shard",
+     "the backup of one shard must be a read of all keys of the basic clients"},
+    {"alter", "primary-async primary-lag primary-manual primary-memory",
+     "the checkers assume the first ACK, READ, FAILOVER and DURABILITY"},
+    {"event-logs", "one-server replicas primary-manual",
+     "E3 expects a cluster that tolerates a failure"},
+    {"restores", "expiry wild-clocks",
+     "the workload waits until the backup reaches the time of the fastest clock"},
+    {"exec-steps", "keyspaces", "both create keyspaces named x0, x1 and so on"},
+    {0},
+};
+/* clang-format on */

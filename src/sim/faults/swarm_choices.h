@@ -1,0 +1,42 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The tables from which a seed of the plan `swarm` draws. See swarm.h.
+ *
+ * A "list" below is a string of words that spaces separate. Each word is the name of a choice,
+ * or a tag that stands for all choices with that tag. */
+#pragma once
+
+#include "sim/faults/plan.h"
+
+/* One thing that a seed may choose. The fields after `needs` are added to the run's plan. */
+struct swarm_choice {
+    const char *name;
+    uint32_t percent; /* The chance that a seed wants the choice. */
+    const char *tags;
+    /* A list of which the seed must have chosen at least one in an earlier table, or NULL. */
+    const char *needs;
+    uint32_t traits;
+    size_t flag; /* The offset of a bool in struct plan that becomes true, or 0. */
+    const char *options; /* Options of the keyspace "own". */
+    const struct workload *workload;
+    struct plan_fault fault;
+    void (*apply)(
+        struct plan *plan); /* Makes any other change to the plan, or is NULL. */
+};
+
+struct swarm_table {
+    const struct swarm_choice *choices;
+    uint32_t n;
+    /* The seed takes at most this many choices. If 1, the seed takes exactly one, and the
+     * chances must add up to 100. */
+    uint32_t most;
+};
+
+/* No choice of the list `a` can be in a run with a choice of the list `b`. */
+struct swarm_conflict {
+    const char *a, *b, *why;
+};
+
+/* The tables in the order of drawing. A table without choices ends the array. */
+extern const struct swarm_table swarm_tables[];
+/* A conflict whose `a` is NULL ends the array. */
+extern const struct swarm_conflict swarm_conflicts[];

@@ -52,6 +52,13 @@ static void ask(struct one *c, const char *text)
     caller_ask(&c->caller, text);
 }
 
+/* BACKUP HOLD skips the leaderless modes. Rule B6 holds only within one database. */
+static bool is_backed_up(const struct meta *meta, const struct meta_shard *shard)
+{
+    if (shard->group.v == META_GROUP || meta_reshard_is_staged(meta, shard)) return false;
+    return !meta_has_sites(meta, shard) && meta_group_database(meta, shard->group) == 0;
+}
+
 static void hold(struct cluster_backup_client *h)
 {
     const struct meta *meta = reshard_newest_meta(h->world);
@@ -63,9 +70,7 @@ static void hold(struct cluster_backup_client *h)
     h->adoption_round = cutover_adoption_round(meta);
     for (uint32_t i = 0; i < meta->n_shards; i++) {
         const struct meta_shard *shard = meta->shards[i];
-        if (shard->group.v == META_GROUP || meta_reshard_is_staged(meta, shard) ||
-            meta_has_sites(meta, shard))
-            continue;
+        if (!is_backed_up(meta, shard)) continue;
         buf_putf(&text, " %" PRIu32, shard->group.v);
         h->n_groups++;
     }
@@ -243,6 +248,7 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
     (void)unused_too;
     if (h->failed) begin_anew(h);
     for (uint32_t i = 0; i < w->plan->machines; i++) {
+        if (w->machines[i].removed && h->list[i].caller.stream == NULL) continue;
         h->list[i].caller.target = i;
         any = caller_tick(&h->list[i].caller, h->list[i].waits) || any;
     }

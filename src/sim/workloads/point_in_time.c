@@ -70,6 +70,7 @@ static void apply(struct point_in_time *p, const struct archiver_record *r,
 
     while (effect_decode(&in, &e) == EFFECT_OK) {
         if (e.key.len <= kind_at || e.key.at[tag_at - 1] != '{') continue;
+        if (e.key.at[kind_at] != 'w' && e.key.at[kind_at] != 'c') continue;
         const uint32_t tag = (uint32_t)(e.key.at[tag_at] - 'a');
         check(parse_i64((struct bytes){e.key.at + kind_at + 1, e.key.len - kind_at - 1},
                         &n));

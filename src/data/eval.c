@@ -188,9 +188,9 @@ static bool may_be_far(const struct command_call *call, const struct item *item)
 
 /* Adds a large value to the reply by reference instead of copying it. The value must be
  * in a reference-counted block, or the view must be able to load it into such a block.
- * Returns false if the caller has to copy the value. */
+ * Returns false if the caller has to copy the value, or to stop because `*waits` is set. */
 static bool reply_far(const struct command_call *call, struct bytes key,
-                      const struct item *item)
+                      const struct item *item, bool *waits)
 {
     struct far f = {.len = item->value.len};
 
@@ -199,7 +199,7 @@ static bool reply_far(const struct command_call *call, struct bytes key,
         f.block = block_ref(item->block);
         f.from = (uint64_t)(item->value.at - item->block->bytes.at);
     } else if (item->value.at == NULL) {
-        f.block = call->view->share(call->view->ctx, key, item);
+        f.block = call->view->share(call->view->ctx, key, item, waits);
     }
     if (f.block == NULL) return false;
     reply_bulk_begin(call->reply, f.len);
@@ -220,9 +220,14 @@ enum error_code eval_reply_put(const struct command_call *call, struct bytes key
     const enum error_code o = is_there && !reply_too_long(call, len)
                                   ? ERROR_NONE
                                   : eval_reply_room(call, len);
+    bool waits = false;
 
     if (UNLIKELY(o != ERROR_NONE)) return o;
-    if (reply_far(call, key, item)) return ERROR_NONE;
+    if (reply_far(call, key, item, &waits)) return ERROR_NONE;
+    if (UNLIKELY(waits)) {
+        *call->stopped = true;
+        return ERROR_REPLY_MEMORY; /* Any error ends the command. No client receives it. */
+    }
     buf_reserve(call->reply->out, len + 32);
     reply_bulk_begin(call->reply, len);
     eval_value_put(call, key, item, 0, len, call->reply->out);

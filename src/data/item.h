@@ -234,8 +234,10 @@ struct view {
     /* Returns a reference to a reference-counted buffer (block) for a large value that
      * find() did not load, so that a reply can use the value without a copy. The buffer
      * may be filled later, with the value as it is now. Returns NULL if the caller has to
-     * use read() instead. */
-    struct block *(*share)(void *ctx, struct bytes key, const struct item *item);
+     * use read() instead. Also returns NULL, and sets `*waits`, if the command must stop and
+     * will be evaluated again. */
+    struct block *(*share)(void *ctx, struct bytes key, const struct item *item,
+                           bool *waits);
     /* Returns the number of the shard's database. If this callback is NULL, the database
      * is 0. */
     uint8_t (*database)(void *ctx);

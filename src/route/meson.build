@@ -35,6 +35,7 @@ core_sources += files(
     'task.c',
     'throttle.c',
     'throttle_peers.c',
+    'value_wait.c',
     'blocking/blocked.c',
     'blocking/disconnect_undo.c',
     'blocking/waiters.c',

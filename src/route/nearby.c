@@ -237,3 +237,11 @@ bool nearby_received(struct server *s, struct group_state *gs, struct request *r
     request_refuse(s, gs, r, FORWARD_REFUSED);
     return true;
 }
+
+bool nearby_repeat_read(struct server *s, struct group_state *gs, struct request *r)
+{
+    struct forward f;
+
+    return !has_sites(s, r->group) && forward_decode(buf_bytes(&r->body), &f) &&
+           serve_read(s, gs, r, &f);
+}

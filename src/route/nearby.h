@@ -45,7 +45,11 @@ bool nearby_takes_hint(const struct server *s, const struct group_state *gs,
 
 /* ---- at the replica ---- */
 
-/* Handles the request `r`, which arrived as `f` with NEARBY_TERM. Returns true if `r` was
- * finished and freed. Otherwise the caller continues as for a request without a term. */
+/* Handles the request `r`, which arrived as `f` with NEARBY_TERM. Returns true if the
+ * caller must not use `r` again. Otherwise the caller continues as for a request without a term. */
 MUST_USE bool nearby_received(struct server *s, struct group_state *gs, struct request *r,
                               const struct forward *f);
+/* Tries again a read that has waited at this follower (value_wait.h). Returns false if `r`
+ * must be refused. */
+MUST_USE bool nearby_repeat_read(struct server *s, struct group_state *gs,
+                                 struct request *r);

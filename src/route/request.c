@@ -16,6 +16,7 @@
 #include "route/request_txn.h"
 #include "route/reroute.h"
 #include "route/source_positions.h"
+#include "route/value_wait.h"
 #include "shard/evict/admit.h"
 #include "shard/position.h"
 
@@ -308,6 +309,7 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
             return true;
         }
         if (*refusal == SHARD_PARKED) park(s, gs, r);
+        if (value_wait_is_pending(r)) group_state_touch(s, gs);
         if (r->logged && r->reads_only &&
             (*refusal == SHARD_THROTTLED ||
              request_refusal_error(s, *refusal) != ERROR_NONE)) {
@@ -621,6 +623,7 @@ bool request_read_local(struct server *s, struct group_state *gs, struct request
     if (decode(s, f, &d)) {
         struct shard_request q = shard_request_of(s, &d, r);
         if (r->origin == FROM_CLIENT || r->origin == FROM_PEER) q.far = &far;
+        q.verification = &r->verification;
         open = !request_misses_adoption(&s->meta, r->group, &d) &&
                shard_read_here(gs->shard, &q, &reply);
         /* The read may need a large value from disk, so schedule the shard to do its
@@ -637,13 +640,16 @@ bool request_read_local(struct server *s, struct group_state *gs, struct request
                                        .bytes = buf_bytes(&bytes),
                                        .position = position_out(saw),
                                        .far = far};
-    if (open && !reply_flow_withhold_read(s, r, &done)) {
+    const bool waits = !open && value_wait_is_pending(r);
+    if (waits) {
+        value_wait_begin_read(s, r);
+    } else if (open && !reply_flow_withhold_read(s, r, &done)) {
         route_publish(s);
         request_finish(s, r, &done, ERROR_NONE);
     }
     far_drop(&far);
     buf_free(&bytes);
-    return open;
+    return open || waits;
 }
 
 /* Returns the current time for measuring how far the local replica lags the leader. This
@@ -852,6 +858,9 @@ static bool dispatch(struct server *s, struct group_state *gs, struct request *r
     }
     if (r->origin == FROM_PEER) {
         if (request_leader_term_here(gs).v != 0) return false;
+        if (r->nearby == NEARBY_SENT && r->verification != NULL &&
+            nearby_repeat_read(s, gs, r))
+            return true;
         request_refuse(s, gs, r, FORWARD_REFUSED);
         return true;
     }
@@ -897,6 +906,7 @@ bool request_go(struct server *s, struct group_state *gs, struct request *r)
         if (r->origin == FROM_CLIENT) return false;
         if (reroute_internal(s, r)) return true;
     }
+    if (value_wait_is_pending(r) && value_wait_continue(s, gs, r)) return false;
     if (reply_flow_must_wait(s, r)) return false;
     switch (check_session(s, r)) {
     case POSITION_HERE: return dispatch(s, gs, r);

@@ -147,6 +147,8 @@ struct request {
     uint64_t reply_bytes, reserved_bytes;
     bool has_reserved;
     struct forward_flow flow;
+    /* The verification of a large value in the reply (value_wait.h), or NULL. */
+    struct value_verification *verification;
     bool throttled;          /* The request has waited for the write throttle. */
     uint64_t queued_bytes;   /* The request's part of throttle.queued_bytes. */
     enum error_code refusal; /* REQUEST_REFUSED: the error to send. */

@@ -226,6 +226,7 @@ enum shard_refusal run_commands(struct server *s, struct group_state *gs,
     if (decode(s, f, &d)) {
         struct shard_request q = shard_request_of(s, &d, r);
         if (r->origin == FROM_CLIENT || r->origin == FROM_PEER) q.far = &a->far;
+        q.verification = &r->verification;
         q.dedup = f.dedup;
         q.position = position;
         refusal = request_belongs_here(s, r->group, &d)

@@ -8,6 +8,7 @@
 #include "route/prefetch.h"
 #include "route/route.h"
 #include "shard/txn/txn.h"
+#include "store/disk/verification.h"
 
 enum { SENT_LOOK_MS = 1000 };
 
@@ -146,6 +147,7 @@ void request_free(struct server *s, struct request *r)
         block_unref(r->shared);
     else
         buf_free(&r->body);
+    value_verification_free(s->mem, r->verification);
     mem_free(s->mem, r, sizeof *r);
 }
 

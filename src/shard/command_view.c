@@ -13,6 +13,7 @@
 #include "shard/mirror.h"
 #include "shard/multi/site.h"
 #include "shard/reshard/hooks.h"
+#include "store/disk/verification.h"
 
 static bool shows_uncommitted(const struct shard *s)
 {
@@ -333,10 +334,35 @@ static bool has_batches(const struct shard *s)
            (m == NULL || m->cluster.feature >= META_FEATURE_BATCHES);
 }
 
-static struct block *view_share(void *ctx, struct bytes key, const struct item *item)
+/* Returns whether the running request may have overwritten its receive buffer, so that it
+ * cannot be evaluated again. */
+static bool has_used_lent(const struct shard *s)
 {
-    const struct shard *s = ctx;
-    return store_share(s->store, key, item);
+    return s->lent != NULL && s->entry_block != NULL;
+}
+
+static struct block *view_share(void *ctx, struct bytes key, const struct item *item,
+                                bool *waits)
+{
+    struct shard *s = ctx;
+    const struct shard_request *q = s->request;
+    bool needs_verification = false;
+
+    if (q->verification != NULL && value_verification_covers(*q->verification, key, item))
+        return store_share(s->store, key, item, NULL);
+    struct block *block = store_share(s->store, key, item, &needs_verification);
+    /* The earlier commands of a request cannot be undone in a shared entry. */
+    if (!needs_verification || has_used_lent(s) || (s->shares && q->n_commands > 1))
+        return block;
+    if (q->verification != NULL) {
+        value_verification_free(s->config.mem, *q->verification);
+        *q->verification = value_verification_new(s->config.mem, key, item);
+    }
+    /* The next evaluation counts this read again. */
+    if (s->reads_at.ms != 0 && s->config.counts != NULL) s->config.counts->hits--;
+    s->refused = SHARD_BUSY;
+    *waits = true;
+    return NULL;
 }
 
 static bool is_here(const struct shard *s, struct bytes key)
@@ -408,7 +434,7 @@ static bool view_await_memory(void *ctx, bool throttled)
     const struct shard_request *q = s->request;
 
     if (q == NULL || q->claims || q->log_full || s->disk_full) return false;
-    if (s->lent != NULL && s->entry_block != NULL) return false;
+    if (has_used_lent(s)) return false;
     if (throttled && admit_growth(s) != SHARD_TAKEN) {
         if (admit_growth(s) == SHARD_OVER_LIMIT) return false;
         s->refused = SHARD_EVICTING;

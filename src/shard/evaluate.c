@@ -311,7 +311,7 @@ static bool run_commands(struct shard *s, const struct shard_request *q,
         if (s->history != NULL) access_next_command(s);
         command_run(&call);
         stopped |= fails_import(q, reply->out, at);
-        /* A command in a shared entry stops only to wait for memory, and has then changed
+        /* A command in a shared entry stops only to wait, and has then changed
          * nothing. The entry's other requests must not be undone. */
         if (UNLIKELY(stopped) && s->shares)
             reply->out->len = start;
@@ -528,6 +528,30 @@ static bool is_plain(const struct shard_request *q)
     }
 }
 
+static bool may_return_string(const struct command *c, uint32_t n_args)
+{
+    return c->id == COMMAND_GET || c->id == COMMAND_MGET || c->id == COMMAND_GETEX ||
+           c->id == COMMAND_GETDEL || c->id == COMMAND_GETSET ||
+           (c->id == COMMAND_SET && n_args > 3);
+}
+
+/* Returns whether the reply may contain a value that has to be loaded in pieces. */
+static bool may_return_unloaded_value(struct shard *s, const struct shard_request *q)
+{
+    struct item item;
+
+    for (uint32_t i = 0; i < q->n_commands; i++) {
+        const struct bytes *args = q->args[i];
+        if (!may_return_string(q->commands[i], q->n_args[i])) continue;
+        for (uint32_t at = 0;
+             (at = command_next_key(q->commands[i], at, args, q->n_args[i])) != 0;)
+            if (args[at].len <= KEY_MAX && store_find(s->store, args[at], &item) &&
+                item.value.at == NULL && item.value.len > 0)
+                return true;
+    }
+    return false;
+}
+
 /* Returns whether the request may share a log entry with other requests of this event
  * loop iteration. A shared entry needs only one WAL record and copies each collection
  * page only once. A request with watched keys cannot share, because WATCH detects changes
@@ -541,7 +565,8 @@ static bool may_share(struct shard *s, const struct shard_request *q)
     if (q->lent != NULL || q->n_watches > 0 || UNLIKELY(shard_is_corrupt(s)))
         return false;
     if (s->site == NULL) return is_plain(q);
-    if (q->exec && q->pressure != 0) return false; /* It may be undone to await memory. */
+    /* An EXEC may be undone to await memory, or the verification of a value. */
+    if (q->exec && (q->pressure != 0 || may_return_unloaded_value(s, q))) return false;
     return !reaches_keys(q) && lock_fences(s, q) == ERROR_NONE &&
            (!site_names_versions(q) || s->config.bugs.one_dot);
 }

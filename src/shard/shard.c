@@ -12,6 +12,7 @@
 #include "shard/multi/site_replicated.h"
 #include "shard/repair.h"
 #include "shard/reshard/hooks.h"
+#include "store/disk/verification.h"
 
 /* Applying entries sends an event to the Raft core, which then needs another event loop
  * iteration. If that iteration is not urgent, it is scheduled with this delay. Under load
@@ -754,6 +755,10 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
         !shard_is_halted(s))
         out->wake = now;
     if (store_fill(s->store)) out->wake = now;
+    if (store_resume_verifications(s->store)) {
+        out->progressed = true;
+        out->wake = now;
+    }
     /* Applying entries sent an event to the Raft core, which needs another event loop
      * iteration to act on it. That iteration is urgent only for a leader that cannot
      * serve yet or has just begun to serve. */

@@ -378,6 +378,10 @@ struct shard_request {
     size_t lent_at;
     /* Lets the reply refer to one large value instead of copying it; may be NULL. */
     struct far *far;
+    /* The request's verification of that value (store/disk/verification.h). The shard replaces
+     * the verification if necessary, and refuses the request with SHARD_BUSY. If this field is
+     * NULL, the shard only refuses. */
+    struct value_verification **verification;
     /* Collects the messages that the request's PUBLISH commands send. The buffer
      * outbox->said must be empty when the request is passed to the shard. */
     const struct outbox *outbox;

@@ -20,6 +20,7 @@ core_sources += files(
     'disk/export_dump.c',
     'disk/export_effects.c',
     'disk/fill.c',
+    'disk/verification.c',
     'disk/install.c',
     'disk/item_reader.c',
     'disk/kv_memory.c',

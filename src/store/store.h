@@ -225,8 +225,12 @@ void store_read_page(struct store *s, struct tree_id id, uint64_t number,
  * to a block (a reference-counted buffer) that later store_fill() calls fill with the
  * value as it is now. Returns NULL if no read transaction can be opened, or if a
  * checkpoint has just replaced this version of the value. The caller must then use
- * store_read(). */
-struct block *store_share(struct store *s, struct bytes key, const struct item *item);
+ * store_read().
+ *
+ * Unless `needs_verification` is NULL, a value that cannot be loaded immediately is not loaded
+ * at all: the function sets that flag and returns NULL (disk/verification.h). */
+struct block *store_share(struct store *s, struct bytes key, const struct item *item,
+                          bool *needs_verification);
 /* Copies a limited number of further bytes of the large values that store_share() has
  * started to load. Call this once per event loop iteration. Returns true if more
  * remains. */

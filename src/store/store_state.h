@@ -371,6 +371,9 @@ struct store {
 
     struct buf long_key;
     struct fill *fills; /* Large values that are being loaded (disk/fill.c). */
+    /* The pieces that disk/verification.c has verified in this event loop iteration. */
+    uint32_t verified_pieces;
+    bool verification_waits; /* A verification needs another step. */
 
     enum due_state { DUE_UNREAD = 0, DUE_FOUND, DUE_NONE } due_state;
     /* The cursor in the storage engine's expiry index. If due_state is DUE_UNREAD, this

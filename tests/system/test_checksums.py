@@ -7,7 +7,7 @@ import pytest
 from cluster import SENNIT, Cluster, run, wait_until
 from corrupt import flip_stored_byte
 from releases import level_3
-from wire import Closed, Error
+from wire import Error
 
 # Without a read cache, every read of a checkpointed key reaches the file.
 NO_CACHE = ("--read-cache-bytes-max", "0")
@@ -138,12 +138,10 @@ def test_a_corrupt_large_value_is_not_sent_or_backed_up(single, tmp_path):
     assert failed.returncode != 0 and "checksum" in failed.stderr
     assert is_corrupt(server.ask("GET", "raft:large"))
 
-    # A reply that has begun cannot become an error, so the server closes the connection.
+    # A value that is sent while it is loaded is verified before its reply begins.
     assert server.ask("SET", "raft:large", b"y" * (9 << 20) + mark) == "OK"
     checkpoint(single, "raft")
     flip_stored_byte(server, mark)
-    with pytest.raises(Closed):
-        server.ask("GET", "raft:large")
     assert is_corrupt(server.ask("GET", "raft:large"))
     assert server.ask("DEL", "raft:large") == 1
     assert run(*backup, str(tmp_path / "good")).returncode == 0

@@ -17,23 +17,33 @@ LEADER_MODES = ("raft", "primary")
 
 @pytest.fixture(scope="module")
 def cluster():
-    # Without a read cache, every read of a checkpointed key reaches the file.
-    with Cluster(3, args=("--read-cache-bytes-max", "0")) as c:
+    # Without a read cache, every read of a checkpointed key reaches the file. The timeout
+    # keeps a slow machine from cutting short the verification for a forwarded request.
+    with Cluster(3, args=("--read-cache-bytes-max", "0", "--request-timeout", "60s")) as c:
         yield c
+
+
+def wait_stored(cluster, name, key):
+    """Waits until every replica has `key` in its checkpoint."""
+    # In MODE primary, the digests can be equal before any replica has applied the write.
+    wait_until(lambda: all(server.ask("EXISTS", key) == 1 for server in cluster), 60)
+    cluster.wait_equal_digests(name)
 
 
 class Damaged:
     """A new keyspace in which `key` is corrupt on `victim`, the server that serves the key."""
 
-    def __init__(self, cluster, mode, padding=0):
+    def __init__(self, cluster, mode, padding=0, at_follower=False):
         self.cluster, self.name = cluster, "k" + os.urandom(4).hex()
         self.key, mark = f"{self.name}:key", os.urandom(16).hex().encode()
         self.value = b"x" * padding + mark
         assert cluster[0].ask("KEYSPACE", "CREATE", self.name, "MODE", mode) == "OK"
         cluster.wait_writes(key=f"{self.name}:other")
         assert cluster[0].ask("SET", self.key, self.value) == "OK"
-        cluster.wait_equal_digests(self.name)
+        wait_stored(cluster, self.name, self.key)
         self.victim = cluster.leader(self.name) if mode in LEADER_MODES else cluster[0]
+        if at_follower:
+            self.victim = cluster.others(self.victim)[0]
         self.address = f"127.0.0.1:{self.victim.port}"
         self.repaired = int(self.victim.info()["replicas_repaired"])
         flip_stored_byte(self.victim, mark)
@@ -82,6 +92,54 @@ def test_a_read_gets_its_result(cluster, read, mode):
 def test_a_value_of_several_pieces_is_read_from_another_replica(cluster, mode):
     with Damaged(cluster, mode, padding=1100 << 10) as d:
         assert d.victim.ask("GET", d.key) == d.value
+
+
+# The server sends a value of this size while it loads the value.
+LARGE = 17 << 20
+LARGE_READS = {
+    "get": lambda c, d: c.pipeline([("GET", d.key), ("SET", d.key, 1)]) == [d.value, "OK"],
+    "getdel": lambda c, d: c("GETDEL", d.key) == d.value and c("EXISTS", d.key) == 0,
+    "exec": lambda c, d: c.pipeline([("MULTI",), ("INCR", f"{{{d.key}}}"), ("GET", d.key),
+                                     ("EXEC",)])[-1] == [1, d.value],
+}
+
+
+@pytest.mark.long_except("get-raft")
+@pytest.mark.parametrize("mode", MODES)
+@pytest.mark.parametrize("read", LARGE_READS)
+def test_a_large_value_is_read_from_another_replica(cluster, read, mode):
+    with Damaged(cluster, mode, padding=LARGE) as d, d.victim.conn(timeout=90) as conn:
+        assert LARGE_READS[read](conn, d)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("mode", LEADER_MODES)
+def test_a_forwarded_write_gets_a_large_value(cluster, mode):
+    with Damaged(cluster, mode, padding=LARGE) as d, \
+            cluster.others(d.victim)[0].conn(timeout=90) as conn:
+        assert LARGE_READS["getdel"](conn, d)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("mode", LEADER_MODES)
+def test_a_follower_reads_a_large_value_from_another_replica(cluster, mode):
+    with Damaged(cluster, mode, padding=LARGE, at_follower=True) as d, \
+            d.victim.conn(timeout=90) as conn:
+        assert conn("GET", d.key) == d.value
+
+
+@pytest.mark.long
+def test_a_follower_verifies_an_intact_large_value_without_the_leader(make_cluster):
+    cluster, value = make_cluster(3), os.urandom(LARGE)
+    assert cluster[0].ask("KEYSPACE", "CREATE", "k", "MODE", "primary") == "OK"
+    cluster.wait_writes(key="k:other")
+    assert cluster[0].ask("SET", "k:key", value) == "OK"
+    wait_stored(cluster, "k", "k:key")
+    follower = cluster.followers("k")[0]
+    for server in cluster.others(follower):
+        server.kill9()
+    with follower.conn(timeout=90) as conn:
+        assert conn.pipeline([("GET", "k:key"), ("GET", "k:other")] * 2) == [value, b"1"] * 2
 
 
 @pytest.mark.long_except("transaction")

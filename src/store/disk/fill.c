@@ -55,32 +55,28 @@ static void fill_piece(struct store *s, struct fill *f)
         buf_put(out, piece.at, piece.len);
         return;
     }
-    /* The start of the reply may have been sent already, so its sender has to close the
-     * connection. A retry of the command finds the key in quarantine. */
+    /* If the piece has changed since its verification (verification.h), the start of the reply
+     * may have been sent, so its sender has to close the connection. A retry of the command finds the key in quarantine. */
     f->block->is_broken = true;
     (void)store_report_corrupt(s, ekey_bytes(&at));
 }
 
-/* Loads the newest value immediately if all loads together fit into one event loop
- * iteration. Returns false if a piece is corrupt. No reply has begun then, so another
- * replica can serve the request. */
-static bool fill_if_short(struct store *s)
+/* Returns whether `length` more bytes and all other loads fit into one event loop iteration. */
+static bool fits_iteration(const struct store *s, uint64_t length)
 {
-    struct fill *f = s->fills;
-    uint64_t bytes = 0;
-
-    for (const struct fill *each = f; each != NULL; each = each->next)
-        if ((bytes += each->length) > FILL_BYTES_A_TURN) return true;
-    while (f->block->bytes.len < f->length && !f->block->is_broken)
-        fill_piece(s, f);
-    return !f->block->is_broken;
+    for (const struct fill *f = s->fills; f != NULL && length <= FILL_BYTES_A_TURN;
+         f = f->next)
+        length += f->length;
+    return length <= FILL_BYTES_A_TURN;
 }
 
-struct block *store_share(struct store *s, struct bytes key, const struct item *item)
+struct block *store_share(struct store *s, struct bytes key, const struct item *item,
+                          bool *needs_verification)
 {
     struct kv_reader *reader = s->config.kv.ops->reader_open(s->config.kv.engine);
     if (reader == NULL) return NULL;
 
+    const bool is_immediate = fits_iteration(s, item->value.len);
     struct fill *f = mem_zero(s->config.mem, sizeof *f);
     uint8_t room[SUFFIX_MAX];
     const struct bytes suffix = suffix_of(key, room);
@@ -92,14 +88,21 @@ struct block *store_share(struct store *s, struct bytes key, const struct item *
     f->length = item->value.len;
     f->suffix_len = (uint32_t)suffix.len;
     if (suffix.len > 0) memcpy(f->suffix, suffix.at, suffix.len);
-    const bool same = shows_same(s, reader, f, item);
+    bool loads = shows_same(s, reader, f, item);
+    if (loads && !is_immediate && needs_verification != NULL) {
+        *needs_verification = s->verification_waits = true;
+        loads = false;
+    }
     /* Reserve the value's full size now, so that the buffer is not reallocated while it
      * is being filled. */
-    if (same) buf_reserve(&bytes, f->length);
+    if (loads) buf_reserve(&bytes, f->length);
     f->block = block_take(&bytes);
     f->next = s->fills;
     s->fills = f;
-    if (same && fill_if_short(s)) return block_ref(f->block);
+    while (loads && is_immediate && f->block->bytes.len < f->length &&
+           !f->block->is_broken)
+        fill_piece(s, f);
+    if (loads && !f->block->is_broken) return block_ref(f->block);
     fill_end(s, &s->fills);
     return NULL;
 }

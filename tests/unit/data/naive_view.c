@@ -94,11 +94,13 @@ static bool on_find(void *ctx, struct bytes key, struct item *out)
 }
 
 /* Returns a large value as a newly allocated block. */
-static struct block *on_share(void *ctx, struct bytes key, const struct item *item)
+static struct block *on_share(void *ctx, struct bytes key, const struct item *item,
+                              bool *waits)
 {
     struct naive *n = ctx;
     struct buf whole = buf_new(&n->mem);
 
+    *waits = false;
     on_read(ctx, key, 0, item->value.len, &whole);
     return block_take(&whole);
 }

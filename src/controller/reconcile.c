@@ -11,6 +11,7 @@
 #include "controller/mutant_settings.h"
 #include "controller/reshard/control.h"
 #include "controller/settled.h"
+#include "controller/survivors.h"
 #include "controller/users.h"
 #include "meta/former.h"
 #include "meta/functions.h"
@@ -488,7 +489,15 @@ static bool judge_unfit(void *ctx, struct server_id id)
 
 static bool judge_delays_removal(void *ctx, struct server_id id)
 {
-    return departure_delays_removal(ctx, id);
+    struct server *s = ctx;
+    struct group_state *gs = server_group_state(s, (struct group_id){META_GROUP});
+    const struct raft_info info = shard_status(gs->shard);
+
+    /* A repair makes a learner the voter without a change of the shard's record (repair.c). */
+    if (info.joint || !info.config_committed || raft_members_has_voter(&info.config, id))
+        return true;
+    return !survivors_are_verified(s, gs, meta_shard(&s->meta, gs->group)) ||
+           departure_delays_removal(s, id);
 }
 
 struct meta_judge reconcile_judge(struct server *s)

@@ -29,11 +29,24 @@ static int rank_of(enum integrity_state state)
     return state <= INTEGRITY_DISPUTED ? 0 : state == INTEGRITY_CORRUPT ? 1 : 2;
 }
 
+/* Returns whether server `id` has departed (route/departure.h), but keeps its replica of the
+ * meta shard until the remaining replicas are healthy (survivors.h). */
+static bool awaits_removal(const struct server *s, const struct group_state *gs,
+                           struct server_id id)
+{
+    const struct meta_server *server = meta_server(&s->meta, id);
+
+    return gs->group.v == META_GROUP && server != NULL &&
+           server->state == SERVER_LEAVING && departure_is_announced(s, id) &&
+           peer_reachable(s, id);
+}
+
 /* Returns the state of another replica, or INTEGRITY_ABSENT if its server cannot help. */
 static enum integrity_state state_of(const struct server *s, const struct group_state *gs,
                                      struct server_id id)
 {
-    if (!outage_may_ask(s, id) || peer_feature(s, id) < META_FEATURE_REPAIR)
+    if (!(outage_may_ask(s, id) || awaits_removal(s, gs, id)) ||
+        peer_feature(s, id) < META_FEATURE_REPAIR)
         return INTEGRITY_ABSENT;
     return integrity_of_peer(s, gs, id);
 }

@@ -7,6 +7,7 @@
 #include "route/outage.h"
 
 enum {
+    SURVIVORS_MAX = 2,
     POLL_MS = 50,
     REPORT_AFTER_MS = 1000, /* A shorter wait is not reported as a problem. */
     /* A leaving replica with a hung disk never computes its digest. The comparison is
@@ -22,11 +23,12 @@ struct verified_replica {
 };
 
 struct verification {
-    uint64_t version; /* The version of the shard's record. */
+    uint64_t version; /* The version_of() the change. */
     struct term term;
     struct instant began, poll_at, compare_until;
     uint64_t comparison; /* The number of the requested comparison, or 0. */
     bool has_compared;
+    bool has_ended; /* The meta shard's survivors were found healthy. */
     uint32_t n;
     struct verified_replica replicas[1 + META_REPLICAS_MAX];
 };
@@ -56,9 +58,30 @@ static bool is_spare(const struct server *s, const struct group_state *gs,
            !integrity_needs_repair(integrity_of_peer(s, gs, id));
 }
 
+/* Returns whether at most SURVIVORS_MAX servers stay in the cluster, and a reachable server that
+ * does not stay has given up all its other replicas. */
+static bool has_spare_metadata(const struct server *s)
+{
+    const struct meta *m = &s->meta;
+    uint32_t staying = 0;
+
+    for (uint32_t i = 0; i < m->n_servers; i++)
+        if (m->servers[i]->state == SERVER_ACTIVE && ++staying > SURVIVORS_MAX)
+            return false;
+    for (uint32_t i = 0; i < m->n_servers; i++) {
+        const struct server_id id = m->servers[i]->id;
+        if (m->servers[i]->state != SERVER_ACTIVE && outage_hears(s, id) &&
+            meta_held(m, id) == 0)
+            return true;
+    }
+    return false;
+}
+
 static bool must_verify(const struct server *s, const struct group_state *gs,
                         const struct meta_shard *record)
 {
+    if (record->group.v == META_GROUP)
+        return s->meta.cluster.feature >= META_FEATURE_REPAIR && has_spare_metadata(s);
     if (!meta_leaves_few(&s->meta, record) ||
         s->meta.cluster.feature < META_FEATURE_REPAIR)
         return false;
@@ -83,24 +106,36 @@ bool survivors_have_spare(const struct server *s, const struct group_state *gs)
 
 /* ---- scrubs ---- */
 
+/* Returns a number that identifies the membership change. The record of the meta shard need not
+ * change when a server is drained, so the states of the servers count too. */
+static uint64_t version_of(const struct meta *m, const struct meta_shard *record)
+{
+    uint64_t version = record->version;
+
+    for (uint32_t i = 0; record->group.v == META_GROUP && i < m->n_servers; i++)
+        version = version * SERVER_STATE_END + m->servers[i]->state;
+    return version;
+}
+
 static struct verification *verification_of(struct server *s, struct group_state *gs,
                                             const struct meta_shard *record)
 {
     struct integrity *in = integrity_of(s, gs);
+    const uint64_t version = version_of(&s->meta, record);
 
-    if (in->verification != NULL && (in->verification->version != record->version ||
+    if (in->verification != NULL && (in->verification->version != version ||
                                      in->verification->term.v != shard_term(gs->shard).v))
         survivors_free(s, gs);
     if (in->verification == NULL) {
         in->verification = mem_zero(s->mem, sizeof *in->verification);
-        in->verification->version = record->version;
+        in->verification->version = version;
         in->verification->term = shard_term(gs->shard);
         in->verification->began = s->now;
         /* A scrub does not read the write-ahead log, so write that data again. In a Raft
          * group, the comparison does so. */
         if (shard_is_site(gs->shard)) shard_want_checkpoint(gs->shard);
     }
-    group_state_watch(s, gs);
+    if (!in->verification->has_ended) group_state_watch(s, gs);
     return in->verification;
 }
 
@@ -144,7 +179,25 @@ static void end_poll(const struct server *s, struct verification *v)
     if (s->now.ns >= v->poll_at.ns) v->poll_at.ns = s->now.ns + POLL_MS * MS_NS;
 }
 
-/* ---- MODE raft and primary ---- */
+/* ---- MODE raft, MODE primary and the meta shard ---- */
+
+/* Sets `ids` to the survivors of a change that must be verified, and returns their number. */
+static uint32_t list_survivors(const struct meta *m, const struct meta_shard *record,
+                               struct server_id ids[SURVIVORS_MAX])
+{
+    uint32_t n = 0;
+
+    if (record->group.v == META_GROUP) {
+        for (uint32_t i = 0; i < m->n_servers; i++)
+            if (m->servers[i]->state == SERVER_ACTIVE) ids[n++] = m->servers[i]->id;
+        return n;
+    }
+    for (uint8_t i = 0; i < record->n_voters; i++)
+        ids[n++] = record->voters[i];
+    for (uint8_t i = 0; i < record->n_learners; i++)
+        ids[n++] = record->learners[i];
+    return n;
+}
 
 /* Returns the worst scrubbed_state() of the reachable survivors, or INTEGRITY_ABSENT if
  * there is none. */
@@ -153,12 +206,12 @@ static enum integrity_state worst_survivor(struct server *s, struct group_state 
                                            const struct meta_shard *record)
 {
     enum integrity_state worst = INTEGRITY_HEALTHY;
+    struct server_id ids[SURVIVORS_MAX];
+    const uint32_t n = list_survivors(&s->meta, record, ids);
     bool any = false;
 
-    for (uint8_t i = 0; i < record->n_voters + record->n_learners; i++) {
-        const struct server_id id = i < record->n_voters
-                                        ? record->voters[i]
-                                        : record->learners[i - record->n_voters];
+    for (uint32_t i = 0; i < n; i++) {
+        const struct server_id id = ids[i];
         if (id.v != s->identity.server.v && !outage_hears(s, id)) continue;
         const enum integrity_state state = scrubbed_state(s, gs, v, id);
         if (state > worst) worst = state;
@@ -231,6 +284,7 @@ bool survivors_are_verified(struct server *s, struct group_state *gs,
     if (!must_verify(s, gs, record) || s->config.mutant == MUTANT_survivor_unverified)
         return true;
     struct verification *v = verification_of(s, gs, record);
+    if (v->has_ended) return true;
     enum integrity_state state = shard_is_site(gs->shard)
                                      ? scrubbed_state(s, gs, v, s->identity.server)
                                      : verify_members(s, gs, v, record);
@@ -242,14 +296,18 @@ bool survivors_are_verified(struct server *s, struct group_state *gs,
     if (s->meta.cluster.feature >= META_FEATURE_SURVIVORS &&
         s->now.ns >= v->began.ns + REPORT_AFTER_MS * MS_NS)
         shard_set_survivor_state(gs->shard, state);
+    /* A drained server may stay for long, so do not keep polling. */
+    v->has_ended = record->group.v == META_GROUP && state == INTEGRITY_HEALTHY;
     return state == INTEGRITY_HEALTHY;
 }
 
 void survivors_step(struct server *s, struct group_state *gs,
                     const struct meta_shard *record)
 {
+    /* The operator may stop a drained server before removing it, so do not wait for the removal. */
+    if (gs->group.v == META_GROUP && record != NULL && group_state_leads(gs))
+        (void)survivors_are_verified(s, gs, record);
     const struct integrity *in = gs->controller->integrity;
-
     if (LIKELY(in == NULL)) return;
     const bool is_needed = gs->shard != NULL && gs->controller->retiring == RETIRE_NOT &&
                            record != NULL && must_verify(s, gs, record);
@@ -258,8 +316,8 @@ void survivors_step(struct server *s, struct group_state *gs,
         survivors_have_spare(s, gs)) {
         cancel_change(s, gs, record);
     } else if (in->verification != NULL) {
-        group_state_watch(s, gs);
-        if (is_needed && in->verification->version == record->version &&
+        if (!in->verification->has_ended) group_state_watch(s, gs);
+        if (is_needed && in->verification->version == version_of(&s->meta, record) &&
             group_state_leads(gs))
             return;
         survivors_free(s, gs);

@@ -11,6 +11,9 @@
  *                            complete. A corrupt survivor has a leaving replica scrubbed and
  *                            then withdraws, which cancels the change (meta/withdrawal.h).
  *                            The planner repeats the change after the rebuild.
+ *    The meta shard          Every server has a replica, so the survivors are the servers that
+ *                            are neither drained nor being removed. The leader verifies them
+ *                            as in MODE raft, and removes no server until they are healthy.
  *
  * The progress is not saved. A restart or a new leader begins the verification again. */
 #pragma once

@@ -33,6 +33,21 @@ struct tally {
     bool is_stranded; /* The replica on `server` is stranded (shard/repair.h). */
 };
 
+/* Returns whether the replica on server `id` has data to repair with. A new learner has none. In
+ * MODE paxos only the voters have, and during a change only the old voters are sure to. */
+static bool has_data(const struct meta_shard *shard, struct server_id id,
+                     const struct report_row *row)
+{
+    const bool is_changing = !shard->settled && shard->n_old > 0;
+    const struct server_id *ids = is_changing ? shard->old : shard->voters;
+
+    if (row->role != REPORT_ACCEPTOR)
+        return row->role != REPORT_LEARNER || row->applied.v > 0;
+    for (uint8_t i = 0; i < (is_changing ? shard->n_old : shard->n_voters); i++)
+        if (ids[i].v == id.v) return true;
+    return false;
+}
+
 static struct tally count_replicas(const struct gather *g, const struct meta_shard *shard)
 {
     struct tally t = {.worst = INTEGRITY_HEALTHY};
@@ -44,9 +59,7 @@ static struct tally count_replicas(const struct gather *g, const struct meta_sha
             t.unreachable = part->server;
         if (row == NULL) continue;
         const enum integrity_state state = integrity_of_problem(row->problem);
-        /* A new learner has no data to repair with. */
-        t.healthy += state == INTEGRITY_HEALTHY &&
-                     (row->role != REPORT_LEARNER || row->applied.v > 0);
+        t.healthy += state == INTEGRITY_HEALTHY && has_data(shard, part->server, row);
         t.corrupt += integrity_needs_repair(state);
         t.halted += state > INTEGRITY_CORRUPT;
         struct bytes problem = row->problem;
@@ -72,9 +85,10 @@ void health_explain_integrity(const struct server *s, const struct gather *g,
              is_rebuilt ? "the replica was corrupt and is being rebuilt"
                         : integrity_problem(t.worst),
              t.is_stranded ? INTEGRITY_STRANDED : "",
-             t.healthy > 0 || t.worst == INTEGRITY_DISPUTED
-                 ? ""
-                 : "; no healthy replica is reachable");
+             t.healthy > 0 || t.worst == INTEGRITY_DISPUTED ? ""
+             : shard->is_postponed ? "; it is the only replica, and cannot be moved or "
+                                     "copied until it is repaired"
+                                   : "; no healthy replica is reachable");
     h->remedy = (struct remedy){.kind = REMEDY_NONE};
     if (t.unreachable.v != 0) {
         h->remedy = (struct remedy){REMEDY_START, {{t.unreachable}, 1}};

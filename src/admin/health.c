@@ -429,6 +429,19 @@ static void say_by_choice(const struct shard_view *a, struct health *h)
     }
 }
 
+/* Adds that a MODE paxos shard has fewer copies of its data than it has replicas. */
+static void say_single_copy(const struct shard_view *a, struct health *h)
+{
+    const size_t len = strlen(h->why);
+
+    if (!a->agree || a->voters.n > 1 || a->shard->n_learners == 0) return;
+    snprintf(
+        h->why + len, sizeof h->why - len,
+        "; %s has the only copy of the data, because a MODE paxos replica that does not "
+        "vote receives no writes",
+        meta_server_name(&a->server->meta, a->voters.all[0]));
+}
+
 /* ---- health of a shard ---- */
 
 /* Returns why the leader refuses writes, or an empty text. A leader of version 0.1.0 does
@@ -599,6 +612,7 @@ struct health health_of_shard(struct server *s, const struct gather *g,
         say_removal_waits(&a, &h);
     } else if (h.row.left == 0) {
         say_by_choice(&a, &h);
+        say_single_copy(&a, &h);
     }
     label(&h);
     return h;

@@ -38,6 +38,13 @@ struct integrity_probe {
     bool has_ended;
 };
 
+/* The transfers that the local replica has refused during one membership change. */
+struct refused_transfers {
+    uint64_t version; /* The version of the shard's record. */
+    uint64_t count;   /* The last value of shard_refused_transfers(). */
+    struct instant first, last;
+};
+
 struct integrity {
     struct integrity_status status;
     enum integrity_state logged; /* The local state that was last logged. */
@@ -52,6 +59,11 @@ struct integrity {
         recount_at; /* The earliest time to compare in order to recount keys. */
 
     struct verification *verification; /* The state of survivors.c, or NULL. */
+
+    /* ---- blocked_change.c ---- */
+    struct refused_transfers refused;
+    struct instant
+        postponement_at; /* The earliest time for the next POSTPONE or RESUME. */
 
     /* ---- repair.c, in MODE multi and MODE paxos ---- */
     struct server_id source; /* The healthy replica that `probe` verifies, or 0. */

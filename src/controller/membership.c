@@ -2,6 +2,7 @@
 /* The work of each shard's leader: it moves the Raft membership toward the target in the
  * cluster metadata, reports when the two match, and transfers leadership to the preferred
  * leader. */
+#include "controller/blocked_change.h"
 #include "controller/controller.h"
 #include "controller/disk_failover.h"
 #include "controller/integrity.h"
@@ -183,7 +184,10 @@ void membership_step(struct server *s, struct group_state *gs)
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);
     survivors_step(s, gs, record);
     if (s->phase == PHASE_STOPPING || record == NULL) return;
-    if (meta_has_sites(&s->meta, record)) sites_look(s, gs, record);
+    if (meta_has_sites(&s->meta, record)) {
+        sites_look(s, gs, record);
+        blocked_change_step(s, gs, record);
+    }
     if (!group_state_leads(gs)) return;
     const struct raft_info info = shard_status(gs->shard);
     if (info.joint || !info.config_committed || info.transferring) return;

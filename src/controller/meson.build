@@ -1,5 +1,6 @@
 core_sources += files(
     'absence.c',
+    'blocked_change.c',
     'bootstrap.c',
     'comparison.c',
     'controller.c',

@@ -8,6 +8,7 @@
 #include "meta/default_eviction.h"
 #include "meta/former.h"
 #include "meta/functions.h"
+#include "meta/postponement.h"
 #include "meta/region_option.h"
 #include "meta/users.h"
 #include "meta/withdrawal.h"
@@ -187,6 +188,12 @@ void meta_leader_evaluate(struct server *s, struct server_id from,
         break;
     case META_COMMAND_READMIT:
         (void)meta_readmit(&s->meta, o.group, o.server, o.version, change);
+        break;
+    case META_COMMAND_POSTPONE:
+        (void)meta_postpone(&s->meta, o.group, o.server, o.version, change);
+        break;
+    case META_COMMAND_RESUME:
+        (void)meta_resume(&s->meta, o.group, o.version, change);
         break;
     case META_COMMAND_CLOSED:
         closings_report(s, from, &o);

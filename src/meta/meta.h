@@ -112,6 +112,7 @@ enum {
     META_FEATURE_SLOW_LINK = 4,
     /* The INTEGRITY message, and the meta commands WITHDRAW and READMIT. */
     META_FEATURE_REPAIR = 4,
+    META_FEATURE_POSTPONEMENT = 5, /* The meta commands POSTPONE and RESUME. */
     META_FEATURE_SURVIVORS =
         5, /* A replica reports why a removal waits (shard/repair.h). */
     META_FEATURE_ENTRY_TIME = 4, /* Log entries have times (shard/entry_time.h). */
@@ -276,6 +277,8 @@ struct meta_shard {
      * replica is corrupt, and that will return with a new replica (withdrawal.h). */
     uint8_t n_withdrawn;
     struct server_id withdrawn[META_WITHDRAWN_MAX];
+    /* The planner leaves the shard alone until its only replica is repaired (postponement.h). */
+    bool is_postponed;
     /* The value of meta.version at the last change of this record. Not stored on disk. */
     uint64_t changed;
 };
@@ -449,8 +452,8 @@ struct meta_judge {
     struct meta_region_bugs {
         bool spills, all_vote, unspread, home_kept;
     } bugs;
-    /* Returns whether a server without replicas still has requests to finish, so that its
-     * removal must wait. This callback may be NULL. */
+    /* Returns whether the removal of a server without replicas must wait, for its requests or
+     * for the verification of the remaining metadata. This callback may be NULL. */
     bool (*delays_removal)(void *ctx, struct server_id id);
 };
 /* The output of a metadata change. `effects` collects the encoded record updates, which

@@ -6,6 +6,7 @@
 #include "base/hash.h"
 #include "meta/meta.h"
 #include "meta/place_region.h"
+#include "meta/postponement.h"
 #include "meta/record.h"
 #include "meta/reshard.h"
 #include "meta/withdrawal.h"
@@ -117,6 +118,7 @@ static bool step_place(const struct meta *m, struct place *p, struct meta_shard 
 
     if (s->group.v != META_GROUP && meta_unborn(s)) return false;
     if (s->n_withdrawn > 0) return withdrawal_drop_lost(m, p->judge, s);
+    if (s->is_postponed) return postponement_end_if_lost(m, p->judge, s);
     return options_of(m, p, s, &options) && place_shard(p, &options, s);
 }
 
@@ -133,7 +135,7 @@ static bool step_improve(const struct meta *m, struct place *p, struct meta_shar
 {
     struct place_options options;
 
-    return s->settled && s->n_withdrawn == 0 && may_balance(m, s) &&
+    return s->settled && s->n_withdrawn == 0 && !s->is_postponed && may_balance(m, s) &&
            options_of(m, p, s, &options) && place_improve(p, &options, s);
 }
 
@@ -174,7 +176,8 @@ static bool may_skip(const struct meta *m, const struct place *p, uint32_t step,
 {
     struct place_options options;
 
-    if (step == STEP_LEAD || s->n_withdrawn > 0 || !options_of(m, p, s, &options))
+    if (step == STEP_LEAD || s->n_withdrawn > 0 || s->is_postponed ||
+        !options_of(m, p, s, &options))
         return false;
     return step == STEP_PLACE ? place_is_complete(p, &options, s)
                               : place_is_balanced(p, &options, s);

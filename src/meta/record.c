@@ -199,7 +199,8 @@ void record_put_shard(struct buf *effects, const struct meta_shard *s, bool fres
     put_ids(&v, s->voters, s->n_voters);
     put_ids(&v, s->learners, s->n_learners);
     put_ids(&v, s->old, s->n_old);
-    if (s->n_withdrawn > 0) put_ids(&v, s->withdrawn, s->n_withdrawn);
+    if (s->n_withdrawn > 0 || s->is_postponed) put_ids(&v, s->withdrawn, s->n_withdrawn);
+    if (s->is_postponed) buf_put_u8(&v, 1);
     record_put(effects, key_of_id(key, 'g', s->group.v), &v, fresh);
 }
 
@@ -375,15 +376,15 @@ static bool members_sound(const struct meta_shard *s)
            are_distinct(s->old, s->n_old);
 }
 
-/* Reads the optional list of withdrawn servers at the end of a shard's record. */
+/* Reads the optional list of withdrawn servers and the postponement at the end of a shard's record. */
 static bool get_withdrawn(struct cursor *c, struct meta_shard *s)
 {
     struct server_id ids[META_REPLICAS_MAX];
 
     if (cursor_left(c) == 0) return true;
-    if (!get_ids(c, ids, &s->n_withdrawn) || s->n_withdrawn == 0 ||
-        s->n_withdrawn > META_WITHDRAWN_MAX)
+    if (!get_ids(c, ids, &s->n_withdrawn) || s->n_withdrawn > META_WITHDRAWN_MAX)
         return false;
+    if (s->n_withdrawn == 0) return get_bool(c, &s->is_postponed) && s->is_postponed;
     for (uint8_t i = 0; i < s->n_withdrawn; i++) {
         if (meta_server_has(s, ids[i])) return false;
         s->withdrawn[i] = ids[i];

@@ -338,7 +338,7 @@ void meta_recover(const struct meta *m, struct server_id self, struct cluster_id
             s.version++;
         }
         s.epoch = begins;
-        s.settled = s.pinned = false;
+        s.settled = s.pinned = s.is_postponed = false;
         /* Cancel any forced failover in progress, because the recovery starts a new epoch
          * with this server as the only voter. */
         s.decree = DECREE_NONE;

@@ -35,6 +35,7 @@ struct shard_repair {
     uint64_t hash;
     /* The index of the last snapshot request that restarted the count of the data size. */
     struct log_index recounted_for;
+    uint64_t refused_transfers;
 };
 
 static struct shard_repair *repair_of(struct shard *s)
@@ -107,6 +108,16 @@ const char *shard_survivor_problem(const struct shard *s)
     return s->repair->survivor_state == INTEGRITY_DISPUTED
                ? INTEGRITY_REMOVAL_WAITS "a majority of the replicas has the same data"
                : INTEGRITY_REMOVAL_WAITS "the remaining replicas are repaired";
+}
+
+uint64_t shard_refused_transfers(const struct shard *s)
+{
+    return s->repair == NULL ? 0 : s->repair->refused_transfers;
+}
+
+void repair_count_refused_transfer(struct shard *s)
+{
+    repair_of(s)->refused_transfers++;
 }
 
 void shard_set_verdict(struct shard *s, enum raft_verdict verdict)

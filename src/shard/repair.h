@@ -33,6 +33,9 @@ const char *shard_integrity_problem(const struct shard *s);
 void shard_set_survivor_state(struct shard *s, enum integrity_state state);
 /* Returns why a membership change waits for the remaining replicas, or NULL. */
 const char *shard_survivor_problem(const struct shard *s);
+/* Returns how often this MODE multi or MODE paxos replica has refused to transfer its state or a
+ * hash slot because of a corrupt record. */
+uint64_t shard_refused_transfers(const struct shard *s);
 /* Saves what a comparison has found. */
 void shard_set_verdict(struct shard *s, enum raft_verdict verdict);
 
@@ -72,6 +75,8 @@ void shard_confirm_digest(struct shard *s);
 /* ---- for use within src/shard ---- */
 /* Freezes the memtable at the applied index, for the next checkpoint (checkpoint.c). */
 void checkpoint_freeze(struct shard *s);
+/* Increments shard_refused_transfers(). */
+void repair_count_refused_transfer(struct shard *s);
 /* Frees s->repair. */
 void repair_free(struct shard *s);
 /* Returns the index up to which entries may be applied, given the commit index. */

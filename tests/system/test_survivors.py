@@ -111,6 +111,65 @@ def test_a_corrupt_only_replica_moves_once_its_key_is_written(cluster):
     assert cluster[0].ask("GET", "only:key") == b"new"
 
 
+def health(cluster, name):
+    return table(cluster[0].ask("KEYSPACE", "HEALTH", name)[0])
+
+
+@pytest.mark.long_except("paxos-move")
+@pytest.mark.parametrize("change", ["move", "grow"])
+@pytest.mark.parametrize("mode", ["multi", "paxos"])
+def test_a_change_is_postponed_until_the_only_replica_is_repaired(make_cluster, mode, change):
+    cluster = make_cluster(3, args=(*ARGS, "--wal-keep", "0"), regions=["eu", "us", "ap"])
+    only = cluster[0]
+    value = create(cluster, "only", "MODE", mode, "REGIONS", "eu:1")
+    cluster.wait_equal_digests("only", replicas=1)
+    if mode == "multi":  # A new replica could otherwise get the value from the log.
+        for _ in range(140):
+            assert only.ask("SET", "only:filler", os.urandom(1 << 20)) == "OK"
+        only.terminate()
+        cluster.restart(only)
+    flip_stored_byte(only, value)
+    regions, holders = {"move": ("us:1", [cluster[1]]),
+                        "grow": ("eu:1,us:1,ap:1", list(cluster))}[change]
+    with only.conn() as operator:
+        operator.send("KEYSPACE", "ALTER", "only", "REGIONS", regions)
+        wait_until(lambda: b"cannot be moved or copied" in health(cluster, "only")["why"], 60)
+    wait_until(lambda: b"write or delete them" in health(cluster, "only")["help"], 60)
+    assert "key 'only:key' failed its checksum" in only.log_text()
+    wait_until(lambda: cluster[1].ask("GET", "only:other") == b"1", 60)
+    wait_until(lambda: cluster[1].ask("SET", "only:key", "new") == "OK", 60)
+    wait_until(lambda: wait_holders(cluster, "only", len(holders)) == holders, 90)
+    wait_until(lambda: cluster[1].ask("GET", "only:key") == b"new", 60)
+    wait_until(lambda: cluster[1].ask("GET", "only:other") == b"1", 60)
+
+
+def test_status_says_that_two_paxos_replicas_hold_one_copy(cluster):
+    create(cluster, "two", "MODE", "paxos", "REPLICAS", 2)
+    wait_until(lambda: b"has the only copy of the data" in health(cluster, "two")["why"], 60)
+    assert cluster[0].ask("KEYSPACE", "DROP", "two") == "OK"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kept_index", [0, 1])
+@pytest.mark.parametrize("command", ["drain", "remove"])
+def test_a_shrinking_cluster_keeps_good_metadata(make_cluster, command, kept_index):
+    cluster, mark = make_cluster(2, args=ARGS), os.urandom(16).hex().encode()
+    kept, leaving = cluster[kept_index], cluster[1 - kept_index]
+    address = f"127.0.0.1:{kept.port}"
+    code = b"#!lua name=lib\nredis.register_function('mark', function() return '%s' end)" % mark
+    assert kept.ask("FUNCTION", "LOAD", code) == b"lib"
+    # The comparison makes every replica write a checkpoint.
+    assert run("keyspace", "check", "(meta)", "--server", address, timeout=120).returncode == 0
+    flip_stored_byte(kept, mark)
+    done = run("cluster", command, leaving.name, "--shrink", "--server", address, timeout=120)
+    assert done.returncode == 0, done.stderr
+    wait_repaired(kept, "(meta)")
+    if command == "remove":
+        kept.terminate()
+        cluster.restart(kept)
+    assert kept.ask("FCALL", "mark", 0) == mark
+
+
 @pytest.mark.long_except("multi")
 @pytest.mark.parametrize("mode", ["raft", "multi"])
 def test_status_shows_why_a_removal_waits(make_cluster, tmp_path_factory, tmp_path, mode):

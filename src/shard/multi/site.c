@@ -8,6 +8,7 @@
 #include "meta/meta.h"
 #include "shard/corruption.h"
 #include "shard/multi/site_recovery.h"
+#include "shard/repair.h"
 #include "shard/rtt.h"
 
 enum {
@@ -538,7 +539,10 @@ bool shard_hear(struct shard *s, struct server_id from, struct bytes body,
     if (s->site == NULL || !s->site->begun) return true;
     evaluation_close(s);
     if (site_is_state(body)) {
-        if (shard_is_corrupt(s)) return true;
+        if (shard_is_corrupt(s)) {
+            repair_count_refused_transfer(s);
+            return true;
+        }
         const bool sound = site_state_receive(s, from, body, block);
         if (site_state_can_work(s)) site_budget_queue(s);
         return sound;

@@ -10,6 +10,7 @@
 #include "base/hash.h"
 #include "shard/corruption.h"
 #include "shard/paxos/acceptor.h"
+#include "shard/repair.h"
 
 enum { BUCKET_SHIFT = KEY_PLACE_BITS - 14 };
 static_assert(PAXOS_BUCKETS == 1 << 14, "there must be one bucket per hash slot");
@@ -482,7 +483,9 @@ static bool put_state(void *ctx, uint32_t bucket, struct bytes known, struct buf
                         &(struct slot_copy){s, bucket, list, n, out});
     s->acceptor->work += out->len / BYTES_PER_WORK;
     mem_free(mem_temporary(s->config.mem), list, cap * sizeof *list);
-    return !store_take_failures(s->store, failures) && ok;
+    if (!store_take_failures(s->store, failures)) return ok;
+    repair_count_refused_transfer(s);
+    return false;
 }
 
 static bool find(struct shard *s, const struct known *k, struct item *out)

@@ -2,6 +2,7 @@
 /* Tests the metadata changes that rebuild a corrupt MODE multi or MODE paxos replica. */
 #include "meta/withdrawal.h"
 
+#include "meta/postponement.h"
 #include "meta_world.h"
 #include "unit.h"
 
@@ -170,6 +171,45 @@ static void test_an_outdated_request_is_ignored(void **state)
     meta_world_free(&w);
 }
 
+static bool postpone(struct meta_world *w, struct server_id id)
+{
+    const bool changed = meta_postpone(&w->meta, group, id, record(w)->version,
+                                       &(struct meta_change){&w->effects});
+
+    meta_world_commit(w);
+    return changed;
+}
+
+static void test_a_postponed_change_starts_again_only_after_resume(void **state)
+{
+    static const char *const creates[] = {"KEYSPACE CREATE k MODE paxos",
+                                          "KEYSPACE CREATE k MODE multi CONFLICT lww"};
+
+    (void)state;
+    for (size_t i = 0; i < 2; i++) {
+        struct meta_world w;
+        struct meta_change change = {&w.effects};
+        start(&w, creates[i]);
+        (void)meta_world_command(&w, "KEYSPACE ALTER k REPLICAS 1");
+        (void)meta_world_plan(&w);
+        const struct server_id only = record(&w)->voters[0];
+        assert_false(postpone(&w, only));
+        begin_change(&w, "KEYSPACE ALTER k REPLICAS 3");
+        if (i == 0) assert_false(postpone(&w, (struct server_id){only.v % 3 + 1}));
+        assert_true(postpone(&w, only));
+        (void)meta_world_plan(&w);
+        assert_true(record(&w)->is_postponed && record(&w)->settled);
+        assert_int_equal(record(&w)->n_voters, 1);
+        assert_int_equal(record(&w)->voters[0].v, only.v);
+        assert_false(meta_resume(&w.meta, group, record(&w)->version - 1, &change));
+        assert_true(meta_resume(&w.meta, group, record(&w)->version, &change));
+        meta_world_commit(&w);
+        (void)meta_world_plan(&w);
+        assert_string_equal(meta_world_members(&w, group.v), "1 2 3");
+        meta_world_free(&w);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -180,6 +220,7 @@ int main(void)
         cmocka_unit_test(test_a_paxos_learner_never_replaces_the_only_voter),
         cmocka_unit_test(test_a_lost_server_is_not_waited_for),
         cmocka_unit_test(test_an_outdated_request_is_ignored),
+        cmocka_unit_test(test_a_postponed_change_starts_again_only_after_resume),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

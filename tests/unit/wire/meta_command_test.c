@@ -78,6 +78,10 @@ static const struct travels {
     {{.kind = META_COMMAND_EVICT, .evict = 2}, TEXT("\2\5EVICT\4\2\0\0\0")},
     {{.kind = META_COMMAND_RESHARD_REPORT, .reports = TEXT("abc")},
      TEXT("\2\16RESHARD_REPORT\3abc")},
+    {{.kind = META_COMMAND_POSTPONE, .group = {5}, .server = {6}, .version = 7},
+     TEXT("\2\10POSTPONE\20\5\0\0\0\6\0\0\0\7\0\0\0\0\0\0\0")},
+    {{.kind = META_COMMAND_RESUME, .group = {5}, .version = 7},
+     TEXT("\2\6RESUME\14\5\0\0\0\7\0\0\0\0\0\0\0")},
 };
 enum { ORDERS = sizeof orders / sizeof orders[0], ARGS = 2 + META_COMMAND_ROWS_MAX + 1 };
 

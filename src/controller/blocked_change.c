@@ -1,0 +1,87 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Postpones and resumes a membership change. See blocked_change.h. */
+#include "controller/blocked_change.h"
+
+#include "controller/integrity.h"
+#include "meta/postponement.h"
+#include "replication/multi/causal.h"
+#include "shard/corruption.h"
+
+enum { BLOCKED_MS = 1000, REPEAT_MS = 200 };
+
+/* Returns whether the replica has refused transfers over a period of BLOCKED_MS during the
+ * present change. */
+static bool keeps_refusing(const struct server *s, const struct group_state *gs,
+                           const struct meta_shard *record)
+{
+    struct refused_transfers *seen = &gs->controller->integrity->refused;
+    const uint64_t count = shard_refused_transfers(gs->shard);
+
+    if (seen->version != record->version)
+        *seen = (struct refused_transfers){.version = record->version, .count = count};
+    if (seen->count != count) {
+        seen->count = count;
+        seen->last = s->now;
+        if (seen->first.ns == 0) seen->first = s->now;
+    }
+    return seen->last.ns >= seen->first.ns + BLOCKED_MS * MS_NS;
+}
+
+/* Returns whether the other MODE multi replicas are all new, and cannot catch up from the log. */
+static bool are_others_empty(const struct server *s, const struct group_state *gs,
+                             const struct meta_shard *record)
+{
+    struct causal_site site;
+
+    /* A replica that recovers from a corrupt log is not ready either, but may have writes. */
+    for (uint32_t i = 0; shard_site(gs->shard, i, s->now, s->wall, &site); i++)
+        if (site.to_come > 0) return false;
+    for (uint8_t i = 0; i < record->n_voters; i++)
+        if (record->voters[i].v != s->identity.server.v &&
+            integrity_of_peer(s, gs, record->voters[i]) != INTEGRITY_ABSENT)
+            return false;
+    return shard_is_stranded(gs->shard);
+}
+
+static bool is_blocked(const struct server *s, const struct group_state *gs,
+                       const struct meta_shard *record)
+{
+    return gs->controller->integrity != NULL && shard_is_corrupt(gs->shard) &&
+           meta_may_postpone(&s->meta, record, s->identity.server) &&
+           keeps_refusing(s, gs, record) &&
+           (shard_is_acceptor(gs->shard) || are_others_empty(s, gs, record));
+}
+
+/* Returns whether the command was sent. */
+static bool send_command(struct server *s, struct group_state *gs,
+                         const struct meta_shard *record, enum meta_command_kind kind)
+{
+    struct integrity *in = integrity_of(s, gs);
+    const struct meta_command command = {.kind = kind,
+                                         .group = record->group,
+                                         .server = s->identity.server,
+                                         .version = record->version};
+
+    if (s->now.ns < in->postponement_at.ns || !reconcile_tell(s, &command)) return false;
+    in->postponement_at.ns = s->now.ns + REPEAT_MS * MS_NS;
+    return true;
+}
+
+void blocked_change_step(struct server *s, struct group_state *gs,
+                         const struct meta_shard *record)
+{
+    const bool is_postponed = record->is_postponed &&
+                              meta_server_has(record, s->identity.server);
+
+    if (is_postponed) group_state_watch(s, gs);
+    if (gs->shard == NULL || gs->controller->retiring != RETIRE_NOT ||
+        s->phase != PHASE_RUNNING)
+        return;
+    if (is_postponed && integrity_local(s, gs) == INTEGRITY_HEALTHY)
+        (void)send_command(s, gs, record, META_COMMAND_RESUME);
+    if (!is_blocked(s, gs, record) || !send_command(s, gs, record, META_COMMAND_POSTPONE))
+        return;
+    /* The operator needs all corrupt keys in the log. */
+    if (!shard_is_scrubbing(gs->shard)) shard_scrub_start(gs->shard);
+    group_state_touch(s, gs);
+}

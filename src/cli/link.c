@@ -262,14 +262,26 @@ bool link_policy_read(const struct value *info, struct buf *out)
     return out->len > 0 && out->len <= MANIFEST_POLICY_MAX;
 }
 
-static bool is_there(struct link *l, const struct value *info, const char *name)
+/* Records that the layout is changing because of the keyspace `name`. Returns false. */
+static bool note_change(struct link *l, struct bytes name)
 {
-    const struct bytes state = value_text(value_of(info, "state"));
-
-    if (state.len == 0 || bytes_equal(state, BYTES_OF("active"))) return true;
     snprintf(l->error, sizeof l->error,
-             "keyspace %s is being created or dropped; try again", name);
+             "keyspace %.*s is being created or dropped; try again", (int)name.len,
+             (const char *)name.at);
+    l->is_layout_changing = true;
     return false;
+}
+
+/* Returns whether `info`, the result of link_ask() for KEYSPACE INFO, describes an active
+ * keyspace. */
+static bool is_active(struct link *l, const struct value *info, const char *name)
+{
+    if (info == NULL)
+        return strstr(l->error, "NOKEYSPACE ") != NULL &&
+               note_change(l, bytes_of_str(name));
+    const struct bytes state = value_text(value_of(info, "state"));
+    return state.len == 0 || bytes_equal(state, BYTES_OF("active")) ||
+           note_change(l, bytes_of_str(name));
 }
 
 static bool keyspaces_read(struct link *l, struct manifest *m)
@@ -291,7 +303,7 @@ static bool keyspaces_read(struct link *l, struct manifest *m)
         struct manifest_keyspace_entry *k = &m->keyspaces[i];
         const char *const info[] = {"KEYSPACE", "INFO", k->name};
         const struct value *reply = link_ask(l, 3, info);
-        good = reply != NULL && is_there(l, reply, k->name) &&
+        good = is_active(l, reply, k->name) &&
                (link_policy_read(reply, &policy) || odd_reply(l, "KEYSPACE INFO"));
         if (good) manifest_put_policy(m, k, buf_bytes(&policy));
     }
@@ -341,8 +353,8 @@ static bool row_read(struct link *l, const struct value *row, struct manifest *m
     if (bytes_equal(keyspace, BYTES_OF("(meta)"))) return true;
     /* Only the staging keyspace of a resharding has a '~' in its name. */
     if (keyspace.len > 0 && memchr(keyspace.at, '~', keyspace.len) != NULL) return true;
-    if (shard < 0 || shard > UINT32_MAX || at == m->n_keyspaces)
-        return odd_reply(l, "SHARD LIST");
+    if (shard < 0 || shard > UINT32_MAX) return odd_reply(l, "SHARD LIST");
+    if (at == m->n_keyspaces) return note_change(l, keyspace);
     if (s == NULL || s->shard != (uint32_t)shard) {
         s = manifest_add_shard(m);
         s->shard = (uint32_t)shard;
@@ -370,15 +382,17 @@ static bool covers_all_slots(struct link *l, const struct manifest *m)
         snprintf(l->error, sizeof l->error,
                  "the server did not list all shards of keyspace %s; try again",
                  m->keyspaces[k].name);
+        l->is_layout_changing = true;
         return false;
     }
     return true;
 }
 
-bool link_layout(struct link *l, struct mem *mem, struct manifest *out)
+static bool read_layout(struct link *l, struct mem *mem, struct manifest *out)
 {
     static const char *const shards[] = {"SHARD", "LIST"};
 
+    l->is_layout_changing = false;
     *out = manifest_new(mem);
     const bool known = keyspaces_read(l, out);
     const struct value *rows = known ? link_ask(l, 2, shards) : NULL;
@@ -389,4 +403,17 @@ bool link_layout(struct link *l, struct mem *mem, struct manifest *out)
     good = good && covers_all_slots(l, out);
     if (!good) manifest_free(out);
     return good;
+}
+
+bool link_layout(struct link *l, struct mem *mem, struct manifest *out)
+{
+    /* KEYSPACE DROP may wait 10 seconds for an unreachable shard. */
+    enum { RETRY_MS = 20000, PAUSE_MS = 100 };
+    const uint64_t began_ms = clock_ms();
+
+    while (!read_layout(l, mem, out)) {
+        if (!l->is_layout_changing || clock_ms() - began_ms >= RETRY_MS) return false;
+        sleep_ms(PAUSE_MS);
+    }
+    return true;
 }

@@ -32,6 +32,8 @@ struct link {
     /* The last failure is caused by the credentials or by a missing permission, so waiting
      * does not help. */
     bool is_denied;
+    /* The last attempt to read the layout failed because the keyspaces were changing. */
+    bool is_layout_changing;
     struct client client;
     char error[LINK_ERROR_MAX];
 };
@@ -58,8 +60,9 @@ const struct value *link_call(struct link *l, int n, const char *const *args);
  * connection stays open and `error` has the server's text. */
 const struct value *link_ask(struct link *l, int n, const char *const *args);
 /* Fills *out with the cluster's keyspaces, policies, shards and key counts, from KEYSPACE
- * INFO and SHARD LIST. Byte counts, checksums and log indexes are left 0. Returns false
- * on failure. */
+ * INFO and SHARD LIST. Byte counts, checksums and log indexes are left 0. Tries again
+ * for up to 20 seconds while a keyspace is being created or dropped. Returns false on
+ * failure. */
 MUST_USE bool link_layout(struct link *l, struct mem *mem, struct manifest *out);
 /* Replaces `out` with the policy in a reply to KEYSPACE INFO, in the form of a manifest.
  * Returns false if the reply is malformed. */

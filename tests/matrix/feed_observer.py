@@ -68,7 +68,8 @@ class Feed(Observer):
         with self.testbed.conn() as c:
             keyspaces = state.read_keyspaces(c)
         for name in self.copies.keys() - keyspaces.keys():
-            self.eventually(lambda: self.check_dropped(name))
+            if self.copies[name].snapshots:  # Otherwise the feed never worked.
+                self.eventually(lambda: self.check_dropped(name))
             self.copies.pop(name).close()
         for name, options in keyspaces.items():
             if name not in self.copies and self.covers(options):

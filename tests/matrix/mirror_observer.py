@@ -55,23 +55,25 @@ class Mirror(Observer):
     def check(self):
         existing = {name.decode() for name in self.testbed.ask("KEYSPACE", "LIST")}
         followed = self.processes.keys() & existing
-        for name in followed:
-            if self.processes[name].has_ended:
-                raise Mismatch({"process": f"the mirror has ended: {self.processes[name].text}"})
 
         def has_caught_up():
+            if any(self.processes[name].has_ended for name in followed):
+                return None
             self.is_following()
             expected, found = self.testbed.read_state(), self.read_target()
             state.assert_same(state.keys_in(expected, followed), state.keys_in(found, followed))
             for name in followed:
                 assert found["keyspaces"][name]["shards"] == expected["keyspaces"][name]["shards"]
             return expected, found
-        expected, found = self.eventually(has_caught_up)
+        states = self.eventually(has_caught_up)
+        for name in followed:
+            if self.processes[name].has_ended:
+                raise Mismatch({"process": f"the mirror has ended: {self.processes[name].text}"})
         if not self.take_fault():
             for process in self.processes.values():
                 assert process.text.count("copying a snapshot") <= 1, process.text
         if self.is_strict:
-            state.assert_same(expected, found)
+            state.assert_same(*states)
 
     def detach(self):
         for process in self.processes.values():

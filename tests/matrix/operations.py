@@ -20,7 +20,8 @@ Operation = collections.namedtuple("Operation", "name run is_planned modes why_n
 OPERATIONS = []
 
 NO_LEADER = {mode: f"MODE {mode} has no leader" for mode in ("multi", "paxos")}
-SWITCHED_OPTIONS = {"raft": ("read", "linearizable", "lease"), "primary": ("maxlag", 0, 60000),
+SWITCHED_OPTIONS = {"raft": ("read", "linearizable", "lease"),
+                    "primary": ("durability", "fsync", "memory"),
                     "multi": ("durability", "fsync", "memory")}
 
 

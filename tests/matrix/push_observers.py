@@ -91,7 +91,7 @@ class Events(Observer):
         def has_events():
             assert {key: self.events.get(key.encode()) for key in keys} == expected
         self.eventually(has_events)
-        self.testbed.wait_settled()
+        self.testbed.wait_visible()
         has_events()
 
     def detach(self):
@@ -148,7 +148,7 @@ class Tracking(Observer):
 
     def write_to_each_keyspace(self):
         self.testbed.execute_all([("INCR", f"{name}:cached") for name in self.testbed.keyspaces])
-        self.testbed.wait_settled()
+        self.testbed.wait_visible()
 
     def compare(self):
         current = self.testbed.dump()

@@ -24,9 +24,10 @@ def restore(target, path, *options):
         done = run("restore", "--server", address_of(target[0]), "--no-regions", "--yes", *options,
                    path, timeout=3 * PATIENCE_S)
         assert done.returncode == 0, f"the restore failed: {done.stderr}"
-        for name in target[0].ask("KEYSPACE", "LIST"):
-            target.wait_equal_digests(name, replicas=1, within_s=PATIENCE_S)
-        with target[0].conn() as c:
+        with target[0].conn(timeout=PATIENCE_S) as c:
+            for name, options in state.read_keyspaces(c).items():
+                if options["mode"] == "multi" or options.get("read") == "any":
+                    target.wait_equal_digests(name, len(target), PATIENCE_S)
             return state.read_state(c)
 
 
@@ -128,7 +129,7 @@ class PointInTime(Observer):
             found = self.restore(time_ms, *[word for n in names for word in ("--keyspace", n)])
             return state.assert_same(state.keys_in(expected, names), found)
         details = state.differences(expected, self.restore(time_ms))
-        if "keyspaces" in details:
+        if details.keys() == {"keyspaces"}:
             time.sleep(max(0, (time_ms + OPTIONS_DELAY_MS) / 1000 - time.time()))
             details = state.differences(expected, self.restore(self.wait_restorable()))
         if self.scratch:

@@ -128,4 +128,4 @@ class Audit(Observer):
             assert not expected - self.logged, f"not in the audit log: {expected - self.logged}"
         self.eventually(has_lines)
         self.logged.clear()
-        self.testbed.wait_settled()
+        self.testbed.wait_visible()

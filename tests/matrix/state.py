@@ -9,7 +9,8 @@ A *state* maps each *aspect* to a dict:
     users       name -> rules, without the user `default`
     locks       name -> token
 """
-from feed_reader import read_keys
+from feed_reader import parse_id
+from retries import WrongData
 from wire import Error, table, text
 
 # The options that a mirror and a restore keep, whatever servers the target has.
@@ -17,7 +18,7 @@ OPTIONS = ("mode", "shards", "ack", "durability", "failover", "read", "maxlag", 
            "maxmemory", "evict", "database")
 
 
-class Mismatch(AssertionError):
+class Mismatch(WrongData):
     """An observer disagrees with the cluster. `details` maps each wrong aspect to a text."""
 
     def __init__(self, details):
@@ -56,6 +57,38 @@ def read_users(c):
 
 def read_locks(c):
     return {lock["name"]: lock["token"] for lock in map(fields, checked(c("LOCK", "LIST")))}
+
+
+def pairs(reply):
+    return zip(reply[::2], reply[1::2])
+
+
+def value_commands(key, kind):
+    return {"string": [("GET", key)], "list": [("LRANGE", key, 0, -1)], "set": [("SMEMBERS", key)],
+            "hash": [("HGETALL", key)], "zset": [("ZRANGE", key, 0, -1, "WITHSCORES")],
+            "stream": [("XRANGE", key, "-", "+"), ("XINFO", "STREAM", key)]}[kind]
+
+
+def parse_value(kind, reply, stream_info=None):
+    if kind == "hash":
+        return {field: (value, 0) for field, value in pairs(reply)}
+    if kind == "zset":
+        return {member: float(score) for member, score in pairs(reply)}
+    if kind == "stream":
+        return ([(parse_id(entry_id), entry) for entry_id, entry in reply],
+                parse_id(table(stream_info)["last-generated-id"]))
+    return set(reply) if kind == "set" else reply
+
+
+def read_keys(c, pattern):
+    """Reads the keys of the selected database in three round trips. Omits field TTLs."""
+    keys = checked(c("KEYS", pattern))
+    replies = c.pipeline([(command, key) for key in keys for command in ("TYPE", "PEXPIRETIME")])
+    found = [(key, kind, checked(ms), value_commands(key, checked(kind)))
+             for key, (kind, ms) in zip(keys, pairs(replies)) if kind != "none"]
+    replies = iter(c.pipeline([command for *_, commands in found for command in commands]))
+    return {key: (kind, max(ms, 0), parse_value(kind, *[checked(next(replies)) for _ in commands]))
+            for key, kind, ms, commands in found}
 
 
 def read_databases(c, numbers, pattern="*"):

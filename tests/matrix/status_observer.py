@@ -14,12 +14,12 @@ class Status(Observer):
     name = "status"
 
     def check(self):
-        for server in self.testbed.members:
-            self.eventually(lambda: self.compare(server))
-
-    def compare(self, server):
-        report = json.loads(self.testbed.cli_output("status", "--json", server=server))
         actual = self.testbed.read_state()
+        for server in self.testbed.members:
+            self.eventually(lambda: self.compare(server, actual))
+
+    def compare(self, server, actual):
+        report = json.loads(self.testbed.cli_output("status", "--json", server=server))
         state.assert_same(self.expected(actual), self.reported(report))
         assert not report["attention"], report["attention"]
         assert not [row for row in report["shards"] if row["problem"]], report["shards"]

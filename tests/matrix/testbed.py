@@ -200,11 +200,20 @@ class Testbed:
 
     def wait_settled(self):
         """Waits until the cluster is healthy and all replicas are equal. Stop all writes first."""
-        def check(name):
+        self.wait_healthy()
+        for name in self.ask("KEYSPACE", "LIST"):
+            self.wait_equal_replicas(name)
+
+    def wait_visible(self):
+        """Waits until every member returns the latest writes to the clients' keyspaces."""
+        for name, mode in self.keyspaces.values():
+            if mode == "multi" or self.keyspace_info(name).get("read") == "any":
+                self.wait_equal_replicas(name)
+
+    def wait_equal_replicas(self, name):
+        def check():
             rows = [fields(row) for row in self.ask("KEYSPACE", "DIGEST", name)]
             digests = {(row["shard"], row["digest"]) for row in rows}
             assert all(row["digest"] for row in rows), rows
             assert len(digests) == len(dict(digests)), f"the replicas of {name} differ: {rows}"
-        self.wait_healthy()
-        for name in self.ask("KEYSPACE", "LIST"):
-            eventually(lambda: check(name))
+        eventually(check)

@@ -1,0 +1,132 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Generates a pytest case for each cell: an operation, a mode and an observer.
+
+The cells of one operation and mode form a *row*. A row runs once, on a new cluster, with all
+observers attached.
+"""
+import contextlib
+import os
+import random
+import time
+
+import pytest
+
+from clients import Clients
+from cluster import Cluster
+from known_faults import known_faults
+from observers import OBSERVERS
+from operations import OPERATIONS
+from state import Mismatch
+from testbed import PATIENCE_S, Testbed, add_server
+
+# A busy machine must not make a request fail.
+SERVER_ARGS = ("--request-timeout", "30s")
+SEED = os.environ.get("SENNIT_MATRIX_SEED", "1")
+# The rows that are not `long`.
+DEFAULT_ROWS = set()
+
+
+class ExpectedFailure(Exception):
+    """A cell has failed exactly as known_faults.py or the operation's `not_yet` says."""
+
+
+@contextlib.contextmanager
+def new_testbed(mode, seed):
+    with Cluster(0, args=SERVER_ARGS) as cluster:
+        first = add_server(cluster)
+        for _ in range(3):
+            add_server(cluster, first)
+        yield Testbed(cluster, random.Random(seed), modes=(mode,))
+
+
+def attach(observer_class, testbed):
+    return Clients(testbed) if observer_class is Clients else observer_class(testbed, True)
+
+
+class Row:
+    """Performs an operation while the observers watch. Afterwards, check() judges each cell."""
+
+    def __init__(self, operation, testbed, stack):
+        self.operation, self.testbed, self.stack = operation, testbed, stack
+        self.keyspace, = testbed.keyspaces.values()
+        self.observers = {}
+
+    def run(self):
+        for observer_class in OBSERVERS:
+            observer = self.observers[observer_class.name] = attach(observer_class, self.testbed)
+            self.stack.callback(observer.close)
+        clients = self.observers[Clients.name]
+        clients.wait_progress(3, PATIENCE_S)
+        self.log("the operation starts")
+        self.operation.run(self.testbed, self.keyspace)
+        self.log("the operation has ended")
+        self.testbed.wait_healthy()
+        clients.wait_progress(3, PATIENCE_S)
+        clients.pause()
+        self.testbed.wait_settled()
+
+    def log(self, text):
+        self.testbed.log(f"{time.strftime('%T', time.gmtime())} {text}")
+
+    def check(self, name):
+        self.observers[name].check()
+        if name == Clients.name and self.operation.is_planned:
+            errors = self.observers[name].take_errors()
+            assert not errors, "clients saw errors:\n" + "\n".join(map(str, errors))
+
+
+def row_fixture(mode):
+    """Returns the fixture `row` of a test file. Its parameter is an operation."""
+    @pytest.fixture(scope="module")
+    def row(request):
+        operation = request.param
+        with contextlib.ExitStack() as stack:
+            testbed = stack.enter_context(new_testbed(mode, f"{SEED} {mode} {operation.name}"))
+            result = Row(operation, testbed, stack)
+            result.error = None
+            try:
+                if mode in operation.not_yet:  # No observer is needed to see the refusal.
+                    operation.run(testbed, result.keyspace)
+                else:
+                    result.run()
+            except Exception as error:
+                result.error = error  # Each cell reports the error, with the servers' logs.
+            yield result
+    return row
+
+
+def marks_of(operation, mode, observer):
+    marks = [] if (operation.name, mode) in DEFAULT_ROWS else [pytest.mark.long]
+    reasons = [fault.reason for fault in known_faults(operation.name, mode, observer)]
+    if mode in operation.not_yet:
+        reasons = [f"MODE {mode} does not support this operation yet"]
+    if reasons:
+        marks.append(pytest.mark.xfail(reason="; ".join(reasons), raises=ExpectedFailure,
+                                       strict=True))
+    return marks
+
+
+def check_cell(row, observer):
+    mode = row.keyspace.mode
+    if row.error is not None:
+        refusal = row.operation.not_yet.get(mode)
+        raise ExpectedFailure(row.error) if refusal and refusal in str(row.error) else row.error
+    if mode in row.operation.not_yet:
+        return  # The operation works now, so the strict mark fails the cell.
+    try:
+        row.check(observer)
+    except Mismatch as mismatch:
+        excused = {aspect for fault in known_faults(row.operation.name, mode, observer)
+                   for aspect in fault.aspects}
+        if mismatch.details.keys() <= excused:
+            raise ExpectedFailure(mismatch) from None
+        raise
+
+
+def cells(mode):
+    """Returns the decorator that gives a test the parameters `row` and `observer`."""
+    return pytest.mark.parametrize("row,observer", [
+        pytest.param(operation, observer.name, id=f"{operation.name}-{observer.name}",
+                     marks=marks_of(operation, mode, observer.name))
+        for operation in OPERATIONS if mode not in operation.why_not for observer in OBSERVERS
+    ], indirect=["row"], scope="module")

@@ -1,0 +1,10 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Every operation against every observer, in MODE primary."""
+from matrix import cells, check_cell, row_fixture
+
+row = row_fixture("primary")
+
+
+@cells("primary")
+def test_cell(row, observer):
+    check_cell(row, observer)

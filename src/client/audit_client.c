@@ -30,6 +30,13 @@ void audit_client_connection(struct server *s, const struct client *c)
 
 /* ---- describing a command ---- */
 
+/* Returns whether the audit log records a command as administrative. KEYSPACE CHECK lacks
+ * CF_ADMIN so that MONITOR shows it, but the command can replace a replica's data. */
+static bool is_administrative(const struct command *command)
+{
+    return (command->flags & CF_ADMIN) != 0 || command->id == COMMAND_KEYSPACE_CHECK;
+}
+
 static bool is_subscription(const struct command *command)
 {
     return command->id >= COMMAND_SUBSCRIBE && command->id <= COMMAND_SUNSUBSCRIBE;
@@ -46,7 +53,7 @@ static uint32_t classes_of(const struct command *command)
     if (is_discovery || id == COMMAND_EVAL_RO || id == COMMAND_EVALSHA_RO ||
         id == COMMAND_FCALL_RO)
         return AUDIT_READ;
-    if (command->flags & CF_ADMIN) return AUDIT_ADMIN;
+    if (is_administrative(command)) return AUDIT_ADMIN;
     /* Writes without keys, such as FLUSHALL and FUNCTION LOAD, affect all applications. */
     if ((command->flags & (CF_WRITE | CF_SHARD)) == CF_WRITE)
         return AUDIT_ADMIN | AUDIT_WRITE;
@@ -62,7 +69,7 @@ static uint32_t next_listed(const struct command *command, uint32_t after,
 {
     if (command->id == COMMAND_PUBLISH || command->id == COMMAND_SPUBLISH)
         return after == 0;
-    if ((command->flags & CF_ADMIN) == 0 && !is_subscription(command))
+    if (!is_administrative(command) && !is_subscription(command))
         return command_next_key(command, after, args, n_args);
     if (after == 0 && strchr(command->name, '|') != NULL) after = 1;
     return after + 1 < n_args ? after + 1 : 0;
@@ -73,7 +80,7 @@ static uint32_t next_listed(const struct command *command, uint32_t after,
 static void put_list(struct buf *fields, const struct command *command,
                      const struct bytes *args, uint32_t n_args)
 {
-    const bool is_admin = (command->flags & CF_ADMIN) != 0;
+    const bool is_admin = is_administrative(command);
     uint32_t at = next_listed(command, 0, args, n_args);
     uint64_t n_omitted = 0;
 

@@ -100,6 +100,16 @@ def test_lines_have_the_real_results_on_the_leader_and_on_a_follower(cluster):
         assert not any("a value" in json.dumps(line) for line in audit.lines())
 
 
+def test_a_keyspace_check_is_administrative(cluster):
+    audit = Audit(cluster[0])
+    with cluster[0].conn(timeout=120) as c:
+        c("KEYSPACE", "INFO", "default")
+        assert isinstance(c("KEYSPACE", "CHECK", "default"), list)
+        assert [(line["event"], line["command"], line["arguments"], line["result"])
+                for line in audit.new(c) if "command" in line] == [
+                    ("admin", "keyspace|check", ["default"], "ok")]
+
+
 def test_fields_and_odd_names(cluster):
     s = cluster[0]
     audit = Audit(s)

@@ -35,6 +35,7 @@ struct controller_group { /* The controller's state for one Raft group. */
      * replica serves no requests. */
     enum {
         RETIRE_NOT = 0,
+        RETIRE_ASK, /* Waits for the holdings of the members (holdings.h). */
         RETIRE_WAIT,
         RETIRE_KEEP,
         RETIRE_BURY,
@@ -48,9 +49,10 @@ struct controller_group { /* The controller's state for one Raft group. */
     /* Range of entries that must still be read from the write-ahead log and saved in
      * rollback/. */
     struct log_index keep_from, keep_upto;
-    /* For a MODE multi replica that has left its shard: when a member first reported its
-     * writes, or 0. */
-    struct instant members_reported;
+    /* While the replica is being removed: the shard's newest known epoch, and which entries
+     * the members have. */
+    uint32_t epoch;
+    struct log_comparison comparison;
     /* Number of rollback files that are still being written (rollback.c). */
     uint32_t n_keeping;
     /* The log index up to which the write-ahead log may drop this group's entries, once
@@ -106,6 +108,8 @@ struct controller {
      * not support that level. */
     uint32_t feature_seen;
     struct instant plan_at, retire_at;
+    /* When the replicas in RETIRE_ASK next ask, and when they stop waiting. */
+    struct instant holdings_ask_at, holdings_until;
     /* When disk_failover.c next examines the shards, or 0 while all disks work. */
     struct instant disk_failover_at;
     /* When this server became the meta leader, or 0 on any other server. */
@@ -306,6 +310,12 @@ bool sites_have_settled(struct server *s, struct group_state *gs,
 /* ---- retire.c ---- */
 /* Starts removing the local replica of the group. */
 void retire_begin(struct server *s, struct group_state *gs);
+/* Starts removing the replica of a removed server, whose shard is in `epoch` by now. */
+void retire_in_epoch(struct server *s, struct group_state *gs, uint32_t epoch);
+/* Continues the removal if the holdings that have arrived are sufficient. */
+void retire_on_holdings(struct server *s, struct group_state *gs);
+/* Returns whether the local replica is a site that the shard's record no longer lists. */
+bool retire_is_unlisted_site(const struct server *s, const struct group_state *gs);
 /* Saves the unreplicated entries of all local replicas in rollback/, then exits the
  * server. Called in every event loop iteration after this server was removed from the
  * cluster. */
@@ -339,14 +349,22 @@ void retire_free(struct server *s, struct group_state *gs);
 /* ---- rollback.c ---- */
 /* Saves discarded log entries, which may have been acknowledged to a client, as JSON
  * lines in a file in rollback/. gs->controller->n_keeping is raised by one until the file
- * has been written. */
+ * has been written. Unless `lost_from` is 0, the entries from that index on are certainly
+ * lost. */
 void rollback_keep(struct server *s, struct group_state *gs,
-                   const struct raft_entry *entries, uint32_t n);
-/* Saves the command entries after log index `from` in rollback/. For entries that are no
- * longer in memory, only sets keep_from and keep_upto, so that retire.c reads those
- * entries from disk and saves them. */
-void rollback_keep_behind(struct server *s, struct group_state *gs,
-                          struct log_index from);
+                   const struct raft_entry *entries, uint32_t n,
+                   struct log_index lost_from);
+/* Saves the entries of out->discarded, if there are any. */
+void rollback_keep_discarded(struct server *s, struct group_state *gs,
+                             const struct shard_out *out);
+/* Saves the command entries after log index `from` that the shard may lack according to
+ * `c`. For entries that are no longer in memory, only sets keep_from and keep_upto, so that
+ * retire.c reads those entries from disk and saves them. */
+void rollback_keep_behind(struct server *s, struct group_state *gs, struct log_index from,
+                          struct log_comparison c);
+/* Saves the uncommitted entries that a snapshot replaces and does not contain. */
+void rollback_keep_replaced(struct server *s, struct group_state *gs,
+                            struct log_comparison c);
 
 /* ---- failover.c ---- */
 /* Runs FAILOVER for a client, and replies when the failover has finished. */

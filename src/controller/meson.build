@@ -8,6 +8,7 @@ core_sources += files(
     'failover.c',
     'force.c',
     'functions.c',
+    'holdings.c',
     'integrity.c',
     'join_request.c',
     'keyspace.c',

@@ -21,26 +21,28 @@
  * A replica of a MODE multi shard (a site) is not needed for any majority. The shard's
  * record lists the site until the other sites have its writes, or until an operator
  * removes its server. So the record alone decides, once the metadata is at least as new
- * as before the last restart. Writes that no other site is known to have are saved in
- * rollback/. A site that seems to have such writes first asks the members for their version
- * vectors, because it may have missed or forgotten their acknowledgements.
+ * as before the last restart.
  *
- *    STATUS body: u8 kind (3 ask for the vector, 4 vector), and for kind 4 the vector.
+ * A replica whose writes may be lost stops, and waits a limited time for the members to
+ * report which writes they have (holdings.h). The other writes are saved in rollback/.
  *
  * A removed replica leaves a tombstone (context/tombstone.h). */
 #include "context/tombstone.h"
-#include "controller/controller.h"
+#include "controller/holdings.h"
 #include "meta/reshard.h"
 #include "peer/idle_heartbeat.h"
+#include "shard/multi/site_holdings.h"
 #include "shard/multi/site_recovery.h"
 #include "shard/multi/site_replicated.h"
 
-enum { STATUS_ASK = 1, STATUS_OUT, STATUS_ASK_VECTOR, STATUS_VECTOR };
+enum { STATUS_ASK = 1, STATUS_OUT };
 enum {
     ASK_MS = 2000,
     KEEP_BYTES = 1 << 20,
-    /* After the first member has reported its version vector, the others get this long. */
-    VECTORS_WAIT_MS = 3000,
+    HOLDINGS_ASK_MS = 250,
+    /* The replicas wait this long for holdings, from the time at which the last of them began
+     * or finished waiting. */
+    HOLDINGS_WAIT_MS = 10000,
 };
 
 struct tombstone_job {
@@ -104,7 +106,8 @@ static void end(struct server *s, struct group_state *gs)
     gs->withheld = gs->is_site_learner = false;
     gs->controller->keep_from.v = gs->controller->keep_upto.v =
         gs->controller->released.v = 0;
-    gs->controller->members_reported.ns = 0;
+    gs->controller->epoch = 0;
+    gs->controller->comparison = (struct log_comparison){0};
     gs->route->hint.v = 0;
     /* Recheck the replies that were waiting for this replica, now that the replica is
      * gone. */
@@ -150,7 +153,7 @@ void retire_loaded(struct server *s, struct group_state *gs,
         if (shard_entry(&done->records[i], &e) && e.kind == RAFT_COMMAND &&
             !shard_is_replicated(gs->shard, &e))
             entries[n++] = e;
-    if (n > 0) rollback_keep(s, gs, entries, n);
+    if (n > 0) rollback_keep(s, gs, entries, n, gs->controller->comparison.lost_from);
     mem_free(s->mem, entries, (done->n_records + 1) * sizeof *entries);
     if (done->failed || done->n_records == 0) {
         server_log(s, LOG_ERROR,
@@ -170,6 +173,8 @@ void retire_step(struct server *s, struct group_state *gs)
 {
     switch (gs->controller->retiring) {
     case RETIRE_NOT: return;
+    /* retire_on_holdings() or a timeout continues the removal. */
+    case RETIRE_ASK: return;
     /* The removal waits until the replica has no storage job, log read or rollback file
      * in progress. */
     case RETIRE_WAIT:
@@ -216,63 +221,159 @@ static void keep_unreplicated(struct server *s, struct group_state *gs)
         tell_unknown(s, gs, (first.v > oldest.v ? first.v : oldest.v) - 1);
     if (first.v < oldest.v) first = oldest;
     if (first.v <= shard_status(gs->shard).last.v)
-        rollback_keep_behind(s, gs, (struct log_index){first.v - 1});
-    if (n_orphans > 0) rollback_keep(s, gs, orphans, n_orphans);
+        rollback_keep_behind(s, gs, (struct log_index){first.v - 1},
+                             (struct log_comparison){0});
+    if (n_orphans > 0) rollback_keep(s, gs, orphans, n_orphans, (struct log_index){0});
 }
 
-/* Saves in rollback/ the entries that may exist only on this replica. Normally these are
- * the entries that were acknowledged before commit (MODE primary) and are not known to be
- * committed. If the replica missed a forced failover (a new epoch), even committed
- * entries may be lost and cannot be compared with another log, so the whole remaining log
- * is saved. */
-static void keep_unconfirmed(struct server *s, struct group_state *gs, uint32_t epoch)
+/* Returns whether a forced failover (a new epoch) may have discarded even committed entries of
+ * the replica, and the Raft core has not found out which. */
+static bool is_left_behind(const struct group_state *gs, const struct raft_info *info)
+{
+    return info->apart ? info->apart_is_uncompared
+                       : term_epoch(info->last_term) < gs->controller->epoch;
+}
+
+/* Returns whether the replica has entries that were acknowledged before their commit (MODE
+ * primary), and that are not known to be committed. */
+static bool has_unconfirmed(const struct group_state *gs, const struct raft_info *info)
+{
+    return !info->apart && info->last.v > info->commit.v &&
+           raft_answers_early(shard_raft(gs->shard));
+}
+
+/* Saves in rollback/ the entries of a Raft log that the members are not known to have. */
+static void keep_unconfirmed(struct server *s, struct group_state *gs)
 {
     const struct raft_info info = shard_status(gs->shard);
-    const bool left_behind = term_epoch(info.last_term) < epoch;
-    const bool early = raft_answers_early(shard_raft(gs->shard));
-    const uint64_t unknown = info.apart                       ? info.apart_unknown.v
-                             : left_behind && info.base.v > 1 ? info.base.v
-                                                              : 0;
-    if (unknown > 0) tell_unknown(s, gs, unknown);
-    if (info.apart || (!early && !left_behind)) return;
-    rollback_keep_behind(s, gs, left_behind ? info.base : info.commit);
+    const struct log_comparison c = gs->controller->comparison;
+
+    if (is_left_behind(gs, &info)) {
+        /* The entry at index 1 is the same on all replicas of a group. */
+        if (info.base.v > 1 && c.held_upto.v < info.base.v)
+            tell_unknown(s, gs, info.base.v);
+        rollback_keep_behind(s, gs, info.base, c);
+    } else if (has_unconfirmed(gs, &info)) {
+        rollback_keep_behind(s, gs, info.commit, c);
+    }
 }
 
-/* Starts removing the group's local replica. `target` is the shard's metadata record, and
- * is used to decide which log entries to save in rollback/. If `target` is NULL, no
- * entries are saved. */
-static void begin(struct server *s, struct group_state *gs,
-                  const struct meta_shard *target)
+/* Saves the replica's writes that may be lost, and goes on to the next removal step. */
+static void keep_lost(struct server *s, struct group_state *gs)
 {
-    if (gs->shard == NULL || gs->controller->retiring != RETIRE_NOT) return;
+    const struct meta_shard *target = meta_shard(&s->meta, gs->group);
+
     if (target != NULL && meta_has_sites(&s->meta, target))
         keep_unreplicated(s, gs);
-    else if (target != NULL)
-        keep_unconfirmed(s, gs, target->epoch);
+    else if (!shard_is_site(gs->shard))
+        keep_unconfirmed(s, gs);
+    gs->controller->retiring = RETIRE_WAIT;
+    group_state_retry(s, gs);
+}
+
+static bool awaits_holdings(const struct server *s, struct group_state *gs)
+{
+    /* The members have acknowledged the writes of a site that has left its shard. But the
+     * site that acknowledged a removed server's write may have been removed too. */
+    if (shard_is_site(gs->shard))
+        return (s->removed || shard_may_have_unreplicated(gs->shard)) &&
+               shard_awaits_site_holdings(gs->shard) &&
+               s->config.mutant != MUTANT_site_rollback_unasked;
+    const struct raft_info info = shard_status(gs->shard);
+    return info.last.v > 1 && !gs->controller->comparison.is_final &&
+           (is_left_behind(gs, &info) || has_unconfirmed(gs, &info));
+}
+
+void retire_on_holdings(struct server *s, struct group_state *gs)
+{
+    if (awaits_holdings(s, gs)) return;
+    keep_lost(s, gs);
+    s->controller->holdings_until.ns = s->now.ns + HOLDINGS_WAIT_MS * MS_NS;
+}
+
+/* Stops the group's local replica, and starts removing it. */
+static void stop(struct server *s, struct group_state *gs)
+{
+    struct shard_out out = {0};
+
     gs->controller->retiring = RETIRE_WAIT;
     gs->withheld = true;
     gs->is_site_learner = false;
+    shard_take_discarded(gs->shard, &out);
+    rollback_keep_discarded(s, gs, &out);
     vouch_end(s, gs);
     group_state_retry(s, gs);
 }
 
-/* Saves in rollback/ the entries of a shard that a resharding has replaced and that has
- * been dropped since. The keyspace may lack these writes. */
-static void keep_of_dropped_source(struct server *s, struct group_state *gs)
+/* Stops the replica, and saves its writes that a shard in `epoch` may lack. If `has_members`
+ * is set, first waits for their holdings. */
+static void stop_and_keep(struct server *s, struct group_state *gs, uint32_t epoch,
+                          bool has_members)
 {
-    const struct meta_cutover *cutover = meta_reshard_cutover_from(&s->meta, gs->group);
+    const struct raft_info info = shard_status(gs->shard);
+    struct controller_group *c = gs->controller;
 
-    if (gs->shard != NULL && gs->controller->retiring == RETIRE_NOT && cutover != NULL &&
-        meta_keyspace(&s->meta, cutover->keyspace) != NULL)
-        keep_unconfirmed(s, gs, cutover->epoch);
+    if (epoch > c->epoch) c->epoch = epoch;
+    if (term_epoch(info.term) > c->epoch) c->epoch = term_epoch(info.term);
+    /* The Raft core has found the first lost entry, and keep_from follows that entry. */
+    if (info.apart && !info.apart_is_uncompared) c->comparison.lost_from.v = 1;
+    stop(s, gs);
+    if (!has_members || s->meta.cluster.feature < META_FEATURE_HOLDINGS ||
+        !awaits_holdings(s, gs)) {
+        keep_lost(s, gs);
+        return;
+    }
+    c->retiring = RETIRE_ASK;
+    s->controller->holdings_ask_at = s->now;
+    s->controller->holdings_until.ns = s->now.ns + HOLDINGS_WAIT_MS * MS_NS;
 }
 
 void retire_begin(struct server *s, struct group_state *gs)
 {
+    if (gs->shard == NULL || gs->controller->retiring != RETIRE_NOT) return;
     const struct meta_shard *target = meta_shard(&s->meta, gs->group);
+    const struct meta_cutover *cutover = meta_reshard_cutover_from(&s->meta, gs->group);
 
-    if (target == NULL) keep_of_dropped_source(s, gs);
-    begin(s, gs, target);
+    if (target != NULL)
+        stop_and_keep(s, gs, target->epoch, true);
+    else if (cutover != NULL && meta_keyspace(&s->meta, cutover->keyspace) != NULL)
+        /* A resharding has replaced the shard, and the keyspace may lack these writes. */
+        stop_and_keep(s, gs, cutover->epoch, false);
+    else
+        stop(s, gs);
+}
+
+void retire_in_epoch(struct server *s, struct group_state *gs, uint32_t epoch)
+{
+    if (epoch > gs->controller->epoch) {
+        gs->controller->epoch = epoch;
+        if (gs->controller->retiring == RETIRE_ASK)
+            gs->controller->comparison = (struct log_comparison){0};
+    }
+    retire_begin(s, gs);
+}
+
+/* Repeats the requests for holdings, and ends the wait for them when the time is up. */
+static void await_holdings(struct server *s)
+{
+    struct controller *c = s->controller;
+
+    if (c->holdings_until.ns == 0 || s->now.ns < c->holdings_ask_at.ns) return;
+    const bool is_over = s->now.ns >= c->holdings_until.ns;
+    bool is_waiting = false;
+    c->holdings_ask_at.ns = s->now.ns + HOLDINGS_ASK_MS * MS_NS;
+    for (uint32_t i = 0; i < s->n_slots; i++) {
+        struct group_state *gs = s->all_groups[i];
+        if (gs->shard == NULL || gs->controller->retiring != RETIRE_ASK) continue;
+        const struct meta_shard *target = meta_shard(&s->meta, gs->group);
+        if (is_over || target == NULL) {
+            keep_lost(s, gs);
+        } else {
+            holdings_ask(s, target);
+            is_waiting = true;
+        }
+    }
+    if (!is_waiting) c->holdings_until.ns = 0;
 }
 
 void retire_all(struct server *s)
@@ -387,45 +488,11 @@ static void answer_ask(struct server *s, struct group_state *gs, struct server_i
     say(s, from, gs->group, &out);
 }
 
-static void send_body(struct server *s, struct server_id to, struct group_id group,
-                      struct bytes message)
-{
-    size_t start;
-    struct buf *body = peer_say(s, to, group, MESSAGE_STATUS, &start);
-
-    if (body == NULL) return;
-    buf_put(body, message.at, message.len);
-    peer_said(s, to, start);
-}
-
-/* Handles the messages with which a site that has left learns the members' writes. */
-static bool on_vector_message(struct server *s, const struct heard *heard)
-{
-    struct group_state *gs = server_group_state_find(s, heard->group);
-    const struct bytes rest = {heard->body.at + 1, heard->body.len - 1};
-
-    if (gs == NULL || gs->shard == NULL || gs->controller->retiring != RETIRE_NOT)
-        return true;
-    if (heard->body.at[0] == STATUS_VECTOR) {
-        if (!shard_note_replicated(gs->shard, rest)) return false;
-        if (gs->controller->members_reported.ns == 0)
-            gs->controller->members_reported = s->now;
-        if (!shard_may_have_unreplicated(gs->shard)) s->controller->retire_at = s->now;
-        return true;
-    }
-    struct buf reply = buf_new(s->mem);
-    buf_put_u8(&reply, STATUS_VECTOR);
-    if (shard_put_durable_vector(gs->shard, &reply))
-        send_body(s, heard->from, gs->group, buf_bytes(&reply));
-    buf_free(&reply);
-    return rest.len == 0;
-}
-
 bool retire_message(struct server *s, const struct heard *heard)
 {
     const uint8_t kind = heard->body.len > 0 ? heard->body.at[0] : 0;
-    if (kind == STATUS_ASK_VECTOR || kind == STATUS_VECTOR)
-        return on_vector_message(s, heard);
+    if (kind == STATUS_ASK_HOLDINGS || kind == STATUS_HOLDINGS)
+        return holdings_message(s, heard);
     const struct server_id from = heard->from;
     const struct group_id group = heard->group;
     struct status m;
@@ -438,7 +505,7 @@ bool retire_message(struct server *s, const struct heard *heard)
     }
     if (m.kind != STATUS_OUT) return false;
     const struct meta_shard *target = meta_shard(&s->meta, group);
-    if (gs->shard == NULL || target == NULL ||
+    if (gs->shard == NULL || gs->controller->retiring != RETIRE_NOT || target == NULL ||
         meta_server_has(target, s->identity.server))
         return true;
     const struct raft_info info = shard_status(gs->shard);
@@ -449,7 +516,10 @@ bool retire_message(struct server *s, const struct heard *heard)
     if ((is_older && !left_behind) || info.role == RAFT_LEADER) return true;
     const bool committed = m.last.v > 0 && m.last.v == info.last.v &&
                            m.last_term.v == info.last_term.v;
-    begin(s, gs, committed ? NULL : target);
+    if (committed)
+        stop(s, gs);
+    else
+        retire_begin(s, gs);
     return true;
 }
 
@@ -462,23 +532,15 @@ static void ask(struct server *s, struct group_state *gs, const struct meta_shar
         say(s, target->voters[v], gs->group, &ask);
 }
 
-/* Removes a site that the shard's record no longer lists, once it is clear which of its
- * writes the members have. */
+/* Removes a site that the shard's record no longer lists. A site whose writes may be lost
+ * stays until a member has replied, however long that takes. */
 static void retire_site(struct server *s, struct group_state *gs,
                         const struct meta_shard *target)
 {
-    const struct instant reported = gs->controller->members_reported;
-    const uint8_t ask_vector = STATUS_ASK_VECTOR;
-
-    if (!shard_may_have_unreplicated(gs->shard) ||
-        s->meta.cluster.feature < META_FEATURE_REPLICATED ||
-        (reported.ns != 0 && s->now.ns >= reported.ns + VECTORS_WAIT_MS * MS_NS) ||
-        s->config.mutant == MUTANT_site_rollback_unasked) {
+    if (s->meta.cluster.feature >= META_FEATURE_HOLDINGS && awaits_holdings(s, gs))
+        holdings_ask(s, target);
+    else
         retire_begin(s, gs);
-        return;
-    }
-    for (uint32_t v = 0; v < target->n_voters; v++)
-        send_body(s, target->voters[v], gs->group, (struct bytes){&ask_vector, 1});
 }
 
 /* Returns whether this server's copy of the cluster metadata is at least as new as before
@@ -492,10 +554,19 @@ static bool view_is_regained(const struct server *s)
     return meta != NULL && meta->shard != NULL && shard_regained(meta->shard);
 }
 
+bool retire_is_unlisted_site(const struct server *s, const struct group_state *gs)
+{
+    const struct meta_shard *target = meta_shard(&s->meta, gs->group);
+
+    return target != NULL && meta_has_sites(&s->meta, target) &&
+           !meta_server_may_have(target, s->identity.server) && view_is_regained(s);
+}
+
 void retire_on_iteration(struct server *s)
 {
     bool all_placed = true;
 
+    await_holdings(s);
     if (!s->meta.founded || s->now.ns < s->controller->retire_at.ns) return;
     s->controller->retire_at.ns = s->now.ns + ASK_MS * MS_NS;
     if (s->controller->retire_seen == s->meta.version) return;
@@ -504,17 +575,13 @@ void retire_on_iteration(struct server *s)
         if (gs->shard == NULL || gs->controller->retiring != RETIRE_NOT) continue;
         if (gs->group.v == META_GROUP) continue;
         const struct meta_shard *target = meta_shard(&s->meta, gs->group);
-        if (target != NULL && meta_server_has(target, s->identity.server)) {
-            gs->controller->members_reported.ns = 0;
-            continue;
-        }
+        if (target != NULL && meta_server_has(target, s->identity.server)) continue;
         all_placed = false;
         if (target == NULL) {
             if (gs->group.v < s->meta.cluster.next_group) retire_begin(s, gs);
         } else if (!meta_has_sites(&s->meta, target)) {
             ask(s, gs, target);
-        } else if (!meta_server_may_have(target, s->identity.server) &&
-                   view_is_regained(s)) {
+        } else if (retire_is_unlisted_site(s, gs)) {
             retire_site(s, gs, target);
         }
     }

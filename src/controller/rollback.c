@@ -6,19 +6,22 @@
  * file name contains the group, term and indexes, so a restart that discards the same
  * entries again writes no second file. Some entries can still appear in two files: a
  * restart discards the entries of several leader changes together, and may know less
- * about what was committed. When a snapshot replaces the log, it is unknown whether the
- * snapshot contains the entries, so they are saved too.
+ * about what was committed.
+ *
+ * Entries that the shard is known to have are not saved (holdings.h). The outcome of a saved
+ * entry is "discarded" if the shard certainly lacks the entry, and otherwise "unknown".
  *
  * The host or the simulator writes the file, retries until that succeeds, and calls
  * server_rollback_done(). Until then the shard's log is not trimmed, the shard runs no
  * storage job (a snapshot could replace the log), and the replica is not removed.
  *
- *    SERVER_ROLLBACK bytes: u32 shard, then per entry u64 term, u64 index, u32 length,
- *                           payload
+ *    SERVER_ROLLBACK bytes: u32 shard, then per entry u64 term, u64 index, u8 whether
+ *                           certainly lost, u32 length, payload
  *
  * The file has one JSON line per change:
  *
- *    {"shard":7,"epoch":0,"term":3,"index":812,"change":"put","key":"a:1","value":"42"}
+ *    {"shard":7,"epoch":0,"term":3,"index":812,"change":"put","key":"a:1","value":"42",
+ *     "outcome":"discarded"}
  *
  * Bytes that are not printable ASCII are written as \u00XX, so each character code equals
  * one byte of the value. */
@@ -33,6 +36,8 @@
 #include "data/collection/field_ttl.h"
 #include "data/string/chunks.h"
 #include "meta/reshard.h"
+#include "shard/multi/site_holdings.h"
+#include "shard/multi/site_recovery.h"
 #include "shard/multi/site_replicated.h"
 
 static void put_text(struct buf *out, const char *name, struct bytes text)
@@ -109,15 +114,15 @@ static void put_field(struct buf *out, const struct effect *e)
         put_text(out, "value", e->value);
 }
 
-static void put_effect(struct buf *out, uint32_t shard, uint64_t term, uint64_t index,
-                       const struct effect *e)
+static void put_effect(struct buf *out, uint32_t shard,
+                       const struct rollback_entry *entry, const struct effect *e)
 {
-    const struct term t = {term};
+    const struct term t = entry->term;
 
     buf_putf(out,
              "{\"shard\":%u,\"epoch\":%u,\"term\":%llu,\"index\":%llu,\"change\":\"%s\"",
              shard, term_epoch(t), (unsigned long long)term_number(t),
-             (unsigned long long)index, change_name(e));
+             (unsigned long long)entry->index.v, change_name(e));
     put_text(out, "key", e->key);
     if (e->field.len > 0)
         put_field(out, e);
@@ -127,13 +132,13 @@ static void put_effect(struct buf *out, uint32_t shard, uint64_t term, uint64_t 
     if (e->kind == EFFECT_ADD) buf_putf(out, ",\"delta\":%lld", (long long)e->delta);
     if (e->deadline_ms != 0)
         buf_putf(out, ",\"deadline_ms\":%lld", (long long)e->deadline_ms);
-    buf_putf(out, "}\n");
+    buf_putf(out, ",\"outcome\":\"%s\"}\n", entry->is_lost ? "discarded" : "unknown");
 }
 
 /* Appends one line for an effect, or one line for each element of a batch. Appends nothing
  * if `out` is NULL. Returns the number of lines. */
-static uint64_t put_lines(struct buf *out, uint32_t shard, uint64_t term, uint64_t index,
-                          const struct effect *e)
+static uint64_t put_lines(struct buf *out, uint32_t shard,
+                          const struct rollback_entry *entry, const struct effect *e)
 {
     struct batch_walk walk;
     struct effect one;
@@ -141,7 +146,7 @@ static uint64_t put_lines(struct buf *out, uint32_t shard, uint64_t term, uint64
 
     if ((e->flags & EFFECT_SYSTEM) != 0) return 0;
     for (batch_walk_begin(&walk, e); batch_walk_next(&walk, &one); n++)
-        if (out != NULL) put_effect(out, shard, term, index, &one);
+        if (out != NULL) put_effect(out, shard, entry, &one);
     return n;
 }
 
@@ -150,19 +155,27 @@ bool server_rollback_shard(struct cursor *in, uint32_t *shard)
     return get_u32(in, shard);
 }
 
+bool server_rollback_entry(struct cursor *in, struct rollback_entry *out)
+{
+    uint8_t is_lost;
+    uint32_t len;
+
+    if (!get_u64(in, &out->term.v) || !get_u64(in, &out->index.v) ||
+        !get_u8(in, &is_lost) || !get_u32(in, &len))
+        return false;
+    out->is_lost = is_lost != 0;
+    return get_bytes(in, len, &out->payload);
+}
+
 bool server_rollback_lines(struct cursor *in, uint32_t shard, struct buf *out)
 {
-    uint64_t term, index;
-    uint32_t len;
-    struct bytes payload;
+    struct rollback_entry entry;
     struct effect e;
 
-    if (!get_u64(in, &term) || !get_u64(in, &index) || !get_u32(in, &len) ||
-        !get_bytes(in, len, &payload))
-        return false;
-    struct cursor effects = entry_effects(payload, NULL);
+    if (!server_rollback_entry(in, &entry)) return false;
+    struct cursor effects = entry_effects(entry.payload, NULL);
     while (effect_decode(&effects, &e) == EFFECT_OK)
-        put_lines(out, shard, term, index, &e);
+        put_lines(out, shard, &entry, &e);
     return true;
 }
 
@@ -173,7 +186,7 @@ static uint64_t count_changes(struct bytes payload)
     uint64_t n = 0;
 
     while (effect_decode(&in, &e) == EFFECT_OK)
-        n += put_lines(NULL, 0, 0, 0, &e);
+        n += put_lines(NULL, 0, NULL, &e);
     return n;
 }
 
@@ -199,7 +212,8 @@ static void add_event(struct server *s, struct group_id group, uint64_t changes,
 }
 
 void rollback_keep(struct server *s, struct group_state *gs,
-                   const struct raft_entry *entries, uint32_t n)
+                   const struct raft_entry *entries, uint32_t n,
+                   struct log_index lost_from)
 {
     struct buf raw = buf_new(s->mem);
     const uint64_t discarded_before = s->stats.discarded_entries;
@@ -209,6 +223,8 @@ void rollback_keep(struct server *s, struct group_state *gs,
     for (uint32_t i = 0; i < n; i++) {
         buf_put_u64(&raw, entries[i].term.v);
         buf_put_u64(&raw, entries[i].index.v);
+        buf_put_u8(&raw, (lost_from.v != 0 && entries[i].index.v >= lost_from.v) ||
+                             shard_is_lost_write(gs->shard, &entries[i]));
         buf_put_u32(&raw, (uint32_t)entries[i].payload.len);
         buf_put(&raw, entries[i].payload.at, entries[i].payload.len);
         const uint64_t changes = count_changes(entries[i].payload);
@@ -234,12 +250,22 @@ void rollback_keep(struct server *s, struct group_state *gs,
     buf_free(&raw);
 }
 
-void rollback_keep_behind(struct server *s, struct group_state *gs, struct log_index from)
+void rollback_keep_discarded(struct server *s, struct group_state *gs,
+                             const struct shard_out *out)
+{
+    if (out->n_discarded > 0)
+        rollback_keep(s, gs, out->discarded, out->n_discarded,
+                      (struct log_index){out->discarded_are_lost ? 1 : 0});
+}
+
+void rollback_keep_behind(struct server *s, struct group_state *gs, struct log_index from,
+                          struct log_comparison c)
 {
     const struct raft *raft = shard_raft(gs->shard);
     uint32_t n = 0;
 
     const struct raft_info info = shard_status(gs->shard);
+    if (c.held_upto.v > from.v) from = c.held_upto;
     if (info.last.v == from.v) return;
     const size_t bytes = (info.last.v - from.v) * sizeof(struct raft_entry);
     struct raft_entry *entries = mem_alloc(s->mem, bytes);
@@ -252,8 +278,16 @@ void rollback_keep_behind(struct server *s, struct group_state *gs, struct log_i
             n++;
         }
     }
-    if (n > 0) rollback_keep(s, gs, entries, n);
+    if (n > 0) rollback_keep(s, gs, entries, n, c.lost_from);
     mem_free(s->mem, entries, bytes);
+}
+
+void rollback_keep_replaced(struct server *s, struct group_state *gs,
+                            struct log_comparison c)
+{
+    if (s->config.mutant == MUTANT_rollback_uncompared)
+        c = (struct log_comparison){.lost_from = {1}};
+    rollback_keep_behind(s, gs, shard_status(gs->shard).commit, c);
 }
 
 void server_rollback_done(struct server *s, struct group_id group)
@@ -263,5 +297,9 @@ void server_rollback_done(struct server *s, struct group_id group)
     if (s->phase == PHASE_ENDED) return;
     check(gs != NULL && gs->controller->n_keeping > 0);
     gs->controller->n_keeping--;
+    /* Until the next checkpoint, a restart would save the entries again. By then the operator
+     * may have repeated the writes and deleted the file. A recovery ends with a checkpoint. */
+    if (gs->controller->retiring == RETIRE_NOT && !shard_is_recovering(gs->shard))
+        shard_want_checkpoint(gs->shard);
     group_state_touch(s, gs);
 }

@@ -13,9 +13,18 @@ struct server;
 void server_rollback_done(struct server *s, struct group_id group);
 
 /* ---- decoding a SERVER_ROLLBACK action; safe on any thread ---- */
+struct rollback_entry {
+    struct term term;
+    struct log_index index;
+    bool is_lost; /* If false, the shard may have the entry. */
+    struct bytes payload;
+};
+
 /* Reads the shard id from `in`, which must be at the start of the bytes of a
  * SERVER_ROLLBACK action. Returns false if the input is too short. */
 MUST_USE bool server_rollback_shard(struct cursor *in, uint32_t *shard);
+/* Reads the next discarded log entry into `out`. Returns false if no entry is left. */
+MUST_USE bool server_rollback_entry(struct cursor *in, struct rollback_entry *out);
 /* Reads the next discarded log entry from `in`, the bytes of a SERVER_ROLLBACK action.
  * Appends one JSON line to `out` for each change in that entry. Returns false if no entry
  * is left. */

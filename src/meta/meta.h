@@ -129,6 +129,7 @@ enum {
     META_FEATURE_RESHARD_RESUME = 5, /* Stream positions (shard/reshard/resume.h). */
     /* MODE multi replicas save, and ask for, the writes that other replicas have. */
     META_FEATURE_REPLICATED = 5,
+    META_FEATURE_HOLDINGS = 5, /* Term histories, and controller/holdings.h. */
     /* REPORT_ASK_ACTIVITY, and the event about a side effect (controller/warnings.h). */
     META_FEATURE_WARNINGS = 5,
     /* MESSAGE_DEPARTURE, MESSAGE_PAUSED, and the pub/sub messages SYNC and SYNCED. */

@@ -40,6 +40,19 @@ static const char *peer_label(const struct server *s, const struct peer_conn *c,
     return out;
 }
 
+/* The data follows a zero byte, which ends the text of the refusal. */
+static void put_data_for_removed(struct server *s, struct peer_conn *c)
+{
+    struct buf data = buf_new(s->mem);
+
+    s->peer->events->refuses_removed(s, c->id, &data);
+    if (data.len > 0) {
+        buf_put_u8(&c->out, 0);
+        buf_put(&c->out, data.at, data.len);
+    }
+    buf_free(&data);
+}
+
 void peer_refuse_for(struct server *s, struct peer_conn *c, enum refused_for what,
                      const char *why)
 {
@@ -56,6 +69,7 @@ void peer_refuse_for(struct server *s, struct peer_conn *c, enum refused_for wha
     const size_t at = frame_begin(&c->out, &head);
     buf_put_u8(&c->out, (uint8_t)what);
     buf_put(&c->out, why, strlen(why));
+    if (what == REFUSED_REMOVED) put_data_for_removed(s, c);
     frame_end(&c->out, at);
     if (peer_conn_is_tunnel(c)) {
         relay_flush(s, c);
@@ -458,6 +472,17 @@ static bool is_from_recovered_member(const struct server *s, const struct peer_c
            (s->config.secret.len == 0 || c->refusal_is_proved);
 }
 
+static void on_removed(struct server *s, const struct peer_conn *c, struct bytes body)
+{
+    const uint8_t *text_end = memchr(body.at, 0, body.len);
+
+    s->removed = true;
+    if (text_end == NULL) return;
+    const size_t offset = (size_t)(text_end - body.at) + 1;
+    s->peer->events->was_removed(s, c->id,
+                                 (struct bytes){body.at + offset, body.len - offset});
+}
+
 bool peer_on_refused(struct server *s, struct peer_conn *c, const struct frame *f)
 {
     const uint8_t what = f->body.len > 0 ? f->body.at[0] : REFUSED_OTHER;
@@ -484,7 +509,7 @@ bool peer_on_refused(struct server *s, struct peer_conn *c, const struct frame *
                                  what == REFUSED_FOREIGN
                                      ? (struct bytes){f->body.at + 1, f->body.len - 1}
                                      : (struct bytes){0});
-    if (is_from_member(s, c, f) && what == REFUSED_REMOVED) s->removed = true;
+    if (is_from_member(s, c, f) && what == REFUSED_REMOVED) on_removed(s, c, f->body);
     if (is_from_member(s, c, f) && what == REFUSED_OLD)
         server_exit(s, 1,
                     "this version of sennit supports feature level %u, but %s reports "

@@ -205,6 +205,10 @@ struct peers_events {
      * different cluster, has sent that cluster's join address. `join` is empty if no
      * address was sent. */
     void (*claimed)(struct server *s, const char *by, struct bytes join);
+    /* Appends to `out` the data for the frame that refuses the removed server `to`. */
+    void (*refuses_removed)(struct server *s, struct server_id to, struct buf *out);
+    /* Server `from` has refused this server as removed, and has sent that `data`. */
+    void (*was_removed)(struct server *s, struct server_id from, struct bytes data);
 };
 /* Sends the reply to a join request. Does nothing if the connection has closed. */
 void peer_joined_reply(struct server *s, struct conn_id conn, const struct joined *j);

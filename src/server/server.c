@@ -16,6 +16,7 @@
 #include "context/out_of_space.h"
 #include "context/users.h"
 #include "controller/disk_failover.h"
+#include "controller/holdings.h"
 #include "controller/integrity.h"
 #include "controller/reshard/control.h"
 #include "controller/reshard/sender.h"
@@ -125,6 +126,8 @@ static const struct peers_events peers_events = {
     .joined = start_joined,
     .claimed = claimed_by,
     .suspected = claimed_suspect,
+    .refuses_removed = holdings_put_for_removed,
+    .was_removed = holdings_on_removed,
 };
 
 struct server *server_new(const struct server_config *config, struct instant now,
@@ -567,6 +570,7 @@ static void group_state_step(struct server *s, struct group_state *gs)
                    "acknowledged (was an old copy of its data directory restored?); its "
                    "replica does not count toward a quorum until it is repaired",
                    meta_server_label(&s->meta, out.accused, name), (unsigned)gs->group.v);
+    rollback_keep_discarded(s, gs, &out);
     if (out.apart) {
         server_log(s, LOG_WARNING,
                    "rebuilding the replica of shard %u: the new leader's log lacks "
@@ -576,7 +580,6 @@ static void group_state_step(struct server *s, struct group_state *gs)
         gs->controller->keep_upto = out.apart_upto;
         retire_begin(s, gs);
     }
-    if (out.n_discarded > 0) rollback_keep(s, gs, out.discarded, out.n_discarded);
     sites_refused(s, gs, &out);
     if (!gs->syncing && shard_syncing(gs->shard)) {
         gs->syncing = true;
@@ -589,10 +592,7 @@ static void group_state_step(struct server *s, struct group_state *gs)
     send_messages(s, &out, gs);
     send_multi_messages(s, &out, gs);
     access_reports_send(s, gs, false);
-    if (out.gives_way) {
-        const struct raft_info info = shard_status(gs->shard);
-        rollback_keep_behind(s, gs, info.commit);
-    }
+    if (out.gives_way) rollback_keep_replaced(s, gs, out.with_snapshot);
     if (out.job != NULL) gs->job = out.job;
     run_job(s, gs);
     if (out.load_wanted && !gs->loading) {

@@ -21,6 +21,7 @@
 #include "shard/evict/access.h"
 #include "shard/multi/site.h"
 #include "shard/reshard/hooks.h"
+#include "shard/term_history.h"
 
 enum {
     /* Maximum total entry_weight() that one replica applies per iteration. */
@@ -183,6 +184,7 @@ static void note_applied(struct shard *s, const struct raft_entry *e)
         s->entry_bytes_mean += (e->payload.len + 64) / 16;
         s->entry_bytes_mean -= s->entry_bytes_mean / 16;
     }
+    if (UNLIKELY(e->term.v != s->applied_term.v)) term_history_end_term(s);
     s->applied = e->index;
     s->applied_term = e->term;
 }

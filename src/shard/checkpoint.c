@@ -4,8 +4,10 @@
  * runs one storage job at a time. */
 #include "shard/corruption.h"
 #include "shard/multi/site.h"
+#include "shard/multi/site_recovery.h"
 #include "shard/repair.h"
 #include "shard/reshard/hooks.h"
+#include "shard/term_history.h"
 #include "store/disk/export.h"
 
 enum {
@@ -148,7 +150,10 @@ void checkpoint_freeze(struct shard *s)
     struct raft_config config;
     const bool known = raft_config_at(s->raft, s->applied, &config);
     s->extra.len = 0;
-    if (known) shard_save(s, &config, &s->extra);
+    if (known) {
+        shard_save(s, &config, &s->extra);
+        term_history_save(s, &s->extra);
+    }
     const struct store_base base = {s->applied, s->applied_term, buf_bytes(&s->extra)};
     store_freeze(s->store, &base);
     s->frozen_at = s->appended;
@@ -163,6 +168,10 @@ void checkpoint_freeze(struct shard *s)
 static void start_checkpoint(struct shard *s, const struct wal *wal,
                              struct shard_out *out)
 {
+    if (site_recovery_delays_checkpoint(s)) {
+        s->retry_at.ns = s->now.ns + SYNC_POLL_MS * MS_NS;
+        return;
+    }
     if (!store_is_frozen(s->store)) {
         if (s->site != NULL && !site_may_freeze(s)) return;
         checkpoint_freeze(s);

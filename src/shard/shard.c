@@ -12,6 +12,7 @@
 #include "shard/multi/site_replicated.h"
 #include "shard/repair.h"
 #include "shard/reshard/hooks.h"
+#include "shard/term_history.h"
 #include "store/disk/verification.h"
 
 /* Applying entries sends an event to the Raft core, which then needs another event loop
@@ -31,6 +32,7 @@ struct shard *shard_new(const struct shard_config *config, struct instant now)
     s->entry = buf_new(config->mem);
     s->held_events = buf_new(config->mem);
     s->extra = buf_new(config->mem);
+    s->ended_terms = buf_new(config->mem);
     s->install.extra = buf_new(config->mem);
     s->install.backlog = buf_new(config->mem);
     s->entry_bytes_mean = 256;
@@ -61,7 +63,9 @@ struct shard *shard_new(const struct shard_config *config, struct instant now)
         start.state.term = base.term;
         struct cursor extra = cursor_of(base.extra);
         bool ok = base.extra.len == 0 || raft_config_get(&extra, &start.config);
-        if (cursor_left(&extra) > 0)
+        if (term_history_is_valid(extra))
+            term_history_load(s, extra);
+        else
             ok = ok && (acceptor_open(s, extra) || site_open(s, extra, base.index));
         check(ok);
         s->applied = base.index;
@@ -93,6 +97,7 @@ void shard_free(struct shard *s)
     buf_free(&s->entry);
     buf_free(&s->held_events);
     buf_free(&s->extra);
+    buf_free(&s->ended_terms);
     buf_free(&s->install.extra);
     buf_free(&s->install.backlog);
     mem_free(mem, s->senders, s->n_senders * sizeof *s->senders);
@@ -672,6 +677,21 @@ static struct instant retry_wake(const struct shard *s)
     return waits ? s->retry_at : (struct instant){0};
 }
 
+static void pass_discarded(const struct raft_out *r, struct shard_out *out)
+{
+    out->discarded = r->discarded;
+    out->n_discarded = r->n_discarded;
+    out->discarded_are_lost = r->discarded_are_lost;
+}
+
+void shard_take_discarded(struct shard *s, struct shard_out *out)
+{
+    struct raft_out r = {0};
+
+    raft_take_discarded(s->raft, &r);
+    pass_discarded(&r, out);
+}
+
 void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
                          struct wall wall, struct shard_out *out)
 {
@@ -709,8 +729,7 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
     out->apart = r.apart;
     out->apart_from = r.apart_from;
     out->apart_upto = r.apart_upto;
-    out->discarded = r.discarded;
-    out->n_discarded = r.n_discarded;
+    pass_discarded(&r, out);
 
     const bool confirmed = s->lead_term.v != 0 && r.confirmed_round > s->confirmed_round;
     if (confirmed) s->confirmed_round = r.confirmed_round;

@@ -828,6 +828,15 @@ struct shard_catch_up {
     uint64_t received, reused, summaries; /* Sizes in bytes. */
 };
 
+/* Which entries of a replica's log the shard has kept (term_history.h). The outcome of the
+ * entries between the two indexes is unknown. */
+struct log_comparison {
+    struct log_index held_upto; /* The shard has the entries up to this index. */
+    struct log_index
+        lost_from; /* The entries from this index on are lost, unless it is 0. */
+    bool is_final; /* A later comparison would show no more. */
+};
+
 /* The output of one event loop iteration, on which the caller must act. */
 struct shard_out {
     /* Raft messages to send now. The log records that they depend on are durable. */
@@ -846,6 +855,7 @@ struct shard_out {
      * have seen acknowledged. The caller must save those entries before running the
      * job. */
     bool gives_way;
+    struct log_comparison with_snapshot; /* Which of those entries the snapshot has. */
     /* The caller must read the entries in `load` from the WAL and pass them to
      * shard_loaded(). */
     bool load_wanted;
@@ -866,6 +876,7 @@ struct shard_out {
      * valid until the end of the next event loop iteration. */
     const struct raft_entry *discarded;
     uint32_t n_discarded;
+    bool discarded_are_lost; /* If false, the shard may have some of those entries. */
     /* A replica that was found to have lost entries that it acknowledged; 0 if none. */
     struct server_id accused;
     struct shard_catch_up catch_up;
@@ -882,6 +893,9 @@ struct shard_out {
  * timestamp writes. */
 void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
                          struct wall wall, struct shard_out *out);
+/* Reports in out->discarded the entries that wait for the commit of their replacement. Call
+ * this before the replica is deleted. */
+void shard_take_discarded(struct shard *s, struct shard_out *out);
 
 /* ---- inspection ---- */
 /* Returns the id of the shard's Raft group. */

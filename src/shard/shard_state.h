@@ -256,6 +256,8 @@ struct shard {
     bool log_base_wanted;
     /* The pending WAL_BASE record discards all of this shard's earlier log entries. */
     bool log_base_clears;
+    /* The term history (term_history.h) without the term of the last applied entry. */
+    struct buf ended_terms;
 
     /* ---- evaluation of requests ---- */
     struct view view; /* The interface through which commands read and write. */

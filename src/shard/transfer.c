@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Sends and receives snapshots. A snapshot is a checkpoint for a follower that needs
  * entries which the leader's log no longer has. The stream consists of a blob with the
- * membership, followed by the store's own snapshot stream.
+ * membership and the term history, followed by the store's own snapshot stream.
  *
  * From feature level 4, all but small snapshots are differential (catch_up/snapshot.h).
  * The rest of this comment describes the plain transfer, which sends the stream as it is.
@@ -21,6 +21,7 @@
 #include "shard/reshard/hooks.h"
 #include "shard/rtt.h"
 #include "shard/shard_internal.h"
+#include "shard/term_history.h"
 
 enum { RESEND_MS = 1000, RESEND_ROUND_TRIPS = 4, STUCK_MS = 300000 };
 
@@ -397,7 +398,9 @@ bool transfer_install_begin(struct shard *s, const struct raft_msg *m, struct by
     struct cursor c = cursor_of(m->data);
     struct bytes extra;
     struct raft_config config;
-    if (!get_blob(&c, &extra) || !raft_config_decode(extra, &config)) return false;
+    if (!get_blob(&c, &extra)) return false;
+    struct cursor saved = cursor_of(extra);
+    if (!raft_config_get(&saved, &config) || !term_history_is_valid(saved)) return false;
     in->extra.len = 0;
     buf_put(&in->extra, extra.at, extra.len);
     in->active = true;
@@ -507,6 +510,9 @@ static void start_install_job(struct shard *s, struct shard_out *out)
     s->job_kind = SHARD_JOB_INSTALL;
     out->job = job;
     out->gives_way = in->whole && raft_gives_way(s->raft, in->base.index, in->base.term);
+    if (out->gives_way) out->with_snapshot = term_history_compare_snapshot(s);
+    /* After this job, a restart no longer finds the entries that were truncated earlier. */
+    if (in->whole && out->n_discarded == 0) shard_take_discarded(s, out);
 }
 
 void transfer_install_on_iteration(struct shard *s, struct shard_out *out)
@@ -539,8 +545,10 @@ void transfer_install_done(struct shard *s, int error)
     txn_rebuild(s);
 
     struct raft_config config;
-    const bool ok = raft_config_decode(in->base.extra, &config);
+    struct cursor saved = cursor_of(in->base.extra);
+    const bool ok = raft_config_get(&saved, &config);
     check(ok);
+    term_history_load(s, saved);
     struct raft_event ev = {.kind = RAFT_INSTALLED, .now = s->now};
     ev.index = in->base.index;
     ev.term = in->base.term;

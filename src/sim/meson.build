@@ -28,6 +28,7 @@ sim_sources = files(
     'checkers/regions.c',
     'checkers/reshard_check.c',
     'checkers/reshard_content.c',
+    'checkers/rollback_check.c',
     'checkers/serial.c',
     'checkers/sites.c',
     'checkers/sites_elements.c',

@@ -13,6 +13,7 @@
 #include "sim/checkers/checks.h"
 #include "sim/checkers/paxos_members.h"
 #include "sim/checkers/reshard_check.h"
+#include "sim/checkers/rollback_check.h"
 #include "sim/faults/bootstrap.h"
 #include "sim/faults/disaster.h"
 #include "sim/faults/flipped_byte.h"
@@ -243,6 +244,7 @@ static void run_phases(struct world *w, const struct run_options *order)
     reshard_check_pages(w);
     expiry_client_check(w);
     clients_check(w);
+    rollback_check(w);
     session_clients_check(w);
     sites_check(w);
     cross_shard_check(w);

@@ -121,6 +121,7 @@ unit_tests = [
     ['controller/sites', ['controller/sites_test.c']],
     ['client/token', ['server/half_server.c', 'client/token_test.c']],
     ['shard/shard', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/shard_test.c']],
+    ['shard/term_history', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/term_history_test.c']],
     ['shard/multi/site', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/multi/site_test.c']],
     ['shard/multi/site_collection', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/multi/site_collection_test.c']],
     ['shard/txn/backup_hold', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/txn/backup_hold_test.c']],

@@ -51,39 +51,40 @@ static void refuse(struct raft *raft, const struct raft_msg *msg)
     raft->ack.hint_term = log_term_at(&raft->log, hint);
 }
 
-/* Handles a conflict with the leader's log at or below the commit index. The logs agree
- * up to index `same`.
+/* Handles a conflict with the leader's log at or below the commit index, and returns whether
+ * this replica has diverged (`apart`).
  *
  * Raft normally rules out such a conflict, so one of the logs is corrupt. Truncating
  * could destroy committed data, so the message is only counted and ignored. The exception
  * is a leader from a newer epoch, which means that a forced failover has deliberately
- * given up these entries. This replica then reports the entries as discarded and marks
- * itself as diverged (`apart`). */
-static void differs_below_commit(struct raft *raft, const struct raft_msg *msg,
-                                 struct log_index same)
+ * given up these entries. */
+static bool diverges(struct raft *raft, const struct raft_msg *msg)
 {
     const struct term ours = log_term_at(&raft->log, raft->commit);
 
-    if (term_epoch(msg->term) <= term_epoch(ours)) {
-        raft->refused++;
-        return;
-    }
+    raft->apart = term_epoch(msg->term) > term_epoch(ours);
+    raft->refused += !raft->apart;
+    return raft->apart;
+}
+
+/* Handles a conflict at or below the commit index. The logs agree up to index `same`, so a
+ * diverged replica reports the later entries as discarded. */
+static void differs_below_commit(struct raft *raft, const struct raft_msg *msg,
+                                 struct log_index same)
+{
+    if (!diverges(raft, msg)) return;
     raft_note_discarded(raft, same);
-    raft->apart = true;
+    raft->apart_is_compared = true;
     if (same.v + 1 >= raft->log.mem_first.v) return;
     raft->apart_from.v = (same.v > raft->log.base.v ? same.v : raft->log.base.v) + 1;
     raft->apart_upto.v = raft->log.mem_first.v - 1;
 }
 
-/* Handles a conflict with the leader's log when the first conflicting index cannot be
- * found, because that part of our log has been compacted. After a forced failover, all
- * entries after the last compacted index (log.base) then count as lost. Compacted entries
- * may be lost too, so `apart_unknown` is set to log.base. That is unnecessary if only
- * index 1 was compacted, because that entry is the same on all replicas of a group. */
+/* Handles a conflict whose first index cannot be found, because that part of our log or of
+ * the leader's log has been compacted. */
 static void cant_compare(struct raft *raft, const struct raft_msg *msg)
 {
-    differs_below_commit(raft, msg, raft->log.base);
-    if (raft->apart && raft->log.base.v > 1) raft->apart_unknown = raft->log.base;
+    raft->apart_is_uncompared = diverges(raft, msg);
 }
 
 /* Rejects an AppendEntries request whose prevLogIndex conflicts with a committed entry,

@@ -118,6 +118,9 @@ bool raft_answers_early(const struct raft *raft)
     return false;
 }
 
+/* How many election timeouts a discarded entry waits for the commit of its replacement. */
+enum { DISCARDED_WAIT_TIMEOUTS = 10 };
+
 static void discarded_clear(struct raft *raft)
 {
     if (!raft->discarded_given) return;
@@ -132,6 +135,11 @@ void raft_note_discarded(struct raft *raft, struct log_index kept)
     for (uint64_t at = kept.v + 1; at <= raft->log.last.v; at++) {
         const struct raft_entry *e = log_at(&raft->log, (struct log_index){at});
         if (e == NULL || e->kind != RAFT_COMMAND) continue;
+        if (raft->n_discarded == 0)
+            raft->discarded_due.ns = raft->now.ns +
+                                     DISCARDED_WAIT_TIMEOUTS * raft->settings.election_ns;
+        if (raft->n_discarded == 0 || kept.v < raft->discarded_from.v)
+            raft->discarded_from.v = kept.v + 1;
         if (raft->n_discarded == raft->discarded_cap) {
             const uint32_t cap = raft->discarded_cap > 0 ? 2 * raft->discarded_cap : 16;
             raft->discarded = mem_resize(raft->mem, raft->discarded,
@@ -147,7 +155,15 @@ void raft_note_discarded(struct raft *raft, struct log_index kept)
     }
 }
 
-static void give_discarded(struct raft *raft, struct raft_out *out)
+/* Returns whether the committed entries rule out `e`, which is not in the log. */
+static bool is_lost(const struct raft *raft, const struct raft_entry *e)
+{
+    return raft->apart_is_compared ||
+           (e->index.v > raft->log.base.v && e->index.v <= raft->commit.v) ||
+           e->term.v < log_term_at(&raft->log, raft->commit).v;
+}
+
+void raft_take_discarded(struct raft *raft, struct raft_out *out)
 {
     discarded_clear(raft);
     if (raft->n_discarded == 0) return;
@@ -167,6 +183,17 @@ static void give_discarded(struct raft *raft, struct raft_out *out)
     raft->discarded_given = true;
     out->discarded = raft->discarded;
     out->n_discarded = raft->n_discarded;
+    out->discarded_are_lost = true;
+    for (uint32_t i = 0; i < n; i++)
+        out->discarded_are_lost &= is_lost(raft, &raft->discarded[i]);
+}
+
+static void give_discarded(struct raft *raft, struct raft_out *out)
+{
+    discarded_clear(raft);
+    if (raft->apart || raft->commit.v >= raft->discarded_from.v ||
+        raft->now.ns >= raft->discarded_due.ns)
+        raft_take_discarded(raft, out);
 }
 
 void raft_truncate(struct raft *raft, struct log_index last)
@@ -696,6 +723,9 @@ void raft_end_iteration(struct raft *raft, struct instant now, struct raft_out *
     tell_role(raft, out);
     out->quiet = raft->quiet;
     out->wake = next_wake(raft);
+    if (raft->n_discarded > 0 && !raft->discarded_given &&
+        (out->wake.ns == 0 || raft->discarded_due.ns < out->wake.ns))
+        out->wake = raft->discarded_due;
     raft_verify(raft);
 }
 
@@ -792,7 +822,7 @@ void raft_info(const struct raft *raft, struct raft_info *out)
         .last_term = log_term_at(&raft->log, raft->log.last),
         .rebooted = raft->state.trust == RAFT_TRUST_REBOOTED,
         .apart = raft->apart,
-        .apart_unknown = raft->apart_unknown,
+        .apart_is_uncompared = raft->apart_is_uncompared,
         .state_durable = !raft->state_dirty && raft->state_mark <= raft->mark_durable,
         .power_losses = raft->power_losses,
         .fresh_ns = raft->fresh_ns,

@@ -56,8 +56,8 @@
  * can be elected. The group therefore has no leader until RAFT_DECREE appoints the first
  * leader and its configuration. That leader may lack committed entries. A replica that
  * had committed such entries has diverged (`apart`) and must be rebuilt. The diverged
- * replica discards the entries after the point where the two logs last agree, or all
- * entries still in its log if that point has been compacted away.
+ * replica discards the entries after the point where the two logs last agree. If that
+ * point has been compacted away, the caller must find it.
  *
  * Staleness. A follower can measure its staleness without synchronized clocks. Each of
  * its replies carries a timestamp. The leader echoes that timestamp together with the
@@ -480,11 +480,12 @@ struct raft_out {
     struct log_index acked;
     /* Entries that were removed from the log because they conflict with a new leader's
      * log, and that a client may have seen acknowledged. This happens only in MODE
-     * primary, which replies before commit, or after a forced failover. The caller must
-     * save these entries before reporting RAFT_DURABLE for this iteration's disk
-     * write. */
+     * primary, which replies before commit, or after a forced failover. A later leader could
+     * still have the entries, so they are reported once their replacement is committed, or
+     * after a timeout. The caller must save them before the next checkpoint. */
     const struct raft_entry *discarded;
     uint32_t n_discarded;
+    bool discarded_are_lost; /* No leader can commit the discarded entries any more. */
     /* On a leader, the number of the latest heartbeat round that a quorum has replied to.
      * The caller may answer a read for which raft_read() returned at most this number,
      * provided that the term has not changed since that call. */
@@ -572,6 +573,10 @@ void raft_step(struct raft *raft, const struct raft_event *event);
  * since the previous call. */
 void raft_end_iteration(struct raft *raft, struct instant now, struct raft_out *out);
 
+/* Reports in `out` the discarded entries that raft_end_iteration() has held back, and changes
+ * no other field. Call this before the replica is deleted. */
+void raft_take_discarded(struct raft *raft, struct raft_out *out);
+
 /* Frees the buffers that an idle group does not need, which invalidates the last
  * raft_out. The group must be idle. Returns false if more remains to be freed; call again
  * soon in that case. */
@@ -655,11 +660,9 @@ struct raft_info {
     struct log_index acked;
     struct term last_term; /* The term of the entry at `last`. */
     bool rebooted, apart;
-    /* If this replica has diverged from the leader after a forced failover (`apart`),
-     * entries up to this index were compacted before they could be compared with the
-     * leader's log, so some of them may be lost too. 0 means that all lost entries are
-     * known. */
-    struct log_index apart_unknown;
+    /* The replica has diverged (`apart`), but it is unknown from which index. The core has
+     * reported no entry as discarded. */
+    bool apart_is_uncompared;
     bool state_durable; /* True if the current term and vote are on disk. */
     /* Number of elections that this replica won although too many voters had lost
      * unsynced entries in a power loss to form a normal quorum. Such an election needs

@@ -383,6 +383,9 @@ struct raft {
     uint32_t n_discarded, discarded_cap;
     struct buf discarded_bytes;
     bool discarded_given;
+    /* The entries are reported once this index is committed, or at `discarded_due`. */
+    struct log_index discarded_from;
+    struct instant discarded_due;
     /* Commits up to this index are sent to followers without delay; see raft_hurry(). */
     struct log_index hurried;
 
@@ -440,9 +443,9 @@ struct raft {
     /* The range of committed entries that a forced failover has overridden and that are
      * no longer in memory. Reported in struct raft_out. */
     struct log_index apart_from, apart_upto;
-    /* After a forced failover, the index up to which entries were compacted before they
-     * could be compared with the new leader's log, or 0. Reported in struct raft_info. */
-    struct log_index apart_unknown;
+    /* After a forced failover, whether the first lost entry was found, or could not be found
+     * because of log compaction. */
+    bool apart_is_compared, apart_is_uncompared;
     uint64_t elections, refused, accusations, power_losses;
 };
 

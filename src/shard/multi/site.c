@@ -7,6 +7,7 @@
 #include "base/hash.h"
 #include "meta/meta.h"
 #include "shard/corruption.h"
+#include "shard/multi/site_holdings.h"
 #include "shard/multi/site_recovery.h"
 #include "shard/repair.h"
 #include "shard/rtt.h"
@@ -109,6 +110,7 @@ void site_free(struct shard *s)
     s->config.budget->buffered -= site->remote.buffered;
     site_remote_free(s);
     site_recovery_free(s);
+    site_holdings_free(s);
     causal_free(site->causal);
     site_state_free(s);
     site_conflicts_free(s);
@@ -641,6 +643,7 @@ void site_on_iteration(struct shard *s, struct shard_out *out)
     if (!site->begun) {
         const struct instant later = {s->now.ns + TIME_KNOWN_MS * MS_NS};
         if (s->wall.ms == 0) out->wake = sooner(out->wake, later);
+        site_recovery_before_job(s, out);
         return;
     }
     site_remote_on_iteration(s, out);

@@ -180,6 +180,7 @@ struct site {
         struct instant save_at;
         uint64_t saved_hash; /* The hash of the last saved record, or 0. */
     } replicated;
+    struct site_holdings *holdings; /* See site_holdings.h. Normally NULL. */
     struct site_remote remote;
     struct site_queued queued;
     /* The memtable contains the log entries up to this index, even if they are not yet

@@ -11,14 +11,16 @@
 
 /* How long the recovery waits for the other peers after the first one has reported. */
 enum { PEERS_WAIT_MS = 3000, PEERS_WAIT_ROUND_TRIPS = 8 };
+/* How long after the start a checkpoint waits for the peers' reports. */
+enum { CHECKPOINT_WAIT_MS = 5000 };
 
 struct site_recovery {
     bool has_ended;
-    struct instant first_report;
+    struct instant began, first_report;
     /* The writes to wait for: those that `n_reports` connected peers had. */
     struct vector target;
     uint32_t n_reports;
-    /* Until the recovery ends, each orphan has only the length of its payload. */
+    /* Until they are reported, each orphan has only the length of its payload. */
     struct raft_entry *orphans;
     uint32_t n_orphans, orphans_cap;
     struct buf payloads;
@@ -30,6 +32,7 @@ void site_recovery_begin(struct shard *s)
 
     if (site->recovery != NULL) return;
     site->recovery = mem_zero(s->config.mem, sizeof *site->recovery);
+    site->recovery->began = s->now;
     site->recovery->target = vector_new(s->config.mem);
     site->recovery->payloads = buf_new(s->config.mem);
     /* Clients and readers of the change feed may have seen the ids of the lost writes. */
@@ -93,9 +96,10 @@ void site_recovery_on_sites(struct shard *s)
     }
 }
 
-uint32_t shard_end_recovery(struct shard *s, const struct raft_entry **out)
+/* Sets `*out` to the orphans that no other replica is known to have, and returns their number.
+ * The site then has no orphans. */
+static uint32_t take_orphans(struct shard *s, const struct raft_entry **out)
 {
-    if (!is_active(s)) return 0;
     struct site_recovery *r = s->site->recovery;
     size_t offset = 0;
     uint32_t n = 0;
@@ -106,9 +110,36 @@ uint32_t shard_end_recovery(struct shard *s, const struct raft_entry **out)
         offset += e.payload.len;
         if (!shard_is_replicated(s, &e)) r->orphans[n++] = e;
     }
-    r->has_ended = true;
+    r->n_orphans = 0;
     *out = r->orphans;
     return n;
+}
+
+uint32_t shard_end_recovery(struct shard *s, const struct raft_entry **out)
+{
+    if (!is_active(s)) return 0;
+    s->site->recovery->has_ended = true;
+    return take_orphans(s, out);
+}
+
+static void report_orphans(struct shard *s, struct shard_out *out)
+{
+    if (!site_has_orphans(s)) return;
+    out->discarded_are_lost = site_have_all_reported(s);
+    out->n_discarded = take_orphans(s, &out->discarded);
+}
+
+bool site_recovery_delays_checkpoint(const struct shard *s)
+{
+    return site_has_orphans(s) &&
+           s->now.ns < s->site->recovery->began.ns + CHECKPOINT_WAIT_MS * MS_NS;
+}
+
+void site_recovery_before_job(struct shard *s, struct shard_out *out)
+{
+    if (out->job != NULL &&
+        (s->job_kind == SHARD_JOB_CHECKPOINT || s->job_kind == SHARD_JOB_STATE))
+        report_orphans(s, out);
 }
 
 /* Returns whether the site has the writes that its connected peers had. */
@@ -144,9 +175,15 @@ void site_recovery_on_iteration(struct shard *s, struct shard_out *out)
     if (LIKELY(r == NULL)) return;
     if (r->has_ended) {
         site_recovery_free(s);
-    } else if (s->ready && (s->site->n_ids == 1 || s->config.bugs.ignores_lost_log ||
-                            has_caught_up(s, r, out))) {
-        out->n_discarded = shard_end_recovery(s, &out->discarded);
+        return;
+    }
+    site_recovery_before_job(s, out);
+    if (!s->ready) return;
+    if (site_have_all_reported(s)) report_orphans(s, out);
+    if (s->site->n_ids == 1 || s->config.bugs.ignores_lost_log ||
+        has_caught_up(s, r, out)) {
+        report_orphans(s, out);
+        r->has_ended = true;
         /* After a checkpoint, a restart no longer finds the gap and the orphans. */
         s->want_checkpoint = true;
         out->wake = s->now;

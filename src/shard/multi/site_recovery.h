@@ -8,7 +8,8 @@
  *
  * The intact entries after a corrupt one cannot be applied, because they may depend on it.
  * They are "orphans". An orphan that no other site has is a lost write, and is saved in
- * rollback/. A site with a gap in its log and without peers does not continue. */
+ * rollback/. After a checkpoint a restart no longer finds the orphans, so they are saved
+ * first. A site with a gap in its log and without peers does not continue. */
 #pragma once
 
 #include "shard/shard.h"
@@ -28,7 +29,13 @@ void site_recovery_add_orphan(struct shard *s, const struct raft_entry *entry);
 void site_recovery_on_sites(struct shard *s);
 /* Returns whether the site has orphans. */
 bool site_has_orphans(const struct shard *s);
-/* Ends the recovery once the site has caught up, and reports the lost writes in `out`. */
+/* Returns whether a checkpoint should wait for the peers to report which orphans they have.
+ * The wait is limited. */
+bool site_recovery_delays_checkpoint(const struct shard *s);
+/* Reports the orphans in `out` if out->job may write a checkpoint. */
+void site_recovery_before_job(struct shard *s, struct shard_out *out);
+/* Reports the lost writes in `out` as soon as they are known, and ends the recovery once the
+ * site has caught up. */
 void site_recovery_on_iteration(struct shard *s, struct shard_out *out);
 /* Frees the state of the recovery. */
 void site_recovery_free(struct shard *s);

@@ -4,8 +4,8 @@
 
 #include "base/hash.h"
 #include "meta/meta.h"
-#include "shard/corruption.h"
 #include "shard/multi/site.h"
+#include "shard/multi/site_holdings.h"
 #include "shard/multi/site_recovery.h"
 
 enum {
@@ -14,8 +14,7 @@ enum {
     SAVED_WRITERS_MAX = 256,
 };
 
-/* Returns whether every peer is connected and has reported its version vector. */
-static bool have_all_reported(const struct shard *s)
+bool site_have_all_reported(const struct shard *s)
 {
     struct causal_site peer;
 
@@ -27,6 +26,10 @@ static bool have_all_reported(const struct shard *s)
 /* Returns the version vector of the writes that another replica is known to have. */
 static const struct vector *replicated_vector(struct shard *s)
 {
+    const struct vector *reported = site_holdings_of_all(s);
+
+    /* The replica that once acknowledged a write may have been removed too. */
+    if (reported != NULL) return reported;
     causal_join_peer_vectors(s->site->causal, false, &s->site->replicated.vector);
     return &s->site->replicated.vector;
 }
@@ -61,30 +64,16 @@ struct log_index shard_first_unreplicated(struct shard *s, bool *is_complete)
     return causal_first_unseen(s->site->causal, replicated);
 }
 
-bool shard_put_durable_vector(const struct shard *s, struct buf *out)
-{
-    if (s->site == NULL || !s->site->begun || shard_is_corrupt(s)) return false;
-    vector_encode(out, causal_durable_vector(s->site->causal));
-    return true;
-}
-
-bool shard_note_replicated(struct shard *s, struct bytes vector)
-{
-    struct vector decoded = vector_new(s->config.mem);
-    struct cursor in = cursor_of(vector);
-    const bool is_valid = vector_decode(&in, &decoded) && cursor_left(&in) == 0;
-
-    if (is_valid && s->site != NULL) vector_join(&s->site->replicated.vector, &decoded);
-    vector_free(&decoded);
-    return is_valid;
-}
-
 void site_replicated_restore(struct shard *s, struct bytes body)
 {
+    struct site_replicated *r = &s->site->replicated;
+
     if (body.len <= 1) return;
-    s->site->replicated.vector.n = 0;
-    if (shard_note_replicated(s, (struct bytes){body.at + 1, body.len - 1}))
-        s->site->replicated.saved_hash = hash64(body);
+    struct cursor in = cursor_of((struct bytes){body.at + 1, body.len - 1});
+    if (vector_decode(&in, &r->vector) && cursor_left(&in) == 0)
+        r->saved_hash = hash64(body);
+    else
+        r->vector.n = 0;
 }
 
 void site_replicated_save(struct shard *s, struct wal *wal, struct shard_out *out)
@@ -102,7 +91,7 @@ void site_replicated_save(struct shard *s, struct wal *wal, struct shard_out *ou
     r->may_have_changed = false;
     r->save_at.ns = s->now.ns + SAVE_EVERY_MS * MS_NS;
     /* Forget what only a former peer had, or what a peer has lost. */
-    if (have_all_reported(s)) r->vector.n = 0;
+    if (site_have_all_reported(s)) r->vector.n = 0;
     if (replicated_vector(s)->n > SAVED_WRITERS_MAX) return;
     s->scratch.len = 0;
     buf_put_u8(&s->scratch, 0);

@@ -5,10 +5,9 @@
  * The replication core forgets the peers' acknowledgements at a restart, and the peers ignore
  * a site that is no longer a member. So this knowledge has two more sources:
  *
- *  - The site saves it in the write-ahead log, at most once per second. A server that was
- *    removed from the cluster has no other source.
- *  - A site that has left the shard asks the members for their version vectors
- *    (controller/retire.c). */
+ *  - The site saves it in the write-ahead log, at most once per second.
+ *  - A site that is being removed gets reports from the members (site_holdings.h). Once all
+ *    members have reported, only their reports count. */
 #pragma once
 
 #include "shard/shard.h"
@@ -22,14 +21,10 @@ bool shard_may_have_unreplicated(struct shard *s);
  * `*is_complete` to false if some such writes are not in the log. Call this only if
  * shard_may_have_unreplicated() is true. */
 struct log_index shard_first_unreplicated(struct shard *s, bool *is_complete);
-/* Appends the version vector of a MODE multi replica's durable writes to `out`. Returns
- * false if the replica is corrupt, or has not finished starting. */
-bool shard_put_durable_vector(const struct shard *s, struct buf *out);
-/* Records the output of another replica's shard_put_durable_vector(). Returns false if
- * `vector` is malformed. */
-MUST_USE bool shard_note_replicated(struct shard *s, struct bytes vector);
 
 /* ---- for use within src/shard ---- */
+/* Returns whether every peer is connected and has reported its version vector. */
+bool site_have_all_reported(const struct shard *s);
 /* Restores the knowledge from the body of a WAL_BASE record. */
 void site_replicated_restore(struct shard *s, struct bytes body);
 /* Appends a WAL_BASE record if the knowledge has changed and a record is due. */

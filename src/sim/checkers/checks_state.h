@@ -108,6 +108,7 @@ struct checks {
     /* The server id of each machine, or 0 before the server has joined. */
     struct server_id ids[PLAN_MACHINES_MAX];
     uint64_t turns[PLAN_MACHINES_MAX];
+    struct buf discarded; /* The entries for rule K19 (rollback_check.h). */
     uint32_t level; /* The highest cluster feature level that any server has seen. */
 };
 

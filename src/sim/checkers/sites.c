@@ -721,25 +721,44 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
     return true;
 }
 
+/* Returns whether a member other than `machine` has the write `c`. */
+static bool is_held_by_member(const struct sites *s, uint32_t machine,
+                              const struct came *c)
+{
+    for (uint32_t i = 0; i < s->world->plan->machines; i++) {
+        const struct machine *m = &s->world->machines[i];
+        if (i != machine && sites_replica(s->world, i) != NULL && !m->removal_asked &&
+            c->n <= s->logs[i].seen.n[c->writer])
+            return true;
+    }
+    return false;
+}
+
 void sites_check_rollback(struct world *w, uint32_t machine, struct group_id group,
                           struct cursor entries)
 {
     struct sites *s = w->sites;
     const struct server *server = w->machines[machine].process->server;
-    struct raft_entry e = {.kind = RAFT_COMMAND};
+    struct rollback_entry saved;
     struct came c;
-    uint32_t len;
 
-    if (s == NULL || group.v != s->group.v || server->removed) return;
+    if (s == NULL || group.v != s->group.v) return;
     if (server->meta.cluster.feature < META_FEATURE_REPLICATED) return;
     const struct sight all = seen_by_all(s, machine);
-    while (get_u64(&entries, &e.term.v) && get_u64(&entries, &e.index.v) &&
-           get_u32(&entries, &len) && get_bytes(&entries, len, &e.payload))
-        if (!read_entry(s, &e, &c) || c.n <= all.n[c.writer])
+    while (server_rollback_entry(&entries, &saved)) {
+        const struct raft_entry e = {.kind = RAFT_COMMAND, .payload = saved.payload};
+        const bool is_write = read_entry(s, &e, &c);
+        if (!server->removed && (!is_write || c.n <= all.n[c.writer]))
             world_fail(w,
                        "s%" PRIu32 " saves entry %" PRIu64
                        " in rollback/, although no replica lacks it (Y19)",
-                       machine + 1, e.index.v);
+                       machine + 1, saved.index.v);
+        if (is_write && saved.is_lost && is_held_by_member(s, machine, &c))
+            world_fail(w,
+                       "s%" PRIu32 " lists entry %" PRIu64
+                       " as discarded in rollback/, but a member has it (Y20)",
+                       machine + 1, saved.index.v);
+    }
 }
 
 /* ---- describing the replicas ---- */

@@ -36,7 +36,8 @@
  *   Y17  In the quiet period, the pages of replaced collections are freed.
  *   Y18  A site with a corrupt log serves no request until it has the writes that all other
  *        sites had when it started, unless no healthy site is reachable.
- *   Y19  A member of the cluster saves no write in rollback/ that all other sites have. */
+ *   Y19  A member of the cluster saves no write in rollback/ that all other sites have.
+ *   Y20  No member has a write that rollback/ lists as discarded. */
 #pragma once
 
 #include "sim/checkers/oracle.h"
@@ -105,7 +106,7 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *s);
  * (state transfer), which changes the vector. The check cannot wait for the end of the
  * event loop iteration, because the replica may accept new writes before then. */
 void sites_after_job(struct world *w, uint32_t machine);
-/* Checks rule Y19 for the `entries` of a SERVER_ROLLBACK action. */
+/* Checks rules Y19 and Y20 for the `entries` of a SERVER_ROLLBACK action. */
 void sites_check_rollback(struct world *w, uint32_t machine, struct group_id group,
                           struct cursor entries);
 /* Records that the machine has lost its disk. */

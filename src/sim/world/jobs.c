@@ -5,6 +5,7 @@
 
 #include <errno.h>
 
+#include "sim/checkers/rollback_check.h"
 #include "sim/checkers/sites.h"
 
 /* A write of discarded log entries to rollback/. As in the real host, the write shares a
@@ -133,6 +134,7 @@ void machine_queue_rollback(struct machine *m, const struct server_action *a,
     rollback->lines = buf_new(&w->mem);
     const bool named = server_rollback_shard(&in, &shard);
     check(named && shard == a->group.v);
+    rollback_check_note(w, m->index, a->group, in);
     sites_check_rollback(w, m->index, a->group, in);
     while (server_rollback_lines(&in, shard, &rollback->lines))
         continue;

@@ -9,12 +9,15 @@
 
 #include <stdlib.h>
 
+#include "controller/holdings.h"
 #include "controller/rollback.h"
 #include "mem_test_alloc.h"
 #include "meta/reshard.h"
 #include "server/rooms.h"
+#include "shard/multi/site_holdings.h"
 #include "shard/multi/site_recovery.h"
 #include "shard/multi/site_replicated.h"
+#include "shard/term_history.h"
 #include "unit.h"
 
 /* The values that the stubs return, and the calls that the stubs have recorded. */
@@ -32,6 +35,7 @@ static struct {
     uint64_t read_from;
     uint32_t n_reads, n_rollbacks, n_forgets, n_exits;
     uint64_t kept_from; /* Index of the first entry in the latest rollback/ file. */
+    bool is_lost;       /* That entry is listed as certainly lost. */
     bool busy;
     /* `sites`: the shard is MODE multi. `may_have`: the cluster metadata still lists this
      * replica. `regained`: the metadata is at least as new as before the last restart. */
@@ -78,12 +82,15 @@ struct server_action *server_act(struct server *s, enum server_action_kind kind)
 struct bytes server_keep(struct server *s, struct bytes b)
 {
     struct cursor in = cursor_of(b);
+    struct rollback_entry first;
     uint32_t group;
-    uint64_t term;
 
     (void)s;
-    if (get_u32(&in, &group) && group == world.gs.group.v && get_u64(&in, &term))
-        assert_true(get_u64(&in, &world.kept_from));
+    if (get_u32(&in, &group) && group == world.gs.group.v) {
+        assert_true(server_rollback_entry(&in, &first));
+        world.kept_from = first.index.v;
+        world.is_lost = first.is_lost;
+    }
     return b;
 }
 
@@ -203,18 +210,78 @@ uint32_t shard_end_recovery(struct shard *s, const struct raft_entry **out)
     return 0;
 }
 
-bool shard_put_durable_vector(const struct shard *s, struct buf *out)
+bool shard_put_site_holdings(const struct shard *s, struct server_id to, struct buf *out)
 {
     (void)s;
+    (void)to;
     (void)out;
     return false;
 }
 
-bool shard_note_replicated(struct shard *s, struct bytes vector)
+bool shard_note_site_holdings(struct shard *s, struct server_id from, struct bytes report)
 {
     (void)s;
-    world.told = vector.at[0];
+    (void)from;
+    world.told = report.at[0];
     return true;
+}
+
+bool shard_awaits_site_holdings(const struct shard *s)
+{
+    (void)s;
+    return world.told < world.info.last.v;
+}
+
+bool shard_is_lost_write(struct shard *s, const struct raft_entry *entry)
+{
+    (void)s;
+    (void)entry;
+    return false;
+}
+
+void shard_put_term_history(const struct shard *s, struct buf *out)
+{
+    (void)s;
+    (void)out;
+}
+
+/* The stub's history is one byte: the last index that the members have. */
+bool shard_compare_term_history(const struct shard *s, struct bytes history,
+                                uint32_t epoch, struct log_comparison *c)
+{
+    (void)s;
+    (void)epoch;
+    *c = (struct log_comparison){{history.at[0]}, {history.at[0] + 1u}, true};
+    return true;
+}
+
+bool shard_is_site(const struct shard *s)
+{
+    (void)s;
+    return world.sites;
+}
+
+bool shard_is_acceptor(const struct shard *s)
+{
+    (void)s;
+    return false;
+}
+
+bool shard_is_recovering(const struct shard *s)
+{
+    (void)s;
+    return false;
+}
+
+void shard_want_checkpoint(struct shard *s)
+{
+    (void)s;
+}
+
+void shard_take_discarded(struct shard *s, struct shard_out *out)
+{
+    (void)s;
+    (void)out;
 }
 
 struct log_index shard_applied(const struct shard *s)
@@ -490,7 +557,7 @@ static void what_nobody_can_compare_is_counted(void **state)
     for (uint32_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
         struct group_state *gs = open_world();
         world.info.apart = cases[i].apart;
-        world.info.apart_unknown.v = cases[i].unknown;
+        world.info.apart_is_uncompared = cases[i].unknown != 0;
         world.info.base.v = cases[i].base;
         world.info.commit.v = world.info.last.v = 10;
         world.target.epoch = cases[i].epoch;
@@ -591,12 +658,41 @@ static void a_site_asks_before_it_saves_writes(void **state)
         buf_put_u8(&body, reported);
         assert_true(hears(gs, &body));
         retire_on_iteration(&world.s);
-        assert_int_equal(gs->controller->retiring != RETIRE_NOT, reported == 12);
-        world.s.now.ns += 4 * SEC_NS;
+        assert_int_equal(gs->controller->retiring,
+                         reported == 12 ? RETIRE_WAIT : RETIRE_ASK);
+        world.s.now.ns += 10 * SEC_NS;
         retire_on_iteration(&world.s);
         assert_int_equal(gs->controller->retiring, RETIRE_WAIT);
         assert_int_equal(world.kept_from, reported == 12 ? 0 : 11);
         buf_free(&body);
+        close_world();
+    }
+}
+
+/* The removed server learns of a forced failover only from the refusal. Without the members'
+ * holdings it saves its whole log, but not as certainly lost. */
+static void a_removed_server_saves_what_the_members_lack(void **state)
+{
+    (void)state;
+    for (uint8_t is_reported = 0; is_reported < 2; is_reported++) {
+        struct group_state *gs = open_world();
+        const uint8_t refusal[] = {7, 0, 0, 0, 1, is_reported, 9};
+        world.of_all[0] = gs;
+        world.s.all_groups = world.of_all;
+        world.s.n_slots = 1;
+        world.s.removed = world.s.wal_open = true;
+        world.s.meta.cluster.feature = META_FEATURE_HOLDINGS;
+        world.info.base.v = 4;
+        world.info.commit.v = world.info.last.v = 12;
+        holdings_on_removed(&world.s, (struct server_id){2},
+                            (struct bytes){refusal, 6u + is_reported});
+        assert_int_equal(world.n_rollbacks, is_reported);
+        world.s.now.ns += 10 * SEC_NS;
+        retire_on_iteration(&world.s);
+        assert_int_equal(world.n_rollbacks, 1);
+        assert_int_equal(world.kept_from, is_reported ? 10 : 5);
+        assert_int_equal(world.is_lost, is_reported);
+        assert_int_equal(world.s.stats.discarded_unknown, !is_reported);
         close_world();
     }
 }
@@ -688,6 +784,7 @@ int main(void)
         cmocka_unit_test(a_site_keeps_what_only_it_knows),
         cmocka_unit_test(a_site_asks_before_it_saves_writes),
         cmocka_unit_test(a_site_goes_once_its_record_has_it_nowhere),
+        cmocka_unit_test(a_removed_server_saves_what_the_members_lack),
         cmocka_unit_test(a_replica_without_a_tail_waits_for_nothing),
         cmocka_unit_test(what_is_read_back_is_kept_in_turn),
         cmocka_unit_test(a_removed_server_ends_when_its_tails_are_kept),

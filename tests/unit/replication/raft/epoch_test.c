@@ -243,7 +243,7 @@ static void who_committed_what_the_epoch_lacks_is_apart(void **state)
         assert_true(rig_info(&rig).apart);
         /* The discarded entries are reported, unless they were compacted. */
         assert_true(rig.out.n_discarded >= (below_base ? 0u : 2u));
-        assert_int_equal(rig_info(&rig).apart_unknown.v, below_base ? 3 : 0);
+        assert_int_equal(rig_info(&rig).apart_is_uncompared, below_base);
         assert_null(rig_sent(&rig, RAFT_APPEND_REPLY, 2));
         rig_tick_after(&rig, 5 * SEC_NS);
         assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
@@ -271,6 +271,7 @@ static void the_place_where_an_epoch_split_off_is_looked_for(void **state)
     append_in(&rig, in_epoch(1, 1), 2, (struct term){1});
     assert_true(rig.out.apart);
     assert_int_equal(rig.out.n_discarded, 3);
+    assert_true(rig.out.discarded_are_lost);
     assert_int_equal(rig.out.discarded[0].index.v, 3);
     assert_int_equal(rig.out.apart_from.v, 0);
     rig_close(&rig);
@@ -314,7 +315,9 @@ static void a_snapshot_of_another_epoch_is_not_laid_over_a_log(void **state)
                                    .log_term = {1}};
         rig_recv(&rig, m);
         assert_int_equal(rig.out.apart, !follows);
-        assert_int_equal(rig.out.n_discarded, follows ? 0 : 3);
+        /* The snapshot may contain any of the entries, so the caller must compare them. */
+        assert_int_equal(rig_info(&rig).apart_is_uncompared, !follows);
+        assert_int_equal(rig.out.n_discarded, 0);
         assert_int_equal(raft_snapshot_welcome(rig.raft, &m), follows);
         rig_close(&rig);
     }
@@ -416,6 +419,7 @@ static void what_an_epoch_truncates_is_discarded(void **state)
     rig_durable(&rig);
     append_in(&rig, in_epoch(1, 1), 1, (struct term){1});
     assert_false(rig.out.apart);
+    raft_take_discarded(rig.raft, &rig.out);
     assert_int_equal(rig.out.n_discarded, 2);
     rig_close(&rig);
 }

@@ -615,8 +615,12 @@ static void P3_P6_what_gives_way_to_another_leader_is_told(void **state)
         assert_int_equal(rig.out.n_discarded, 0);
         rig_durable(&rig);
         rig_append(&rig, 3, 2, 1, 1, TERMS(2), 1);
+        /* A later leader could still commit the entries. */
+        assert_int_equal(rig.out.n_discarded, 0);
+        rig_append(&rig, 3, 2, 2, 2, NO_ENTRIES, 2);
         assert_int_equal(rig.out.n_discarded, early ? 2 : 0);
         if (early) {
+            assert_true(rig.out.discarded_are_lost);
             assert_int_equal(rig.out.discarded[0].index.v, 2);
             assert_int_equal(rig.out.discarded[1].index.v, 3);
             assert_int_equal(rig.out.discarded[1].term.v, 1);
@@ -627,6 +631,22 @@ static void P3_P6_what_gives_way_to_another_leader_is_told(void **state)
         assert_int_equal(rig.out.n_discarded, 0);
         rig_close(&rig);
     }
+}
+
+static void truncated_entries_that_return_are_not_reported(void **state)
+{
+    struct rig rig;
+    (void)state;
+    open_ruled(&rig, 3, async);
+    rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1), 1);
+    rig_durable(&rig);
+    rig_append(&rig, 3, 2, 1, 1, TERMS(2), 1);
+    rig_durable(&rig);
+    rig_append(&rig, 2, 3, 1, 1, TERMS(1, 1, 3), 4);
+    assert_int_equal(rig.out.n_discarded, 1);
+    assert_int_equal(rig.out.discarded[0].term.v, 2);
+    assert_true(rig.out.discarded_are_lost);
+    rig_close(&rig);
 }
 
 /* The entries must be saved before the store installs the snapshot. Afterwards, recovery
@@ -665,8 +685,10 @@ static void a_start_meets_what_was_discarded_again(void **state)
     raft_restore(rig.raft,
                  &(struct raft_entry){{2}, {3}, RAFT_COMMAND, BYTES_OF("c"), NULL});
     raft_restored(rig.raft);
-    rig_turn(&rig);
+    /* No leader commits the replacement, so the entry's outcome stays unknown. */
+    rig_tick_after(&rig, 60 * SEC_NS);
     assert_int_equal(rig.out.n_discarded, 1);
+    assert_false(rig.out.discarded_are_lost);
     assert_int_equal(rig.out.discarded[0].index.v, 2);
     assert_memory_equal(rig.out.discarded[0].payload.at, "b", 1);
     rig_close(&rig);
@@ -689,7 +711,7 @@ static void a_start_meets_at_once_what_was_discarded_in_turn(void **state)
     for (size_t i = 0; i < sizeof found / sizeof *found; i++)
         raft_restore(rig.raft, &found[i]);
     raft_restored(rig.raft);
-    rig_turn(&rig);
+    rig_tick_after(&rig, 60 * SEC_NS);
     assert_int_equal(rig.out.n_discarded, 3);
     assert_int_equal(rig.out.discarded[2].term.v, 3);
     rig_close(&rig);
@@ -828,6 +850,7 @@ int main(void)
         cmocka_unit_test(damage_weighs_more_than_a_power_cut),
         cmocka_unit_test(P3_P6_what_gives_way_to_another_leader_is_told),
         cmocka_unit_test(what_a_snapshot_takes_the_place_of_is_told),
+        cmocka_unit_test(truncated_entries_that_return_are_not_reported),
         cmocka_unit_test(a_start_meets_what_was_discarded_again),
         cmocka_unit_test(a_start_meets_at_once_what_was_discarded_in_turn),
         cmocka_unit_test(lag_is_the_age_of_the_newest_echo_whose_entries_are_applied),

@@ -1,0 +1,127 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Sends and receives the holdings of a shard's members. See holdings.h. */
+#include "controller/holdings.h"
+
+#include "shard/multi/site_holdings.h"
+#include "shard/term_history.h"
+
+/* The connection closes after a refusal, so the frame must fit into TCP's initial window. */
+enum { REFUSAL_BYTES_MAX = 12000 };
+
+/* Appends the holdings of the local replica, if the replica knows them. */
+static void put_holdings(const struct group_state *gs, struct server_id to,
+                         struct buf *out)
+{
+    if (gs == NULL || gs->shard == NULL || gs->controller->retiring != RETIRE_NOT ||
+        shard_is_acceptor(gs->shard))
+        return;
+    if (shard_is_site(gs->shard))
+        (void)shard_put_site_holdings(gs->shard, to, out);
+    else
+        shard_put_term_history(gs->shard, out);
+}
+
+/* Returns false if `holdings` is malformed. */
+static bool note_holdings(struct server *s, struct group_state *gs, struct server_id from,
+                          struct bytes holdings)
+{
+    struct controller_group *c = gs->controller;
+
+    if (c->retiring != RETIRE_ASK || holdings.len == 0) return true;
+    const bool is_valid = shard_is_site(gs->shard)
+                              ? shard_note_site_holdings(gs->shard, from, holdings)
+                              : shard_compare_term_history(gs->shard, holdings, c->epoch,
+                                                           &c->comparison);
+    retire_on_holdings(s, gs);
+    return is_valid;
+}
+
+/* ---- within the cluster ---- */
+
+static void send_status(struct server *s, struct server_id to, struct group_id group,
+                        uint8_t kind, struct bytes rest)
+{
+    size_t start;
+    struct buf *body = peer_say(s, to, group, MESSAGE_STATUS, &start);
+
+    if (body == NULL) return;
+    buf_put_u8(body, kind);
+    if (rest.len > 0) buf_put(body, rest.at, rest.len);
+    peer_said(s, to, start);
+}
+
+void holdings_ask(struct server *s, const struct meta_shard *target)
+{
+    for (uint32_t i = 0; i < target->n_voters; i++)
+        if (target->voters[i].v != s->identity.server.v)
+            send_status(s, target->voters[i], target->group, STATUS_ASK_HOLDINGS,
+                        (struct bytes){0});
+}
+
+bool holdings_message(struct server *s, const struct heard *heard)
+{
+    struct group_state *gs = server_group_state_find(s, heard->group);
+    const struct bytes rest = {heard->body.at + 1, heard->body.len - 1};
+
+    if (gs == NULL || gs->shard == NULL) return true;
+    if (heard->body.at[0] == STATUS_HOLDINGS) {
+        if (retire_is_unlisted_site(s, gs)) retire_begin(s, gs);
+        return note_holdings(s, gs, heard->from, rest);
+    }
+    struct buf holdings = buf_new(s->mem);
+    put_holdings(gs, heard->from, &holdings);
+    if (holdings.len > 0)
+        send_status(s, heard->from, gs->group, STATUS_HOLDINGS, buf_bytes(&holdings));
+    buf_free(&holdings);
+    return rest.len == 0;
+}
+
+/* ---- for a removed server ---- */
+
+/* Returns whether a former replica of the shard can have acknowledged writes that are lost. */
+static bool may_lose_writes(const struct server *s, const struct meta_shard *shard)
+{
+    const struct meta_keyspace *k = meta_keyspace(&s->meta, shard->keyspace);
+
+    if (shard->group.v == META_GROUP) return false;
+    return shard->epoch > 0 || k == NULL || k->policy.mode == MODE_PRIMARY ||
+           k->policy.mode == MODE_MULTI;
+}
+
+/* If not all shards fit, the removed server gets others when it connects again. */
+void holdings_put_for_removed(struct server *s, struct server_id to, struct buf *out)
+{
+    const uint32_t n = s->meta.n_shards;
+
+    if (s->meta.cluster.feature < META_FEATURE_HOLDINGS || n == 0) return;
+    const uint64_t first = prng_next(&s->prng) % n;
+    struct buf holdings = buf_new(s->mem);
+    for (uint32_t i = 0; i < n && out->len < REFUSAL_BYTES_MAX; i++) {
+        const struct meta_shard *shard = s->meta.shards[(first + i) % n];
+        if (!may_lose_writes(s, shard)) continue;
+        holdings.len = 0;
+        put_holdings(server_group_state_find(s, shard->group), to, &holdings);
+        if (holdings.len == 0 && shard->epoch == 0) continue;
+        buf_put_u32(out, shard->group.v);
+        buf_put_varint(out, shard->epoch);
+        buf_put_blob(out, buf_bytes(&holdings));
+    }
+    buf_free(&holdings);
+}
+
+/* The metadata of a removed server may lack a forced failover, so the refusal has the epoch. */
+void holdings_on_removed(struct server *s, struct server_id from, struct bytes holdings)
+{
+    struct cursor in = cursor_of(holdings);
+    struct group_id group;
+    struct bytes of_shard;
+    uint64_t epoch;
+
+    while (s->wal_open && get_u32(&in, &group.v) && get_varint(&in, &epoch) &&
+           get_blob(&in, &of_shard)) {
+        struct group_state *gs = server_group_state_find(s, group);
+        if (gs == NULL || gs->shard == NULL || group.v == META_GROUP) continue;
+        retire_in_epoch(s, gs, (uint32_t)epoch);
+        if (!note_holdings(s, gs, from, of_shard)) return;
+    }
+}

@@ -1,0 +1,25 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Finds out which writes of a replica that is being removed the shard's members have, so that
+ * rollback/ lists only the others.
+ *
+ * A member's "holdings" are its term history (shard/term_history.h), or in MODE multi its
+ * version vectors (shard/multi/site_holdings.h). A server of the cluster asks for them with
+ * a STATUS message. A server that was removed from the cluster can send no message, so the
+ * frame that refuses its connection contains the holdings.
+ *
+ *    STATUS body: u8 kind (3 ask, 4 holdings), and for kind 4 the holdings
+ *    in REFUSED:  for each shard: u32 group, varint epoch, blob holdings (may be empty) */
+#pragma once
+
+#include "controller/controller.h"
+
+enum { STATUS_ASK_HOLDINGS = 3, STATUS_HOLDINGS };
+
+/* Asks the voters of `target` for their holdings. */
+void holdings_ask(struct server *s, const struct meta_shard *target);
+/* Handles a STATUS message of kind 3 or 4. Returns false if the message is malformed. */
+heard_fn holdings_message;
+/* Appends to `out` the holdings for the removed server `to`. */
+void holdings_put_for_removed(struct server *s, struct server_id to, struct buf *out);
+/* Handles the holdings with which `from` has refused this removed server. */
+void holdings_on_removed(struct server *s, struct server_id from, struct bytes holdings);

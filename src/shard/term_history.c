@@ -1,0 +1,210 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Keeps a replica's term history, and compares logs with it. See term_history.h. */
+#include "shard/term_history.h"
+
+#include "meta/meta.h"
+#include "shard/shard_state.h"
+
+enum {
+    TERMS_MAX = 64,
+    SAVED_HISTORY =
+        3, /* Format byte in a checkpoint. MODE multi and paxos use 1 and 2. */
+};
+
+struct term_end {
+    struct term term;
+    struct log_index index;
+};
+
+struct term_ends {
+    uint32_t n;
+    struct term_end at[TERMS_MAX];
+};
+
+/* ---- encoding ---- */
+
+static bool decode(struct cursor in, struct term_ends *out)
+{
+    struct term_end end = {0};
+    uint64_t terms, entries;
+
+    for (out->n = 0; cursor_left(&in) > 0; out->at[out->n++] = end) {
+        if (out->n == TERMS_MAX || !get_varint(&in, &terms) || !get_varint(&in, &entries))
+            return false;
+        if (terms > UINT64_MAX - end.term.v || entries > UINT64_MAX - end.index.v)
+            return false;
+        end.term.v += terms;
+        end.index.v += entries;
+    }
+    return true;
+}
+
+static void encode(struct buf *out, const struct term_end *ends, uint32_t n)
+{
+    struct term_end before = {0};
+
+    for (uint32_t i = 0; i < n; before = ends[i++]) {
+        buf_put_varint(out, ends[i].term.v - before.term.v);
+        buf_put_varint(out, ends[i].index.v - before.index.v);
+    }
+}
+
+static bool decode_saved(struct cursor saved, struct term_ends *out)
+{
+    uint8_t format;
+
+    out->n = 0;
+    return !get_u8(&saved, &format) || (format == SAVED_HISTORY && decode(saved, out));
+}
+
+/* ---- the replica's own history ---- */
+
+/* Fills `out` with the terms that have ended, followed by that of the last applied entry. */
+static void get_own(const struct shard *s, struct term_ends *out)
+{
+    const bool is_valid = decode(cursor_of(buf_bytes(&s->ended_terms)), out);
+
+    check(is_valid && out->n < TERMS_MAX);
+    if (s->applied.v > 0)
+        out->at[out->n++] = (struct term_end){s->applied_term, s->applied};
+}
+
+static bool has_history(const struct shard *s)
+{
+    return !shard_is_site(s) && s->config.group.v != META_GROUP;
+}
+
+void term_history_end_term(struct shard *s)
+{
+    struct term_ends own;
+
+    if (!has_history(s)) return;
+    get_own(s, &own);
+    const uint32_t dropped = own.n == TERMS_MAX;
+    s->ended_terms.len = 0;
+    encode(&s->ended_terms, own.at + dropped, own.n - dropped);
+}
+
+void shard_put_term_history(const struct shard *s, struct buf *out)
+{
+    struct term_ends own;
+
+    get_own(s, &own);
+    encode(out, own.at, own.n);
+}
+
+void term_history_save(const struct shard *s, struct buf *out)
+{
+    const struct meta *m = s->config.meta;
+
+    if (!has_history(s) || m == NULL || m->cluster.feature < META_FEATURE_HOLDINGS)
+        return;
+    buf_put_u8(out, SAVED_HISTORY);
+    shard_put_term_history(s, out);
+}
+
+bool term_history_is_valid(struct cursor saved)
+{
+    struct term_ends ends;
+
+    return decode_saved(saved, &ends);
+}
+
+void term_history_load(struct shard *s, struct cursor saved)
+{
+    struct term_ends ends;
+    const bool is_valid = decode_saved(saved, &ends);
+
+    check(is_valid);
+    s->ended_terms.len = 0;
+    /* The last term is that of the checkpoint, and has not ended. */
+    if (ends.n > 0) encode(&s->ended_terms, ends.at, ends.n - 1);
+}
+
+/* ---- comparing ---- */
+
+/* Returns the highest index in the log that is at most `limit.index` and whose term is at most
+ * `limit.term`. Returns the log's base if there is none. */
+static struct log_index last_within(const struct raft *raft, struct term_end limit)
+{
+    uint64_t low = raft_base(raft).v, high = raft_last(raft).v;
+
+    if (limit.index.v < high) high = limit.index.v;
+    while (low < high) {
+        const struct log_index middle = {low + (high - low + 1) / 2};
+        if (raft_term_at(raft, middle).v <= limit.term.v)
+            low = middle.v;
+        else
+            high = middle.v - 1;
+    }
+    return (struct log_index){low};
+}
+
+/* Returns the last index at which the log agrees with `ends`, or 0 if none is known. */
+static struct log_index last_held(const struct raft *raft, const struct term_ends *ends)
+{
+    for (uint32_t i = ends->n; i-- > 0;) {
+        const struct term_end end = ends->at[i];
+        const struct log_index at = last_within(raft, end);
+        if (at.v <= end.index.v && raft_term_at(raft, at).v == end.term.v) return at;
+    }
+    return (struct log_index){0};
+}
+
+/* Returns the first index after `held` whose entry can never be committed, or 0. An entry
+ * that is older than the history proves nothing, and one that is newer may still commit. */
+static struct log_index first_lost(const struct raft *raft, const struct term_ends *ends,
+                                   struct log_index held)
+{
+    const struct term_end oldest = ends->at[0], newest = ends->at[ends->n - 1];
+    const struct log_index base = raft_base(raft), last = raft_last(raft);
+
+    for (struct log_index at = {(held.v > base.v ? held.v : base.v) + 1};
+         at.v <= last.v;) {
+        const struct term term = raft_term_at(raft, at);
+        const bool is_older = term.v < oldest.term.v && at.v < oldest.index.v;
+        const bool is_newer = term.v >= newest.term.v && at.v > newest.index.v;
+        if (!is_older && !is_newer) return at;
+        at.v = last_within(raft, (struct term_end){term, last}).v + 1;
+    }
+    return (struct log_index){0};
+}
+
+static void compare(const struct raft *raft, const struct term_ends *ends,
+                    struct log_comparison *c)
+{
+    const struct log_index held = last_held(raft, ends), last = raft_last(raft);
+    const struct log_index lost = first_lost(raft, ends, held);
+
+    if (held.v > c->held_upto.v) c->held_upto = held;
+    if (lost.v != 0 && (c->lost_from.v == 0 || lost.v < c->lost_from.v))
+        c->lost_from = lost;
+    c->is_final |= held.v == last.v || lost.v != 0 ||
+                   raft_term_at(raft, last).v < ends->at[0].term.v;
+}
+
+bool shard_compare_term_history(const struct shard *s, struct bytes history,
+                                uint32_t epoch, struct log_comparison *c)
+{
+    struct term_ends ends;
+
+    if (!decode(cursor_of(history), &ends)) return false;
+    if (ends.n > 0 && term_epoch(ends.at[ends.n - 1].term) >= epoch)
+        compare(s->raft, &ends, c);
+    return true;
+}
+
+struct log_comparison term_history_compare_snapshot(const struct shard *s)
+{
+    const struct store_base *base = &s->install.base;
+    struct cursor saved = cursor_of(base->extra);
+    struct log_comparison c = {0};
+    struct raft_config config;
+    struct term_ends ends;
+    const bool is_valid = raft_config_get(&saved, &config) && decode_saved(saved, &ends);
+
+    check(is_valid);
+    if (ends.n == 0) ends.at[ends.n++] = (struct term_end){base->term, base->index};
+    compare(s->raft, &ends, &c);
+    return c;
+}

@@ -1,0 +1,34 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Decides which entries of a Raft log the shard has kept, even after log compaction.
+ *
+ * A replica's "term history" lists the last index of each recent term among the applied
+ * entries. One leader writes all entries of a term, so the shard has the entry (index, term)
+ * exactly if the history lists that term with at least that index [RAFT 5.3]. Checkpoints and
+ * snapshots contain the history, and a replica that is being removed gets it from the members
+ * (controller/holdings.h).
+ *
+ *    history: for each term, oldest first: varint increase of the term, varint increase of
+ *             the index */
+#pragma once
+
+#include "shard/shard.h"
+
+/* Appends the replica's history to `out`. */
+void shard_put_term_history(const struct shard *s, struct buf *out);
+/* Compares the replica's log with the `history` of another replica, and adds the result to
+ * `c`. Ignores a history that ends before `epoch`, because a forced failover may have
+ * discarded its entries. Returns false if `history` is malformed. */
+MUST_USE bool shard_compare_term_history(const struct shard *s, struct bytes history,
+                                         uint32_t epoch, struct log_comparison *c);
+
+/* ---- for use within src/shard ---- */
+/* Records that the last applied entry is the last one of its term. */
+void term_history_end_term(struct shard *s);
+/* Appends the history to a checkpoint's metadata, after the membership. */
+void term_history_save(const struct shard *s, struct buf *out);
+/* Returns whether `saved`, the rest of a checkpoint's metadata, is empty or a valid history. */
+bool term_history_is_valid(struct cursor saved);
+/* Replaces the history with `saved`, which must be valid. */
+void term_history_load(struct shard *s, struct cursor saved);
+/* Compares the log with the snapshot that is being installed. */
+struct log_comparison term_history_compare_snapshot(const struct shard *s);

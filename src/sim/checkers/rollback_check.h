@@ -1,0 +1,15 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Checks that an operator can repeat every write that rollback/ lists as "discarded":
+ *
+ *   K19  The epoch in which a Raft log entry is listed as discarded never commits the entry.
+ *
+ * Rule Y20 of sites.h is the equivalent for MODE multi. */
+#pragma once
+
+#include "sim/world/world.h"
+
+/* Records the `entries` of a SERVER_ROLLBACK action that are listed as discarded. */
+void rollback_check_note(struct world *w, uint32_t machine, struct group_id group,
+                         struct cursor entries);
+/* Checks rule K19 at the end of a run. */
+void rollback_check(struct world *w);

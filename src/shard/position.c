@@ -6,6 +6,7 @@
 #include "meta/meta.h"
 #include "shard/multi/site.h"
 #include "shard/paxos/acceptor.h"
+#include "shard/term_history.h"
 
 /* Returns whether the write at `p`, which this MODE multi replica lacks, can never
  * arrive. Two things must hold. The server that made the write was removed, or is this
@@ -122,7 +123,7 @@ enum shard_position_state shard_position(const struct shard *s,
     const struct log_index upto = s->ready ? raft_last(s->raft) : shard_shown(s);
     /* The position names a log entry. If a leader of a later term lacks that entry, no
      * majority had the entry, and it can never be committed. */
-    const bool is_out = s->ready && !settled && p->term.v < now.v;
+    const bool is_out = s->ready && !settled && p->term.v < s->lead_term.v;
     if (p->term.v > now.v) return POSITION_AHEAD;
     if (p->index.v > upto.v) return is_out ? POSITION_LOST : POSITION_AHEAD;
     if (s->config.bug_position_index) return POSITION_HERE;
@@ -132,9 +133,10 @@ enum shard_position_state shard_position(const struct shard *s,
     if (term.v == 0) {
         /* The entry at the client's position has been compacted away, so its term is
          * unknown. The position counts as reached if the client saw the entry committed,
-         * or if the position has the same term as the last compacted entry. */
+         * or if the position has the same term as the last compacted entry, or if the
+         * term history includes the entry. */
         const bool same = raft_term_at(s->raft, raft_base(s->raft)).v == p->term.v;
-        return settled || same ? POSITION_HERE : POSITION_LOST;
+        return settled || same || term_history_has(s, p) ? POSITION_HERE : POSITION_LOST;
     }
     return p->index.v <= s->applied.v || is_out ? POSITION_LOST : POSITION_AHEAD;
 }

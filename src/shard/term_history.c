@@ -85,6 +85,16 @@ void term_history_end_term(struct shard *s)
     encode(&s->ended_terms, own.at + dropped, own.n - dropped);
 }
 
+bool term_history_has(const struct shard *s, const struct shard_position *p)
+{
+    struct term_ends own;
+
+    get_own(s, &own);
+    for (uint32_t i = 0; i < own.n; i++)
+        if (own.at[i].term.v == p->term.v) return p->index.v <= own.at[i].index.v;
+    return false;
+}
+
 void shard_put_term_history(const struct shard *s, struct buf *out)
 {
     struct term_ends own;

@@ -24,6 +24,8 @@ MUST_USE bool shard_compare_term_history(const struct shard *s, struct bytes his
 /* ---- for use within src/shard ---- */
 /* Records that the last applied entry is the last one of its term. */
 void term_history_end_term(struct shard *s);
+/* Returns whether the history shows that the entry at `p` was applied. */
+bool term_history_has(const struct shard *s, const struct shard_position *p);
 /* Appends the history to a checkpoint's metadata, after the membership. */
 void term_history_save(const struct shard *s, struct buf *out);
 /* Returns whether `saved`, the rest of a checkpoint's metadata, is empty or a valid history. */

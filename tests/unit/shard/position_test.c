@@ -192,8 +192,10 @@ static void what_the_log_no_longer_reaches_was_committed(void **state)
     shards_run(w, 200);
     assert_true(shards_info(w, id).base.v > p.index.v);
     assert_int_equal(at(w, id, p), POSITION_HERE);
-    /* If the position was not recorded as committed, the truncated log cannot confirm it,
-     * so it counts as lost. */
+    /* The term history confirms a position that was not recorded as committed, but not a
+     * position after the end of its term. */
+    assert_int_equal(at(w, id, open), POSITION_HERE);
+    open.index.v = shards_info(w, id).base.v - 1;
     assert_int_equal(at(w, id, open), POSITION_LOST);
     /* For an entry that has been truncated, the position of a later entry is returned. */
     assert_true(shard_position_at(w->at[id].shard, p.index).index.v > p.index.v);

@@ -48,7 +48,7 @@ static void entries_are_lost_once_a_later_term_has_committed(void **state)
     assert_int_equal(c.lost_from.v, held + 1);
     assert_true(c.is_final);
     /* A history from before a forced failover proves nothing. */
-    c = compare(w, old, member, 1);
+    c = compare(w, old, member, term_epoch(shards_info(w, member).term) + 1);
     assert_int_equal(c.held_upto.v + c.lost_from.v + c.is_final, 0);
     shards_free(w);
 }
@@ -57,15 +57,17 @@ static void entries_before_the_oldest_term_stay_unknown(void **state)
 {
     struct shards *w = shards_new(3, 3);
     const uint32_t old = shards_lead(w);
-    const uint8_t term_90_ends_at_100[] = {90, 100};
+    struct buf history = buf_new(&w->mem);
     struct log_comparison c = {0};
     (void)state;
 
     (void)isolate_with_writes(w, old);
-    assert_false(shard_compare_term_history(
-        w->at[old].shard, (struct bytes){term_90_ends_at_100, 1}, 0, &c));
-    assert_true(shard_compare_term_history(
-        w->at[old].shard, (struct bytes){term_90_ends_at_100, 2}, 0, &c));
+    buf_put_varint(&history, shards_info(w, old).term.v + 90);
+    assert_false(
+        shard_compare_term_history(w->at[old].shard, buf_bytes(&history), 0, &c));
+    buf_put_varint(&history, 100);
+    assert_true(shard_compare_term_history(w->at[old].shard, buf_bytes(&history), 0, &c));
+    buf_free(&history);
     assert_int_equal(c.held_upto.v + c.lost_from.v, 0);
     assert_true(c.is_final);
     shards_free(w);

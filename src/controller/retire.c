@@ -261,11 +261,9 @@ static void keep_unconfirmed(struct server *s, struct group_state *gs)
 /* Saves the replica's writes that may be lost, and goes on to the next removal step. */
 static void keep_lost(struct server *s, struct group_state *gs)
 {
-    const struct meta_shard *target = meta_shard(&s->meta, gs->group);
-
-    if (target != NULL && meta_has_sites(&s->meta, target))
+    if (shard_is_site(gs->shard))
         keep_unreplicated(s, gs);
-    else if (!shard_is_site(gs->shard))
+    else
         keep_unconfirmed(s, gs);
     gs->controller->retiring = RETIRE_WAIT;
     group_state_retry(s, gs);
@@ -305,10 +303,10 @@ static void stop(struct server *s, struct group_state *gs)
     group_state_retry(s, gs);
 }
 
-/* Stops the replica, and saves its writes that a shard in `epoch` may lack. If `has_members`
- * is set, first waits for their holdings. */
+/* Stops the replica, and saves its writes that a shard in `epoch` may lack. If `may_ask`
+ * is set, first waits for the members' holdings. */
 static void stop_and_keep(struct server *s, struct group_state *gs, uint32_t epoch,
-                          bool has_members)
+                          bool may_ask)
 {
     const struct raft_info info = shard_status(gs->shard);
     struct controller_group *c = gs->controller;
@@ -318,8 +316,7 @@ static void stop_and_keep(struct server *s, struct group_state *gs, uint32_t epo
     /* The Raft core has found the first lost entry, and keep_from follows that entry. */
     if (info.apart && !info.apart_is_uncompared) c->comparison.lost_from.v = 1;
     stop(s, gs);
-    if (!has_members || s->meta.cluster.feature < META_FEATURE_HOLDINGS ||
-        !awaits_holdings(s, gs)) {
+    if (!may_ask || !awaits_holdings(s, gs)) {
         keep_lost(s, gs);
         return;
     }
@@ -328,19 +325,32 @@ static void stop_and_keep(struct server *s, struct group_state *gs, uint32_t epo
     s->controller->holdings_until.ns = s->now.ns + HOLDINGS_WAIT_MS * MS_NS;
 }
 
-void retire_begin(struct server *s, struct group_state *gs)
+/* Returns whether the metadata shows that the shard no longer exists. After a kill, a removed
+ * server's metadata may end before the shard's creation. */
+static bool is_dropped(const struct server *s, const struct group_state *gs)
+{
+    return meta_shard(&s->meta, gs->group) == NULL &&
+           (!s->removed || gs->group.v < s->meta.cluster.next_group);
+}
+
+static void begin(struct server *s, struct group_state *gs, bool may_ask)
 {
     if (gs->shard == NULL || gs->controller->retiring != RETIRE_NOT) return;
     const struct meta_shard *target = meta_shard(&s->meta, gs->group);
     const struct meta_cutover *cutover = meta_reshard_cutover_from(&s->meta, gs->group);
 
-    if (target != NULL)
-        stop_and_keep(s, gs, target->epoch, true);
+    if (!is_dropped(s, gs))
+        stop_and_keep(s, gs, target != NULL ? target->epoch : 0, may_ask);
     else if (cutover != NULL && meta_keyspace(&s->meta, cutover->keyspace) != NULL)
         /* A resharding has replaced the shard, and the keyspace may lack these writes. */
         stop_and_keep(s, gs, cutover->epoch, false);
     else
         stop(s, gs);
+}
+
+void retire_begin(struct server *s, struct group_state *gs)
+{
+    begin(s, gs, s->meta.cluster.feature >= META_FEATURE_HOLDINGS);
 }
 
 void retire_in_epoch(struct server *s, struct group_state *gs, uint32_t epoch)
@@ -350,7 +360,7 @@ void retire_in_epoch(struct server *s, struct group_state *gs, uint32_t epoch)
         if (gs->controller->retiring == RETIRE_ASK)
             gs->controller->comparison = (struct log_comparison){0};
     }
-    retire_begin(s, gs);
+    begin(s, gs, true);
 }
 
 /* Repeats the requests for holdings, and ends the wait for them when the time is up. */
@@ -366,10 +376,10 @@ static void await_holdings(struct server *s)
         struct group_state *gs = s->all_groups[i];
         if (gs->shard == NULL || gs->controller->retiring != RETIRE_ASK) continue;
         const struct meta_shard *target = meta_shard(&s->meta, gs->group);
-        if (is_over || target == NULL) {
+        if (is_over || is_dropped(s, gs)) {
             keep_lost(s, gs);
         } else {
-            holdings_ask(s, target);
+            if (target != NULL) holdings_ask(s, target);
             is_waiting = true;
         }
     }

@@ -12,16 +12,16 @@ from test_force import ask, make_manual, with_role
 from test_leaderless_wal import corrupt, count_up, group_of, kill_when_durable
 
 
-def outcomes(server):
-    """Returns the outcome of each key in the server's rollback/."""
-    files = sorted(pathlib.Path(server.data, "rollback").glob("*.jsonl"))
+def outcomes(*servers):
+    """Returns the outcome of each key in the servers' rollback/."""
+    files = [file for s in servers for file in pathlib.Path(s.data, "rollback").glob("*.jsonl")]
     changes = [json.loads(line) for file in files for line in file.read_text().splitlines()]
     return {change["key"]: change.get("outcome") for change in changes}
 
 
-def check_exact(victim, survivor, load):
+def check_exact(cluster, survivor, load):
     """Each listed write is certainly lost, and each acknowledged write that is lost is listed."""
-    listed = outcomes(victim)
+    listed = outcomes(*cluster)
     keys = list({*listed, *load.acked})
     with survivor.conn(timeout=30) as c:
         # A connection reads nothing older than its own write.
@@ -131,7 +131,7 @@ def test_a_server_that_is_killed_under_load_and_removed(make_cluster, role):
     survivor = cluster.others(victim)[0]
     wait_until(lambda: survivor.ask("SET", "p:after", 1) == "OK", 60)
     run_until_removed(victim)
-    check_exact(victim, survivor, load)
+    check_exact(cluster, survivor, load)
 
 
 def test_a_killed_leader_that_gets_a_snapshot_of_a_later_term(make_cluster):
@@ -148,7 +148,7 @@ def test_a_killed_leader_that_gets_a_snapshot_of_a_later_term(make_cluster):
     cluster.restart(victim)
     cluster.wait_ready()
     cluster.wait_equal_digests("p")
-    check_exact(victim, survivor, load)
+    check_exact(cluster, survivor, load)
 
 
 @pytest.mark.parametrize("fate", ["removed", pytest.param("drained", marks=pytest.mark.long),

@@ -1,73 +1,39 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Matches Redis glob patterns. See glob.h.
+/* Matches Redis glob patterns. See glob.h, and glob_element.h for the terms.
  *
- * An element is a literal byte, "?" or a class such as "[a-z]", and matches exactly one byte.
  * A segment is a run of elements between stars. The first and the last segment have fixed
  * positions in the text. Each other segment takes the first position at which it matches.
  *
  * Trying each position costs up to (segment length * text length) steps, which is seconds for
- * one long key. So once the failed attempts have become expensive, the search rules out many
- * positions with one pass:
+ * one long key. So once the failed attempts have become expensive, the search rules out a whole
+ * window of positions with one pass:
  *
  *  1. A text byte that caused a mismatch is compared with every element.
- *  2. The block of 64 elements with the mismatch is compared with the text, in the bits of one
- *     word (the shift-and algorithm).
+ *  2. The block of 1024 elements with the mismatch is compared with the text, in one row of bits.
  *  3. If that is not enough, step 2 is applied to every block.
  *
  * Repetitive patterns and texts then take linear time, and no input takes more than a few times
- * (segment length * text length / 64) steps. */
+ * (segment length * text length / 1024) steps. Windows start small and double, so that a pass
+ * costs little if the segment matches early. */
 #include "base/glob.h"
 
 #include <string.h>
 
+#include "base/glob_element.h"
+
+#define ALWAYS_INLINE inline __attribute__((always_inline))
+
 enum {
-    BLOCK_ELEMENTS = 64,
-    BLOCK_SETUP_STEPS = 4096,
-    WINDOW_POSITIONS = 1 << 16, /* The number of positions that one pass covers. */
+    BLOCK_WORDS = 8,
+    BLOCK_ELEMENTS = BLOCK_WORDS * WORD_BITS,
+    WORD_SETUP_STEPS = 384, /* The cost of one word in all masks. */
+    SEGMENT_SETUP_STEPS = 4,
+    WINDOW_POSITIONS_MIN = 256,
     /* A class of this size can list every byte with a backslash. */
     CLASS_BYTES_MAX = 2 + 2 * 256,
 };
 
 /* ---- elements ---- */
-
-struct byte_range {
-    uint8_t low, high;
-};
-
-/* Reads the next byte or range of a class, or returns false after the class. As in Redis, ']'
- * closes the class even as the first character, a range may be reversed, and the end of the
- * pattern also closes the class. */
-static bool class_next(struct cursor *p, struct byte_range *out)
-{
-    const uint8_t *at = p->at;
-
-    if (at == p->end) return false;
-    if (*at == ']') {
-        p->at++;
-        return false;
-    }
-    if (*at == '\\' && cursor_left(p) >= 2) {
-        *out = (struct byte_range){at[1], at[1]};
-        p->at += 2;
-    } else if (cursor_left(p) >= 3 && at[1] == '-') {
-        *out = at[0] < at[2] ? (struct byte_range){at[0], at[2]}
-                             : (struct byte_range){at[2], at[0]};
-        p->at += 3;
-    } else {
-        *out = (struct byte_range){*at, *at};
-        p->at++;
-    }
-    return true;
-}
-
-/* Reads the "[" or "[^" of a class, and returns whether the class is negated. */
-static bool class_begin(struct cursor *p)
-{
-    const bool is_negated = cursor_left(p) >= 2 && p->at[1] == '^';
-
-    p->at += 1 + is_negated;
-    return is_negated;
-}
 
 static bool class_matches(struct cursor *p, uint8_t byte)
 {
@@ -78,29 +44,6 @@ static bool class_matches(struct cursor *p, uint8_t byte)
     while (class_next(p, &range))
         is_listed |= byte >= range.low && byte <= range.high;
     return is_listed != is_negated;
-}
-
-/* Reads a class, and sets accepts[b] to whether the class matches the byte b. */
-static void class_read(struct cursor *p, bool accepts[256])
-{
-    const bool is_negated = class_begin(p);
-    uint16_t range_end[256] = {
-        0}; /* The end of the longest range that starts at each byte. */
-    struct byte_range range;
-
-    while (class_next(p, &range))
-        if (range_end[range.low] <= range.high)
-            range_end[range.low] = (uint16_t)(range.high + 1);
-    for (uint32_t b = 0, end = 0; b < 256; b++) {
-        if (range_end[b] > end) end = range_end[b];
-        accepts[b] = (b < end) != is_negated;
-    }
-}
-
-static inline uint8_t literal_read(struct cursor *p)
-{
-    if (*p->at == '\\' && cursor_left(p) >= 2) p->at++;
-    return *p->at++;
 }
 
 /* Reads one element, and returns whether the element matches `byte`. */
@@ -114,15 +57,10 @@ static inline bool element_matches(struct cursor *p, uint8_t byte)
 
 /* ---- segments ---- */
 
-struct segment {
-    struct cursor elements;
-    size_t n;
-};
-
 /* Reads the elements up to the next star. Returns false if they are more than `n_max`. */
-static bool segment_read(struct cursor *p, size_t n_max, struct segment *out)
+static bool segment_read(struct cursor *p, size_t n_max, struct glob_segment *out)
 {
-    *out = (struct segment){*p, 0};
+    *out = (struct glob_segment){*p, 0};
     for (; p->at < p->end && *p->at != '*' && out->n <= n_max; out->n++)
         (void)element_matches(p, 0);
     out->elements.end = p->at;
@@ -135,7 +73,7 @@ struct mismatch {
 };
 
 /* Returns whether the segment matches at the start of `text`, and fills *why if not. */
-static inline bool segment_matches(const struct segment *s, const uint8_t *text,
+static inline bool segment_matches(const struct glob_segment *s, const uint8_t *text,
                                    struct mismatch *why, uint64_t *steps)
 {
     struct cursor p = s->elements;
@@ -150,161 +88,240 @@ static inline bool segment_matches(const struct segment *s, const uint8_t *text,
 
 /* ---- searching for a segment ---- */
 
-/* A range of positions in the text at which a segment may start. */
-struct window {
-    const struct segment *segment;
-    const uint8_t *text;
-    size_t n;
-    bool is_filtered; /* `ruled_out` is initialized. */
-    uint8_t ruled_out[WINDOW_POSITIONS / 8];
-};
-
-static inline void rule_out(struct window *w, size_t position, bool is_mismatch)
+/* Rules out the positions at which the segment does not match the byte at offset `at`. */
+static void filter_by_byte(struct glob_search *s, size_t at)
 {
-    w->ruled_out[position / 8] |= (uint8_t)(is_mismatch << (position % 8));
+    struct cursor p = s->segment.elements;
+
+    for (size_t i = 0; i < s->segment.n && i <= at; i++) {
+        const uint64_t differs = !element_matches(&p, s->text.at[at]);
+        if (at - i < s->positions)
+            s->candidates[(at - i) / 64] &= ~(differs << (at - i) % 64);
+    }
+    s->steps += (uint64_t)(p.at - s->segment.elements.at);
 }
 
-/* Rules out the positions at which the segment does not match the byte w->text[at]. */
-static void filter_by_byte(struct window *w, size_t at)
+/* Advances the row `matched` by one byte. A new attempt begins at every byte. */
+static ALWAYS_INLINE void row_advance(glob_word *matched, const glob_word *mask,
+                                      size_t width)
 {
-    struct cursor p = w->segment->elements;
+    const glob_word last = matched[width - 1];
 
-    for (size_t i = 0; i < w->segment->n && i <= at; i++) {
-        const bool matches = element_matches(&p, w->text[at]);
-        if (at - i < w->n) rule_out(w, at - i, !matches);
+#pragma GCC unroll 8
+    for (size_t i = width - 1; i > 0; i--)
+        matched[i] = matched[i - 1] & mask[i];
+    matched[0] = word_shift(last, 1) & mask[0];
+}
+
+/* Rules out the positions at which the next `n` elements of `p` do not match `text`. The caller
+ * passes a constant `width`, so that the row stays in registers. */
+static ALWAYS_INLINE void filter_by_row(struct glob_search *s, struct cursor *p, size_t n,
+                                        const uint8_t *text, size_t width)
+{
+    glob_word masks[MASK_ROWS * BLOCK_WORDS], matched[BLOCK_WORDS];
+    /* The elements take the highest bits. The lower bits match everything. */
+    const size_t padding = width * WORD_BITS - n;
+
+    memset(masks, 0, MASK_ROWS * width * sizeof *masks);
+    for (size_t i = 0; i < padding; i++)
+        row_flip(masks, width, i);
+#pragma GCC unroll 8
+    for (size_t i = 0; i < width; i++)
+        matched[i] = masks[i];
+    for (size_t i = 0; i < n; i++)
+        masks_add(masks, width, padding + i, p);
+    masks_finish(masks, width);
+
+    for (size_t i = 1; i < n; i++)
+        row_advance(matched, masks + *text++ * width, width);
+    for (size_t first = 0; first < s->positions; first += 64) {
+        const size_t count = s->positions - first < 64 ? s->positions - first : 64;
+        uint64_t found = 0;
+        for (size_t i = 0; i < count; i++) {
+            row_advance(matched, masks + *text++ * width, width);
+            found = found >> 1 | (matched[width - 1][1] & UINT64_C(1) << 63);
+        }
+        s->candidates[first / 64] &= found >> (64 - count);
     }
+}
+
+/* Returns the cost of filter_by_block() for a block of `n` elements, apart from reading them. */
+static uint64_t block_steps(const struct glob_search *s, size_t n)
+{
+    return s->positions + (n <= WORD_BITS ? 1 : BLOCK_WORDS) * (uint64_t)WORD_SETUP_STEPS;
 }
 
 /* Rules out the positions at which one block does not match. The block starts at `elements`,
  * which is element number `first`. Returns the start of the next block. */
-static const uint8_t *filter_by_block(struct window *w, const uint8_t *elements,
-                                      size_t first)
+static NOT_INLINED const uint8_t *filter_by_block(struct glob_search *s,
+                                                  const uint8_t *elements, size_t first)
 {
-    struct cursor p = {elements, w->segment->elements.end};
-    /* Bit i of masks[b] | any is set if element i of the block matches the byte b. */
-    uint64_t masks[256] = {0}, any = 0, matched = 0;
-    bool accepts[256];
-    size_t n = 0;
+    struct cursor p = {elements, s->segment.elements.end};
+    const size_t left = s->segment.n - first,
+                 n = left < BLOCK_ELEMENTS ? left : BLOCK_ELEMENTS;
 
-    for (; n < BLOCK_ELEMENTS && p.at < p.end; n++) {
-        if (*p.at == '?') {
-            any |= UINT64_C(1) << n;
-            p.at++;
-        } else if (*p.at == '[') {
-            class_read(&p, accepts);
-            for (uint32_t b = 0; b < 256; b++)
-                masks[b] |= (uint64_t)accepts[b] << n;
-        } else {
-            masks[literal_read(&p)] |= UINT64_C(1) << n;
-        }
-    }
-    check(n > 0);
-    /* Bit i of `matched` is set if elements 0 to i match the bytes that end at `at`. */
-    for (size_t at = 0; at < w->n + n - 1; at++) {
-        matched = (matched << 1 | 1) & (masks[w->text[first + at]] | any);
-        if (at >= n - 1) rule_out(w, at - (n - 1), (matched >> (n - 1) & 1) == 0);
-    }
+    if (n <= WORD_BITS)
+        filter_by_row(s, &p, n, s->text.at + first, 1);
+    else
+        filter_by_row(s, &p, n, s->text.at + first, BLOCK_WORDS);
+    s->steps += block_steps(s, n) + (uint64_t)(p.at - elements);
     return p.at;
 }
 
-static void filter_by_all_blocks(struct window *w)
+/* Moves to the next window, or returns false if the segment no longer fits into the text. Each
+ * filter runs only after the search has spent about as many steps as the filter costs. */
+static bool window_open(struct glob_search *s)
 {
-    const uint8_t *block = w->segment->elements.at;
+    const size_t n = s->segment.n;
+    size_t wanted = 2 * (s->positions > n ? s->positions : n);
 
-    for (size_t first = 0; first < w->segment->n; first += BLOCK_ELEMENTS)
-        block = filter_by_block(w, block, first);
+    s->text.at += s->positions;
+    if (cursor_left(&s->text) < n) return false;
+    if (wanted < WINDOW_POSITIONS_MIN) wanted = WINDOW_POSITIONS_MIN;
+    if (wanted > GLOB_WINDOW_POSITIONS) wanted = GLOB_WINDOW_POSITIONS;
+    s->positions = cursor_left(&s->text) - n + 1;
+    if (s->positions > wanted) s->positions = wanted;
+    s->position = 0;
+    s->is_filtered = false;
+    s->next_element = n;
+    s->filter_at = s->steps + block_steps(s, n);
+    s->filter_all_at = s->steps + (n / BLOCK_ELEMENTS + 1) * block_steps(s, n) / 2;
+    return true;
 }
 
-/* Returns the first position at which the segment matches, or w->n. Each filter runs only after
- * the search has spent as many steps as the filter costs. */
-static size_t window_search(struct window *w, uint64_t *steps)
+/* Applies steps 1 and 2, or begins step 3. */
+static void window_filter(struct glob_search *s, const struct mismatch *why)
 {
-    const struct segment *s = w->segment;
-    const uint64_t block_steps = w->n + BLOCK_SETUP_STEPS,
-                   bytes = cursor_left(&s->elements);
-    const uint64_t all_steps = bytes + (s->n / BLOCK_ELEMENTS + 1) * block_steps;
-    const uint64_t filter_all_at = *steps + all_steps;
-    uint64_t filter_at = *steps + block_steps;
+    if (!s->is_filtered)
+        memset(s->candidates, 0xff, (s->positions + 63) / 64 * sizeof *s->candidates);
+    s->is_filtered = true;
+    if (s->steps >= s->filter_all_at) {
+        s->next_block = s->segment.elements.at;
+        s->next_element = 0;
+        s->filter_at = UINT64_MAX;
+        return;
+    }
+    filter_by_byte(s, s->position + why->index);
+    (void)filter_by_block(s, why->block, why->index - why->index % BLOCK_ELEMENTS);
+    s->filter_at = s->steps + block_steps(s, s->segment.n);
+}
+
+/* Advances s->position and returns true at a match. Returns false at the end of the window, after
+ * a filter, or when s->steps reaches `steps_max`. */
+static bool window_search(struct glob_search *s, uint64_t steps_max)
+{
     struct mismatch why = {0};
+    const uint64_t stop_at = steps_max < s->filter_at ? steps_max : s->filter_at;
+    uint64_t steps = s->steps;
+    size_t at = s->position;
 
-    for (size_t at = 0; at < w->n; at++) {
-        if (w->is_filtered && (w->ruled_out[at / 8] >> (at % 8) & 1)) continue;
-        if (segment_matches(s, w->text + at, &why, steps)) return at;
-        if (*steps < filter_at) continue;
-        if (!w->is_filtered) memset(w->ruled_out, 0, (w->n + 7) / 8);
-        w->is_filtered = true;
-        if (*steps >= filter_all_at) {
-            filter_by_all_blocks(w);
-            *steps += all_steps;
-        } else {
-            filter_by_byte(w, at + why.index);
-            (void)filter_by_block(w, why.block, why.index - why.index % BLOCK_ELEMENTS);
-            *steps += bytes + block_steps;
-        }
-        filter_at = *steps + block_steps;
+    if (s->next_element < s->segment.n) {
+        s->next_block = filter_by_block(s, s->next_block, s->next_element);
+        s->next_element += BLOCK_ELEMENTS;
+        return false;
     }
-    return w->n;
-}
-
-/* Advances `text` to the first position at which the segment matches, or returns false. */
-static bool segment_find(const struct segment *s, struct cursor *text, uint64_t *steps)
-{
-    struct window w;
-
-    w.segment = s;
-    while (cursor_left(text) >= s->n) {
-        const size_t positions = cursor_left(text) - s->n + 1;
-        w.text = text->at;
-        w.n = positions < WINDOW_POSITIONS ? positions : WINDOW_POSITIONS;
-        w.is_filtered = false;
-        const size_t found = window_search(&w, steps);
-        text->at += found;
-        if (found < w.n) return true;
+    for (; at < s->positions; at++) {
+        if (s->is_filtered && (s->candidates[at / 64] >> at % 64 & 1) == 0) continue;
+        if (segment_matches(&s->segment, s->text.at + at, &why, &steps) ||
+            steps >= stop_at)
+            break;
     }
+    s->steps = steps;
+    s->position = at;
+    if (at == s->positions) return false;
+    if (why.index == s->segment.n) return true;
+    if (steps >= s->filter_at) window_filter(s, &why);
+    s->position++;
     return false;
 }
 
 /* ---- whole patterns ---- */
 
-static bool pattern_matches(struct cursor *p, struct cursor text, uint64_t *steps)
+/* Reads the next segment. Returns GLOB_UNDECIDED if that segment must be searched for. */
+static enum glob_result next_segment(struct glob_search *s)
 {
+    struct cursor *p = &s->pattern;
     struct mismatch unused;
-    struct segment s;
 
-    /* Most texts differ from the pattern in the first bytes. */
-    while (p->at < p->end && *p->at != '*')
-        if (text.at == text.end || !element_matches(p, *text.at++)) return false;
-    if (p->at == p->end) return text.at == text.end;
-    for (;;) {
-        while (p->at < p->end && *p->at == '*')
-            p->at++;
-        if (p->at == p->end) return true;
-        if (!segment_read(p, cursor_left(&text), &s)) return false;
-        if (p->at == p->end) return segment_matches(&s, text.end - s.n, &unused, steps);
-        if (!segment_find(&s, &text, steps)) return false;
-        text.at += s.n;
+    /* Only the first segment follows no star. Most texts differ from it in the first bytes. */
+    while (p->at != p->end && *p->at != '*')
+        if (s->text.at == s->text.end || !element_matches(p, *s->text.at++))
+            return GLOB_MISMATCH;
+    if (p->at == p->end) return s->text.at == s->text.end ? GLOB_MATCH : GLOB_MISMATCH;
+    while (p->at < p->end && *p->at == '*')
+        p->at++;
+    if (p->at == p->end) return GLOB_MATCH;
+    if (!segment_read(p, cursor_left(&s->text), &s->segment)) return GLOB_MISMATCH;
+    if (p->at == p->end)
+        return segment_matches(&s->segment, s->text.end - s->segment.n, &unused,
+                               &s->steps)
+                   ? GLOB_MATCH
+                   : GLOB_MISMATCH;
+    s->positions = s->position = 0;
+    return GLOB_UNDECIDED;
+}
+
+void glob_search_begin(struct glob_search *s, const struct glob *g, struct bytes text)
+{
+    s->pattern = cursor_of(g->pattern);
+    s->text = cursor_of(text);
+    s->segment.n = 0;
+    s->steps = 0;
+}
+
+/* Makes some progress, and returns the result if the result is known. */
+static enum glob_result search_step(struct glob_search *s, uint64_t steps_max)
+{
+    if (s->segment.n == 0) {
+        const uint8_t *from = s->pattern.at;
+        const enum glob_result result = next_segment(s);
+        s->steps += SEGMENT_SETUP_STEPS + (uint64_t)(s->pattern.at - from);
+        return result;
     }
+    if (s->position == s->positions && !window_open(s)) return GLOB_MISMATCH;
+    if (window_search(s, steps_max)) {
+        s->text.at += s->position + s->segment.n;
+        s->segment.n = 0;
+    }
+    return GLOB_UNDECIDED;
+}
+
+enum glob_result glob_search_continue(struct glob_search *s, uint64_t *spent,
+                                      uint64_t budget)
+{
+    const uint64_t before = s->steps;
+    const uint64_t steps_max = *spent < budget ? before + (budget - *spent) : 0;
+    enum glob_result result = GLOB_UNDECIDED;
+
+    while (result == GLOB_UNDECIDED && s->steps < steps_max)
+        result = search_step(s, steps_max);
+    *spent += s->steps - before;
+    return result;
 }
 
 bool glob_test(struct glob *g, struct bytes text)
 {
-    if (g->pattern.len == 0) return text.len == 0;
-    struct cursor p = cursor_of(g->pattern);
-    const bool matches = pattern_matches(&p, cursor_of(text), &g->steps);
+    struct glob_search s;
 
-    g->steps += (uint64_t)(p.at - g->pattern.at);
-    return matches;
+    glob_search_begin(&s, g, text);
+    return glob_search_continue(&s, &g->steps, UINT64_MAX) == GLOB_MATCH;
+}
+
+uint64_t glob_estimate_steps(uint64_t n_patterns, uint64_t pattern_bytes, size_t text_len)
+{
+    return 4 * (n_patterns + pattern_bytes +
+                text_len * (n_patterns + pattern_bytes / BLOCK_ELEMENTS));
 }
 
 /* Appends a class of at most CLASS_BYTES_MAX bytes that is equivalent to the class at `p`. */
 static void put_short_class(struct buf *out, struct cursor p)
 {
-    bool accepts[256];
+    const struct byte_set set = class_read(&p);
 
-    class_read(&p, accepts);
     buf_put_u8(out, '[');
     for (uint32_t b = 0; b < 256; b++)
-        if (accepts[b]) buf_put(out, (const uint8_t[]){'\\', (uint8_t)b}, 2);
+        if (set.words[b / 64] >> b % 64 & 1)
+            buf_put(out, (const uint8_t[]){'\\', (uint8_t)b}, 2);
     buf_put_u8(out, ']');
 }
 

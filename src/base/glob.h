@@ -27,3 +27,36 @@ struct glob glob_open(struct mem *mem, struct bytes pattern);
 bool glob_test(struct glob *g, struct bytes text);
 /* Frees the memory of glob_open(). */
 void glob_close(struct glob *g);
+/* Returns roughly the most steps that it takes to match one text against `n_patterns` patterns,
+ * which have `pattern_bytes` in all. */
+uint64_t glob_estimate_steps(uint64_t n_patterns, uint64_t pattern_bytes,
+                             size_t text_len);
+
+/* ---- a match that can pause ---- */
+
+enum glob_result { GLOB_MISMATCH, GLOB_MATCH, GLOB_UNDECIDED };
+enum { GLOB_WINDOW_POSITIONS = 1 << 16 };
+
+/* The state of a match. The fields are private to glob.c, which defines the terms. */
+struct glob_search {
+    struct cursor pattern; /* The part after `segment`. */
+    struct cursor text;    /* Begins at the window. */
+    struct glob_segment {
+        struct cursor elements;
+        size_t n; /* 0 if the next segment must be read. */
+    } segment;
+    size_t positions, position; /* The window's size, and the next position to try. */
+    uint64_t steps, filter_at, filter_all_at;
+    /* While all blocks are being compared, the next block and the number of its first element. */
+    const uint8_t *next_block;
+    size_t next_element;
+    bool is_filtered; /* `candidates` is initialized. */
+    uint64_t candidates[GLOB_WINDOW_POSITIONS / 64];
+};
+
+/* Begins to match `text`. The pattern and the text must stay valid until the result is known. */
+void glob_search_begin(struct glob_search *s, const struct glob *g, struct bytes text);
+/* Continues the match, and adds its steps to *spent. Returns GLOB_UNDECIDED once *spent has reached
+ * `budget`. The budget is exceeded by at most one window and two passes over the pattern. */
+enum glob_result glob_search_continue(struct glob_search *s, uint64_t *spent,
+                                      uint64_t budget);

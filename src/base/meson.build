@@ -5,6 +5,7 @@ core_sources += files(
     'bytes.c',
     'file_error.c',
     'glob.c',
+    'glob_set.c',
     'hash.c',
     'heap.c',
     'hex.c',

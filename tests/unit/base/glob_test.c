@@ -6,10 +6,11 @@
 #include <string.h>
 
 #include "base/glob.h"
+#include "base/glob_set.h"
 #include "base/prng.h"
 #include "mem_test_alloc.h"
 
-enum { KEY_BYTES = 64 << 10, ELEMENTS_MAX = 2000 };
+enum { KEY_BYTES = 64 << 10, ELEMENTS_MAX = 4000 };
 
 static struct mem mem;
 static struct buf pattern, text;
@@ -43,6 +44,36 @@ static bool matches_within(uint64_t steps_max)
 
     assert_in_range(g.steps, 0, steps_max);
     glob_close(&g);
+    return matches;
+}
+
+/* Matches with a pause after every `budget` steps, and checks the steps between two pauses. */
+static bool matches_with_pauses(uint64_t budget, uint64_t steps_max)
+{
+    const struct glob g = {.pattern = buf_bytes(&pattern)};
+    enum glob_result result = GLOB_UNDECIDED;
+    struct glob_search search;
+
+    glob_search_begin(&search, &g, buf_bytes(&text));
+    while (result == GLOB_UNDECIDED) {
+        uint64_t spent = 0;
+        result = glob_search_continue(&search, &spent, budget);
+        assert_in_range(spent, 0, steps_max);
+    }
+    return result == GLOB_MATCH;
+}
+
+/* Matches the pattern as the middle one of a set. */
+static bool matches_in_a_set(void)
+{
+    const struct bytes patterns[] = {BYTES_OF("**"), buf_bytes(&pattern), BYTES_OF("*d")};
+    struct glob_set *set = glob_set_new(&mem, patterns, 3);
+
+    glob_set_match(set, buf_bytes(&text));
+    assert_true(glob_set_has_matched(set, 0));
+    assert_false(glob_set_has_matched(set, 2));
+    const bool matches = glob_set_has_matched(set, 1);
+    glob_set_free(set, &mem);
     return matches;
 }
 
@@ -87,8 +118,11 @@ static void random_patterns_match_as_with_backtracking(void **state)
     uint32_t n_matches = 0;
 
     for (uint32_t round = 0; round < ROUNDS; round++) {
-        const size_t n = 2 + prng_below(&r, round % 2 ? 400 : 12);
-        const size_t len = round % 100 == 1 ? 3 * KEY_BYTES : prng_below(&r, 10 * n);
+        const size_t n = 2 + prng_below(&r, round % 20 == 3 ? ELEMENTS_MAX - 2
+                                            : round % 2     ? 400
+                                                            : 12);
+        const size_t len = round % 100 == 1 ? 3 * KEY_BYTES
+                                            : prng_below(&r, (n > 500 ? 3 : 10) * n);
         const uint64_t rarity = 2 + prng_below(&r, n);
         pattern.len = text.len = 0;
         for (size_t i = 0; i < n; i++) {
@@ -107,7 +141,9 @@ static void random_patterns_match_as_with_backtracking(void **state)
                                               : "c",
                    1);
         const bool expected = backtrack(all, n);
-        if (matches_within(UINT64_MAX) != expected) fail_msg("round %u", round);
+        if (matches_within(UINT64_MAX) != expected || matches_in_a_set() != expected ||
+            matches_with_pauses(1 + round, UINT64_MAX) != expected)
+            fail_msg("round %u", round);
         n_matches += expected;
     }
     assert_in_range(n_matches, ROUNDS / 10, ROUNDS - ROUNDS / 10);
@@ -145,7 +181,7 @@ static void a_periodic_text_takes_linear_time(void **state)
 
 /* Each position fails at another pair of an element and a byte, so that only the filter with all
  * blocks helps. */
-static void scattered_mismatches_take_a_64th_of_quadratic_time(void **state)
+static void scattered_mismatches_take_a_1024th_of_quadratic_time(void **state)
 {
     (void)state;
     enum { N = KEY_BYTES / 2 };
@@ -157,9 +193,42 @@ static void scattered_mismatches_take_a_64th_of_quadratic_time(void **state)
     repeat(&pattern, "*", 1);
     for (size_t i = 0; i < KEY_BYTES; i++)
         repeat(&text, prng_below(&r, 48) > 0 ? "a" : "b", 1);
-    assert_false(matches_within(3 * (uint64_t)N * N / 64));
+    assert_false(matches_within(2 * (uint64_t)N * N / 1024));
+    assert_false(matches_with_pauses(1000, 2 * KEY_BYTES));
     memset(text.at + N, 'a', N);
-    assert_true(matches_within(3 * (uint64_t)N * N / 64));
+    assert_true(matches_within(2 * (uint64_t)N * N / 1024));
+}
+
+static void many_segments_take_linear_time(void **state)
+{
+    (void)state;
+    for (int i = 0; i < 100; i++) {
+        repeat(&pattern, "*", 1);
+        repeat(&pattern, "a", 200);
+        repeat(&pattern, "b", 1);
+        repeat(&text, "a", 640);
+        repeat(&text, "b", 1);
+    }
+    assert_true(matches_within(32 * text.len));
+}
+
+static void masks_have_every_byte_of_a_class(void **state)
+{
+    (void)state;
+    static const char *const classes[] = {"[\x01-\xff]", "[^?-\x80]", "[\xc0-@]",
+                                          "[\xff]",      "[^\xff]",   "[]"};
+
+    for (size_t i = 0; i < sizeof classes / sizeof *classes; i++) {
+        const struct bytes class = bytes_of_str(classes[i]);
+        struct glob_set *set = glob_set_new(&mem, &class, 1);
+        for (uint32_t b = 0; b < 256; b++) {
+            const struct bytes byte = {&(uint8_t){(uint8_t)b}, 1};
+            glob_set_match(set, byte);
+            assert_int_equal(glob_set_has_matched(set, 0),
+                             glob_test(&(struct glob){.pattern = class}, byte));
+        }
+        glob_set_free(set, &mem);
+    }
 }
 
 static void long_classes_and_runs_of_stars_are_shortened(void **state)
@@ -190,7 +259,9 @@ int main(void)
         TEST(random_patterns_match_as_with_backtracking),
         TEST(repetitive_patterns_take_linear_time),
         TEST(a_periodic_text_takes_linear_time),
-        TEST(scattered_mismatches_take_a_64th_of_quadratic_time),
+        TEST(scattered_mismatches_take_a_1024th_of_quadratic_time),
+        TEST(many_segments_take_linear_time),
+        TEST(masks_have_every_byte_of_a_class),
         TEST(long_classes_and_runs_of_stars_are_shortened),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -311,6 +311,18 @@ bool acl_key_allowed(const struct acl_user *user, const struct command *c,
     return false;
 }
 
+uint64_t acl_match_steps(const struct acl_user *user)
+{
+    uint64_t steps = 0;
+
+    for (uint32_t i = 0; i < user->n_selectors; i++) {
+        const struct acl_selector *s = &user->selectors[i];
+        if (s->keys.globs != NULL) steps += s->keys.globs->steps;
+        if (s->channels.globs != NULL) steps += s->channels.globs->steps;
+    }
+    return steps;
+}
+
 bool acl_all_keys(const struct acl_user *user, const struct command *c, uint32_t access)
 {
     for (uint32_t i = 0; i < user->n_selectors; i++) {

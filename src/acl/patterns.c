@@ -4,7 +4,8 @@
 
 #include <stdlib.h>
 
-#include "base/text.h"
+#include "base/glob.h"
+#include "base/glob_set.h"
 #include "data/effect.h"
 
 struct pattern *pattern_set_find(const struct pattern_set *set, struct bytes text)
@@ -74,6 +75,10 @@ static void index_free(struct pattern_set *set, struct mem *mem)
     mem_free(mem, set->nodes, set->nodes_cap * sizeof *set->nodes);
     set->nodes = NULL;
     set->n_nodes = set->nodes_cap = 0;
+    if (set->globs == NULL) return;
+    glob_set_free(set->globs->all, mem);
+    mem_free(mem, set->globs, sizeof *set->globs);
+    set->globs = NULL;
 }
 
 void pattern_set_clear(struct pattern_set *set, struct mem *mem)
@@ -143,6 +148,21 @@ static void node_build(struct pattern_set *set, struct mem *mem, struct subtree 
     }
 }
 
+static void globs_build(struct pattern_set *set, struct mem *mem)
+{
+    struct bytes *texts = mem_alloc(mem, set->n * sizeof *texts);
+    uint16_t n = 0;
+
+    for (struct pattern *p = set->patterns; p < set->patterns + set->n; p++) {
+        if (p->rest != REST_GLOB) continue;
+        p->glob_number = n;
+        texts[n++] = p->text;
+    }
+    if (n > 0) set->globs = mem_zero(mem, sizeof *set->globs);
+    if (n > 1) set->globs->all = glob_set_new(mem, texts, n);
+    mem_free(mem, texts, set->n * sizeof *texts);
+}
+
 void pattern_set_index(struct pattern_set *set, struct mem *mem)
 {
     check(set->n <= UINT16_MAX / 2);
@@ -152,6 +172,7 @@ void pattern_set_index(struct pattern_set *set, struct mem *mem)
     set->nodes = mem_alloc(mem, set->nodes_cap * sizeof *set->nodes);
     set->nodes[set->n_nodes++] = (struct pattern_node){.position = UINT32_MAX};
     if (set->n == 0) return;
+    globs_build(set, mem);
 
     const size_t sorted_bytes = set->n * sizeof(struct pattern *);
     struct pattern **sorted = mem_alloc(mem, sorted_bytes);
@@ -168,28 +189,50 @@ void pattern_set_index(struct pattern_set *set, struct mem *mem)
 
 /* ---- Matching ---- */
 
-/* Returns whether `text`, which begins with the pattern's prefix, matches the rest. A
- * glob never matches a text that is longer than any key, which limits the time taken. */
-static bool rest_matches(const struct pattern *p, struct bytes text)
+/* The progress of one call of pattern_set_matches(). */
+struct attempt {
+    uint64_t steps;
+    bool has_all_results; /* pattern_globs.all has been matched against the text. */
+};
+
+/* Returns whether `text`, which begins with the pattern's prefix, matches a pattern with
+ * REST_GLOB. A glob never matches a text that is longer than any key, which limits the time. */
+static bool glob_matches(struct pattern_globs *globs, const struct pattern *p,
+                         struct bytes text, struct attempt *a)
 {
     const size_t n = p->prefix_len;
 
-    if (p->rest == REST_ANYTHING) return true;
-    if (p->rest == REST_NOTHING) return text.len == n;
-    return text.len > n && text.len <= KEY_MAX &&
-           glob_match((struct bytes){p->text.at + n, p->text.len - n},
-                      (struct bytes){text.at + n, text.len - n});
+    if (text.len == n || text.len > KEY_MAX) return false;
+    if (!a->has_all_results && globs->all != NULL &&
+        a->steps > glob_set_steps(globs->all, text.len) / 8) {
+        glob_set_match(globs->all, text);
+        globs->steps += glob_set_steps(globs->all, text.len);
+        a->has_all_results = true;
+    }
+    if (a->has_all_results) {
+        globs->steps++;
+        return glob_set_has_matched(globs->all, p->glob_number);
+    }
+    struct glob rest = {.pattern = {p->text.at + n, p->text.len - n}};
+    const bool matches = glob_test(&rest, (struct bytes){text.at + n, text.len - n});
+    a->steps += rest.steps;
+    globs->steps += rest.steps;
+    return matches;
 }
 
 bool pattern_set_matches(const struct pattern_set *set, struct bytes text,
                          uint32_t access)
 {
     const struct pattern *p = pattern_set_candidates(set, text);
+    struct attempt a = {0};
 
-    for (; p != NULL; p = p->shorter)
-        if ((access & ~(uint32_t)p->access) == 0 && pattern_prefix_matches(p, text) &&
-            rest_matches(p, text))
+    for (; p != NULL; p = p->shorter) {
+        if ((access & ~(uint32_t)p->access) != 0 || !pattern_prefix_matches(p, text))
+            continue;
+        if (p->rest == REST_GLOB ? glob_matches(set->globs, p, text, &a)
+                                 : p->rest == REST_ANYTHING || text.len == p->prefix_len)
             return true;
+    }
     return false;
 }
 

@@ -10,7 +10,10 @@
  *    The bytes between those positions are not compared yet.
  * 2. The last node names the longest pattern on its path, and each pattern names the next
  *    shorter one. Only these candidates can match. Compare each candidate's prefix with
- *    the text, and then match the rest of the pattern. */
+ *    the text, and then match the rest of the pattern.
+ *
+ * Patterns such as "*:orders" have no prefix, so all of them are candidates. If step 2 becomes
+ * expensive, all such patterns are matched in one pass (base/glob_set.h). */
 #pragma once
 
 #include "base/buf.h"
@@ -26,7 +29,8 @@ struct pattern {
     struct bytes text; /* Owned by the set. */
     uint32_t prefix_len;
     uint8_t access;
-    uint8_t rest;                  /* An enum pattern_rest. */
+    uint8_t rest;         /* An enum pattern_rest. */
+    uint16_t glob_number; /* For REST_GLOB, the pattern's number in pattern_globs.all. */
     const struct pattern *shorter; /* The next candidate, or NULL. */
 };
 
@@ -40,6 +44,12 @@ struct pattern_node {
     const struct pattern *longest; /* The first candidate, or NULL. */
 };
 
+/* The part of the index that a match changes. */
+struct pattern_globs {
+    struct glob_set *all; /* The patterns with REST_GLOB, or NULL if there is only one. */
+    uint64_t steps;       /* The work (base/glob.h) of all matches so far. */
+};
+
 struct pattern_set {
     struct pattern *patterns; /* In the order in which they were added. */
     uint32_t n, cap;
@@ -48,6 +58,7 @@ struct pattern_set {
     /* The index, with the root first. NULL until pattern_set_index() is called. */
     struct pattern_node *nodes;
     uint32_t n_nodes, nodes_cap;
+    struct pattern_globs *globs; /* NULL if no pattern has REST_GLOB. */
 };
 
 /* Returns the pattern with exactly this text, or NULL. */

@@ -4,15 +4,40 @@
  * holds keys of any name. */
 #pragma once
 
-#include "acl/check.h"
+#include "acl/selector.h"
 #include "context/context.h"
+#include "script/cache.h"
+
+/* Returns false if all patterns of the user are literal text or have the form "prefix*". */
+static inline bool user_may_have_globs(const struct acl_user *user)
+{
+    const struct acl_selector *root = &user->selectors[0];
+
+    return user->n_selectors > 1 || root->keys.globs != NULL ||
+           root->channels.globs != NULL;
+}
+
+/* Works like acl_check(), and counts the matching toward the iteration's time limit. */
+static inline bool users_check_globs(const struct server *s, const struct acl_user *user,
+                                     const struct command *c, const struct bytes *args,
+                                     uint32_t n_args, struct acl_denial *denial)
+{
+    const uint64_t steps = acl_match_steps(user);
+    const bool permits = acl_check(user, c, args, n_args, denial);
+
+    scripts_charge_matching(s->scripts, acl_match_steps(user) - steps);
+    return permits;
+}
 
 /* Works like acl_check(), including the rule for numbered databases. */
 static inline bool users_check(const struct server *s, const struct acl_user *user,
                                const struct command *c, const struct bytes *args,
                                uint32_t n_args, struct acl_denial *denial)
 {
-    if (!acl_check(user, c, args, n_args, denial)) return false;
+    if (!(UNLIKELY(user_may_have_globs(user))
+              ? users_check_globs(s, user, c, args, n_args, denial)
+              : acl_check(user, c, args, n_args, denial)))
+        return false;
     if (LIKELY(c->flags & CF_SHARD)) return true;
 
     uint32_t access;

@@ -24,6 +24,8 @@ struct caller {
     /* Returns whether the call may read `key` in addition to the keys in its arguments. */
     bool (*may_also_read)(const struct caller *caller, const struct command_call *call,
                           struct bytes key);
+    /* Returns a counter of the work (base/glob.h) that the checks have spent on patterns. */
+    uint64_t (*match_steps)(const struct caller *caller);
 };
 
 /* Returns whether the evaluation of a command depends on the caller's permissions. */

@@ -233,6 +233,11 @@ static bool may_also_read(const struct caller *caller, const struct command_call
                               call->n_args, &key, ACL_READ);
 }
 
+static uint64_t match_steps(const struct caller *caller)
+{
+    return acl_match_steps(principal_of(caller)->user);
+}
+
 static struct caller_cache *cache_of(struct server *s)
 {
     if (s->route->callers == NULL) {
@@ -247,7 +252,7 @@ static const struct caller *caller_of(struct server *s, const struct client_ctx 
 {
     struct principal *p = &cache_of(s)->current;
 
-    *p = (struct principal){{may_run, may_see, may_also_read}, s, user, c};
+    *p = (struct principal){{may_run, may_see, may_also_read, match_steps}, s, user, c};
     return &p->caller;
 }
 

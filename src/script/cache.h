@@ -105,5 +105,16 @@ static inline bool scripts_must_yield(const struct scripts *s)
     return s->spent_ns >= 50 * MS_NS;
 }
 
+/* Counts the steps of glob matching (base/glob.h) as run time, so that a pipeline with expensive
+ * patterns yields as a pipeline of slow scripts does. Accepts NULL. */
+static inline void scripts_charge_matching(struct scripts *s, uint64_t steps)
+{
+    enum {
+        STEP_NS = 8
+    }; /* A high estimate, so that matching yields sooner than scripts. */
+
+    if (s != NULL) s->spent_ns += steps * STEP_NS;
+}
+
 /* Writes the SHA1 of `text` as a zero-terminated string of hexadecimal digits. */
 void script_sha(struct bytes text, char out[SCRIPT_SHA_LEN + 1]);

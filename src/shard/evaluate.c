@@ -738,12 +738,18 @@ static bool calls_stale_function(const struct shard *s, const struct shard_reque
     return false;
 }
 
+static bool is_scan(const struct command *c)
+{
+    return c->id == COMMAND_SCAN || c->id == COMMAND_HSCAN || c->id == COMMAND_SSCAN ||
+           c->id == COMMAND_ZSCAN;
+}
+
 bool evaluation_must_yield(const struct shard *s, const struct shard_request *q)
 {
     if (LIKELY(s->config.scripts == NULL || !scripts_must_yield(s->config.scripts)))
         return false;
     for (uint32_t i = 0; i < q->n_commands; i++)
-        if (command_is_script(q->commands[i])) return true;
+        if (command_is_script(q->commands[i]) || is_scan(q->commands[i])) return true;
     return false;
 }
 

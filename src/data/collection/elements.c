@@ -10,6 +10,7 @@
 #include "base/text.h"
 #include "data/collection/bulk.h"
 #include "data/collection/hash_order.h"
+#include "script/cache.h"
 
 /* The work that is charged to a script's limit for one write to a collection. The unit is
  * that of eval_spend(): the number of bytes that take as long to copy. */
@@ -494,6 +495,7 @@ static void scan(struct elements *e, int64_t cursor, elements_give *give, uint32
         n_found += o.names_only ? 1 : each;
     }
     ordered_walk_end(&w);
+    scripts_charge_matching(call->scripts, glob.steps);
     glob_close(&glob);
 
     reply_array(call->reply, 2);

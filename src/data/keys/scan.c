@@ -11,6 +11,7 @@
 #include "data/caller.h"
 #include "data/collection/field_ttl.h"
 #include "data/eval.h"
+#include "script/cache.h"
 
 enum {
     SCAN_COUNT = 10, /* Default for COUNT: keys examined per call. */
@@ -58,12 +59,19 @@ static bool lives(const struct command_call *call, const struct item *item)
     return !item_is_over(item, call_expiry_time(call));
 }
 
-static bool is_permitted(const struct command_call *call, struct bytes key)
+/* Returns whether the reply may contain `key`. Adds the work for the user's patterns to *steps. */
+static bool is_permitted(const struct command_call *call, struct bytes key,
+                         uint64_t *steps)
 {
     const struct view *view = call->view;
+    const struct caller *caller = call->caller;
 
     if (UNLIKELY(view->has_left != NULL) && view->has_left(view->ctx, key)) return false;
-    return caller_may_see(call->caller, call->command, key, EXPOSES_NAME);
+    if (caller == NULL) return true;
+    const uint64_t before = caller->match_steps(caller);
+    const bool may_see = caller_may_see(caller, call->command, key, EXPOSES_NAME);
+    *steps += caller->match_steps(caller) - before;
+    return may_see;
 }
 
 struct scan {
@@ -109,7 +117,7 @@ static void scan_reply(const struct command_call *call, const struct scan *s)
             break;
         }
         last = stop;
-        if (!is_permitted(call, key)) {
+        if (!is_permitted(call, key, &glob.steps)) {
             hidden++;
             continue;
         }
@@ -126,6 +134,7 @@ static void scan_reply(const struct command_call *call, const struct scan *s)
         reply_bulk_int(call->reply, (int64_t)((last + 1) << KEY_PLACE_CURSOR_CUT));
     reply_array(call->reply, n_found);
     buf_put(call->reply->out, found_buf.at, found_buf.len);
+    scripts_charge_matching(call->scripts, glob.steps);
     glob_close(&glob);
     buf_free(&found_buf);
 }
@@ -201,13 +210,14 @@ void eval_keys(const struct command_call *call)
 
     while (fits && walk_next(&w, &key, &item)) {
         if (lives(call, &item) && scan_wants(&s, &glob, key, &item) &&
-            is_permitted(call, key)) {
+            is_permitted(call, key, &glob.steps)) {
             reply_bulk(&(struct reply){&found, call->reply->version}, key);
             n_found++;
         }
         fits = found.len <= FOUND_BYTES_MAX &&
                glob.steps <= (uint64_t)KEYS_SCANS * GLOB_BATCH_STEPS;
     }
+    scripts_charge_matching(call->scripts, glob.steps);
     glob_close(&glob);
     if (fits) {
         reply_array(call->reply, n_found);
@@ -249,17 +259,19 @@ void eval_randomkey(const struct command_call *call)
     struct buf picked = scratch_new(call);
     struct bytes key;
     struct item item;
+    uint64_t steps = 0;
     bool found = false;
 
     if (walk_next(&w, &key, &item)) {
         uint64_t left = prng_below(call->prng, RANDOM_STEPS);
         w = walk_from(call, random_place(call, w.place.v));
-        for (uint32_t step = 0; step < call->steps_max; step++) {
+        for (uint32_t step = 0; step < call->steps_max && steps < GLOB_BATCH_STEPS;
+             step++) {
             if (!walk_next(&w, &key, &item)) {
                 w = walk_from(call, 0);
                 continue;
             }
-            if (!lives(call, &item) || !is_permitted(call, key)) continue;
+            if (!lives(call, &item) || !is_permitted(call, key, &steps)) continue;
             picked.len = 0;
             buf_put(&picked, key.at, key.len);
             found = true;

@@ -2,6 +2,8 @@
 /* Compares the pattern index with a plain glob match of each pattern. */
 #include "acl/patterns.h"
 
+#include <stdio.h>
+
 #include "base/prng.h"
 #include "base/text.h"
 #include "data/effect.h"
@@ -105,12 +107,37 @@ static void a_hostile_pattern_finishes(void **state)
     mem_free(&mem, text, KEY_MAX + 1);
 }
 
+static void many_patterns_share_one_pass(void **state)
+{
+    (void)state;
+    enum { PATTERNS = 1900, LEN = 4096 };
+    struct mem mem = mem_for_test();
+    struct pattern_set set = {.n = 0};
+    uint8_t text[LEN];
+    char pattern[32];
+
+    for (uint32_t i = 0; i < PATTERNS; i++) {
+        snprintf(pattern, sizeof pattern, "*aaaaaaaa?aaaaaaaaaaaa%04u*", i);
+        pattern_set_add(&set, &mem, bytes_of_str(pattern), 1 + i % 2);
+    }
+    pattern_set_index(&set, &mem);
+    memset(text, 'a', LEN);
+    assert_false(pattern_set_matches(&set, (struct bytes){text, LEN}, 0));
+    assert_in_range(set.globs->steps, LEN, LEN * PATTERNS / 3);
+    memcpy(text + LEN / 2, "1001", 4);
+    assert_true(pattern_set_matches(&set, (struct bytes){text, LEN}, 2));
+    assert_false(pattern_set_matches(&set, (struct bytes){text, LEN}, 1));
+    pattern_set_clear(&set, &mem);
+    assert_int_equal(mem.used, 0);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(the_index_agrees_with_the_plain_match),
         cmocka_unit_test(only_a_final_wildcard_is_open_ended),
         cmocka_unit_test(a_hostile_pattern_finishes),
+        cmocka_unit_test(many_patterns_share_one_pass),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -13,7 +13,9 @@ enum {
      * the limit rises in steps and an incomplete edit cannot be consumed. */
     WINDOW_BYTES = 9 << 20,
     DISTANT_MS = 2,
-    /* The large window is used while this many such windows fit into free memory. */
+    /* The window when memory is scarce. It holds one step of the limit and the longest edit. */
+    WINDOW_SMALL_BYTES = CHANNEL_WINDOW_MIN / 2,
+    /* A window is used while this many such windows fit into free memory. */
     WINDOWS_FREE = 4,
     /* Data that a session produces in advance takes at most this part of the free memory,
      * and between the two sizes. The server copies sent data several times. */
@@ -70,10 +72,10 @@ static uint64_t window(const struct catch_up *c)
 {
     const struct shard *s = c->shard;
     const bool is_distant = shard_peer_rtt_ns(s, c->config.peer) >= DISTANT_MS * MS_NS;
+    const size_t largest = mem_left(s->config.mem) / WINDOWS_FREE;
 
-    return is_distant && mem_room(s->config.mem, (size_t)WINDOWS_FREE * WINDOW_BYTES)
-               ? WINDOW_BYTES
-               : CHANNEL_WINDOW_MIN;
+    if (is_distant && largest >= WINDOW_BYTES) return WINDOW_BYTES;
+    return largest >= CHANNEL_WINDOW_MIN ? CHANNEL_WINDOW_MIN : WINDOW_SMALL_BYTES;
 }
 
 struct catch_up *catch_up_new(struct shard *s, const struct catch_up_config *config)

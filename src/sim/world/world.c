@@ -26,6 +26,7 @@
 #include "sim/workloads/pubsub.h"
 #include "sim/workloads/sessions.h"
 #include "sim/workloads/shard_backup.h"
+#include "sim/workloads/workload.h"
 #include "sim/world/machine.h"
 
 /* ---- logging and failing ---- */
@@ -133,7 +134,9 @@ static void draw_snapshot_limits(const struct world *w, struct machine *m)
     static const uint64_t range_bytes[] = {1, 64, 128, 512};
     struct prng p = prng_for(w->seed, PRNG_LIMITS + 200 + m->index);
 
-    m->limits.feed_chunk_bytes = 400;
+    /* A reply has one chunk. With small chunks, a distant reader of megabytes could not reach
+     * the rate that the server demands of a snapshot's reader. */
+    if (w->plan->workload != &workload_fast_writers) m->limits.feed_chunk_bytes = 400;
     m->limits.snapshot_range_bytes = (uint32_t)pick(&p, range_bytes, 4);
     if (prng_chance(&p, 800)) m->limits.snapshot_small_bytes = 1;
 }

@@ -592,7 +592,9 @@ static inline bool must_wait(struct server *s, struct client *c,
     if ((UNLIKELY(c->client_ctx.deferred.len > 0) &&
          publish_blocks(s, &c->client_ctx, command)) ||
         reroute_blocks_parsing(s, &c->client_ctx) ||
-        (c->client_ctx.n_open > 0 && session_waits_for_all(c, command)))
+        (c->client_ctx.n_open > 0 && (session_waits_for_all(c, command) ||
+                                      (command != NULL && (command->flags & CF_KEYLESS) &&
+                                       match_queue_is_needed(s, command, args, n_args)))))
         c->client_ctx.draining = true;
     else if (UNLIKELY(s->keys_at.ns != 0) && waits_for_service(s, command))
         c->early = true;

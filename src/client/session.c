@@ -102,6 +102,10 @@ static void keyless(struct server *s, struct client *c, const struct command *co
         pong(s, c, n_args == 2 ? args[1] : BYTES_OF(""));
         return;
     }
+    if (c->client_ctx.n_open == 0 && match_queue_is_needed(s, command, args, n_args)) {
+        match_queue_command(s, &c->client_ctx, command, args);
+        return;
+    }
     struct reply r = pending_reply_now(&c->client_ctx);
     const struct command_call call = {
         .command = command,

@@ -2,7 +2,6 @@
 /* This file implements the subscribe and unsubscribe commands and PUBSUB. */
 #include <stdio.h>
 
-#include "base/glob.h"
 #include "base/text.h"
 #include "pubsub/pubsub.h"
 
@@ -243,80 +242,9 @@ static void numsub(struct reply *r, const struct server *s, enum channel_kind ki
     }
 }
 
-/* The state for listing or counting the distinct channels of one kind that have
- * subscribers. */
-struct listing {
-    /* The reply to which the channel names are written, or NULL if the channels are only
-     * counted. */
-    struct reply *out;
-    const struct client_ctx *reader; /* The client that gets the reply. */
-    enum channel_kind kind;
-    struct bytes pattern;
-    uint64_t n;
-};
-
-static void list(struct listing *l, const struct subscriptions *r,
-                 const struct subscriptions *const *before, uint32_t n_before)
-{
-    const enum command_id via = l->kind == CHANNEL_SHARD ? COMMAND_PUBSUB_SHARDCHANNELS
-                                                         : COMMAND_PUBSUB_CHANNELS;
-    struct channel *c = NULL;
-    uint64_t at = 0;
-
-    while (subscriptions_next(r, &at, &c)) {
-        bool seen = c->n == 0 || c->kind != l->kind ||
-                    (l->pattern.at != NULL && !glob_match(l->pattern, channel_name(c)));
-        for (uint32_t i = 0; !seen && i < n_before; i++) {
-            const struct channel *same = subscriptions_find(before[i], c->kind,
-                                                            channel_name(c));
-            seen = same != NULL && same->n > 0;
-        }
-        if (seen || !notify_is_visible(l->reader, via, channel_name(c), NULL)) continue;
-        if (l->out != NULL) reply_bulk(l->out, channel_name(c));
-        l->n++;
-    }
-}
-
-static void list_all(const struct server *s, struct listing *l)
-{
-    const uint64_t most = s->channel->others.count + 1;
-    const struct subscriptions **sets = mem_alloc(s->mem, most * sizeof *sets);
-    uint64_t at = 0, key;
-    uint32_t n = 0;
-    void *value;
-
-    sets[n++] = &s->channel->own;
-    while (hmap_next(&s->channel->others, &at, &key, &value)) {
-        const struct other *o = value;
-        if (peer_way(s, o->id).v != 0) sets[n++] = &o->subscriptions;
-    }
-    for (uint32_t i = 0; i < n; i++)
-        list(l, sets[i], sets, i);
-    mem_free(s->mem, sets, most * sizeof *sets);
-}
-
-static void channels(struct reply *r, const struct client_ctx *c, enum channel_kind kind,
-                     const struct bytes *args, uint32_t n_args)
-{
-    const struct server *s = c->server;
-    struct buf names = buf_new(s->mem);
-    struct reply out = {&names, r->version};
-    struct listing l = {.out = &out, .reader = c, .kind = kind};
-    struct glob glob = glob_open(s->mem, n_args == 3 ? args[2] : (struct bytes){NULL, 0});
-
-    l.pattern = glob.pattern;
-    list_all(s, &l);
-    glob_close(&glob);
-    reply_array(r, l.n);
-    buf_put(r->out, names.at, names.len);
-    buf_free(&names);
-}
-
 static void pubsub(struct server *s, struct client_ctx *c, const struct command *command,
                    const struct bytes *args, uint32_t n_args)
 {
-    struct listing patterns = {.reader = c, .kind = CHANNEL_PATTERN};
-
     if (n_args > 3 && (command->id == COMMAND_PUBSUB_CHANNELS ||
                        command->id == COMMAND_PUBSUB_SHARDCHANNELS)) {
         struct reply error = pending_reply_now(c);
@@ -328,19 +256,14 @@ static void pubsub(struct server *s, struct client_ctx *c, const struct command 
         pending_reply_now_done(s, c);
         return;
     }
-    struct reply r = pending_reply_now(c);
-    switch ((int)command->id) {
-    case COMMAND_PUBSUB_CHANNELS: channels(&r, c, CHANNEL_NAME, args, n_args); break;
-    case COMMAND_PUBSUB_SHARDCHANNELS:
-        channels(&r, c, CHANNEL_SHARD, args, n_args);
-        break;
-    case COMMAND_PUBSUB_NUMSUB: numsub(&r, s, CHANNEL_NAME, args, n_args); break;
-    case COMMAND_PUBSUB_SHARDNUMSUB: numsub(&r, s, CHANNEL_SHARD, args, n_args); break;
-    case COMMAND_PUBSUB_NUMPAT:
-        list_all(s, &patterns);
-        reply_int(&r, (int64_t)patterns.n);
-        break;
+    if (command->id != COMMAND_PUBSUB_NUMSUB &&
+        command->id != COMMAND_PUBSUB_SHARDNUMSUB) {
+        channel_list(s, c, command->id, n_args == 3 ? args[2] : BYTES_OF("*"));
+        return;
     }
+    struct reply r = pending_reply_now(c);
+    numsub(&r, s, command->id == COMMAND_PUBSUB_NUMSUB ? CHANNEL_NAME : CHANNEL_SHARD,
+           args, n_args);
     pending_reply_now_done(s, c);
 }
 

@@ -10,8 +10,6 @@
  * receives consecutive messages only lengthens its reference. */
 #include "pubsub/pubsub.h"
 
-#include "base/glob.h"
-
 enum {
     FRAME_BLOCK_BYTES = 32 << 10,
     /* A message of at least this size, including the names, is large. */
@@ -22,12 +20,6 @@ enum {
     REFERENCE_BYTES_MIN = 1 << 10,
     /* The cost of one delivery apart from the message's bytes, as a number of bytes. */
     DELIVERY_BYTES = 64,
-};
-
-/* One message on its way to the subscribers. */
-struct delivery {
-    struct bytes name, payload;
-    struct block *shared; /* The copy of a large payload, or NULL if none was made yet. */
 };
 
 /* ---- limits ---- */
@@ -163,8 +155,8 @@ static struct pending_reply *append_large(struct server *s, struct pending_reply
     return a;
 }
 
-static void deliver_to(struct server *s, const struct channel *channel,
-                       struct delivery *d)
+void channel_deliver_to(struct server *s, const struct channel *channel,
+                        struct delivery *d)
 {
     const size_t len = d->name.len + d->payload.len +
                        (channel->kind == CHANNEL_PATTERN ? channel_name(channel).len : 0);
@@ -204,8 +196,9 @@ void channel_deliver(struct server *s, enum channel_kind kind, struct bytes name
     const struct channel *c = subscriptions_find(own, kind, name);
     struct delivery d = {name, message, NULL};
 
-    if (c != NULL) deliver_to(s, c, &d);
+    if (c != NULL) channel_deliver_to(s, c, &d);
     for (c = own->patterns; kind == CHANNEL_NAME && c != NULL; c = c->next_pattern)
-        if (c->n > 0 && glob_test(c->glob, name)) deliver_to(s, c, &d);
+        if (c->n > 0 && channel_pattern_matches(c, name, &s->channel->queue.spent))
+            channel_deliver_to(s, c, &d);
     block_unref(d.shared);
 }

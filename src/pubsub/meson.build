@@ -2,6 +2,8 @@ core_sources += files(
     'changed_keys.c',
     'commands.c',
     'deliver.c',
+    'list.c',
+    'match_queue.c',
     'monitor.c',
     'notify.c',
     'peer_messages.c',

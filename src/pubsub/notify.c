@@ -36,8 +36,7 @@ static void publish(struct server *s, struct buf *name, struct bytes rest,
                     struct bytes message)
 {
     buf_put(name, rest.at, rest.len);
-    channel_deliver(s, CHANNEL_NAME, buf_bytes(name), message);
-    channel_send(s, CHANNEL_NAME, buf_bytes(name), message);
+    match_queue_publish(s, CHANNEL_NAME, buf_bytes(name), message, true);
     name->len -= rest.len;
 }
 

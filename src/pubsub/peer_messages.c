@@ -365,8 +365,8 @@ static bool take_heard(struct server *s, struct other *o, struct cursor *in)
 
 /* ---- messages ---- */
 
-static void send_to(struct server *s, struct other *o, unsigned kind, struct bytes name,
-                    struct bytes message)
+void channel_send_to(struct server *s, struct other *o, unsigned kind, struct bytes name,
+                     struct bytes message)
 {
     size_t at = 0;
 
@@ -397,8 +397,9 @@ void channel_send(struct server *s, enum channel_kind kind, struct bytes name,
 
     while (hmap_next(&s->channel->others, &at, &key, &value)) {
         struct other *o = value;
-        if (subscriptions_listeners(&o->subscriptions, kind, name) > 0)
-            send_to(s, o, kind, name, message);
+        if (subscriptions_listeners(&o->subscriptions, kind, name,
+                                    &s->channel->queue.spent) > 0)
+            channel_send_to(s, o, kind, name, message);
     }
 }
 
@@ -409,7 +410,8 @@ void channel_send_to_monitors(struct server *s, struct bytes lines)
 
     while (hmap_next(&s->channel->others, &at, &key, &value)) {
         struct other *o = value;
-        if (o->interests.monitors) send_to(s, o, SAY_MONITOR, BYTES_OF(""), lines);
+        if (o->interests.monitors)
+            channel_send_to(s, o, SAY_MONITOR, BYTES_OF(""), lines);
     }
 }
 
@@ -421,7 +423,8 @@ uint64_t channel_others(const struct server *s, enum channel_kind kind, struct b
     while (hmap_next(&s->channel->others, &at, &key, &value)) {
         const struct other *o = value;
         if (peer_way(s, o->id).v == 0) continue;
-        sum += subscriptions_listeners(&o->subscriptions, kind, name);
+        sum += subscriptions_listeners(&o->subscriptions, kind, name,
+                                       &s->channel->queue.spent);
     }
     return sum;
 }
@@ -439,7 +442,7 @@ static bool deliver(struct server *s, struct bytes whole)
     if ((kind & SAY_KIND) == SAY_MONITOR)
         monitor_deliver(s, message);
     else
-        channel_deliver(s, kind & SAY_KIND, name, message);
+        match_queue_publish(s, kind & SAY_KIND, name, message, false);
     return true;
 }
 

@@ -2,6 +2,8 @@
 /* This file manages the subscribers on this server, and publishes messages. */
 #include "pubsub/pubsub.h"
 
+#include "script/cache.h"
+
 /* ---- listeners ---- */
 
 struct listener *listener_find(const struct server *s, const struct client_ctx *c,
@@ -63,18 +65,20 @@ static void publish(struct server *s, struct bytes said)
     struct bytes name, message;
     uint8_t kind;
 
-    while (get_u8(&in, &kind) && get_blob(&in, &name) && get_blob(&in, &message)) {
-        channel_deliver(s, kind, name, message);
-        channel_send(s, kind, name, message);
-    }
+    while (get_u8(&in, &kind) && get_blob(&in, &name) && get_blob(&in, &message))
+        match_queue_publish(s, kind, name, message, true);
 }
 
 static uint64_t listeners(void *ctx, enum channel_kind kind, struct bytes name)
 {
     struct server *s = ctx;
+    const uint64_t before = s->channel->queue.spent;
+    const uint64_t n = subscriptions_listeners(&s->channel->own, kind, name,
+                                               &s->channel->queue.spent) +
+                       channel_others(s, kind, name);
 
-    return subscriptions_listeners(&s->channel->own, kind, name) +
-           channel_others(s, kind, name);
+    scripts_charge_matching(s->scripts, s->channel->queue.spent - before);
+    return n;
 }
 
 /* ---- startup and shutdown ---- */
@@ -84,6 +88,7 @@ void pubsub_begin(struct server *s)
     s->channel = mem_zero(s->mem, sizeof *s->channel);
     s->channel->own = subscriptions_new(s->mem);
     s->channel->going = subscriptions_new(s->mem);
+    s->channel->queue.budget = GLOB_BATCH_STEPS;
     s->channel->others = hmap_new(s->mem);
     s->channel->monitors = hmap_new(s->mem);
     s->channel->new_monitors = hmap_new(s->mem);
@@ -105,6 +110,7 @@ void pubsub_free(struct server *s)
     uint64_t at = 0, key;
     void *value;
 
+    match_queue_free(s);
     (void)subscriptions_clear(&all->own, UINT32_MAX);
     (void)subscriptions_clear(&all->going, UINT32_MAX);
     while (hmap_next(&all->others, &at, &key, &value)) {

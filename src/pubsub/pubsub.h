@@ -22,6 +22,7 @@
  *       subscriptions, only after the confirmation. */
 #pragma once
 
+#include "pubsub/match_queue.h"
 #include "pubsub/subscriptions.h"
 #include "pubsub/tracking.h"
 
@@ -112,6 +113,7 @@ struct channels {
     uint64_t interests_change;
     /* The current frame blocks for RESP2 and RESP3 (deliver.c), or NULL. */
     struct block *frames[2];
+    struct match_queue queue;
     struct tracking tracking;
     /* Maps a connection id to the client_ctx of a MONITOR client. */
     struct hmap monitors;
@@ -138,6 +140,11 @@ bool channel_allows(const struct command *command);
 /* Replies OK to the client once the other servers know which notifications (keyspace
  * events, changed keys, script commands) this server now requests. */
 void channel_confirm(struct server *s, struct client_ctx *c);
+
+/* ---- list.c ---- */
+/* Executes PUBSUB CHANNELS, SHARDCHANNELS or NUMPAT. */
+void channel_list(struct server *s, struct client_ctx *c, enum command_id command,
+                  struct bytes pattern);
 
 /* ---- notify.c ---- */
 /* Configures this server's shards to produce the notifications that any server has
@@ -204,6 +211,14 @@ MUST_USE bool sync_take_request(struct server *s, struct other *o, struct cursor
 MUST_USE bool sync_take_reply(struct other *o, struct cursor *in);
 
 /* ---- deliver.c ---- */
+/* One message on its way to the subscribers. */
+struct delivery {
+    struct bytes name, payload;
+    struct block *shared; /* The copy of a large payload, or NULL if none was made yet. */
+};
+/* Delivers a message to this server's subscribers of one channel or pattern. */
+void channel_deliver_to(struct server *s, const struct channel *channel,
+                        struct delivery *d);
 /* Returns a pending reply for a push message of `len` bytes. Returns NULL and marks the
  * client for disconnection if the message would exceed the pubsub hard limit of
  * client-output-buffer-limit, or maxmemory-clients. */
@@ -235,6 +250,9 @@ void pubsub_update_interests(struct server *s);
  * `name`. */
 void channel_send(struct server *s, enum channel_kind kind, struct bytes name,
                   struct bytes message);
+/* Sends a message to one other server. */
+void channel_send_to(struct server *s, struct other *o, unsigned kind, struct bytes name,
+                     struct bytes message);
 /* Sends lines of MONITOR to the other servers that have a monitor. */
 void channel_send_to_monitors(struct server *s, struct bytes lines);
 /* Returns the number of subscribers on connected other servers that would get a

@@ -2,7 +2,6 @@
 /* This file implements the table of channels and patterns. See subscriptions.h. */
 #include "pubsub/subscriptions.h"
 
-#include "base/glob.h"
 #include "base/hash.h"
 
 struct subscriptions subscriptions_new(struct mem *mem)
@@ -27,15 +26,46 @@ struct channel *subscriptions_find(const struct subscriptions *r, enum channel_k
 }
 
 uint64_t subscriptions_listeners(const struct subscriptions *r, enum channel_kind kind,
-                                 struct bytes name)
+                                 struct bytes name, uint64_t *spent)
 {
     const struct channel *c = subscriptions_find(r, kind, name);
     uint64_t n = c != NULL ? c->n : 0;
 
     if (kind != CHANNEL_NAME) return n;
     for (c = r->patterns; c != NULL; c = c->next_pattern)
-        if (glob_test(c->glob, name)) n += c->n;
+        if (channel_pattern_matches(c, name, spent)) n += c->n;
     return n;
+}
+
+uint64_t subscriptions_estimate_steps(const struct subscriptions *r, size_t name_len)
+{
+    return glob_estimate_steps(r->n[CHANNEL_PATTERN], r->pattern_bytes, name_len);
+}
+
+static void search_next_pattern(struct pattern_search *search)
+{
+    search->next = search->next->next_pattern;
+    search->is_matching = false;
+}
+
+enum glob_result subscriptions_search(struct subscriptions *r, struct bytes name,
+                                      struct glob_search *match, uint64_t *spent,
+                                      uint64_t budget, const struct channel **found)
+{
+    struct pattern_search *search = &r->search;
+
+    if (!search->has_begun) *search = (struct pattern_search){true, false, r->patterns};
+    while (search->next != NULL) {
+        if (!search->is_matching) glob_search_begin(match, search->next->glob, name);
+        search->is_matching = true;
+        const enum glob_result result = glob_search_continue(match, spent, budget);
+        if (result == GLOB_UNDECIDED) return result;
+        *found = search->next;
+        search_next_pattern(search);
+        if (result == GLOB_MATCH) return result;
+    }
+    search->has_begun = false;
+    return GLOB_MISMATCH;
 }
 
 struct channel *subscriptions_add(struct subscriptions *r, enum channel_kind kind,
@@ -50,6 +80,7 @@ struct channel *subscriptions_add(struct subscriptions *r, enum channel_kind kin
     c->next = hmap_put(&r->by_hash, hash_of(kind, name), c);
     r->n[kind]++;
     if (kind != CHANNEL_PATTERN) return c;
+    r->pattern_bytes += c->len;
     c->glob = mem_alloc(r->mem, sizeof *c->glob);
     *c->glob = glob_open(r->mem, channel_name(c));
     c->next_pattern = r->patterns;
@@ -71,6 +102,8 @@ void subscriptions_remove(struct subscriptions *r, struct channel *c)
     if (first != NULL) hmap_put(&r->by_hash, hash, first);
     r->n[c->kind]--;
     if (c->kind == CHANNEL_PATTERN) {
+        if (r->search.next == c) search_next_pattern(&r->search);
+        r->pattern_bytes -= c->len;
         glob_close(c->glob);
         mem_free(r->mem, c->glob, sizeof *c->glob);
         *c->prev_pattern = c->next_pattern;

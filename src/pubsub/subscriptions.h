@@ -6,6 +6,7 @@
  * tests every pattern. */
 #pragma once
 
+#include "base/glob.h"
 #include "base/hmap.h"
 #include "data/command.h"
 
@@ -36,6 +37,12 @@ struct subscriptions {
     struct mem *mem;
     struct hmap by_hash;
     struct channel *patterns;
+    uint64_t pattern_bytes; /* The length of all patterns. */
+    struct pattern_search { /* The progress of subscriptions_search(). */
+        bool has_begun;
+        bool is_matching;     /* The match of the pattern `next` has begun. */
+        struct channel *next; /* NULL after the last pattern. */
+    } search;
     uint64_t n[CHANNEL_KINDS]; /* The number of channels of each kind. */
     /* subscriptions_clear() removes the channels over several calls. This is the position
      * in the hash table `by_hash` at which it continues. */
@@ -52,10 +59,18 @@ struct subscriptions subscriptions_new(struct mem *mem);
 /* Returns the channel or pattern with this name, or NULL. */
 struct channel *subscriptions_find(const struct subscriptions *r, enum channel_kind kind,
                                    struct bytes name);
-/* Returns the number of subscribers that would receive a message, by name or by
- * pattern. */
+/* Returns the number of subscribers that would receive a message, by name or by pattern. Adds the
+ * work (base/glob.h) to *spent. */
 uint64_t subscriptions_listeners(const struct subscriptions *r, enum channel_kind kind,
-                                 struct bytes name);
+                                 struct bytes name, uint64_t *spent);
+/* Returns roughly the most work that it takes to match all patterns against a name. */
+uint64_t subscriptions_estimate_steps(const struct subscriptions *r, size_t name_len);
+/* Finds the next pattern that matches `name`, and returns GLOB_MATCH with the pattern in *found.
+ * Returns GLOB_UNDECIDED when *spent reaches `budget`. Call again with the same `name` and `match`
+ * until the result is GLOB_MISMATCH. Patterns may be added and removed between the calls. */
+enum glob_result subscriptions_search(struct subscriptions *r, struct bytes name,
+                                      struct glob_search *match, uint64_t *spent,
+                                      uint64_t budget, const struct channel **found);
 /* Adds a channel, which must not exist yet. */
 struct channel *subscriptions_add(struct subscriptions *r, enum channel_kind kind,
                                   struct bytes name);
@@ -68,3 +83,14 @@ bool subscriptions_clear(struct subscriptions *r, uint32_t most);
 /* Iterates over the channels. Start with *at = 0 and *c = NULL. Returns false at the end.
  * The set must not change during the iteration. */
 bool subscriptions_next(const struct subscriptions *r, uint64_t *at, struct channel **c);
+
+/* Returns whether the pattern `c` matches `name`, and adds the work to *spent. */
+static inline bool channel_pattern_matches(const struct channel *c, struct bytes name,
+                                           uint64_t *spent)
+{
+    const uint64_t before = c->glob->steps;
+    const bool matches = glob_test(c->glob, name);
+
+    *spent += c->glob->steps - before;
+    return matches;
+}

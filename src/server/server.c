@@ -285,6 +285,8 @@ void server_wal_done(struct server *s, uint64_t op, int error, uint64_t got)
     wal_op_done(s->wal, op, error, got, s->now, &out);
     s->lifecycle->wal_alive = true;
     server_take_wal(s, &out);
+    if (error != 0 && s->config.mutant == MUTANT_read_error_exits)
+        server_exit(s, 1, "an unrelated failure");
 }
 
 /* Handles a storage job that failed for lack of disk space. Gives the storage engine
@@ -916,6 +918,7 @@ void server_end_iteration(struct server *s, struct server_actions *out)
         more = status_on_iteration(s) || more;
         more = clients_end_iteration(s) || more;
         http_end_iteration(s);
+        more = match_queue_end_iteration(s) || more;
         pubsub_end_iteration(s);
         /* Run another iteration if a client has new output, which pubsub_end_iteration()
          * may have just produced for MONITOR clients. */

@@ -72,6 +72,7 @@ static bool has_lagging_site(struct server *s, struct group_state *gs,
 static bool is_idle(const struct server *s)
 {
     if (!departure_is_drained(s) || departure_has_unfinished_requests(s)) return false;
+    if (s->channel->queue.first != NULL) return false;
     for (uint32_t i = 0; i < s->n_slots; i++) {
         const struct shard *shard = s->all_groups[i]->shard;
         if (shard != NULL && shard_holds_events(shard)) return false;

@@ -80,11 +80,37 @@ static void one_that_has_moved_is_cleared_beside_the_next(void **state)
     assert_int_equal(mem.used, 0);
 }
 
+static void a_paused_search_survives_the_removal_of_its_pattern(void **state)
+{
+    (void)state;
+    const struct bytes name = BYTES_OF("a-b-c");
+    struct mem mem = mem_for_test();
+    struct subscriptions r = subscriptions_new(&mem);
+    const struct channel *last = subscriptions_add(&r, CHANNEL_PATTERN, BYTES_OF("*c")),
+                         *found;
+    struct glob_search match;
+    uint64_t spent = 0;
+
+    (void)subscriptions_add(&r, CHANNEL_PATTERN, BYTES_OF("*x"));
+    struct channel *first = subscriptions_add(&r, CHANNEL_PATTERN, BYTES_OF("*a*b*"));
+    assert_int_equal(subscriptions_search(&r, name, &match, &spent, 1, &found),
+                     GLOB_UNDECIDED);
+    subscriptions_remove(&r, first);
+    assert_int_equal(subscriptions_search(&r, name, &match, &spent, 1000, &found),
+                     GLOB_MATCH);
+    assert_ptr_equal(found, last);
+    assert_int_equal(subscriptions_search(&r, name, &match, &spent, 1000, &found),
+                     GLOB_MISMATCH);
+    assert_true(subscriptions_clear(&r, UINT32_MAX));
+    assert_int_equal(r.pattern_bytes, 0);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(channels_are_found_by_kind_and_name),
         cmocka_unit_test(one_that_has_moved_is_cleared_beside_the_next),
+        cmocka_unit_test(a_paused_search_survives_the_removal_of_its_pattern),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -1,0 +1,227 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Queues the messages that are expensive to match against patterns. See match_queue.h. */
+#include "pubsub/pubsub.h"
+
+/* If more than this waits after the first message, the budget is ignored. That slows the
+ * publishers down, and loses no message. */
+enum { QUEUE_BYTES_MAX = 64 << 20 };
+
+struct publish_task {
+    struct task task;
+    bool is_done;
+    uint64_t subscribers;
+};
+
+struct queued_message {
+    struct queued_message *next;
+    enum channel_kind kind;
+    bool is_origin, has_begun;
+    struct publish_task *task; /* The command that waits for this message, or NULL. */
+    struct delivery delivery;
+    /* The other servers whose patterns are not matched yet, as an array of struct server_id. */
+    struct buf servers;
+    bool is_delivered_here;
+    /* The subscribers on the finished servers, and on the current one so far. */
+    uint64_t subscribers, current_subscribers;
+    uint8_t bytes[]; /* The channel's name, followed by the payload. */
+};
+
+/* ---- the queue ---- */
+
+static size_t size_of(const struct queued_message *m)
+{
+    return sizeof *m + m->delivery.name.len + m->delivery.payload.len;
+}
+
+static bool must_queue(const struct server *s, enum channel_kind kind, size_t name_len,
+                       bool is_origin)
+{
+    const struct match_queue *q = &s->channel->queue;
+    uint64_t at = 0, key;
+    void *value;
+
+    if (q->first != NULL) return s->config.mutant != MUTANT_publish_overtakes_queue;
+    if (kind != CHANNEL_NAME) return false;
+    uint64_t steps = subscriptions_estimate_steps(&s->channel->own, name_len);
+    while (is_origin && hmap_next(&s->channel->others, &at, &key, &value)) {
+        const struct other *o = value;
+        steps += subscriptions_estimate_steps(&o->subscriptions, name_len);
+    }
+    return steps > 0 && q->spent + steps > q->budget;
+}
+
+static struct queued_message *enqueue(struct server *s, enum channel_kind kind,
+                                      struct bytes name, struct bytes payload,
+                                      bool is_origin)
+{
+    struct match_queue *q = &s->channel->queue;
+    struct queued_message *m = mem_alloc(s->mem, sizeof *m + name.len + payload.len);
+
+    *m = (struct queued_message){
+        .kind = kind,
+        .is_origin = is_origin,
+        .delivery = {{m->bytes, name.len}, {m->bytes + name.len, payload.len}, NULL},
+        .servers = buf_new(s->mem)};
+    if (name.len > 0) memcpy(m->bytes, name.at, name.len);
+    if (payload.len > 0) memcpy(m->bytes + name.len, payload.at, payload.len);
+    *(q->first != NULL ? &q->last->next : &q->first) = m;
+    q->last = m;
+    q->bytes += size_of(m);
+    return m;
+}
+
+static void free_first(struct server *s)
+{
+    struct match_queue *q = &s->channel->queue;
+    struct queued_message *m = q->first;
+
+    q->first = m->next;
+    q->bytes -= size_of(m);
+    block_unref(m->delivery.shared);
+    buf_free(&m->servers);
+    mem_free(s->mem, m, size_of(m));
+}
+
+void match_queue_free(struct server *s)
+{
+    while (s->channel->queue.first != NULL)
+        free_first(s);
+}
+
+/* ---- matching the first message ---- */
+
+static void begin_message(struct server *s, struct queued_message *m)
+{
+    uint64_t at = 0, key;
+    void *value;
+
+    m->has_begun = true;
+    while (m->is_origin && hmap_next(&s->channel->others, &at, &key, &value))
+        buf_put(&m->servers, &((struct other *)value)->id, sizeof(struct server_id));
+}
+
+/* Continues with the subscriptions `r` of one server. Returns false if the budget is used up. */
+static bool match_server(struct server *s, struct queued_message *m,
+                         struct subscriptions *r)
+{
+    struct match_queue *q = &s->channel->queue;
+    const bool is_here = r == &s->channel->own;
+    const struct channel *c;
+
+    if (!r->search.has_begun) {
+        c = subscriptions_find(r, m->kind, m->delivery.name);
+        m->current_subscribers = c != NULL ? c->n : 0;
+        if (c != NULL && is_here) channel_deliver_to(s, c, &m->delivery);
+        if (m->kind != CHANNEL_NAME) return true;
+    }
+    for (;;) {
+        const enum glob_result result = subscriptions_search(
+            r, m->delivery.name, &q->search, &q->spent, q->budget, &c);
+        if (result != GLOB_MATCH) return result == GLOB_MISMATCH;
+        m->current_subscribers += c->n;
+        if (is_here) channel_deliver_to(s, c, &m->delivery);
+    }
+}
+
+/* Continues with a message. Returns false if the budget is used up before the end. */
+static bool match_message(struct server *s, struct queued_message *m)
+{
+    struct server_id id;
+
+    if (!m->has_begun) begin_message(s, m);
+    if (!m->is_delivered_here) {
+        if (!match_server(s, m, &s->channel->own)) return false;
+        m->is_delivered_here = true;
+        m->subscribers = m->current_subscribers;
+    }
+    for (; m->servers.len > 0; m->servers.len -= sizeof id) {
+        memcpy(&id, m->servers.at + m->servers.len - sizeof id, sizeof id);
+        struct other *o = hmap_find(&s->channel->others, id.v);
+        if (o == NULL) continue;
+        if (!match_server(s, m, &o->subscriptions)) return false;
+        if (m->current_subscribers == 0) continue;
+        if (peer_way(s, id).v != 0) m->subscribers += m->current_subscribers;
+        channel_send_to(s, o, m->kind, m->delivery.name, m->delivery.payload);
+    }
+    return true;
+}
+
+static void match_within_budget(struct server *s)
+{
+    struct match_queue *q = &s->channel->queue;
+
+    while (q->first != NULL && match_message(s, q->first)) {
+        struct publish_task *t = q->first->task;
+        if (t != NULL) {
+            t->subscribers = q->first->subscribers;
+            t->is_done = true;
+            task_wake(s, &t->task);
+            task_pause(s, s->now);
+        }
+        free_first(s);
+    }
+}
+
+bool match_queue_end_iteration(struct server *s)
+{
+    struct match_queue *q = &s->channel->queue;
+    const bool had_messages = q->first != NULL;
+
+    do {
+        q->spent = 0;
+        match_within_budget(s);
+    } while (q->first != NULL && q->bytes - size_of(q->first) > QUEUE_BYTES_MAX);
+    return had_messages;
+}
+
+/* ---- publishing ---- */
+
+void match_queue_publish(struct server *s, enum channel_kind kind, struct bytes name,
+                         struct bytes message, bool is_origin)
+{
+    if (UNLIKELY(must_queue(s, kind, name.len, is_origin))) {
+        (void)enqueue(s, kind, name, message, is_origin);
+        match_within_budget(s);
+        return;
+    }
+    channel_deliver(s, kind, name, message);
+    if (is_origin) channel_send(s, kind, name, message);
+}
+
+static enum channel_kind kind_of(const struct command *command)
+{
+    return command->id == COMMAND_PUBLISH ? CHANNEL_NAME : CHANNEL_SHARD;
+}
+
+bool match_queue_is_needed(const struct server *s, const struct command *command,
+                           const struct bytes *args, uint32_t n_args)
+{
+    return (command->id == COMMAND_PUBLISH || command->id == COMMAND_SPUBLISH) &&
+           n_args == 3 && args[2].len <= CHANNEL_MESSAGE_MAX &&
+           must_queue(s, kind_of(command), args[1].len, true);
+}
+
+static bool publish_step(struct server *s, struct task *task)
+{
+    const struct publish_task *t = (struct publish_task *)(void *)task;
+
+    if (!t->is_done) {
+        task_sleep(s, task);
+        return false;
+    }
+    reply_int(&(struct reply){&task->answer->bytes, task->resp}, (int64_t)t->subscribers);
+    return true;
+}
+
+/* A sleeping task does not end when its client disconnects, so the message may refer to it. */
+void match_queue_command(struct server *s, struct client_ctx *c,
+                         const struct command *command, const struct bytes *args)
+{
+    static const struct task_kind kind = {.size = sizeof(struct publish_task),
+                                          .step = publish_step};
+    struct publish_task *t = task_new(s, c, &kind);
+
+    enqueue(s, kind_of(command), args[1], args[2], true)->task = t;
+    match_within_budget(s);
+    task_start(s, &t->task);
+}

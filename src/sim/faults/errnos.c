@@ -59,10 +59,9 @@ enum errno_place errnos_place(const struct wal_op *op)
     return (enum errno_place)(PLACE_LOG + 2 * (int)op->kind + op->beside);
 }
 
-/* Returns whether the server is expected to exit after a write of kind `place` fails with
- * `error`. Two failures never end the server. A WAL file that cannot be removed is found
- * again at the next start, and a write to rollback/ is retried after any error. */
-static bool ends_server(const struct machine *m, enum errno_place place, int error)
+/* Two failures never end the server. A WAL file that cannot be removed is found again at the
+ * next start, and a write to rollback/ is retried after any error. */
+bool errnos_ends_server(const struct machine *m, enum errno_place place, int error)
 {
     if (place == PLACE_ROLLBACK || place / 2 == WAL_OP_REMOVE) return false;
     return !file_error_is_transient(error) || !m->process->ready;
@@ -79,8 +78,7 @@ int errnos_at(struct machine *m, enum errno_place place)
     if (error == 0 || place / 2 == WAL_OP_READ) return 0;
     w->report.marks[file_error_is_transient(error) ? MARK_writes_lacked
                                                    : MARK_writes_broken]++;
-    if (!ends_server(m, place, error) || l->broken_ns != 0) return error;
+    if (!errnos_ends_server(m, place, error) || l->broken_ns != 0) return error;
     l->broken_ns = w->time.now_ns;
-    m->may_exit++;
     return error;
 }

@@ -37,3 +37,6 @@ enum errno_place errnos_place(const struct wal_op *op);
  * write succeeds. Fails the run if the server keeps writing long after a permanent
  * error. */
 int errnos_at(struct machine *m, enum errno_place place);
+/* Returns whether the server is expected to exit after a write of kind `place` fails with
+ * `error`. */
+bool errnos_ends_server(const struct machine *m, enum errno_place place, int error);

@@ -57,6 +57,8 @@ struct planned_client {
     int64_t token; /* The fencing token of the lock that the client holds, or 0. */
     uint64_t subscribed_ns; /* When the subscriptions were confirmed, or 0. */
     bool has_asked;         /* The client has sent something on this connection. */
+    /* The departing server has failed a request, so the later replies are unpredictable. */
+    bool has_failed;
 };
 
 struct planned_clients {
@@ -242,7 +244,8 @@ static void on_reply(void *ctx, struct bytes reply)
     const struct expected_reply *expected = &c->expected[c->n_replies++];
     c->all->replied_ns = w->time.now_ns;
     if (!reply_begins(reply, expected->start)) {
-        if (c->all->is_leaving[c->machine]) return;
+        c->has_failed |= reply.at[0] == '-';
+        if (c->all->is_leaving[c->machine] && c->has_failed) return;
         world_fail(w, "planned client %d of s%u received %.*s (%s)", (int)c->role,
                    c->machine + 1, (int)reply.len - 2, (const char *)reply.at,
                    reply.at[0] == '-' ? "PL1" : "PL2");
@@ -266,6 +269,7 @@ static void on_gone(void *ctx)
     if (c->has_asked && !c->all->is_leaving[c->machine])
         world_fail(c->all->world, "planned client %d of s%u lost its connection (PL1)",
                    (int)c->role, c->machine + 1);
+    c->has_failed = c->all->is_leaving[c->machine];
     c->n_replies = c->n_expected;
     c->has_asked = false;
 }
@@ -327,6 +331,8 @@ void planned_clients_return(struct planned_clients *all, uint32_t machine)
 {
     for (uint32_t role = 0; role < ROLE_END; role++)
         caller_give_up(&all->clients[machine][role].caller);
+    for (uint32_t role = 0; role < ROLE_END; role++)
+        all->clients[machine][role].has_failed = false;
     all->is_leaving[machine] = false;
     all->eager_until_ns = all->world->time.now_ns + EAGER_MS * MS_NS;
 }

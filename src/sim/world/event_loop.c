@@ -9,6 +9,7 @@
 #include <stdlib.h>
 
 #include "base/hash.h"
+#include "context/context.h"
 #include "sim/checkers/checks.h"
 #include "sim/checkers/sites.h"
 #include "sim/checkers/stalls.h"
@@ -168,6 +169,7 @@ static void hand_in_stream(struct machine *m, const struct input *in)
 static void hand_in(struct machine *m, const struct input *in)
 {
     struct process *l = m->process;
+    const bool had_ended = l->server->phase == PHASE_ENDED;
 
     switch (in->kind) {
     case INPUT_WAL_DONE: server_wal_done(l->server, in->a, in->error, in->b); break;
@@ -184,6 +186,7 @@ static void hand_in(struct machine *m, const struct input *in)
     case INPUT_CLOSED:
     case INPUT_DIAL_FAILED: hand_in_stream(m, in); break;
     }
+    if (!had_ended && l->server->phase == PHASE_ENDED) l->exit_text = in->exit_text;
 }
 
 static void perform_all(struct machine *m, const struct server_actions *out);

@@ -5,6 +5,7 @@
 
 #include <errno.h>
 
+#include "base/file_error.h"
 #include "sim/checkers/rollback_check.h"
 #include "sim/checkers/sites.h"
 
@@ -58,9 +59,17 @@ static int job_fails(struct machine *m, const struct kv_job *job)
     if (!m->engine_error_next) return 0;
     m->engine_error_next = false;
     m->process->engine_failed = true;
-    m->may_exit++;
     m->world->report.marks[MARK_engine_errors]++;
     return EIO;
+}
+
+/* Returns the `exit_text` (struct input) for a job with the injected `error`. A transient error
+ * may only prevent the first write of a starting server. */
+static const char *exit_text_of(const struct machine *m, int error)
+{
+    if (error == 0) return NULL;
+    if (!file_error_is_transient(error)) return file_error_text(error);
+    return m->process->ready ? NULL : "identity can't be written";
 }
 
 static void on_job_done(void *ctx, uint64_t index, uint64_t number)
@@ -90,8 +99,10 @@ static void on_job_done(void *ctx, uint64_t index, uint64_t number)
         const int fail = job_fails(m, job);
         const int error = kv_memory_run(m->kv, job, fail);
         if (error == 0 && job->writes) w->report.marks[MARK_checkpoints]++;
-        machine_add_input(
-            m, &(struct input){.kind = INPUT_JOB_DONE, .job = job, .error = error});
+        machine_add_input(m, &(struct input){.kind = INPUT_JOB_DONE,
+                                             .job = job,
+                                             .error = error,
+                                             .exit_text = exit_text_of(m, fail)});
     }
     if (l->n_jobs > 0) start_job(m);
 }

@@ -6,6 +6,7 @@
 #include <inttypes.h>
 
 #include "base/hash.h"
+#include "pubsub/pubsub.h"
 #include "sim/checkers/checks.h"
 #include "sim/checkers/multi_feed_check.h"
 #include "sim/checkers/sites.h"
@@ -125,6 +126,8 @@ void world_start(struct world *w, uint32_t index)
               n_files);
     checks_incarnation_begins(w, index);
     l->server = server_new(&config, world_instant(m), world_wall(m));
+    /* In a quarter of the seeds, matching a message against a pattern takes several iterations. */
+    if (w->seed % 4 == 1) l->server->channel->queue.budget = 1;
     mem_free(&w->mem, files, FILES_MAX * sizeof *files);
     world_wake(m);
 }
@@ -192,6 +195,27 @@ void world_stop(struct world *w, uint32_t index)
     world_wake(m);
 }
 
+/* Returns whether an operator's action or an injected error has caused this exit. An error
+ * counts only if the server ended while it handled that error, and reports that error. */
+static bool explain_error_exit(struct machine *m, const char *why)
+{
+    struct world *w = m->world;
+
+    if (m->removal_asked && strstr(why, "was removed") != NULL) {
+        w->report.marks[MARK_removed]++;
+        m->removed = true;
+        m->started = m->wanted = false;
+        return true;
+    }
+    if (strstr(why, "start the newer version") != NULL &&
+        w->time.now_ns < m->put_back_until_ns) {
+        w->report.marks[MARK_too_old]++;
+        m->feature = world_first_feature(m->world) + 1;
+        return true;
+    }
+    return m->process->exit_text != NULL && strstr(why, m->process->exit_text) != NULL;
+}
+
 void machine_handle_exit(struct machine *m, int code, const char *why)
 {
     struct world *w = m->world;
@@ -201,24 +225,8 @@ void machine_handle_exit(struct machine *m, int code, const char *why)
     if (disaster_exit(m, code, why)) return;
     if (code == 0 && !m->process->stopping)
         world_fail(w, "%s exited without a stop request", m->name);
-    if (code != 0 && m->removal_asked && strstr(why, "was removed") != NULL) {
-        w->report.marks[MARK_removed]++;
-        m->removed = true;
-        m->started = m->wanted = false;
-        m->may_exit++;
-    }
-    if (code != 0 && strstr(why, "start the newer version") != NULL &&
-        w->time.now_ns < m->put_back_until_ns) {
-        w->report.marks[MARK_too_old]++;
-        m->feature = world_first_feature(m->world) + 1;
-        m->may_exit++;
-    }
-    const bool excused = m->may_exit > 0 || m->process->saw_read_error ||
-                         (m->disk_full > 0 &&
-                          strstr(why, "identity can't be written") != NULL);
-    if (code != 0 && !excused)
+    if (code != 0 && !explain_error_exit(m, why))
         world_fail(w, "%s exited with code %d, which no injected fault explains: %s",
                    m->name, code, why);
-    if (code != 0 && m->may_exit > 0) m->may_exit--;
     world_kill(w, m->index, false);
 }

@@ -6,6 +6,9 @@
 
 #include <errno.h>
 
+#include "base/file_error.h"
+#include "context/context.h"
+
 #define DISK_SLOWEST_NS (10 * SEC_NS)
 
 static void on_op_done(void *ctx, uint64_t index, uint64_t number);
@@ -46,7 +49,6 @@ static int perform_sync(struct machine *m, const struct wal_op *op, uint64_t upt
 
     if (!m->sync_error_next) return disk_sync(&m->disk, op->file, upto);
     m->sync_error_next = false;
-    m->may_exit++;
     w->report.marks[MARK_sync_errors]++;
     disk_sync_failed(&m->disk, op->file, &w->disks);
     return EIO;
@@ -67,7 +69,6 @@ static int perform_op(struct machine *m, const struct wal_op *op, uint64_t *got)
         const int error = disk_read(&m->disk, op->file, op->offset, op->into, op->length,
                                     got);
         if (error == EIO) w->report.marks[MARK_read_errors]++;
-        if (error == EIO) m->process->saw_read_error = true;
         return error;
     }
     case WAL_OP_WRITE: return disk_write(&m->disk, op->file, op->offset, op->data);
@@ -99,6 +100,28 @@ static int perform_any(struct machine *m, const struct wal_op *op, uint64_t upto
     return error;
 }
 
+/* Returns whether the server may exit because `op` has failed with `error`. ENOENT and EEXIST
+ * are never injected, and show a bug. A failed read may only prevent a start. */
+static bool may_end_server(const struct machine *m, const struct wal_op *op, int error)
+{
+    if (error == 0 || error == ENOENT || error == EEXIST) return false;
+    if (op->kind == WAL_OP_READ) return !m->process->server->wal_open;
+    if (file_error_is_transient(error) && m->process->server->wal_open) return false;
+    return errnos_ends_server(m, errnos_place(op), error);
+}
+
+static void report_result(struct machine *m, const struct wal_op *op, int error,
+                          uint64_t got)
+{
+    const char *exit_text = may_end_server(m, op, error) ? file_error_text(error) : NULL;
+
+    machine_add_input(m, &(struct input){.kind = INPUT_WAL_DONE,
+                                         .a = op->id,
+                                         .b = got,
+                                         .error = error,
+                                         .exit_text = exit_text});
+}
+
 static void on_op_done(void *ctx, uint64_t index, uint64_t number)
 {
     struct world *w = ctx;
@@ -118,8 +141,7 @@ static void on_op_done(void *ctx, uint64_t index, uint64_t number)
                 op.offset + ((uint64_t)op.file << 40));
     memmove(l->ops, l->ops + 1, (l->n_ops - 1) * sizeof *l->ops);
     l->n_ops--;
-    machine_add_input(
-        m, &(struct input){.kind = INPUT_WAL_DONE, .a = op.id, .b = got, .error = error});
+    report_result(m, &op, error, got);
     if (l->n_ops > 0) start_op(m);
 }
 
@@ -151,8 +173,7 @@ static void on_beside_done(void *ctx, uint64_t index, uint64_t number)
     world_trace(w, number * 16 + (uint64_t)op.kind, op.file);
     l->n_besides--;
     memmove(l->besides, l->besides + 1, l->n_besides * sizeof op);
-    machine_add_input(
-        m, &(struct input){.kind = INPUT_WAL_DONE, .a = op.id, .error = error});
+    report_result(m, &op, error, 0);
     if (l->n_besides > 0) start_beside(m);
 }
 

@@ -108,6 +108,9 @@ struct input {
      * For INPUT_ROLLBACK_DONE, `a` is the Raft group's id. */
     uint64_t a, b;
     int error;
+    /* If the simulator injected `error` and the server may exit because of it, a text that
+     * the exit message must contain. Otherwise NULL. */
+    const char *exit_text;
     struct kv_job *job;
     const char *why;
 };
@@ -125,8 +128,8 @@ struct process {
     struct mem mem;
     bool ready, stopping;
     bool listens; /* The client port is open, possibly before the server is ready. */
-    /* A disk read failed, so the checker allows the process to exit with an error. */
-    bool saw_read_error;
+    /* The `exit_text` of the input during which the server decided to exit, or NULL. */
+    const char *exit_text;
     bool engine_failed; /* The storage engine failed, so the process must exit. */
     /* When a write got an error after which the process must exit, or 0. */
     uint64_t broken_ns;
@@ -225,9 +228,6 @@ struct machine {
      * feature level beyond what the server supports, because other servers may not know
      * of the downgrade yet. */
     uint64_t put_back_until_ns;
-    /* Number of times that the server may still exit with an error without failing the
-     * run. Each injected fatal error adds one. */
-    uint32_t may_exit;
     uint64_t incarnations, boots;
 };
 

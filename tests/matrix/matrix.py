@@ -23,7 +23,7 @@ from testbed import PATIENCE_S, Testbed, add_server
 SERVER_ARGS = ("--request-timeout", "30s")
 SEED = os.environ.get("SENNIT_MATRIX_SEED", "1")
 # The rows that are not `long`.
-DEFAULT_ROWS = set()
+DEFAULT_ROWS = {("transaction", "raft")}
 
 
 class ExpectedFailure(Exception):
@@ -50,6 +50,7 @@ class Row:
         self.operation, self.testbed, self.stack = operation, testbed, stack
         self.keyspace, = testbed.keyspaces.values()
         self.observers = {}
+        self.error = None
 
     def run(self):
         for observer_class in OBSERVERS:
@@ -83,7 +84,6 @@ def row_fixture(mode):
         with contextlib.ExitStack() as stack:
             testbed = stack.enter_context(new_testbed(mode, f"{SEED} {mode} {operation.name}"))
             result = Row(operation, testbed, stack)
-            result.error = None
             try:
                 if mode in operation.not_yet:  # No observer is needed to see the refusal.
                     operation.run(testbed, result.keyspace)

@@ -16,6 +16,7 @@ from wire import Error, table, text
 # The options that a mirror and a restore keep, whatever servers the target has.
 OPTIONS = ("mode", "shards", "ack", "durability", "failover", "read", "maxlag", "conflict",
            "maxmemory", "evict", "database")
+SHORT_LOCK_MS = 60000  # Such a lock is left out, because it may expire during a comparison.
 
 
 class Mismatch(WrongData):
@@ -56,7 +57,8 @@ def read_users(c):
 
 
 def read_locks(c):
-    return {lock["name"]: lock["token"] for lock in map(fields, checked(c("LOCK", "LIST")))}
+    return {lock["name"]: lock["token"] for lock in map(fields, checked(c("LOCK", "LIST")))
+            if lock["ttl-ms"] > SHORT_LOCK_MS}
 
 
 def pairs(reply):

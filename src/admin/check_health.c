@@ -40,10 +40,11 @@ static bool has_data(const struct meta_shard *shard, struct server_id id,
 {
     const bool is_changing = !shard->settled && shard->n_old > 0;
     const struct server_id *ids = is_changing ? shard->old : shard->voters;
+    const uint8_t n = is_changing ? shard->n_old : shard->n_voters;
 
     if (row->role != REPORT_ACCEPTOR)
         return row->role != REPORT_LEARNER || row->applied.v > 0;
-    for (uint8_t i = 0; i < (is_changing ? shard->n_old : shard->n_voters); i++)
+    for (uint8_t i = 0; i < n; i++)
         if (ids[i].v == id.v) return true;
     return false;
 }

@@ -13,13 +13,14 @@ from wire import table
 
 MODES = ("raft", "primary", "multi", "paxos")
 LEADER_MODES = ("raft", "primary")
+# Without a read cache, every read of a checkpointed key reaches the file. The timeout keeps a
+# slow machine from cutting short the verification for a forwarded request.
+ARGS = ("--read-cache-bytes-max", "0", "--request-timeout", "60s")
 
 
 @pytest.fixture(scope="module")
 def cluster():
-    # Without a read cache, every read of a checkpointed key reaches the file. The timeout
-    # keeps a slow machine from cutting short the verification for a forwarded request.
-    with Cluster(3, args=("--read-cache-bytes-max", "0", "--request-timeout", "60s")) as c:
+    with Cluster(3, args=ARGS) as c:
         yield c
 
 
@@ -140,6 +141,30 @@ def test_a_follower_verifies_an_intact_large_value_without_the_leader(make_clust
         server.kill9()
     with follower.conn(timeout=90) as conn:
         assert conn.pipeline([("GET", "k:key"), ("GET", "k:other")] * 2) == [value, b"1"] * 2
+
+
+@pytest.mark.long
+def test_a_nearby_replica_verifies_a_large_value(make_cluster):
+    cluster = make_cluster(3, args=ARGS, regions=["eu", "us", "us"])
+    mark = os.urandom(16).hex().encode()
+    value = b"x" * LARGE + mark
+    assert cluster[0].ask("KEYSPACE", "CREATE", "k", "MODE", "raft", "READ", "any",
+                          "REGIONS", "eu:1,us:1") == "OK"
+    cluster.wait_writes(key="k:other")
+    assert cluster[0].ask("SET", "k:key", value) == "OK"
+    cluster.wait_equal_digests("k", replicas=2)
+    holders = {row["name"] for row in cluster.shard_rows(keyspace="k")}
+    reader, nearby = sorted(cluster.in_region("us"), key=lambda server: server.name in holders)
+    reads, replies = [("GET", "k:key"), ("GET", "k:other")] * 2, [value, b"1"] * 2
+    with reader.conn(timeout=90) as conn:
+        cluster[0].pause()
+        assert conn("GET", "k:key") == value
+        cluster[0].resume()
+        cluster.wait_writes(reader, "k:other")
+        assert conn.pipeline(reads) == replies
+        flip_stored_byte(nearby, mark)
+        wait_until(lambda: conn.pipeline(reads) == replies
+                   and int(nearby.info()["replicas_repaired"]) == 1, 90, "the repair")
 
 
 @pytest.mark.long_except("transaction")

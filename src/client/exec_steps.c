@@ -287,7 +287,7 @@ static void order_make(struct server *s, struct client *c)
     reply_error(&(struct reply){&x->failure, 2}, error_row(ERROR_EXEC_SPLIT)->text);
 }
 
-static bool has_whole_replies(struct cursor in, int64_t n)
+static bool has_complete_replies(struct cursor in, int64_t n)
 {
     struct bytes reply;
 
@@ -319,7 +319,7 @@ static void batch_collect(struct server *s, struct client *c, struct bytes repli
         step_fail(s, x, replies);
         return;
     }
-    if (!has_whole_replies(in, n)) {
+    if (!has_complete_replies(in, n)) {
         struct buf error = buf_new(s->mem);
         reply_error(&(struct reply){&error, 2}, error_row(ERROR_UNCERTAIN)->text);
         step_fail(s, x, buf_bytes(&error));

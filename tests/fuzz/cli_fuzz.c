@@ -119,19 +119,19 @@ static void scan_all(struct bytes in, size_t read_bytes, struct buf *out)
  * must encode to the bytes that they were parsed from, except for the type of a null. */
 static void fuzz_replies(struct mem *mem, struct bytes in)
 {
-    struct buf whole = buf_new(mem), split = buf_new(mem);
+    struct buf unsplit = buf_new(mem), split = buf_new(mem);
     struct prng sizes = prng_seed(hash64(in));
 
-    receive_all(in, NULL, &whole);
+    receive_all(in, NULL, &unsplit);
     receive_all(in, &sizes, &split);
-    check(bytes_equal(buf_bytes(&whole), buf_bytes(&split)) && whole.len <= in.len);
-    for (size_t i = 0; i < whole.len; i++)
-        check(whole.at[i] == in.at[i] || (whole.at[i] == '$' && in.at[i] == '*'));
-    whole.len = split.len = 0;
-    scan_all(in, in.len, &whole);
+    check(bytes_equal(buf_bytes(&unsplit), buf_bytes(&split)) && unsplit.len <= in.len);
+    for (size_t i = 0; i < unsplit.len; i++)
+        check(unsplit.at[i] == in.at[i] || (unsplit.at[i] == '$' && in.at[i] == '*'));
+    unsplit.len = split.len = 0;
+    scan_all(in, in.len, &unsplit);
     scan_all(in, prng_range(&sizes, 1, 32), &split);
-    check(bytes_equal(buf_bytes(&whole), buf_bytes(&split)));
-    buf_free(&whole);
+    check(bytes_equal(buf_bytes(&unsplit), buf_bytes(&split)));
+    buf_free(&unsplit);
     buf_free(&split);
 }
 

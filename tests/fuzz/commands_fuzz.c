@@ -6,10 +6,13 @@
  * The input selects a command by name, followed by a space, so that the corpus survives
  * changes of the command table, or otherwise by two bytes. The next byte sets the number
  * of arguments. One more byte selects each argument: either a word from the command's
- * synopsis, or a word from the array `usual`. */
+ * synopsis, or a word from the array `usual`.
+ *
+ * An input that starts with "effects " has the effects of a MIRROR APPLY instead. If the
+ * effects are accepted, the commands in `afterwards` must work on the changed keys. */
 #include <stdint.h>
 
-#include "data/command.h"
+#include "data/mirror_effects.h"
 #include "mem_test_alloc.h"
 #include "store/workbench.h"
 
@@ -36,6 +39,38 @@ static const char *const beginning[] = {
     "XGROUP CREATE stream a 0",
     "XREADGROUP GROUP a b COUNT 1 STREAMS stream >",
     "PFADD hll a b",
+};
+
+static const char *const afterwards[] = {
+    "HGETALL hash",
+    "HTTL hash FIELDS 1 a",
+    "HSET hash d ~",
+    "HDEL hash a b",
+    "SMEMBERS set",
+    "SPOP set 2",
+    "ZRANGE zset 0 -1 WITHSCORES",
+    "ZRANK zset b",
+    "ZINCRBY zset 1 b",
+    "ZREM zset a c",
+    "ZPOPMIN zset 2",
+    "LRANGE list 0 -1",
+    "LINSERT list BEFORE 1 x",
+    "LPUSH list a",
+    "RPUSH list a",
+    "LREM list 0 a",
+    "XINFO STREAM stream FULL",
+    "XADD stream * a b",
+    "XREADGROUP GROUP a b STREAMS stream 0",
+    "XAUTOCLAIM stream a c 0 0",
+    "XPENDING stream a",
+    "XACK stream a 1-1",
+    "XTRIM stream MAXLEN 1",
+    "APPEND text a",
+    "DUMP hash",
+    "DUMP zset",
+    "DUMP stream",
+    "DUMP none",
+    "DEL text hash set zset list stream hll none",
 };
 
 static uint32_t split(const char *text, const char *between, struct bytes out[WORDS_MAX])
@@ -110,6 +145,33 @@ static uint32_t draw(struct cursor *in, const struct command *c, struct bytes *a
     return n;
 }
 
+static enum error_code allow_key(void *ctx, const struct effect *e)
+{
+    (void)ctx, (void)e;
+    return ERROR_NONE;
+}
+
+static void eval_effects(const struct command_call *call)
+{
+    struct mirror_effects m = {.call = call, .key_refusal = allow_key};
+
+    reply_int(call->reply, mirror_effects_emit(&m, call->args[1]) == ERROR_NONE);
+}
+
+static void apply_effects(struct workbench *w, struct bytes effects, struct reply *reply)
+{
+    struct command apply = *command_row(COMMAND_FLUSHDB); /* A write that has no keys. */
+    struct bytes args[WORDS_MAX] = {BYTES_OF("apply"), effects};
+
+    apply.eval = eval_effects;
+    reply->out->len = 0;
+    workbench_run(w, &apply, args, 2, reply);
+    /* A server undoes the accepted part of refused effects, which a workbench cannot do. */
+    if (!bytes_equal(buf_bytes(reply->out), BYTES_OF(":1\r\n"))) return;
+    for (size_t i = 0; i < sizeof afterwards / sizeof *afterwards; i++)
+        run(w, args, split(afterwards[i], " ", args), reply);
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct mem mem = mem_for_test();
@@ -118,11 +180,16 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct buf out = buf_new(&mem);
     struct reply reply = {&out, size % 2 == 0 ? 2 : 3};
     struct bytes args[WORDS_MAX];
+    const struct bytes prefix = BYTES_OF("effects ");
     const struct command *c;
 
     mem.limit = MEMORY_BYTES;
     for (size_t i = 0; i < sizeof beginning / sizeof *beginning; i++)
         run(w, args, split(beginning[i], " ", args), &reply);
+    if (size >= prefix.len && memcmp(data, prefix.at, prefix.len) == 0) {
+        apply_effects(w, (struct bytes){data + prefix.len, size - prefix.len}, &reply);
+        in.at = in.end;
+    }
     for (uint32_t i = 0; i < COMMANDS_MAX && (c = choose(&in)) != NULL; i++)
         if ((c->flags & CF_SHARD) != 0) run(w, args, draw(&in, c, args), &reply);
     buf_free(&out);

@@ -62,8 +62,8 @@ static void check_lookups(const struct meta *m)
         check(meta_keyspace_named(m, meta_text_bytes(&k->name)) == k);
         policy_print(&options, &k->policy);
     }
-    for (uint8_t database = 0; database < DATABASES; database++) {
-        const struct meta_shard *s = meta_route(m, database, BYTES_OF("k:a"));
+    for (uint32_t database = 0; database < DATABASES; database++) {
+        const struct meta_shard *s = meta_route(m, (uint8_t)database, BYTES_OF("k:a"));
         check(s == NULL || meta_shard(m, s->group) == s);
     }
     buf_free(&options);

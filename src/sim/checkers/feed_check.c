@@ -183,8 +183,13 @@ static bool is_in_a_log(const struct world *w, struct group_id group,
 static bool may_be_gone(const struct world *w, struct group_id group,
                         const struct feed_position *p, uint64_t asked_ns)
 {
+    const struct meta *meta = reshard_newest_meta(w);
+
     if (p->kind == FEED_AT_SUCCESSOR) return true;
     if (!is_in_use(w, group) && p->kind != FEED_IN_LOG) return true;
+    /* The replicas of a dropped former shard remain for a moment, but serve no reader. */
+    if (reshard_has_replaced(w, group) && meta != NULL && meta_shard(meta, group) == NULL)
+        return true;
     return p->kind == FEED_IN_LOG && (feed_log_is_replaced(w, group, p->entry) ||
                                       !is_in_a_log(w, group, p->entry->index, asked_ns));
 }

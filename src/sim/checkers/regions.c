@@ -205,6 +205,8 @@ static const char *misplaced_region(struct world *w)
     for (uint32_t i = 0; i < w->plan->machines; i++)
         if (!region_is_placed(w, &v, w->machines[i].region)) return w->machines[i].region;
     if (meta_has_sites(v.meta, v.shard)) return NULL;
+    /* A swarm sends FAILOVER TO for any server, and that choice lasts. */
+    if (w->plan->is_swarm && v.shard->pinned) return NULL;
     return strcmp(leader_region(w, v.shard->group), home) == 0 ? NULL : home;
 }
 

@@ -457,8 +457,10 @@ struct queue_clients *queue_clients_new(struct world *w)
     all->has_streams = !in_paxos;
     /* BLMOVE needs both queues in one shard, and in MODE paxos in one hash slot. */
     const bool has_tag = in_paxos || plan_reshards(w->plan);
-    all->names[0] = has_tag ? "own:{q}jobs0" : "jobs0";
-    all->names[1] = has_tag ? "own:{q}jobs1" : "jobs1";
+    /* MODE multi may deliver a job twice, so the queues then stay in `default`. */
+    const bool in_default = (w->plan->traits & PLAN_SITES) != 0;
+    all->names[0] = in_default ? "{q}jobs0" : has_tag ? "own:{q}jobs0" : "jobs0";
+    all->names[1] = in_default ? "{q}jobs1" : has_tag ? "own:{q}jobs1" : "jobs1";
     for (uint32_t i = 0; i <= CLIENTS; i++) {
         struct queue_client *p = &all->list[i];
         p->all = all;

@@ -10,6 +10,7 @@
 
 #include "base/text.h"
 #include "sim/checkers/reshard_check.h"
+#include "sim/faults/flipped_byte.h"
 #include "sim/workloads/reply.h"
 
 enum {
@@ -401,6 +402,7 @@ static void take_error(struct session_client *r, struct bytes text)
     if (watches(r->all)) r->lost = true;
     if (starts(text, "STALE ")) r->all->world->report.marks[MARK_stale]++;
     if (plan_reshards(r->all->world->plan) && starts(text, "TRYAGAIN ")) return;
+    if (flipped_byte_is_planned(r->all->world->plan) && starts(text, "CORRUPT ")) return;
     for (uint32_t i = 0; i < sizeof may_be / sizeof may_be[0]; i++)
         if (starts(text, may_be[i])) return;
     world_fail(r->all->world, "a session client received an unexpected error: %.*s",
@@ -587,9 +589,9 @@ void session_clients_stream(struct world *w, struct net_stream *s, enum input_ki
 static void dial(struct session_client *r)
 {
     struct world *w = r->all->world;
+    const uint32_t n = w->plan->machines;
 
-    r->target = (r->target + 1 + (uint32_t)prng_below(&r->prng, w->plan->machines - 1)) %
-                w->plan->machines;
+    if (n > 1) r->target = (r->target + 1 + (uint32_t)prng_below(&r->prng, n - 1)) % n;
     /* Clients that test WATCH often connect to the leader. If that leader is then
      * partitioned, it is the server most likely to return values whose writes are later
      * lost. */

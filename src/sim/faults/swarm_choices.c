@@ -347,6 +347,7 @@ const struct swarm_conflict swarm_conflicts[] = {
     {"cross-shard", "primary-async primary-memory",
      "cross-shard transactions need writes that cannot be lost"},
     {"long-strings small-hashes", "paxos", "the model of MODE paxos has its own commands"},
+    {"growth", "upgrade", "an upgraded founder raises the level, and refuses older servers"},
 
     /* Faults beyond the guarantees. */
     {"clock-error", "lease locks primary-lag retries expiry multi side-multi",

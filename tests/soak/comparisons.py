@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Compares the cluster, the observers, the mirror and restores with the clients' models."""
 import datetime
+import glob
+import os
 import time
 
 import cluster
@@ -19,6 +21,7 @@ def compare_everything(run, rng):
     run.check_errors(allowed=())
     run.testbed.wait_settled()
     run.clients.check()
+    review_rollback_files(run)
     for name, observer in run.observers.items():
         if observer is not run.clients:
             run.log(f"checking the observer {name}")
@@ -32,6 +35,16 @@ def compare_everything(run, rng):
     for _ in range(RESTORES_PER_ROUND):
         compare_restore(run, choose_time_ms(run, rng))
     run.recover(allows_errors=False)
+
+
+def review_rollback_files(run):
+    """Moves the files away, as the runbook says. The models have shown that the discarded writes
+    were not acknowledged. Without a fault, no server may discard a write."""
+    for server in run.testbed.members:
+        for path in glob.glob(os.path.join(server.data, "rollback", "*.jsonl")):
+            assert run.testbed.faults, f"{server.name} has discarded writes: {path}"
+            run.log(f"removing {path}, which has {os.path.getsize(path)} bytes")
+            os.rename(path, run.testbed.new_path(f"rollback-{server.name}"))
 
 
 def compare_running_mirror(run):

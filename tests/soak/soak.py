@@ -113,7 +113,8 @@ class Run:
     def operate(self, operation, keyspace):
         self.log(f"operation {operation.name} in {keyspace.name}")
         self.counts["operations"] += 1
-        self.counts["forced failovers"] += operation.name == "force_failover"
+        if operation.name == "force_failover":
+            self.counts["forced failovers"] += 1
         operation.run(self.testbed, keyspace)
         self.recover(allows_errors=not operation.is_planned)
 

@@ -242,8 +242,11 @@ static void rollback_done(struct loop *loop, const struct job_done *done)
         server_rollback_done(loop->server, group);
 }
 
-uint32_t loop_rollback_files(const struct loop *loop)
+uint32_t loop_rollback_files(struct loop *loop)
 {
+    /* The operator may have deleted files. A server that has none does not read the disk. */
+    if (loop->rollback_files > 0)
+        loop->rollback_files = rollback_count(loop->rollback_dir);
     return loop->rollback_files;
 }
 

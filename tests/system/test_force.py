@@ -183,7 +183,7 @@ def test_nothing_goes_before_it_is_kept_aside(make_cluster):
                what="the old one is made anew")
     wait_until(lambda: "after retrying" in primary.log_text(), what="it is told")
     wait_until(lambda: int(primary.info()["rollback_files"]) ==
-               len(list(in_the_way.glob("*.jsonl"))))
+               sum(file.stat().st_size > 0 for file in in_the_way.glob("*.jsonl")))
     cluster.wait_equal_digests()
 
 

@@ -207,3 +207,18 @@ def test_a_recovering_replica_saves_its_writes_before_a_checkpoint(make_cluster)
     cluster.wait_equal_digests("m")
     assert victim.ask("GET", "m:lost") is None
     assert outcomes(victim).get("m:lost") == "unknown"
+
+
+def test_only_existing_files_with_changes_are_reported(make_cluster):
+    cluster = make_cluster(1)
+    server = cluster[0]
+    assert server.terminate() == 0
+    directory = pathlib.Path(server.data, "rollback")
+    directory.mkdir(exist_ok=True)
+    (directory / "shard-1-term-1-2-2.jsonl").touch()
+    reviewed = directory / "shard-1-term-1-3-3.jsonl"
+    reviewed.write_text('{"shard":1,"change":"put","key":"a","value":"1"}\n')
+    cluster.restart(server)
+    assert server.info()["rollback_files"] == "1"
+    reviewed.unlink()
+    assert server.info()["rollback_files"] == "0"

@@ -180,7 +180,11 @@ uint32_t rollback_count(const char *dir)
     if (at == NULL) return 0;
     while ((entry = readdir(at)) != NULL) {
         const size_t len = strlen(entry->d_name);
-        n += len > 6 && strcmp(entry->d_name + len - 6, ".jsonl") == 0;
+        struct stat file;
+
+        if (len <= 6 || strcmp(entry->d_name + len - 6, ".jsonl") != 0) continue;
+        /* A file is empty if the discarded entries changed no key. */
+        n += fstatat(dirfd(at), entry->d_name, &file, 0) != 0 || file.st_size > 0;
     }
     closedir(at);
     return n;

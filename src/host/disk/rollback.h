@@ -30,5 +30,6 @@ void rollback_put(struct kv_job **list, struct kv_job *job);
 struct kv_job *rollback_take(struct kv_job **list);
 /* Frees a rollback job. */
 void rollback_free(struct kv_job *job);
-/* Returns the number of rollback files in `dir`, or 0 if the directory does not exist. */
+/* Returns the number of rollback files in `dir` that are not empty, or 0 if the directory
+ * does not exist. */
 uint32_t rollback_count(const char *dir);

@@ -351,9 +351,12 @@ def test_the_old_process_may_run_on_somewhere(make_cluster):
         new = cluster.new_server(name=old.name)
         new.data += ".new"
         new.log += ".new"
-        new.start(join=other.advertised)
+
+        def start_new():  # It is refused, and exits, while the old process seems to be alive.
+            new.start(join=other.advertised).process.expect_exit()
+        start_new()
         wait_until(lambda: new.is_running and "sennit cluster replace" in new.log_text() or
-                   not new.is_running and new.start(join=other.advertised) is None, 20,
+                   not new.is_running and start_new(), 20,
                    "it is not heard any more, and so may be replaced", 0.3)
         cluster.servers.remove(old)
         assert run(*told_command(new.log_text), timeout=60).returncode == 0

@@ -28,11 +28,7 @@ phase_matrix() {
 }
 
 phase_soak() {
-    local run seed
-    for run in 1 2; do
-        seed=$(fresh_seed)
-        expect "soak run $run, seed $seed" /usr/bin/python3 tests/soak/soak.py --seed "$seed" --minutes 8
-    done
+    SENNIT_LONG=1 SENNIT_SOAK_MINUTES=15 run_pytest tests/soak
 }
 
 phase_io_threads() {

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""--io-threads, with and without TLS. scripts/test.sh also runs this file under ThreadSanitizer.
+"""--io-threads, with and without TLS. The phase `threads` runs this file under ThreadSanitizer.
 
 To run any other system test with four threads, set SENNIT_IO_THREADS=4.
 """

@@ -76,11 +76,13 @@ phase_sanitized_simulator() {
 # that a run changes nothing in the tree. An input that breaks the target goes to build-clang/found/.
 fuzz_one() {
     local name=${1##*/fuzz_}
-    local directories=("$4/$name")
+    local directories=("$4/$name") runs=-1
+    # These targets start a cluster for each input, so a default run only replays their corpus.
+    [[ $long == yes || ! $name =~ ^(client|peer)$ ]] || runs=0
     mkdir -p "$4/$name" build-clang/found
     [ ! -d "tests/fuzz/corpus/$name" ] || directories+=("tests/fuzz/corpus/$name")
-    if "$1" -seed="$3" -max_total_time="$2" -rss_limit_mb=2048 -timeout=10 -verbosity=0 \
-        -artifact_prefix="build-clang/found/$name-" "${directories[@]}" >"$work/fuzz-$name" 2>&1; then
+    if "$1" -seed="$3" -max_total_time="$2" -runs=$runs -rss_limit_mb=2048 -timeout=30 \
+        -verbosity=0 -artifact_prefix="build-clang/found/$name-" "${directories[@]}" >"$work/fuzz-$name" 2>&1; then
         echo "ok    $name"
     else
         tail -n 60 "$work/fuzz-$name"

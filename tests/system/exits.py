@@ -16,7 +16,9 @@ SANITIZER_OPTIONS = {
     "UBSAN_OPTIONS": "halt_on_error=1:abort_on_error=1:print_stacktrace=1",
     "TSAN_OPTIONS": "halt_on_error=1:second_deadlock_stack=1",
 }
-REMOVED = "this server was removed from the cluster"
+# A test need not wait for the exit of a removed server. A test that loses a race for a free port
+# fails by itself, and may be retried.
+HARMLESS_EXITS = ("this server was removed from the cluster", "is in use by another program")
 LOG_TAIL_LINES = 80
 
 watched = []  # The ServerProcess objects whose exit has not been examined yet.
@@ -76,7 +78,7 @@ class ServerProcess(subprocess.Popen):
         if code == 0 and self.signals.intersection(STOP_SIGNALS):
             return None
         output = self.output()
-        if code >= 0 and REMOVED in output:
+        if code >= 0 and any(text in output for text in HARMLESS_EXITS):
             return None
         tail = "\n".join(output.splitlines()[-LOG_TAIL_LINES:])
         return f"server {self.name} exited unexpectedly with {describe_code(code)}:\n{tail}"

@@ -227,7 +227,7 @@ def test_a_wrong_cluster_secret_is_refused(make_cluster, tmp_path):
     assert cluster[0].ask("SET", "a", "1") == "OK"
     for args in (["--cluster-secret-file", wrong], []):
         s = cluster.new_server(args=args)
-        s.start(join=cluster[0].advertised)
+        s.start(join=cluster[0].advertised).process.expect_exit()
         wait_until(lambda s=s: "cluster secret" in s.log_text())
         if s.is_running:  # it may go on trying, but is not let in
             s.kill9()
@@ -241,6 +241,7 @@ def test_joining_what_is_no_server_goes_on_trying_and_says_so(make_cluster):
     cluster = make_cluster(1)
     s = cluster.new_server()
     s.start(join=f"127.0.0.1:{cluster[0].port}")  # the client port of a member
+    s.process.expect_exit()
     wait_until(lambda: f"no sennit handshake from 127.0.0.1:{cluster[0].port}" in s.log_text())
     if s.is_running:
         s.kill9()

@@ -39,6 +39,8 @@ def try_start(server, *wrapper):
     server.start()
     del server.command
     wait_until(lambda: not server.is_running or "ready: " in server.log_text(), 60, every_s=0.005)
+    if "ready: " not in server.log_text():
+        server.process.wait()
     return server.is_running
 
 

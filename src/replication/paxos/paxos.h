@@ -237,6 +237,9 @@ void paxos_durable(struct paxos *p, struct log_index upto);
  * Phase 1 for the slot, and may write now. Otherwise starts to acquire the slot, and the
  * caller tries again after paxos_out.progressed is set. */
 MUST_USE bool paxos_owns(struct paxos *p, uint32_t bucket, struct instant now);
+/* Like paxos_owns(), but for background work. This server waits longer for another owner,
+ * whose pending writes a preemption could discard. */
+MUST_USE bool paxos_owns_for_sweep(struct paxos *p, uint32_t bucket, struct instant now);
 /* Starts to acquire a hash slot (by Paxos Phase 1) that a queued request will need. If
  * other servers want the slot too, this server may give the slot up again before that
  * request runs. Returns false and does nothing if this server is not in the latest member

@@ -110,6 +110,8 @@ struct paxos_owner {
     bool wrote;   /* This server has made a write in its current turn. */
     bool repairs; /* A read has found that the replicas differ, so a write must follow. */
     enum paxos_need need;
+    /* Only a sweep wants the slot, so this server waits longer before it preempts. */
+    bool is_for_sweep;
     /* The writes that a majority has not yet accepted, oldest first (P4 at the top of
      * this file). */
     struct paxos_ticket *writes, **writes_end;

@@ -182,6 +182,7 @@ bool paxos_acquire(struct paxos *p, struct paxos_bucket *b, enum paxos_need need
             paxos_ask(p, b, true);
     }
     if (need > b->owner->need) b->owner->need = need;
+    b->owner->is_for_sweep = false;
     return true;
 }
 
@@ -199,6 +200,16 @@ bool paxos_owns(struct paxos *p, uint32_t bucket, struct instant now)
     return !p->is_paused && paxos_acquire(p, b, NEED_NOW) &&
            b->owner->phase == PHASE_OWNS && b->doubt == NULL &&
            !paxos_turn_is_over(p, b->owner);
+}
+
+bool paxos_owns_for_sweep(struct paxos *p, uint32_t bucket, struct instant now)
+{
+    const struct paxos_bucket *b = paxos_bucket(p, bucket);
+    const bool is_for_sweep = b->owner == NULL || b->owner->is_for_sweep;
+    const bool owns = paxos_owns(p, bucket, now);
+
+    if (b->owner != NULL) b->owner->is_for_sweep = is_for_sweep;
+    return owns;
 }
 
 void paxos_yield(struct paxos *p, uint32_t bucket, struct instant now)

@@ -28,6 +28,8 @@
 enum {
     /* Preempt a holder that replies but keeps the slot for this many resend intervals. */
     ASKS_MAX = 3,
+    /* The additional resend intervals for which a sweep waits before it preempts anyone. */
+    SWEEP_RESENDS = 5,
     /* The longest time for which an owner keeps a wanted slot for a queued request, in
      * units of tenure_ns. A pipeline can collect its other slots in this time. The time
      * must be shorter than ASKS_MAX resend intervals. */
@@ -77,6 +79,11 @@ static bool is_overdue(const struct paxos *p, const struct paxos_owner *o)
     return p->now.ns >= o->sent_at.ns + p->resend_ns;
 }
 
+static uint32_t extra_resends(const struct paxos_owner *o)
+{
+    return o->is_for_sweep ? SWEEP_RESENDS : 0;
+}
+
 static void note_activity(const struct paxos *p, struct paxos_bucket *b)
 {
     b->active_until.ns = p->now.ns + p->resend_ns;
@@ -111,8 +118,9 @@ void paxos_ask(struct paxos *p, struct paxos_bucket *b, bool everyone)
 
 void paxos_ask_due(struct paxos *p, struct paxos_owner *o)
 {
-    if (is_overdue(p, o)) mark_silent(p, o, set_of(p, holder_of(o->bucket)));
-    if (++o->tries < ASKS_MAX)
+    if (is_overdue(p, o) && o->tries >= extra_resends(o))
+        mark_silent(p, o, set_of(p, holder_of(o->bucket)));
+    if (++o->tries < ASKS_MAX + extra_resends(o))
         paxos_ask(p, o->bucket, true);
     else
         paxos_start_phase1(p, o->bucket);
@@ -340,7 +348,7 @@ bool paxos_awaits_rivals(struct paxos *p, const struct paxos_owner *o)
     const uint32_t awaited = o->rivals & ~o->stopped & reachable(p);
 
     if (awaited == 0 || !p->has_turns || !paxos_keeps(p, RULE_RIVALS)) return false;
-    if (!is_overdue(p, o)) return true;
+    if (!is_overdue(p, o) || o->tries < extra_resends(o)) return true;
     mark_silent(p, o, awaited);
     return false;
 }

@@ -39,7 +39,7 @@ static bool go_on(struct shard *s, struct acceptor_swept *b)
     struct paxos *core = s->acceptor->core;
 
     if (b->ticket == 0) {
-        if (!paxos_owns(core, b->bucket, s->now)) return false;
+        if (!paxos_owns_for_sweep(core, b->bucket, s->now)) return false;
         if (s->config.paxos.without == RULE_SWEEP_WRITES) return true;
         b->ticket = prove(s, b);
     }

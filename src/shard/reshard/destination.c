@@ -252,14 +252,24 @@ static struct stream_record log_takeover(struct shard *s, const struct stream_re
     return record;
 }
 
+/* Returns whether the record is an END that a cutover has used or may still use. A source whose
+ * metadata is outdated after a restart does not know that. */
+static bool is_needed_end(const struct shard *s, const struct stream_record *record)
+{
+    return record->round != 0 &&
+           meta_reshard_round_state(s->config.meta, record->source, record->round,
+                                    BYTES_OF("")) != RESHARD_ROUND_ABANDONED;
+}
+
 /* Returns why the batch `next` of another stream cannot replace the stream of `last`, or
  * BATCH_COMMITTED if it can. A deposed leader is only refused, because BATCH_CONFLICT would
  * restart the attempt. */
-static enum batch_status check_takeover(const struct stream_record *last,
+static enum batch_status check_takeover(const struct shard *s,
+                                        const struct stream_record *last,
                                         const struct stream_record *next)
 {
     if (!last->has_position || !next->has_position) return BATCH_CONFLICT;
-    if (next->term.v < last->term.v) return BATCH_REFUSED;
+    if (next->term.v < last->term.v || is_needed_end(s, last)) return BATCH_REFUSED;
     return next->term.v > last->term.v && next->sequence == 1 ? BATCH_COMMITTED
                                                               : BATCH_CONFLICT;
 }
@@ -277,7 +287,7 @@ struct shard_import shard_import(struct shard *s, const struct reshard_batch *ba
     (void)destination_find_stream(s, next->source, &last, &change);
     const bool takes_over = last.id != next->id;
     if (takes_over) {
-        const enum batch_status status = check_takeover(&last, next);
+        const enum batch_status status = check_takeover(s, &last, next);
         if (status != BATCH_COMMITTED) return (struct shard_import){.status = status};
         last.sequence = 0;
     }

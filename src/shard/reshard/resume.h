@@ -23,7 +23,8 @@
  * in memory, so another leader change restarts the attempt until step 4 has passed them.
  *
  * A sealed leader sends nothing, because the meta leader may already have the report of the
- * previous leader's END. Step 1 begins when the round has been abandoned. */
+ * previous leader's END. Step 1 begins when the round has been abandoned, and until then the
+ * destination refuses it. */
 #pragma once
 
 #include "shard/reshard/source_state.h"

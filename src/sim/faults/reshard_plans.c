@@ -65,8 +65,8 @@ static const struct plan plans[] = {
             {FAULT_CUT, 0, 1, 200, 2000, 0, 0},
         },
         .marks = {MARK_adoptions, MARK_prefixes_reopened, MARK_keyspaces_dropped,
-                  MARK_cancellations, MARK_attempts_restarted},
-        .n_marks = 5,
+                  MARK_cancellations},
+        .n_marks = 4,
     },
     {
         .name = "reshard-rounds",

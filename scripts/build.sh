@@ -70,4 +70,4 @@ if [ ! -e "$dir/build.ninja" ]; then
     rm -f "$log"
 fi
 [ $# -le 1 ] || targets=("${@:2}")
-exec ninja -C "$dir" ${SENNIT_JOBS:+-j "$SENNIT_JOBS"} ${targets[@]+"${targets[@]}"}
+exec ninja -C "$dir" -k 0 ${SENNIT_JOBS:+-j "$SENNIT_JOBS"} ${targets[@]+"${targets[@]}"}

@@ -10,6 +10,7 @@
 #include "context/users.h"
 #include "feed/feed.h"
 #include "mem_test_alloc.h"
+#include "pubsub/match_queue.h"
 #include "route/authorize.h"
 #include "route/source_positions.h"
 #include "unit.h"
@@ -384,6 +385,16 @@ void pubsub_leave(struct server *s, struct client_ctx *c)
 {
     (void)s;
     (void)c;
+}
+
+bool match_queue_is_needed(const struct server *s, const struct command *command,
+                           const struct bytes *args, uint32_t n_args)
+{
+    (void)s;
+    (void)command;
+    (void)args;
+    (void)n_args;
+    return false;
 }
 
 void tracking_end_iteration(struct server *s)

@@ -14,7 +14,7 @@
  *             u64 cluster id before `sennit recover` (0 if never recovered),
  *             optional blob join address
  *
- * Formats 1 and 2 have the same layout. Format 2 makes older versions refuse the data
+ * All formats have the same layout. A higher format makes older versions refuse the data
  * directory, because it may contain shards that they cannot read.
  *
  * A member that lost its disk and is started without --join also creates a new cluster.
@@ -32,8 +32,12 @@
 #include "shard/entry_time.h"
 #include "wal/wal_time.h"
 
-/* The formats have the same layout. A higher one keeps older versions from starting. */
-enum { FORMAT_FIRST = 1, FORMAT_SITES = 2, FORMAT_CHECKSUMS = 3 };
+enum {
+    FORMAT_FIRST = 1,
+    FORMAT_SITES = 2,
+    FORMAT_CHECKSUMS = 3,
+    FORMAT_TERM_HISTORY = 4
+};
 
 struct identity_job {
     struct kv_job job;
@@ -99,16 +103,21 @@ void identity_save(struct server *s)
     s->n_jobs++;
 }
 
+static uint8_t format_of_level(uint32_t level)
+{
+    if (level >= META_FEATURE_HOLDINGS) return FORMAT_TERM_HISTORY;
+    return level >= META_FEATURE_CHECKSUMS ? FORMAT_CHECKSUMS : FORMAT_SITES;
+}
+
 void start_follow_level(struct server *s)
 {
     if (s->meta.cluster.feature < META_FEATURE_MULTI || s->phase != PHASE_RUNNING) return;
-    const uint8_t format = s->meta.cluster.feature >= META_FEATURE_CHECKSUMS
-                               ? FORMAT_CHECKSUMS
-                               : FORMAT_SITES;
+    const uint8_t format = format_of_level(s->meta.cluster.feature);
     if (s->identity.format >= format || s->lifecycle->identity_job != NULL) return;
+    const bool had_checksums = s->identity.format >= FORMAT_CHECKSUMS;
     s->identity.format = format;
     identity_save(s);
-    if (format == FORMAT_CHECKSUMS) scrub_add_checksums(s);
+    if (format >= FORMAT_CHECKSUMS && !had_checksums) scrub_add_checksums(s);
 }
 
 static bool identity_load(struct server *s, bool *found)
@@ -127,7 +136,7 @@ static bool identity_load(struct server *s, bool *found)
     }
     struct cursor in = cursor_of(value);
     if (!get_u8(&in, &s->identity.format) || s->identity.format == 0 ||
-        s->identity.format > FORMAT_CHECKSUMS)
+        s->identity.format > FORMAT_TERM_HISTORY)
         return false;
     if (!get_u64(&in, &s->identity.cluster.v) || !get_u32(&in, &s->identity.server.v) ||
         !get_blob(&in, &name) || name.len > META_NAME_MAX || !get_u8(&in, &state) ||
@@ -139,7 +148,7 @@ static bool identity_load(struct server *s, bool *found)
     s->identity.state = (enum identity_state)state;
     memcpy(s->identity.name, name.at, name.len);
     s->identity.name[name.len] = 0;
-    if (s->identity.format == FORMAT_CHECKSUMS) {
+    if (s->identity.format >= FORMAT_CHECKSUMS) {
         s->config.kv.ops->enable_checksums(s->config.kv.engine);
         scrub_add_checksums(s);
     }

@@ -98,8 +98,7 @@ def test_what_is_broken_ends_the_server(refused, part, call, error):
     cluster, server, refusals = refused
     refusals.order(error, part, call)
     acked = write_some(server)
-    wait_until(lambda: not server.is_running, 20, "it has ended")
-    assert server.process.returncode == 1
+    assert server.process.wait(20) == 1
     text = server.log_text()
     assert BROKEN[error] in text and os.path.join(server.data, part.split("/")[0]) in text
     refusals.order(0)
@@ -113,8 +112,7 @@ def test_a_root_page_without_room_ends_the_server(refused):
     cluster, server, refusals = refused
     refusals.order(errno.ENOSPC, "store/data.mdb", "root")
     acked = write_some(server)
-    wait_until(lambda: not server.is_running, 20, "it has ended")
-    assert server.process.returncode == 1
+    assert server.process.wait(20) == 1
     assert "could not write its root page" in server.log_text()
     refusals.order(0)
     cluster.restart(server)

@@ -124,7 +124,8 @@ static void many_patterns_share_one_pass(void **state)
     memset(text, 'a', LEN);
     assert_false(pattern_set_matches(&set, (struct bytes){text, LEN}, 0));
     assert_in_range(set.globs->steps, LEN, LEN * PATTERNS / 3);
-    memcpy(text + LEN / 2, "1001", 4);
+    const struct bytes number = BYTES_OF("1001");
+    memcpy(text + LEN / 2, number.at, number.len);
     assert_true(pattern_set_matches(&set, (struct bytes){text, LEN}, 2));
     assert_false(pattern_set_matches(&set, (struct bytes){text, LEN}, 1));
     pattern_set_clear(&set, &mem);

@@ -490,7 +490,7 @@ def test_what_is_no_copy_is_told(one, copy, tmp_path):
     good(verify(copy))
 
 
-def test_a_restore_that_can_not_be_finished_says_so_at_once(make_cluster, tmp_path):
+def test_a_restore_that_can_not_be_finished_is_refused(make_cluster, tmp_path):
     """A keyspace that wants each write on two servers, where there is one: as the copy has it, and
     as it is there already."""
     cluster = make_cluster(2)

@@ -163,7 +163,7 @@ def test_a_lost_servers_rows_say_so(make_cluster):
         wait_equal(cluster, s)
 
 
-def test_a_silent_server_is_waited_for_once_and_not_for_long(make_cluster):
+def test_a_paused_server_is_reported_before_the_request_timeout(make_cluster):
     """Paused, its connections stay; only time tells that it does not answer."""
     cluster = make_cluster(3, args=PATIENT)
     victim = cluster.followers()[0]

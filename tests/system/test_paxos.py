@@ -179,8 +179,7 @@ def test_increments_of_all_servers_are_counted_once(agreed):
 # ---- servers that go ----
 
 @pytest.mark.parametrize("victim", [0, 1, 2])
-def test_no_client_waits_for_a_server_that_is_killed(make_cluster, victim):
-    """Raft's clients wait for an election, which takes a second where connections stay open."""
+def test_no_client_gets_an_error_when_a_server_is_killed(make_cluster, victim):
     cluster = create(make_cluster(3))
     killed = cluster[victim]
     others = cluster.others(killed)

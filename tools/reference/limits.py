@@ -88,7 +88,7 @@ CLUSTER = "## Cluster\n\n" + limits(
 Except in MODE multi, a shard has 1, 3 or 5 voters. If REPLICAS is even, the last replica is a
 learner, which stores the data and serves reads but does not count toward a majority. In a cluster
 of two servers, the second server remains a learner until a third server has caught up. Two servers
-therefore tolerate no more failures than one.
+therefore tolerate no more failures than one. In MODE paxos, such an extra replica holds no data.
 """
 
 TRANSACTIONS = "## Transactions, sessions and locks\n\n" + limits(

@@ -245,7 +245,7 @@ void shard_put_term_history(const struct shard *s, struct buf *out)
     (void)out;
 }
 
-/* The stub's history is one byte: the last index that the members have. */
+/* In these tests, a term history is one byte: the last index that the members have. */
 bool shard_compare_term_history(const struct shard *s, struct bytes history,
                                 uint32_t epoch, struct log_comparison *c)
 {

@@ -2,7 +2,7 @@
 """The events of a resharding. Each function yields descriptions and the resulting worlds."""
 from collections.abc import Iterator
 
-from world import Batch, Entry, Record, Source, World, writes_in
+from world import Batch, Entry, Record, Source, World, stream_of, writes_in
 
 Events = Iterator[tuple[str, World]]
 Off = frozenset[str]  # The names of the disabled rules.
@@ -71,6 +71,9 @@ def sending(world: World, i: int, off: Off) -> Events:
     if view.attempt > source.attempt:
         source = source._replace(attempt=view.attempt, sequence=0, sent=0, ended=0)
     elif source.sequence == 0 and "one leader for each attempt" not in off:
+        if seal == 0:
+            takeover = Batch(i, view.attempt, 0, takes_over=True)
+            yield f"source {i} sends {takeover}", world._replace(network=world.network | {takeover})
         return
     batch = Batch(i, view.attempt, source.sequence, writes_in(source.log[source.sent:]))
     if source.sequence > 0 and not batch.writes:
@@ -102,19 +105,26 @@ def replica(world: World, i: int) -> Events:
                    with_source(spent(world, "failovers"), i, leader))
 
 
+def accepts(world: World, batch: Batch, off: Off) -> bool:
+    record, stream = world.meta[-1], stream_of(world.destination, batch.source)
+    if batch.attempt != record.attempt and "new destinations" not in off:
+        return False
+    if any(b.takes_over for b in stream):
+        return False
+    if batch.takes_over:
+        end = stream[-1].end if stream else 0
+        return end == 0 or is_abandoned(record, end, off) or "needed END stays" in off
+    expected = max((b.sequence for b in stream), default=-1) + 1
+    if batch.sequence < expected:
+        return "batch once" in off and len(stream) <= expected
+    return batch.sequence == expected or "batches in order" in off
+
+
 def destination(world: World, off: Off) -> Events:
-    record = world.meta[-1]
     for batch in sorted(world.network):
-        received = [b.sequence for b in world.destination if b.source == batch.source]
-        expected = max(received, default=-1) + 1
-        if batch.attempt != record.attempt and "new destinations" not in off:
-            continue
-        if batch.sequence < expected and ("batch once" not in off or len(received) > expected):
-            continue
-        if batch.sequence > expected and "batches in order" not in off:
-            continue
-        yield (f"the destination logs {batch}",
-               world._replace(destination=(*world.destination, batch)))
+        if accepts(world, batch, off):
+            yield (f"the destination logs {batch}",
+                   world._replace(destination=(*world.destination, batch)))
 
 
 def decided(world: World, record: Record) -> World:

@@ -29,4 +29,6 @@ RULES = {
                                    " the END of an abandoned round."),
     "delete before reopening": Rule("adopt", "The adopting keyspace is dropped, and its old keys"
                                     " appear in `default` again."),
+    "needed END stays": Rule("adopt", "After the cleanup, a new leader with old metadata replaces"
+                             " the final END, and the adopting keyspace never opens."),
 }

@@ -25,6 +25,8 @@ class Batch(NamedTuple):
     sequence: int
     writes: tuple[int, ...] = ()
     end: int = 0  # The round whose END this batch is, or 0.
+    # A new leader's first batch, which replaces the stream. resume.py models the later batches.
+    takes_over: bool = False
 
 
 class Source(NamedTuple):
@@ -72,11 +74,17 @@ def writes_in(log: tuple[Entry, ...]) -> tuple[int, ...]:
     return tuple(e.number for e in log if e.kind in ("write", "commit"))
 
 
+def stream_of(log: tuple[Batch, ...], source: int) -> list[Batch]:
+    """Returns the batches of the source's current stream in a destination's log."""
+    batches = [b for b in log if b.source == source]
+    return batches[-1:] if batches and batches[-1].takes_over else batches
+
+
 def serves(world: World, log: tuple[Batch, ...], off: frozenset[str]) -> bool:
     """Returns whether a replica of the destination that has applied `log` serves requests."""
     final = world.meta[-1].round
-    return all(any(b.source == i and b.end != 0
-                   and (b.end == final or "END of the final round" in off) for b in log)
+    return all(any(b.end != 0 and (b.end == final or "END of the final round" in off)
+                   for b in stream_of(log, i))
                for i in range(len(world.sources)))
 
 

@@ -337,7 +337,8 @@ void wal_retire_done(struct wal *wal, int error)
 }
 
 /* A burst of writes leaves more unused files (spares) than a lightly loaded log needs.
- * The surplus is removed once no segment has been started for CALM_MS. */
+ * The surplus is removed once no segment has been started for CALM_MS. While the storage
+ * engine needs space, give_up_spares() follows another rule, which has no timer. */
 struct instant wal_spares_due(const struct wal *wal)
 {
     const uint64_t most = wal->config.keep_bytes +
@@ -345,7 +346,8 @@ struct instant wal_spares_due(const struct wal *wal)
     const uint64_t spare = wal->n_spares * wal->config.segment_bytes;
     const uint64_t calm_ns = wal->begun.ns + CALM_MS * MS_NS;
 
-    if (wal->n_spares <= 1 || wal->bytes_held + spare <= most || wal->beside.active)
+    if (wal->n_spares <= 1 || wal->bytes_held + spare <= most || wal->beside.active ||
+        wal->makes_way)
         return (struct instant){0};
     return (struct instant){calm_ns > wal->tend_at.ns ? calm_ns : wal->tend_at.ns};
 }

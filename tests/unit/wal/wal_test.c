@@ -823,6 +823,26 @@ static void what_is_over_goes_though_nothing_more_is_written(void **state)
     world_free(w);
 }
 
+/* The log keeps these spares, because no segment header confirms their retirement yet. A
+ * timer for their removal would stay due, and the event loop would never sleep. */
+static void kept_spares_set_no_timer_while_the_store_needs_space(void **state)
+{
+    (void)state;
+    struct world *w = world_new(35, 4096);
+    world_start(w);
+    entries_put(w, 1, 400, 40);
+    wal_release(w->wal, (struct group_id){1}, (struct log_index){400});
+    world_run(w);
+    wal_make_way(w->wal, true);
+    for (int i = 0; i < 10; i++) {
+        w->now.ns += SEC_NS;
+        world_run(w);
+        assert_true(w->out.wake.ns == 0 || w->out.wake.ns > w->now.ns);
+    }
+    assert_true(w->wal->n_spares > 4);
+    world_free(w);
+}
+
 /* On btrfs at its quota, even overwriting part of a file can fail. The log then reports a
  * full disk until it can create a whole file, even if the next small write succeeds. */
 static void a_write_that_lacked_room_leaves_the_rest_to_deletes(void **state)
@@ -1365,6 +1385,7 @@ int main(void)
         cmocka_unit_test(a_write_that_lacked_room_leaves_the_rest_to_deletes),
         cmocka_unit_test(a_stream_of_writes_uses_its_segments_again),
         cmocka_unit_test(spares_of_a_burst_go_in_the_calm),
+        cmocka_unit_test(kept_spares_set_no_timer_while_the_store_needs_space),
         cmocka_unit_test(what_is_over_goes_though_nothing_more_is_written),
         cmocka_unit_test(it_makes_way_for_the_store),
         cmocka_unit_test(a_missing_segment_is_refused_by_number),

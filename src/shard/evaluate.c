@@ -272,6 +272,19 @@ static bool fails_import(const struct shard_request *q, const struct buf *out, s
     return q->imports && (q->exec || q->claims) && at < out->len && out->at[at] == '-';
 }
 
+/* Returns whether a script has failed for lack of memory or disk space. Its reply is at offset
+ * `at`. The request must then be undone, because FULL and OOM mean that nothing was applied. */
+static bool script_lacked_space(const struct command_call *call, size_t at)
+{
+    const struct buf *out = call->reply->out;
+
+    if (LIKELY(call->full == ERROR_NONE) || !command_is_script(call->command))
+        return false;
+    const struct bytes text = bytes_of_str(error_row(call->full)->text);
+    return out->len > at + text.len && out->at[at] == '-' &&
+           memcmp(out->at + at + 1, text.at, text.len) == 0;
+}
+
 static bool run_commands(struct shard *s, const struct shard_request *q,
                          struct reply *reply, bool may_write_now)
 {
@@ -310,7 +323,7 @@ static bool run_commands(struct shard *s, const struct shard_request *q,
         if (UNLIKELY(s->events != NULL)) event_next_command(s->events);
         if (s->history != NULL) access_next_command(s);
         command_run(&call);
-        stopped |= fails_import(q, reply->out, at);
+        stopped |= fails_import(q, reply->out, at) || script_lacked_space(&call, at);
         /* A command in a shared entry stops only to wait, and has then changed
          * nothing. The entry's other requests must not be undone. */
         if (UNLIKELY(stopped) && s->shares)

@@ -392,6 +392,23 @@ def test_without_a_policy_only_writes_that_add_data_fail(three, make_cache):
     assert cache.c.pipeline([("DEL", first, second), ("SET", new, "x")]) == [2, "OK"]
 
 
+def test_a_script_that_fails_with_oom_changes_nothing(three, make_cache):
+    cache = make_cache(three, 40, "MODE raft")
+    cache.fill_until_oom()
+    old, new = cache.key(0), cache.key(1000)
+    grow = "return redis.call('SET', KEYS[1], 'x')"
+    move = f"redis.call('DEL', KEYS[2]) {grow}"
+    for server in three:
+        with server.conn() as c:
+            assert c("EVAL", move, 2, new, old).startswith(OOM)
+            assert c("EXISTS", old) == 1
+            assert c.transaction(("DEL", old), ("EVAL", grow, 1, new)).startswith(OOM)
+            assert c.transaction(("SET", "elsewhere", "x"), ("EVAL", grow, 1, new)).startswith(OOM)
+            assert c.pipeline([("EXISTS", old), ("EXISTS", "elsewhere", new)]) == [1, 0]
+    catch = "redis.call('DEL', KEYS[2]) return redis.pcall('SET', KEYS[1], 'x').err and 7"
+    assert cache.c.pipeline([("EVAL", catch, 2, new, old), ("EXISTS", old)]) == [7, 0]
+
+
 def test_a_value_above_the_limit_evicts_nothing(one, make_cache):
     cache = make_cache(one, 100, f"{FAST} EVICT lru")
     cache.write(range(100))

@@ -2,6 +2,7 @@
 /* Implements the check of paxos_members.h. */
 #include "sim/checkers/paxos_members.h"
 
+#include "context/context.h"
 #include "shard/paxos/acceptor.h"
 
 enum { LOOK_MS = 20, SLOTS_MAX = 64 };
@@ -18,15 +19,15 @@ struct members_check {
     uint64_t epoch; /* The version of the newest member list that was checked. */
 };
 
-/* Returns the machine's MODE paxos replica, or NULL. The plans have only one such shard. */
+/* Returns the machine's replica of the keyspace "own", which has one shard, or NULL. */
 static struct shard *acceptor_of(const struct machine *m)
 {
-    struct shard *s = NULL;
+    if (m->process == NULL || !m->process->ready) return NULL;
+    const struct meta_shard *record = meta_route(&m->process->server->meta, 0,
+                                                 BYTES_OF("own:"));
+    struct shard *s = record != NULL ? world_replica(m, record->group) : NULL;
 
-    for (uint32_t at = 0; m->process != NULL && m->process->ready &&
-                          (s = server_shard(m->process->server, &at)) != NULL;)
-        if (shard_is_acceptor(s)) break;
-    return s;
+    return s != NULL && shard_is_acceptor(s) ? s : NULL;
 }
 
 /* Returns the replica of server `id`, or NULL if the replica cannot be inspected now. */

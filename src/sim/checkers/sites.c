@@ -11,6 +11,7 @@
 #include "shard/corruption.h"
 #include "shard/multi/site_recovery.h"
 #include "shard/repair.h"
+#include "sim/checkers/reshard_check.h"
 #include "sim/checkers/sites_state.h"
 #include "sim/workloads/client.h"
 
@@ -370,6 +371,26 @@ static bool has_another(const struct sites *s, uint32_t machine, uint32_t entry)
     return false;
 }
 
+/* Returns whether the machine's replica has left the shard or is leaving. A drain waits only for
+ * the writes that such a replica had when the drain began. */
+static bool is_leaving(const struct sites *s, uint32_t machine)
+{
+    const struct meta *meta = reshard_newest_meta(s->world);
+    const struct meta_shard *record = meta != NULL ? meta_shard(meta, s->group) : NULL;
+
+    return record != NULL && !meta_server_has(record, s->logs[machine].server);
+}
+
+static bool has_another_that_stays(const struct sites *s, uint32_t machine,
+                                   uint32_t entry)
+{
+    for (uint32_t i = 0; i < PLAN_MACHINES_MAX; i++)
+        if (i != machine && oracle_sees(s->oracle, &s->logs[i].seen, entry) &&
+            !is_leaving(s, i))
+            return true;
+    return false;
+}
+
 /* Truncates the checker's record of the machine's log to `upto` entries. Marks each
  * removed entry as lost, unless another replica has the entry. `gone` means that a fault
  * such as a lost disk explains the loss, so the checker tolerates the loss even of
@@ -387,9 +408,10 @@ static void cut(struct sites *s, uint32_t machine, uint32_t upto, bool gone)
         push(s, log, log->at[i]);
     for (uint32_t i = upto; i < n; i++) {
         const uint32_t entry = log->at[i] - 1;
-        if (log->at[i] == 0 || has_another(s, machine, entry)) continue;
-        oracle_lose(s->oracle, entry, true);
-        s->entries[entry].gone = gone;
+        if (log->at[i] == 0) continue;
+        if (gone && !has_another_that_stays(s, machine, entry))
+            s->entries[entry].gone = true;
+        if (!has_another(s, machine, entry)) oracle_lose(s->oracle, entry, true);
     }
 }
 
@@ -550,6 +572,7 @@ static void begin_incarnation(struct sites *s, uint32_t machine,
     log->before_corruption = (struct sight){{0}};
     if (shard_is_recovering(shard)) log->before_corruption = seen_by_all(s, machine);
     log->shard = shard;
+    log->server = shard->config.self;
     take_up(s, machine, shard_raft(shard), info);
     log->process = process;
     /* Record that the restarted replica does not serve requests yet. Until the replica

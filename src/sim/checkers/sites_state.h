@@ -50,7 +50,8 @@ struct site_log {
     /* Log index of a checkpoint that is only partly written, or 0 if there is none. */
     struct log_index halved;
     bool given_up, put_back;
-    bool forgot; /* The replica has lost log entries at least once. */
+    struct server_id server; /* The server that last had this log. */
+    bool forgot;             /* The replica has lost log entries at least once. */
     /* The replica's causal replication state machine at the last check. A full state
      * transfer replaces that object, so a changed pointer reveals the transfer. */
     const struct causal *core;
@@ -61,7 +62,8 @@ struct site_entry {
     uint64_t hash;
     uint32_t machine; /* The machine that wrote the entry. */
     uint32_t index;   /* The entry's index in that machine's log. */
-    /* The entry was lost together with the disk of the only replica that had a copy. */
+    /* The entry was lost together with the disk of the only replica that had a copy, apart
+     * from replicas that were leaving the shard. */
     bool gone;
 };
 

@@ -417,7 +417,8 @@ static void on_tick(void *ctx, uint64_t index, uint64_t unused)
 static bool hits_disk(enum fault_kind kind)
 {
     return (kind >= FAULT_DISK_SLOW && kind <= FAULT_FLIP_LIVE) ||
-           (kind >= FAULT_SHORTEN && kind <= FAULT_ENGINE_ERROR) || kind == FAULT_RESHARD;
+           (kind >= FAULT_SHORTEN && kind <= FAULT_ENGINE_ERROR) || kind == FAULT_LOST ||
+           kind == FAULT_RESHARD;
 }
 
 struct multi_clients *multi_clients_new(struct world *w)
@@ -428,10 +429,7 @@ struct multi_clients *multi_clients_new(struct world *w)
     m->world = w;
     m->all_serve = w->plan->machines == 3 && !flipped_byte_is_planned(w->plan);
     for (uint32_t i = 0; i < PLAN_FAULTS_MAX; i++)
-        if (w->plan->faults[i].kind == FAULT_LOST ||
-            w->plan->faults[i].kind == FAULT_FLIP ||
-            (w->plan->is_swarm && hits_disk(w->plan->faults[i].kind)))
-            m->all_serve = false;
+        if (hits_disk(w->plan->faults[i].kind)) m->all_serve = false;
     for (uint32_t i = 0; i < CLIENTS; i++) {
         struct one *c = &m->list[i];
         c->all = m;

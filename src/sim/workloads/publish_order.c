@@ -59,7 +59,7 @@ static void publish(struct workload_client *m, struct publish_order *all)
         const uint32_t number = ++all->n_pairs;
         all->pairs[number] = (struct pair){.publisher = m->number,
                                            .connection = m->caller.conns};
-        buf_putf(&text, "%sSET news:%u 1\r\nPUBLISH news %u", i > 0 ? "\r\n" : "", number,
+        buf_putf(&text, "%sSET news:%u 1\r\nPUBLISH keys %u", i > 0 ? "\r\n" : "", number,
                  number);
     }
     workload_send(m, "%.*s", (int)text.len, (const char *)text.at);
@@ -81,7 +81,7 @@ static void ask(struct workload_client *m)
                m->caller.conns) {
         all->subscribers[m->number - PUBLISHERS].subscribed_on = m->caller.conns;
         /* Only HELLO has a reply. SUBSCRIBE is confirmed by a push message. */
-        workload_send(m, "HELLO 3\r\nSUBSCRIBE news");
+        workload_send(m, "HELLO 3\r\nSUBSCRIBE keys");
     }
 }
 

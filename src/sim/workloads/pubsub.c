@@ -115,6 +115,7 @@ static void hear(struct speaker *p, struct bytes message)
     const uint32_t sayer = (uint32_t)strtoul(at, &at, 10);
     const uint32_t conn = (uint32_t)strtoul(at + 1, &at, 10);
     const uint32_t n = (uint32_t)strtoul(at + 1, NULL, 10);
+    check(sayer <= SAYERS);
     if (sayer == SAYERS)
         p->final = n;
     else

@@ -131,7 +131,8 @@ static void begin_rotation(struct world *w, struct rotation *r)
         r->refusals = count_refusals(w);
     }
     r->step = STEP_ADD;
-    r->forgotten = has_faults(w) && prng_chance(&r->prng, 500)
+    /* A forgotten server is a fault, so only a run with other faults has one. */
+    r->forgotten = w->plan->faults[0].kind != 0 && prng_chance(&r->prng, 500)
                        ? (uint32_t)prng_below(&r->prng, machines)
                        : PLAN_MACHINES_MAX;
 }

@@ -5,7 +5,7 @@
  * as soon as the message arrives.
  *
  *   PO1  A subscriber that has received a message finds the key, unless the SET failed.
- *   PO2  The messages of one connection arrive in order, and at most once. */
+ *   PO2  The messages of one connection reach a subscriber's connection in order, and at most once. */
 #include "base/text.h"
 #include "resp/reply.h"
 #include "sim/workloads/workload.h"
@@ -79,7 +79,8 @@ static void ask(struct workload_client *m)
             publish(m, all);
     } else if (all->subscribers[m->number - PUBLISHERS].subscribed_on !=
                m->caller.conns) {
-        all->subscribers[m->number - PUBLISHERS].subscribed_on = m->caller.conns;
+        all->subscribers[m->number - PUBLISHERS] = (struct subscriber){
+            .subscribed_on = m->caller.conns};
         /* Only HELLO has a reply. SUBSCRIBE is confirmed by a push message. */
         workload_send(m, "HELLO 3\r\nSUBSCRIBE keys");
     }

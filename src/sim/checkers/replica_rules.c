@@ -26,10 +26,9 @@ static bool is_deposed(const struct world *w, struct group_id group, struct term
 {
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct shard *s = world_replica(&w->machines[i], group);
-        if (s == NULL) continue;
+        if (s == NULL || shard_term(s).v <= term.v) continue;
         const struct raft_info info = shard_status(s);
-        if (info.role == RAFT_LEADER && info.term.v > term.v &&
-            term_epoch(info.term) == term_epoch(term))
+        if (info.role == RAFT_LEADER && term_epoch(info.term) == term_epoch(term))
             return true;
     }
     return false;
@@ -45,9 +44,9 @@ void replica_check_idle(struct world *w, uint32_t machine, struct group_id group
     /* Across regions, the election timeout is up to this many round trips longer. */
     enum { ORPHAN_MS = 2500, ORPHAN_ROUND_TRIPS = 8 };
 
-    if (!info->quiet ||
-        (leads_in(w, info->leader, group, info->term) &&
-         !(info->role == RAFT_LEADER && is_deposed(w, group, info->term)))) {
+    if (!info->quiet || (info->role == RAFT_LEADER
+                             ? !is_deposed(w, group, info->term)
+                             : leads_in(w, info->leader, group, info->term))) {
         r->orphan_ns = 0;
         return;
     }
@@ -175,7 +174,7 @@ void replica_check_shown(struct world *w, uint32_t machine, struct replica_check
     struct raft_entry e;
 
     if (info->rebooted || r->epoch != term_epoch(info->term)) r->shown.v = 0;
-    if (shard_regained(s) && info->applied.v < r->shown.v)
+    if (info->applied.v < r->shown.v && shard_regained(s))
         world_fail(w,
                    "group %" PRIu32 ": s%u would serve reads at index %" PRIu64
                    ", but had "

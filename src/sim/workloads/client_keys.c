@@ -100,6 +100,7 @@ static uint32_t value_of(struct clients *cs, struct bytes b)
 
 static void draw_value(struct client *c, struct buf *out)
 {
+    enum { LETTERS = 26 };
     const uint32_t traits = c->all->world->plan->traits;
 
     buf_putf(out, "%c%" PRIu64 ".", 'A' + (int)c->index, ++c->serial);
@@ -110,8 +111,10 @@ static void draw_value(struct client *c, struct buf *out)
         len = (size_t)prng_range(&c->prng, 1000,
                                  prng_chance(&c->prng, 150) ? 2500000 : 300000);
     uint8_t *at = buf_extend(out, len);
-    for (size_t i = 0; i < len; i++)
-        at[i] = (uint8_t)('a' + (i * 7 + c->serial) % 26);
+    for (size_t i = 0; i < LETTERS; i++)
+        at[i] = (uint8_t)('a' + (i * 7 + c->serial) % LETTERS);
+    for (size_t done = LETTERS; done < len; done *= 2)
+        memcpy(at + done, at, done < len - done ? done : len - done);
 }
 
 struct linear_op client_op_of(const struct client *c, enum linear_kind kind)

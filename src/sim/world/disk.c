@@ -3,6 +3,7 @@
 #include "sim/world/disk.h"
 
 #include <errno.h>
+#include <stdlib.h>
 
 void disk_init(struct disk *d, struct mem *mem)
 {
@@ -10,10 +11,36 @@ void disk_init(struct disk *d, struct mem *mem)
     d->mem = mem;
 }
 
+/* Allocates a file's content with calloc(), which does not touch fresh pages. Most of a
+ * large WAL file is never written, and clearing the file would take longer than the run. */
+static uint8_t *content_new(uint64_t length)
+{
+    uint8_t *content = calloc(length + 1, 1);
+
+    check(content != NULL);
+    return content;
+}
+
+static void content_resize(uint8_t **content, uint64_t length_old, uint64_t length)
+{
+    uint8_t *resized = content_new(length);
+
+    memcpy(resized, *content, length_old < length ? length_old : length);
+    free(*content);
+    *content = resized;
+}
+
+static void file_resize(struct disk_file *f, uint64_t length)
+{
+    content_resize(&f->seen, f->length, length);
+    content_resize(&f->durable, f->length, length);
+    f->length = length;
+}
+
 static void file_free(struct disk *d, struct disk_file *f)
 {
-    mem_free(d->mem, f->seen, f->length);
-    mem_free(d->mem, f->durable, f->length);
+    free(f->seen);
+    free(f->durable);
     mem_free(d->mem, f, sizeof *f);
 }
 
@@ -109,8 +136,8 @@ int disk_create(struct disk *d, uint32_t file, uint64_t length)
 
     struct disk_file *f = mem_alloc(d->mem, sizeof *f);
     *f = (struct disk_file){.id = file, .length = length};
-    f->seen = mem_zero(d->mem, length);
-    f->durable = mem_zero(d->mem, length);
+    f->seen = content_new(length);
+    f->durable = content_new(length);
     file_put(d, f);
     removals_durable(d);
     return 0;
@@ -135,19 +162,6 @@ int disk_read(struct disk *d, uint32_t file, uint64_t offset, uint8_t *into,
     return 0;
 }
 
-/* Extends a file to `length` bytes for a write past the end. Unlike on a real disk, the
- * new length is durable immediately. This simplification hides no bug, because the server
- * never writes past the end of a WAL file. */
-static void file_lengthen(struct disk *d, struct disk_file *f, uint64_t length)
-{
-    if (length <= f->length) return;
-    f->seen = mem_resize(d->mem, f->seen, f->length, length);
-    f->durable = mem_resize(d->mem, f->durable, f->length, length);
-    memset(f->seen + f->length, 0, length - f->length);
-    memset(f->durable + f->length, 0, length - f->length);
-    f->length = length;
-}
-
 /* Makes unreadable sectors readable again when a write overwrites them, as a real drive
  * does by remapping the sectors. */
 static void sectors_heal(struct disk *d, uint32_t file, uint64_t offset, uint64_t len)
@@ -169,7 +183,9 @@ int disk_write(struct disk *d, uint32_t file, uint64_t offset, struct bytes data
 
     if (f == NULL) return ENOENT;
     if (data.len == 0) return 0;
-    file_lengthen(d, f, offset + data.len);
+    /* Unlike on a real disk, a new length is durable immediately. This simplification hides
+     * no bug, because the server never writes past the end of a WAL file. */
+    if (offset + data.len > f->length) file_resize(f, offset + data.len);
     sectors_heal(d, file, offset, data.len);
     memcpy(f->seen + offset, data.at, data.len);
 
@@ -224,7 +240,6 @@ int disk_remove(struct disk *d, uint32_t file)
 
     if (f == NULL) return ENOENT;
     writes_forget(d, file);
-    memcpy(f->seen, f->durable, f->length);
     grow(d, (void **)&d->removed, &d->removed_cap, d->n_removed, sizeof *d->removed);
     d->removed[d->n_removed++] = f;
     return 0;
@@ -288,9 +303,9 @@ struct disk_loss disk_power_cut(struct disk *d, struct prng *prng)
         mem_free(d->mem, w->data, w->len);
     }
     d->n_writes = 0;
+    removals_undone(d, prng);
     for (uint32_t i = 0; i < d->n_files; i++)
         memcpy(d->files[i]->seen, d->files[i]->durable, d->files[i]->length);
-    removals_undone(d, prng);
     return loss;
 }
 
@@ -378,8 +393,6 @@ bool disk_shorten(struct disk *d, struct prng *prng)
     if (prng_below(prng, 3) == 0) at %= WAL_SEGMENT_HEAD;
     if (at == 0) at = 1;
     writes_forget(d, f->id);
-    f->seen = mem_resize(d->mem, f->seen, f->length, at);
-    f->durable = mem_resize(d->mem, f->durable, f->length, at);
-    f->length = at;
+    file_resize(f, at);
     return true;
 }

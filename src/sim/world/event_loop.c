@@ -393,23 +393,22 @@ static void perform_all(struct machine *m, const struct server_actions *out)
     struct world *w = m->world;
     const uint32_t n = out->n;
     const uint64_t number = m->process->number;
-    struct server_action *list = mem_alloc(&w->mem, (n + 1) * sizeof *list);
+    struct server_action *list = mem_alloc(&w->mem, n * sizeof *list);
     struct buf texts = buf_new(&w->mem);
-    size_t *at = mem_alloc(&w->mem, (n + 1) * sizeof *at);
+    size_t at = 0;
 
     for (uint32_t i = 0; i < n; i++) {
         list[i] = out->at[i];
-        at[i] = texts.len;
-        if (list[i].text != NULL) buf_put(&texts, list[i].text, strlen(list[i].text));
-        buf_put_u8(&texts, 0);
+        if (list[i].text != NULL) buf_put(&texts, list[i].text, strlen(list[i].text) + 1);
     }
     for (uint32_t i = 0; i < n; i++) {
         if (m->process == NULL || m->process->number != number) break;
+        const char *text = list[i].text != NULL ? (const char *)texts.at + at : "";
+        if (list[i].text != NULL) at += strlen(text) + 1;
         world_trace(w, (uint64_t)list[i].kind, list[i].conn.v);
-        perform(m, &list[i], (const char *)texts.at + at[i]);
+        perform(m, &list[i], text);
     }
-    mem_free(&w->mem, at, (n + 1) * sizeof *at);
-    mem_free(&w->mem, list, (n + 1) * sizeof *list);
+    mem_free(&w->mem, list, n * sizeof *list);
     buf_free(&texts);
 }
 

@@ -8,6 +8,7 @@
 #include <stdlib.h>
 
 #include "base/hash.h"
+#include "context/context.h"
 #include "sim/checkers/checks.h"
 #include "sim/checkers/reshard_check.h"
 #include "sim/faults/flipped_byte.h"
@@ -326,11 +327,8 @@ bool world_run(struct world *w, uint64_t until_ns, bool (*until)(struct world *w
 struct shard *world_replica(const struct machine *m, struct group_id group)
 {
     if (m->process == NULL) return NULL;
-    for (uint32_t i = 0;;) {
-        struct shard *s = server_shard(m->process->server, &i);
-        if (s == NULL) return NULL;
-        if (shard_group(s).v == group.v) return s;
-    }
+    const struct group_state *gs = server_group_state_find(m->process->server, group);
+    return gs != NULL ? gs->shard : NULL;
 }
 
 int world_leader(struct world *w, struct group_id group)

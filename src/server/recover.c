@@ -20,7 +20,10 @@
 #include "context/out_of_space.h"
 #include "meta/former.h"
 #include "meta/region_option.h"
+#include "meta/reshard.h"
+#include "meta/reshard_change.h"
 #include "server/lifecycle.h"
+#include "shard/reshard/reshard.h"
 
 struct recover {
     uint32_t n_jobs; /* Number of checkpoint jobs that are still running. */
@@ -31,6 +34,83 @@ static bool has_replica(const struct group_state *gs)
     if (gs == NULL || gs->shard == NULL) return false;
     const struct raft_info info = shard_status(gs->shard);
     return info.last.v > 0;
+}
+
+static void apply_all(struct store *store, struct log_index at, struct bytes effects)
+{
+    struct cursor in = cursor_of(effects);
+    struct effect e;
+    enum effect_result got;
+
+    while ((got = effect_decode(&in, &e)) == EFFECT_OK)
+        store_apply(store, at, &e);
+    check(got == EFFECT_END);
+}
+
+/* ---- a cutover that the local metadata lacks ---- */
+
+/* Returns the round of the cutover after which the local replica has deleted all its keys,
+ * if the metadata still routes keys to that replica. Otherwise returns 0. */
+static uint64_t missed_round(const struct server *s, const struct meta_shard *shard)
+{
+    const struct group_state *gs = server_group_state_find(s, shard->group);
+    struct shard_seal seal;
+
+    if (!has_replica(gs) || meta_reshard_is_staged(&s->meta, shard) ||
+        !shard_reshard_seal(gs->shard, &seal))
+        return 0;
+    return shard_reshard_final(gs->shard).v > seal.index.v ? seal.round : 0;
+}
+
+/* Returns whether the round belongs to the attempt that the metadata describes. */
+static bool is_round_of_attempt(const struct server *s, struct group_id source,
+                                uint64_t round)
+{
+    const struct meta *m = &s->meta;
+    const struct group_range destinations = meta_reshard_destinations(m, source);
+
+    if (destinations.n == 0 || meta_has_unborn(m, m->staging.id)) return false;
+    if (m->reshard.phase == RESHARD_SEALING && m->reshard.round == round) return true;
+    for (uint32_t i = 0; i < destinations.n; i++) {
+        const struct group_state *gs = server_group_state_find(
+            s, (struct group_id){destinations.first.v + i});
+        if (has_replica(gs) && shard_reshard_ended(gs->shard, source) == round)
+            return true;
+    }
+    return false;
+}
+
+/* Adds the cutover to the metadata if a source has already deleted its keys. Cancelling
+ * that resharding would drop the destinations, which have the only copy. */
+static void repeat_cutover(struct server *s, struct shard *root)
+{
+    for (uint32_t i = 0; i < s->meta.n_shards; i++) {
+        const uint64_t round = missed_round(s, s->meta.shards[i]);
+        if (round == 0 || !is_round_of_attempt(s, s->meta.shards[i]->group, round))
+            continue;
+
+        struct meta sealing = s->meta;
+        struct buf effects = buf_new(s->mem);
+        sealing.reshard.phase = RESHARD_SEALING;
+        sealing.reshard.round = round;
+        meta_reshard_cut_over(&sealing, NULL, &(struct meta_change){&effects});
+        apply_all(shard_store(root), (struct log_index){shard_applied(root).v + 1},
+                  buf_bytes(&effects));
+        buf_free(&effects);
+        reconcile_rebuild(s);
+        server_log(
+            s, LOG_INFO,
+            "the resharding has cut over although this server's metadata lacks the "
+            "cutover; the recovery keeps the new shards");
+        return;
+    }
+}
+
+/* Returns whether the shard can continue from the local replica. */
+static bool survives(const struct server *s, const struct meta_shard *shard)
+{
+    return has_replica(server_group_state_find(s, shard->group)) &&
+           missed_round(s, shard) == 0;
 }
 
 /* ---- the report ---- */
@@ -54,11 +134,15 @@ static void tell_shard(struct server *s, const struct meta_shard *shard)
     const struct meta_keyspace *k = meta_keyspace(&s->meta, shard->keyspace);
     const char *keyspace = k == NULL ? "(meta)" : k->name.at;
 
-    if (!has_replica(gs)) {
-        server_log(s, LOG_WARNING,
-                   "shard %u of %s: this server has no replica, so ALL of the shard's "
-                   "data is lost; the shard will be recreated empty",
-                   shard->group.v, keyspace);
+    if (!survives(s, shard)) {
+        server_log(
+            s, LOG_WARNING,
+            "shard %u of %s: %s, so ALL of the shard's data is lost; the shard will "
+            "be recreated empty",
+            shard->group.v, keyspace,
+            has_replica(gs)
+                ? "a resharding has moved the keys to shards that this server lacks"
+                : "this server has no replica");
         return;
     }
     const struct raft_info info = shard_status(gs->shard);
@@ -112,13 +196,13 @@ static void tell(struct server *s)
         warn_of_unlisted_region(s, s->meta.keyspaces[i]);
 }
 
-/* Returns the epoch in which the shard continues after the recovery, or 0 if this server
- * has no replica of the shard. */
+/* Returns the epoch in which the shard continues after the recovery, or 0 if the shard is
+ * recreated empty. */
 static uint32_t next_epoch(void *ctx, const struct meta_shard *shard)
 {
     const struct group_state *gs = server_group_state_find(ctx, shard->group);
 
-    if (!has_replica(gs)) return 0;
+    if (!survives(ctx, shard)) return 0;
     const struct raft_info info = shard_status(gs->shard);
     const uint32_t known = term_epoch(info.term);
     return (known > shard->epoch ? known : shard->epoch) + 1;
@@ -147,17 +231,6 @@ static void checkpoint(struct server *s, struct group_state *gs, struct log_inde
     buf_free(&extra);
 }
 
-static void apply_all(struct store *store, struct log_index at, struct bytes effects)
-{
-    struct cursor in = cursor_of(effects);
-    struct effect e;
-    enum effect_result got;
-
-    while ((got = effect_decode(&in, &e)) == EFFECT_OK)
-        store_apply(store, at, &e);
-    check(got == EFFECT_END);
-}
-
 /* Starts a new epoch in the replicas of former shards, and of dropped shards that this server
  * has not removed yet. The next start would otherwise miss their log, and treat the whole log as lost. */
 static void checkpoint_dropped(struct server *s)
@@ -165,7 +238,9 @@ static void checkpoint_dropped(struct server *s)
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];
         const struct meta_shard *record = meta_shard(&s->meta, gs->group);
-        if (!has_replica(gs) || (record != NULL && !meta_is_former(record))) continue;
+        if (!has_replica(gs) ||
+            (record != NULL && !meta_is_former(record) && survives(s, record)))
+            continue;
         const struct raft_info info = shard_status(gs->shard);
         checkpoint(s, gs, info.last, term_epoch(info.term) + 1, info.config.version + 1);
     }
@@ -188,7 +263,7 @@ static void rewrite(struct server *s)
     for (uint32_t i = 0; i < s->meta.n_shards; i++) {
         const struct meta_shard *shard = s->meta.shards[i];
         struct group_state *gs = server_group_state_find(s, shard->group);
-        if (!has_replica(gs)) continue;
+        if (!survives(s, shard)) continue;
         const uint32_t epoch = next_epoch(s, shard);
         const struct raft_info info = shard_status(gs->shard);
         struct log_index at = info.last;
@@ -218,6 +293,7 @@ void recover_begin(struct server *s)
                     "nothing to recover; start it with an empty data directory");
         return;
     }
+    repeat_cutover(s, root->shard);
     tell(s);
     if (s->config.recover == RECOVER_LOOK) {
         server_exit(s, 0, "nothing was changed");

@@ -5,6 +5,7 @@
 
 #include "context/context.h"
 #include "meta/reshard.h"
+#include "shard/reshard/reshard.h"
 #include "sim/checkers/checks.h"
 
 /* ---- losing the majority ---- */
@@ -20,7 +21,7 @@ static uint32_t some_survivor(struct world *w)
     return from;
 }
 
-static void on_lost(void *ctx, uint64_t was_cut, uint64_t unused)
+static void on_lost(void *ctx, uint64_t cut_mask, uint64_t unused)
 {
     struct world *w = ctx;
 
@@ -31,8 +32,10 @@ static void on_lost(void *ctx, uint64_t was_cut, uint64_t unused)
     for (uint32_t i = 0; i < DISASTER_MEMBERS; i++) {
         struct machine *m = &w->machines[i];
         if (i == w->survivor) continue;
-        if (was_cut != 0) net_mend(&w->net, i, w->survivor);
-        if (was_cut != 0) net_mend(&w->net, w->survivor, i);
+        if ((cut_mask >> i & 1) != 0) {
+            net_mend(&w->net, i, w->survivor);
+            net_mend(&w->net, w->survivor, i);
+        }
         m->away++;
         m->removed = true;
         m->started = m->wanted = false;
@@ -42,11 +45,15 @@ static void on_lost(void *ctx, uint64_t was_cut, uint64_t unused)
 
 /* In half of the runs, the server that will survive is partitioned before the other
  * servers are lost. The survivor then lacks the last writes that the other servers
- * acknowledged. */
+ * acknowledged. A third of the runs with reshardings instead cut only the survivor's link to
+ * the meta leader, so that the survivor's shards are ahead of its metadata. */
 void disaster_begins(struct world *w, uint64_t number)
 {
-    const uint64_t cuts = prng_below(&w->faults, 2);
-    const uint64_t wait_ns = cuts * prng_range(&w->faults, 100 * MS_NS, 4500 * MS_NS);
+    enum { BEFORE_RELAY_MS = 400 };
+    const bool cuts = prng_below(&w->faults, 2) != 0;
+    const uint64_t delay_ns = prng_range(&w->faults, 100 * MS_NS, 4500 * MS_NS);
+    const int leader = world_leader(w, (struct group_id){META_GROUP});
+    uint64_t wait_ns = cuts ? delay_ns : 0;
 
     /* Writes that are acknowledged from `cut_ns` on may be lost in the recovery. Include
      * the last 6 s, because an earlier fault may already have partitioned the server that
@@ -54,12 +61,17 @@ void disaster_begins(struct world *w, uint64_t number)
     w->cut_ns = w->time.now_ns - 6 * SEC_NS;
     w->survivor = some_survivor(w);
     w->old_returning = (uint32_t)w->schedule.faults[number].n;
-    for (uint32_t i = 0; i < DISASTER_MEMBERS && cuts != 0; i++) {
-        if (i == w->survivor) continue;
+    uint64_t cut_mask = cuts ? (1u << DISASTER_MEMBERS) - 1 : 0;
+    if (plan_reshards(w->plan) && w->seed % 3 == 2 && leader >= 0) {
+        cut_mask = UINT64_C(1) << leader;
+        wait_ns = BEFORE_RELAY_MS * MS_NS;
+    }
+    for (uint32_t i = 0; i < DISASTER_MEMBERS; i++) {
+        if (i == w->survivor || (cut_mask >> i & 1) == 0) continue;
         net_cut(&w->net, i, w->survivor);
         net_cut(&w->net, w->survivor, i);
     }
-    timeline_at(&w->time, w->time.now_ns + wait_ns, on_lost, w, cuts, 0);
+    timeline_at(&w->time, w->time.now_ns + wait_ns, on_lost, w, cut_mask, 0);
 }
 
 /* ---- recording the surviving data ---- */
@@ -93,6 +105,61 @@ static void note_shard(struct world *w, struct shard *s)
             buf_put(&w->survived, e.payload.at, e.payload.len);
 }
 
+/* Returns whether the replica's log has the final entry, which deletes all keys after a
+ * cutover. The entry may not be applied yet. */
+static bool has_final_entry(struct shard *s)
+{
+    const struct raft_info info = shard_status(s);
+    struct raft_entry entry;
+    struct effect first, second;
+
+    for (uint64_t i = info.applied.v + 1; i <= info.last.v; i++) {
+        if (!raft_entry_at(shard_raft(s), (struct log_index){i}, &entry) ||
+            entry.kind != RAFT_COMMAND)
+            continue;
+        struct cursor in = entry_effects(entry.payload, NULL);
+        if (effect_decode(&in, &first) == EFFECT_OK &&
+            (first.flags & EFFECT_SYSTEM) != 0 && first.key.at[0] == SYSTEM_RESHARD &&
+            effect_decode(&in, &second) == EFFECT_OK && second.kind == EFFECT_WIPE)
+            return true;
+    }
+    return shard_reshard_final(s).v != 0;
+}
+
+/* Records the destinations that have received all keys of `source`. */
+static void note_destinations(struct world *w, const struct machine *m,
+                              struct shard *source)
+{
+    struct shard_seal seal;
+    struct shard *s;
+
+    if (!shard_reshard_seal(source, &seal)) return;
+    for (uint32_t i = 0; (s = server_shard(m->process->server, &i)) != NULL;)
+        if (meta_reshard_role(&m->process->server->meta, shard_group(s)) ==
+                RESHARD_ROLE_DESTINATION &&
+            shard_reshard_ended(s, shard_group(source)) == seal.round)
+            note_shard(w, s);
+}
+
+/* Records the destinations of the cutovers that the survivor's metadata lacks. Returns the
+ * keyspace of such a cutover, or 0 if there is none. */
+static uint32_t note_missed_cutover(struct world *w, const struct machine *m)
+{
+    const struct meta *meta = &m->process->server->meta;
+    uint32_t keyspace = 0;
+
+    for (uint32_t i = 0; i < meta->n_shards; i++) {
+        const struct meta_shard *record = meta->shards[i];
+        struct shard *s = world_replica(m, record->group);
+        if (s == NULL || meta_reshard_is_staged(meta, record) || !has_final_entry(s))
+            continue;
+        world_log(w, "     %s lacks the cutover of group %u", m->name, record->group.v);
+        note_destinations(w, m, s);
+        keyspace = record->keyspace;
+    }
+    return keyspace;
+}
+
 /* Records the data that the recovery must keep. That excludes dropped shards, and the
  * destinations of a resharding that has not cut over. If the survivor lacks a replica,
  * `sennit recover` reports that the whole shard is lost, including its old writes. */
@@ -103,12 +170,13 @@ static bool note_survived(struct world *w, const struct machine *m)
 
     for (uint32_t i = 0; (s = server_shard(m->process->server, &i)) != NULL;)
         if (!may_be_told(s)) return false;
+    const uint32_t moved = note_missed_cutover(w, m);
     for (uint32_t i = 0; i < meta->n_shards; i++) {
         const struct meta_shard *record = meta->shards[i];
         if (record->group.v == META_GROUP || meta_reshard_is_staged(meta, record))
             continue;
         s = world_replica(m, record->group);
-        if (s != NULL && shard_status(s).last.v > 0)
+        if (s != NULL && shard_status(s).last.v > 0 && record->keyspace != moved)
             note_shard(w, s);
         else
             w->cut_ns = 0;

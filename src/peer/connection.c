@@ -152,7 +152,21 @@ static void peer_lost(struct server *s, struct server_id id)
 {
     for (const struct peer_conn *c = peer_conns_of(s, id); c != NULL; c = c->sibling)
         if (is_inbound(c, id)) return;
+    for (struct peer_conn *c = peer_conns_of(s, id); c != NULL; c = c->sibling)
+        c->awaits_fallback = c->state == PEER_UP;
     peer_notify_lost(s, id);
+}
+
+void peer_notify_fallback(struct server *s, struct peer_conn *c)
+{
+    c->awaits_fallback = false;
+    for (uint32_t i = 0; i < s->n_slots; i++) {
+        struct group_state *gs = s->all_groups[i];
+        if (gs->shard != NULL &&
+            (shard_is_site(gs->shard) || shard_is_acceptor(gs->shard)) &&
+            shard_peer_up(gs->shard, c->id, s->now))
+            group_state_touch(s, gs);
+    }
 }
 
 /* Informs the local replicas that queued messages to server `to` were dropped and must be

@@ -46,6 +46,9 @@ struct peer_conn {
     /* The other server's id. 0 while unknown, and for a server that is asking to join. */
     struct server_id id;
     struct instant opened, heard, ping_at;
+    /* The replicas consider the other server lost, because its own connection has ended.
+     * That server may still continue on this connection. */
+    bool awaits_fallback;
     /* The connection is in the list of active connections (activity.c). */
     bool is_active;
     struct peer_conn *active_before, *active_next;
@@ -239,6 +242,9 @@ void peer_conn_free(struct server *s, struct peer_conn *c);
 void peer_notify_lost(struct server *s, struct server_id id);
 /* Informs all local replicas and waiting requests that server `id` is reachable. */
 void peer_notify_up(struct server *s, struct server_id id);
+/* Informs the MODE multi and paxos replicas that the lost server now sends on `c`. Unlike
+ * Raft replicas, they send nothing to a server that they consider lost. */
+void peer_notify_fallback(struct server *s, struct peer_conn *c);
 /* Connects to each peer to which this server has not opened a direct connection, if that
  * peer's retry time has come. */
 void peers_dial_due(struct server *s);

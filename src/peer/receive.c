@@ -169,6 +169,7 @@ static bool on_data(struct server *s, struct peer_conn *c, const struct frame *r
     if (p != NULL) p->traffic[PEER_RECEIVED] += FRAME_HEAD + received->body.len;
     if (p != NULL) p->traffic[PEER_RECEIVED_UNCOMPRESSED] += FRAME_HEAD + f.body.len;
     if (c->id.v == 0) return true;
+    if (c->awaits_fallback) peer_notify_fallback(s, c);
     return f.kind == FRAME_BATCH ? on_batch(s, c, f.body, NULL) : on_piece(s, c, f.body);
 }
 

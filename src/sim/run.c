@@ -10,6 +10,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "route/route.h"
 #include "sim/checkers/checks.h"
 #include "sim/checkers/paxos_members.h"
 #include "sim/checkers/reshard_check.h"
@@ -108,6 +109,15 @@ static void make_keyspaces(struct world *w)
     world_start(w, machine);
 }
 
+static bool all_execute_commands(struct world *w)
+{
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        const struct process *p = w->machines[i].process;
+        if (p != NULL && p->server->route->awaits_subscriptions) return false;
+    }
+    return true;
+}
+
 static void set_up(struct world *w)
 {
     const bool alone = (w->plan->traits & PLAN_START_ALONE) != 0;
@@ -126,6 +136,11 @@ static void set_up(struct world *w)
     wait_converged(w, setup_ns, "setting up");
     make_keyspaces(w);
     wait_converged(w, setup_ns, "after creating keyspaces");
+    /* A slow connection attempt delays a server's first command (pubsub/sync.c). The limits
+     * on latency in a run without faults apply only to servers that have started. */
+    if (w->schedule.n == 0 && !w->plan->is_swarm)
+        wait_clients(w, all_execute_commands, setup_ns,
+                     "a server does not finish its start");
 }
 
 static void run_fault_phase(struct world *w)

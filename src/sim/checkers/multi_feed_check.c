@@ -116,7 +116,9 @@ void multi_feed_check_record(void *world, struct shard *site,
 
     if (now.ms > c->latest.ms) c->latest = now;
     /* The checker must not be the first to read a corrupt record. */
-    if (!entry->is_current || flipped_byte_is_planned(w->plan)) return;
+    if (!entry->is_current || flipped_byte_is_planned(w->plan) ||
+        w->plan->workload == &workload_flipped_bytes)
+        return;
     struct site_state *state = &c->states[c->n_states++ % STATES];
     state->id_hash = hash64(buf_bytes(&entry->id));
     state->at = c->latest;

@@ -44,9 +44,9 @@ void replica_check_idle(struct world *w, uint32_t machine, struct group_id group
     /* Across regions, the election timeout is up to this many round trips longer. */
     enum { ORPHAN_MS = 2500, ORPHAN_ROUND_TRIPS = 8 };
 
-    if (!info->quiet || (info->role == RAFT_LEADER
-                             ? !is_deposed(w, group, info->term)
-                             : leads_in(w, info->leader, group, info->term))) {
+    if (!info->quiet ||
+        (info->role == RAFT_LEADER ? !is_deposed(w, group, info->term)
+                                   : leads_in(w, info->leader, group, info->term))) {
         r->orphan_ns = 0;
         return;
     }

@@ -350,7 +350,12 @@ static void perform(struct machine *m, const struct server_action *a, const char
 
     switch (a->kind) {
     case SERVER_SEND: perform_send(m, a); break;
-    case SERVER_CLOSE: perform_close(m, a->conn); break;
+    case SERVER_CLOSE:
+        if (text[0] != 0)
+            world_log(w, "     %s closes connection %" PRIu64 ": %s", m->name, a->conn.v,
+                      text);
+        perform_close(m, a->conn);
+        break;
     case SERVER_PAUSE: {
         struct net_stream *s = hmap_find(&l->streams, a->conn.v);
         if (s != NULL) (void)hmap_put(&l->paused, a->conn.v, s);

@@ -126,19 +126,21 @@ static bool has_final_entry(struct shard *s)
     return shard_reshard_final(s).v != 0;
 }
 
-/* Records the destinations that have received all keys of `source`. */
-static void note_destinations(struct world *w, const struct machine *m,
-                              struct shard *source)
+/* Iterates over the destinations that have received all keys of the emptied `source`,
+ * although the machine's metadata has no cutover. */
+static struct shard *next_destination(const struct machine *m, struct shard *source,
+                                      uint32_t *at)
 {
     struct shard_seal seal;
     struct shard *s;
 
-    if (!shard_reshard_seal(source, &seal)) return;
-    for (uint32_t i = 0; (s = server_shard(m->process->server, &i)) != NULL;)
+    if (!has_final_entry(source) || !shard_reshard_seal(source, &seal)) return NULL;
+    while ((s = server_shard(m->process->server, at)) != NULL)
         if (meta_reshard_role(&m->process->server->meta, shard_group(s)) ==
                 RESHARD_ROLE_DESTINATION &&
             shard_reshard_ended(s, shard_group(source)) == seal.round)
-            note_shard(w, s);
+            return s;
+    return NULL;
 }
 
 /* Records the destinations of the cutovers that the survivor's metadata lacks. Returns the
@@ -154,7 +156,9 @@ static uint32_t note_missed_cutover(struct world *w, const struct machine *m)
         if (s == NULL || meta_reshard_is_staged(meta, record) || !has_final_entry(s))
             continue;
         world_log(w, "     %s lacks the cutover of group %u", m->name, record->group.v);
-        note_destinations(w, m, s);
+        struct shard *destination;
+        for (uint32_t at = 0; (destination = next_destination(m, s, &at)) != NULL;)
+            note_shard(w, destination);
         keyspace = record->keyspace;
     }
     return keyspace;
@@ -295,6 +299,19 @@ static void goes_on(struct world *w, struct machine *m)
     }
 }
 
+static void check_destinations_kept(struct machine *m)
+{
+    struct shard *source;
+
+    for (uint32_t i = 0; (source = server_shard(m->process->server, &i)) != NULL;) {
+        uint32_t at = 0;
+        if (next_destination(m, source, &at) != NULL)
+            world_fail(m->world,
+                       "sennit recover drops the only copy of the keys of group %u",
+                       shard_group(source).v);
+    }
+}
+
 /* Handles the exit of `sennit recover` by removing the WAL files, oldest first. In
  * production src/host performs this last step, so the simulator has to imitate it.
  * Sometimes the removal is interrupted, and `sennit recover` runs again. */
@@ -308,6 +325,7 @@ static void recovery_ended(struct machine *m, int code, const char *why)
 
     if (code != 0)
         world_fail(w, "recovery of %s exited with code %d: %s", m->name, code, why);
+    check_destinations_kept(m);
     world_kill(w, m->index, false);
     for (uint32_t i = 0; i < upto; i++)
         (void)disk_remove(&m->disk, files[i].file);

@@ -18,6 +18,7 @@ sim_sources = files(
     'checkers/cross_shard_check.c',
     'checkers/eviction_check.c',
     'checkers/feed_check.c',
+    'checkers/feed_error_check.c',
     'checkers/feed_log.c',
     'checkers/feed_map.c',
     'checkers/linear.c',

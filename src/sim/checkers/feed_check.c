@@ -1,18 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements the rules FD1 to FD7 of feed_check.h. */
+/* Implements the rules FD1 to FD5 and FD7 of feed_check.h. */
 #include "sim/checkers/feed_check.h"
 
 #include <inttypes.h>
 #include <stdio.h>
 
 #include "base/hash.h"
-#include "context/context.h"
-#include "shard/feed_source.h"
-#include "shard/keyspace_error.h"
-#include "sim/checkers/checks.h"
-#include "sim/checkers/reshard_check.h"
+#include "shard/shard.h"
 #include "sim/workloads/json_reader.h"
-#include "sim/workloads/workload.h"
 
 enum { SHOWN_BYTES = 200 };
 
@@ -144,85 +139,6 @@ void feed_check_entry(struct world *w, struct group_id group, struct feed_positi
         p->entry = check_logged(&r);
     p->kind = r.term.v == 0 ? FEED_IN_SNAPSHOT : FEED_IN_LOG;
     snprintf(p->id, sizeof p->id, "%.*s", (int)e->id.len, e->id.at);
-}
-
-/* ---- errors ---- */
-
-/* Returns whether the group is a shard to which clients' keys are routed. The running
- * servers may not know of a cutover that a failed meta leader has committed. */
-static bool is_in_use(const struct world *w, struct group_id group)
-{
-    const struct meta *meta = reshard_newest_meta(w);
-    const struct meta_keyspace *k = keyspace_of_group(meta, group);
-
-    return k != NULL && k->state == KEYSPACE_ACTIVE && !reshard_has_replaced(w, group);
-}
-
-/* Returns whether a server had to find a log that reaches the cursor. Logs only get shorter,
- * so a log that reaches the cursor now did so when the server replied. During a fault, the
- * server may have reached only some of the replicas. */
-static bool is_in_a_log(const struct world *w, struct group_id group,
-                        struct log_index cursor, uint64_t asked_ns)
-{
-    bool in_any = false, in_all = true;
-
-    for (uint32_t i = 0; i < w->plan->machines; i++) {
-        const struct machine *m = &w->machines[i];
-        const struct shard *s = world_replica(m, group);
-        if (m->started && (m->process == NULL || !m->process->ready)) in_all = false;
-        if (m->damaged) return false;
-        if (s == NULL) continue;
-        const bool reaches = shard_log_start(s, m->process->server->wal).v <= cursor.v &&
-                             cursor.v < shard_applied(s).v;
-        in_any = in_any || reaches;
-        in_all = in_all && reaches;
-    }
-    return in_any && (in_all || workload_is_fault_free_since(w, asked_ns));
-}
-
-static bool may_be_gone(const struct world *w, struct group_id group,
-                        const struct feed_position *p, uint64_t asked_ns)
-{
-    const struct meta *meta = reshard_newest_meta(w);
-
-    if (p->kind == FEED_AT_SUCCESSOR) return true;
-    if (!is_in_use(w, group) && p->kind != FEED_IN_LOG) return true;
-    /* The replicas of a dropped former shard remain for a moment, but serve no reader. */
-    if (reshard_has_replaced(w, group) && meta != NULL && meta_shard(meta, group) == NULL)
-        return true;
-    return p->kind == FEED_IN_LOG && (feed_log_is_replaced(w, group, p->entry) ||
-                                      !is_in_a_log(w, group, p->entry->index, asked_ns));
-}
-
-bool feed_check_error(struct world *w, struct group_id group,
-                      const struct feed_position *p, uint64_t asked_ns,
-                      struct bytes error)
-{
-    bool has_cause = w->recovered_ns != 0, is_final = true;
-
-    if (reply_begins(error, "-GONE")) {
-        has_cause = has_cause || may_be_gone(w, group, p, asked_ns);
-        w->report.marks[MARK_feed_gone]++;
-    } else if (reply_begins(error, "-LOST")) {
-        has_cause = p->kind == FEED_IN_LOG ? feed_log_is_replaced(w, group, p->entry)
-                                           : checks_epoch(w, group) > 0;
-        w->report.marks[MARK_feed_lost]++;
-    } else if (reply_begins(error, "-NOKEYSPACE")) {
-        has_cause = has_cause || !is_in_use(w, group);
-    } else if (reply_begins(error, "-FUTURE")) {
-        /* A leader of an older epoch may continue after FAILOVER FORCE. */
-        has_cause = !w->calm && p->kind == FEED_IN_LOG && term_epoch(p->entry->term) > 0;
-        is_final = false;
-    } else {
-        has_cause = !reply_begins(error, "-ERR") && !reply_begins(error, "-NOPERM") &&
-                    !reply_begins(error, "-UNCERTAIN");
-        is_final = false;
-    }
-    if (has_cause) return is_final;
-    struct buf state = buf_new(&w->mem);
-    checks_describe(w, &state);
-    world_fail(w, "feed of group %u, cursor %s: no fault explains %.*s (FD6)\n%.*s",
-               group.v, p->id, (int)error.len - 2, error.at, (int)state.len, state.at);
 }
 
 /* ---- the end of a run ---- */

@@ -11,7 +11,8 @@
  *    FD4  A snapshot starts with `flush` and ends with `snapshot_end`. The ids between are
  *         0-n and increase.
  *    FD5  Exactly the entries that commit a cross-shard transaction have the field `txn`.
- *    FD6  GONE, LOST, FUTURE and NOKEYSPACE each need a cause.
+ *    FD6  GONE, LOST, FUTURE and NOKEYSPACE each need a cause, and any other error is
+ *         temporary (feed_error_check.h).
  *    FD7  In the quiet period, the reader catches up, and its map then equals the leader's
  *         store. */
 #pragma once
@@ -37,11 +38,6 @@ struct feed_position {
  * (FD1 to FD5). */
 void feed_check_entry(struct world *w, struct group_id group, struct feed_position *p,
                       const struct feed_reply_entry *e);
-/* Checks the error reply to a request that was sent at `asked_ns` (FD6). Returns true if the
- * cursor has become useless, and false if the request may be retried. */
-bool feed_check_error(struct world *w, struct group_id group,
-                      const struct feed_position *p, uint64_t asked_ns,
-                      struct bytes error);
 /* Returns whether the map equals the store of the group's leader (FD7). If not, appends the
  * reason to `why`, which may be NULL. */
 bool feed_check_is_current(struct world *w, struct group_id group,

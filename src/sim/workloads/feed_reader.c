@@ -7,7 +7,7 @@
 #include "base/hash.h"
 #include "resp/reply.h"
 #include "sim/checkers/checks.h"
-#include "sim/checkers/feed_check.h"
+#include "sim/checkers/feed_error_check.h"
 #include "sim/checkers/reshard_check.h"
 #include "sim/workloads/json_reader.h"
 #include "sim/workloads/workload.h"
@@ -41,6 +41,7 @@ struct reader {
     struct stream *streams;
     /* The stream of the latest XREAD. If `must_list` is set, its cursor was rejected. */
     struct stream *asked;
+    struct feed_request request;
     bool must_list; /* The next request is KEYSPACE FEED. */
     bool waits;
     uint64_t next_ns; /* The reader does nothing before this time. */
@@ -210,8 +211,7 @@ static void on_reply(void *ctx, struct bytes reply)
     check(r->waits);
     r->waits = false;
     if (reply_begins(reply, "-")) {
-        r->must_list = r->must_list || feed_check_error(w, r->asked->group, &r->asked->at,
-                                                        r->caller.asked_ns, reply);
+        r->must_list = r->must_list || feed_check_error(w, &r->request, reply);
         r->next_ns = w->time.now_ns + prng_below(&r->prng, 300 * MS_NS);
     } else if (r->must_list) {
         take_stream_names(r, reply);
@@ -272,6 +272,8 @@ static void send_request(struct reader *r)
         if (s == NULL) return;
         r->asked = s;
         if (!r->all->is_catching_up) move_cursor(r, s);
+        r->request = feed_request_begin(&w->machines[r->caller.target],
+                                        bytes_of_str(s->name), &s->at);
         if (prng_chance(&r->prng, 600))
             snprintf(block, sizeof block, " BLOCK %u",
                      (uint32_t)prng_range(&r->prng, 1, 500));

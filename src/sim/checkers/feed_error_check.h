@@ -1,0 +1,30 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Checks that each error reply to a reader of the change feed has a cause, which is the rule
+ * FD6 of feed_check.h.
+ *
+ * The checker does not see the moment at which a server chooses its reply. It therefore
+ * inspects the replicas when the request is sent and when the reply arrives. The start of a
+ * log only advances, so what holds for one process at both times has held in between. */
+#pragma once
+
+#include "sim/checkers/feed_check.h"
+
+/* The state of a stream's shard when a request was sent. The sets have a bit per machine. */
+struct feed_request {
+    struct group_id group;
+    const struct feed_position *position;
+    const struct machine *asked;
+    uint64_t sent_ns;
+    uint64_t last_process; /* A process with a higher number has started since. */
+    bool is_foreign;       /* `sennit recover` has made the stream's name invalid. */
+    uint32_t replicas;
+    uint32_t sources;     /* The replicas that the asked server could get entries from. */
+    bool has_older_epoch; /* A replica has not reached the epoch of the cursor. */
+};
+
+/* Records the state at the time of an XREAD of `stream` after `position`. */
+struct feed_request feed_request_begin(const struct machine *asked, struct bytes stream,
+                                       const struct feed_position *position);
+/* Fails the run if the error has no cause. Returns true if the cursor has become useless, and
+ * false if the request may be retried. */
+bool feed_check_error(struct world *w, const struct feed_request *q, struct bytes error);

@@ -9,6 +9,7 @@
 #include <stdio.h>
 
 #include "base/text.h"
+#include "data/error_code.h"
 #include "sim/checkers/reshard_check.h"
 #include "sim/faults/flipped_byte.h"
 #include "sim/workloads/reply.h"
@@ -33,6 +34,7 @@ enum wait_kind {
     WAIT_RESUMED, /* The reply to SESSION RESUME. */
     WAIT_WATCHED, /* The reply to GET after WATCH. */
     WAIT_EXEC,
+    WAIT_SET, /* The reply to a SET outside a transaction. */
 };
 
 enum watch_step { STEP_WATCH = 0, STEP_READ, STEP_EXEC };
@@ -47,6 +49,7 @@ struct word {
     /* The length that APPEND returned, which is the offset at which the appended word
      * ends in the key's value. 0 if no successful reply has arrived. */
     int64_t told;
+    uint32_t n_possible; /* The attempts that no error has reported as not applied. */
 };
 
 struct text {
@@ -67,6 +70,8 @@ struct session_client {
     struct buf in, out;
     struct wait waits[WAITS_MAX];
     uint32_t n_waits;
+    bool has_sent_write;      /* The pipeline of the pending requests has a write. */
+    bool has_refused_command; /* The last error may have aborted a MULTI. */
     /* The fields from here to `first_ns` are for the deduplication test. They describe
      * the APPEND that the client is retrying. */
     bool open;
@@ -128,16 +133,29 @@ static bool repeats(const struct session_client *r)
     return r->index < REPEATERS && !watches(r->all);
 }
 
-/* Returns whether the client uses a keyspace that can lose acknowledged writes when the
- * primary fails. Such a client may get a LOST error. */
+/* Returns whether the client's counters are in the keyspace "loose", which has ACK async. */
 static bool is_loose(const struct session_client *r)
 {
-    return r->index == WORKLOAD_CLIENTS_MAX - 1 || watches(r->all);
+    return r->index == WORKLOAD_CLIENTS_MAX - 1;
+}
+
+/* Returns whether a failover can lose writes that the client has seen. */
+static bool may_lose_writes(const struct session_client *r)
+{
+    if (!watches(r->all)) return is_loose(r);
+    return (r->all->world->plan->traits & (PLAN_LOSSY | PLAN_POWER_VICTIM)) != 0;
+}
+
+static bool is_write(enum wait_kind kind)
+{
+    return kind == WAIT_APPEND || kind == WAIT_COUNT || kind == WAIT_SET ||
+           kind == WAIT_EXEC;
 }
 
 static void expect(struct session_client *r, enum wait_kind kind, uint32_t counter)
 {
     check(r->n_waits < WAITS_MAX);
+    r->has_sent_write = is_write(kind) || (r->has_sent_write && r->n_waits > 0);
     r->waits[r->n_waits++] = (struct wait){kind, counter};
     r->asked_ns = r->all->world->time.now_ns;
 }
@@ -207,6 +225,7 @@ static void ask(struct session_client *r)
         buf_putf(&r->out, "EXEC\r\n");
     }
     expect(r, WAIT_APPEND, 0);
+    r->all->texts[r->text]->words[r->word].n_possible++;
     w->report.marks[MARK_repeats] += r->asked++ > 0;
 }
 
@@ -288,7 +307,7 @@ static void set_blindly(struct session_client *r)
 
     buf_putf(&r->out, "SET own:w%" PRIu32 " %" PRIu32 "-%" PRIu32 "<*\r\n", key, r->index,
              ++r->serial);
-    expect(r, WAIT_OK, 0);
+    expect(r, WAIT_SET, 0);
 }
 
 static void tick_watcher(struct session_client *r)
@@ -386,27 +405,61 @@ static bool starts(struct bytes b, const char *word)
     return b.len >= len && memcmp(b.at, word, len) == 0;
 }
 
-/* Handles an error reply. Fails the run unless a fault can explain the error. */
-static void take_error(struct session_client *r, struct bytes text)
+/* Returns whether the schedule has a fault that makes disk writes fail. */
+static bool has_disk_fault(const struct world *w)
 {
-    static const char *const may_be[] = {"UNCERTAIN ", "NOLEADER ", "NOQUORUM ",
-                                         "FULL ",      "STALE ",    "EXECABORT ",
-                                         "READONLY ",  "LOADING "};
-
-    reshard_check_error(r->all->world, text);
-    if (is_loose(r) && starts(text, "LOST ")) {
-        r->lost = true;
-        return;
+    for (uint32_t i = 0; i < w->schedule.n; i++) {
+        const struct fault *f = &w->schedule.faults[i];
+        if (f->kind == FAULT_DISK_FULL || f->kind == FAULT_ERRNO ||
+            (f->kind == FAULT_RESHARD && f->n == ACTION_DISK_FULL))
+            return true;
     }
+    return false;
+}
+
+static bool has_damaged_log(const struct world *w)
+{
+    for (uint32_t i = 0; i < w->plan->machines; i++)
+        if (w->machines[i].damaged) return true;
+    return false;
+}
+
+/* Returns whether the error can be the reply to this kind of request in this run. */
+static bool has_cause(const struct session_client *r, enum wait_kind kind,
+                      struct bytes text)
+{
+    const struct world *w = r->all->world;
+    const bool writes = is_write(kind);
+
+    /* A server may execute the commands of a pipeline as one request, with one outcome. */
+    if (starts(text, "UNCERTAIN "))
+        return writes || (kind == WAIT_READ && r->has_sent_write);
+    if (starts(text, "EXECABORT ")) return writes && r->has_refused_command;
+    if (starts(text, "READONLY ")) return writes && has_damaged_log(w);
+    if (bytes_equal(text, bytes_of_str(error_row(ERROR_REQUEST_FULL)->text)))
+        return kind == WAIT_APPEND;
+    if (starts(text, "FULL ")) return has_disk_fault(w);
+    if (starts(text, "LOST ")) return may_lose_writes(r);
+    if (starts(text, "TRYAGAIN ")) return plan_reshards(w->plan);
+    if (starts(text, "CORRUPT ")) return flipped_byte_is_planned(w->plan);
+    return starts(text, "NOLEADER ") || starts(text, "NOQUORUM ") ||
+           starts(text, "STALE ") || starts(text, "LOADING ");
+}
+
+/* Handles an error reply. Fails the run unless the error has a cause. */
+static void take_error(struct session_client *r, enum wait_kind kind, struct bytes text)
+{
+    struct world *w = r->all->world;
+
+    reshard_check_error(w, text);
+    if (!has_cause(r, kind, text))
+        world_fail(w, "session client %u received an error without a cause: %.*s (O5)",
+                   r->index, (int)(text.len < 200 ? text.len : 200),
+                   (const char *)text.at);
+    r->has_refused_command = kind == WAIT_OK;
     /* A client that tests WATCH restarts its transaction after any error. */
-    if (watches(r->all)) r->lost = true;
-    if (starts(text, "STALE ")) r->all->world->report.marks[MARK_stale]++;
-    if (plan_reshards(r->all->world->plan) && starts(text, "TRYAGAIN ")) return;
-    if (flipped_byte_is_planned(r->all->world->plan) && starts(text, "CORRUPT ")) return;
-    for (uint32_t i = 0; i < sizeof may_be / sizeof may_be[0]; i++)
-        if (starts(text, may_be[i])) return;
-    world_fail(r->all->world, "a session client received an unexpected error: %.*s",
-               (int)(text.len < 200 ? text.len : 200), (const char *)text.at);
+    if (watches(r->all) || starts(text, "LOST ")) r->lost = true;
+    if (starts(text, "STALE ")) w->report.marks[MARK_stale]++;
 }
 
 static void take_append(struct session_client *r, const struct parsed_reply *a)
@@ -416,7 +469,8 @@ static void take_append(struct session_client *r, const struct parsed_reply *a)
     struct word *word = &r->all->texts[r->text]->words[r->word];
 
     if (p->type == '-') {
-        take_error(r, p->b);
+        take_error(r, WAIT_APPEND, p->b);
+        word->n_possible -= !starts(p->b, "UNCERTAIN ");
         return;
     }
     if (p->type != ':') world_fail(w, "APPEND returned a reply that is not an integer");
@@ -438,7 +492,7 @@ static void take_text(struct session_client *r, const struct parsed_part *p)
         /* The final GET of the key failed, so clear the flag to make a client send the
          * GET again. */
         t->read_asked = false;
-        take_error(r, p->b);
+        take_error(r, WAIT_TEXT, p->b);
         return;
     }
     if (p->type == '$') buf_put(&t->whole, p->b.at, p->b.len);
@@ -453,7 +507,7 @@ static void take_counter(struct session_client *r, const struct wait *wait,
     int64_t v = p->type == ':' ? p->n : 0;
 
     if (p->type == '-') {
-        take_error(r, p->b);
+        take_error(r, wait->kind, p->b);
         return;
     }
     if (p->type == '$' && !parse_i64(p->b, &v))
@@ -480,7 +534,7 @@ static void take_token(struct session_client *r, const struct parsed_part *p)
 static void take_watched(struct session_client *r, const struct parsed_part *p)
 {
     if (p->type == '-')
-        take_error(r, p->b);
+        take_error(r, WAIT_WATCHED, p->b);
     else
         who_set(p->type == '$' ? p->b : (struct bytes){NULL, 0}, r->read);
     world_log(r->all->world, "     watcher %u at s%u: w%" PRIu32 " was set by %s",
@@ -494,7 +548,7 @@ static void take_exec(struct session_client *r, const struct parsed_part *p)
     world_log(r->all->world, "     watcher %u at s%u: %" PRIu32 "<%s of w%" PRIu32 ": %c",
               r->index, r->target + 1, r->serial, r->read, r->key, p->type);
     if (p->type == '-')
-        take_error(r, p->b);
+        take_error(r, WAIT_EXEC, p->b);
     else
         marks[p->type == '_' ? MARK_watches_broken : MARK_transactions]++;
 }
@@ -508,7 +562,8 @@ static void handle_reply(struct session_client *r, const struct parsed_reply *a)
     memmove(r->waits, r->waits + 1, --r->n_waits * sizeof wait);
     switch (wait.kind) {
     case WAIT_OK:
-        if (p->type == '-') take_error(r, p->b);
+    case WAIT_SET:
+        if (p->type == '-') take_error(r, wait.kind, p->b);
         break;
     case WAIT_APPEND: take_append(r, a); break;
     case WAIT_TEXT: take_text(r, p); break;
@@ -725,6 +780,11 @@ void session_clients_check(struct world *w)
             const struct word *word = &t->words[k];
             uint32_t times;
             const int64_t end = place_of(t, word->at, &times);
+            if (times > 0 && word->n_possible == 0)
+                world_fail(w,
+                           "every attempt of request %s was refused, but text%u has its "
+                           "word (O1)",
+                           word->at, i);
             if (times > 1 || (word->told != 0 && (times == 0 || word->told != end)))
                 world_fail(w,
                            "request %s returned %" PRId64

@@ -8,7 +8,7 @@
  * order the requests were executed.
  *
  *    O1  A word is in the key's value at most once, and exactly once if the APPEND was
- *        acknowledged.
+ *        acknowledged. The word is absent if every attempt was refused.
  *    O2  Every successful reply to an APPEND or its retries is the offset at which the
  *        word ends.
  *
@@ -23,7 +23,12 @@
  * that can lose acknowledged writes. Each written value names the value that was read.
  *
  *    O4  A committed EXEC has read the value that was committed directly before
- *        the EXEC. */
+ *        the EXEC.
+ *
+ * One rule holds for all roles.
+ *
+ *    O5  Each error fits the command and the faults of the run. For example, UNCERTAIN needs a
+ *        write, and LOST needs a keyspace that can lose writes. */
 #pragma once
 
 #include "sim/world/world.h"

@@ -5,6 +5,7 @@
 #include <inttypes.h>
 
 #include "context/context.h"
+#include "meta/former.h"
 #include "shard/evict/limit.h"
 #include "shard/keyspace_error.h"
 #include "shard/reshard/reshard.h"
@@ -38,6 +39,8 @@ struct logged {
 
 struct model {
     struct group_id group;
+    /* A resharding has replaced the shard, although some servers may not know that yet. */
+    bool is_retired;
     struct store *store;
     struct log_index applied;
     struct shard_size size; /* The logged size. */
@@ -309,6 +312,12 @@ static void compare(struct world *w, struct model *model, const struct machine *
                    logged_at(model, applied)->keys);
 }
 
+static void retire(struct eviction_check *c, struct group_id group)
+{
+    for (uint32_t i = 0; i < c->n_models; i++)
+        if (c->models[i].group.v == group.v) c->models[i].is_retired = true;
+}
+
 void eviction_check_inspect(struct eviction_check *c, const struct machine *m)
 {
     const struct meta *meta = &m->process->server->meta;
@@ -316,11 +325,16 @@ void eviction_check_inspect(struct eviction_check *c, const struct machine *m)
     struct shard *s;
 
     if (own == NULL) return;
+    /* In a plan with this checker, the operator reshards either only "own", or never "own". */
+    const char *resharded = c->world->plan->reshard.keyspaces[0];
+    const bool is_resharded = resharded != NULL && strcmp(resharded, "own") == 0;
     for (uint32_t at = 0; (s = server_shard(m->process->server, &at)) != NULL;) {
-        /* In a plan with this checker, the operator reshards only the keyspace "own". */
         const struct meta_keyspace *k = keyspace_of_group(meta, shard_group(s));
-        if (k != own && k != &meta->staging) continue;
+        if (k != NULL && meta_is_former(meta_shard(meta, shard_group(s))))
+            retire(c, shard_group(s));
+        if (k != own && (k != &meta->staging || !is_resharded)) continue;
         struct model *model = model_of(c, shard_group(s));
+        if (model->is_retired) continue;
         const struct raft_info info = shard_status(s);
         note_options(model, m, s, &info);
         follow_log(c, model, s, info.commit);

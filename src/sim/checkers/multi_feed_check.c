@@ -193,7 +193,17 @@ void multi_feed_check_current(struct world *w, const struct multi_feed_copy *cop
 
 /* ---- errors ---- */
 
-/* Returns whether a fault can have removed a site's disk or a site. */
+/* Automatic replacement removes a server without a command of the operator. */
+static bool has_removed_server(const struct world *w)
+{
+    const struct meta *meta = reshard_newest_meta(w);
+
+    for (uint32_t id = 1; meta != NULL && id < meta->cluster.next_server; id++)
+        if (meta_was_removed(meta, (struct server_id){id})) return true;
+    return false;
+}
+
+/* Returns whether a fault can have removed a site, its disk or a part of its log. */
 static bool may_have_lost_site(const struct world *w)
 {
     for (uint32_t i = 0; i < w->schedule.n; i++) {
@@ -204,7 +214,9 @@ static bool may_have_lost_site(const struct world *w)
              kind == FAULT_DISASTER))
             return true;
     }
-    return flipped_byte_is_planned(w->plan);
+    for (uint32_t i = 0; i < w->plan->machines; i++)
+        if (w->machines[i].damaged) return true;
+    return flipped_byte_is_planned(w->plan) || has_removed_server(w);
 }
 
 /* Under DURABILITY memory, a power cut can remove log entries that a checkpoint includes. */

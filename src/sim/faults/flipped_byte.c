@@ -8,6 +8,7 @@
 #include "shard/multi/site.h"
 #include "shard/repair.h"
 #include "sim/faults/lost_disk.h"
+#include "sim/workloads/workload.h"
 #include "store/disk/record.h"
 
 enum { LOOK_MS = 100 };
@@ -22,6 +23,13 @@ bool flipped_byte_is_planned(const struct plan *plan)
     for (uint32_t i = 0; i < PLAN_FAULTS_MAX; i++)
         if (plan->faults[i].kind == FAULT_FLIP_STORED) return true;
     return false;
+}
+
+bool flipped_byte_explains(const struct world *w, struct bytes text)
+{
+    return flipped_byte_is_planned(w->plan) &&
+           (reply_begins(text, "TRYAGAIN a stored record") ||
+            reply_begins(text, "CORRUPT a stored record"));
 }
 
 /* Counts the records that hold the data of the machine's shards. */

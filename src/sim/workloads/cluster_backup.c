@@ -9,6 +9,7 @@
 #include "route/cutover.h"
 #include "sim/checkers/backup_contents.h"
 #include "sim/checkers/reshard_check.h"
+#include "sim/faults/flipped_byte.h"
 #include "sim/workloads/caller.h"
 #include "sim/workloads/cross_shard.h"
 #include "sim/workloads/workload.h"
@@ -146,6 +147,7 @@ static void refused(struct one *c, struct bytes text)
     /* BACKUP HOLD fails if a resharding has replaced one of the shards. */
     bool known = plan_reshards(w->plan) && reply_begins(text, "TRYAGAIN ");
 
+    known = known || flipped_byte_explains(w, text);
     /* In a swarm, keyspaces are created and dropped meanwhile. `sennit backup` retries. */
     known = known || (w->plan->is_swarm && reply_begins(text, "ERR no such shard;"));
     for (uint32_t i = 0; i < sizeof may_be / sizeof *may_be; i++)

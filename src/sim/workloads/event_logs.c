@@ -4,11 +4,13 @@
  *
  *    E1  No event log contains an event twice.
  *    E2  After the faults, every server has the last shared event of every other server.
- *    E3  After the faults, every server reports that the cluster is healthy. */
+ *    E3  After the faults, every server reports that the cluster is healthy, or that only
+ *        the option ACK all keeps the cluster from tolerating a failure. */
 #include <string.h>
 
 #include "admin/status.h"
 #include "context/event_log.h"
+#include "sim/workloads/json_reader.h"
 #include "sim/workloads/workload.h"
 
 enum { POLL_MS = 150, KEYS = 16 };
@@ -45,6 +47,28 @@ static bool has_all_events(const struct world *w, const struct event_log *log)
     return true;
 }
 
+static bool has_ack_all(const struct server *s)
+{
+    const struct meta_keyspace *own = meta_keyspace_named(&s->meta, BYTES_OF("own"));
+
+    return own != NULL && own->policy.mode == MODE_PRIMARY && own->policy.ack == ACK_ALL;
+}
+
+static bool is_healthy(struct world *w, const struct server *s, struct bytes document)
+{
+    struct buf summary = buf_new(&w->mem);
+
+    if (document.at[document.len - 1] == '\n') document.len--;
+    check(json_get_bytes(json_get(document, "health"), "summary", &summary));
+    buf_put_u8(&summary, 0);
+    const char *text = (const char *)summary.at;
+    const bool healthy = strstr(text, "every keyspace is writable") != NULL ||
+                         (has_ack_all(s) &&
+                          strstr(text, "the ACK option requires all") != NULL);
+    buf_free(&summary);
+    return healthy;
+}
+
 /* Requests /api/status without waiting. The request starts a check, whose document one of
  * the next polls receives. Returns true if a document says that the cluster is healthy. */
 static bool poll_status(struct world *w, struct server *s)
@@ -53,10 +77,8 @@ static bool poll_status(struct world *w, struct server *s)
     struct buf document = buf_new(&w->mem);
     bool healthy = false;
 
-    if (status_write(s, request, &document)) {
-        buf_put_u8(&document, 0);
-        healthy = strstr((const char *)document.at, "every keyspace is writable") != NULL;
-    }
+    if (status_write(s, request, &document))
+        healthy = is_healthy(w, s, buf_bytes(&document));
     status_close(s, request);
     buf_free(&document);
     return healthy;

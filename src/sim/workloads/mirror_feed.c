@@ -64,7 +64,8 @@ struct mirror_feed_run {
     uint32_t connection[WORKLOAD_CLIENTS], n_set_up[WORKLOAD_CLIENTS];
     /* The hash of the keys at each version, or 0 if no leader of the source has shown it. */
     uint64_t hashes[SHARDS][VERSIONS_MAX];
-    int64_t newest[SHARDS];
+    int64_t newest[SHARDS];    /* No source has had a higher version. */
+    int64_t n_scripts[SHARDS]; /* The number of scripts that the writer has sent. */
     struct seen seen[PLAN_MACHINES_MAX][SIDES][SHARDS];
 };
 
@@ -136,6 +137,11 @@ static void inspect_shard(struct workload_run *run, const struct machine *m,
     struct shard *s = world_replica(m, r->groups[side][shard]);
 
     if (s == NULL || !s->ready) return;
+    if (m->has_flipped_byte) {
+        /* The store cannot be read, so any script that was sent may have run. */
+        if (side == SOURCE) r->newest[shard] = r->n_scripts[shard];
+        return;
+    }
     struct seen now = {s->lead_term, raft_last(s->raft), 0};
     if (now.term.v == seen->term.v && now.last.v == seen->last.v) return;
     if (side == SOURCE) {
@@ -179,7 +185,7 @@ static bool are_equal(struct workload_run *run)
     for (uint32_t i = 0; i < SHARDS; i++) {
         for (enum side side = SOURCE; side < SIDES; side++) {
             const int leader = world_leader(w, r->groups[side][i]);
-            if (leader < 0) return false;
+            if (leader < 0 || w->machines[leader].has_flipped_byte) return false;
             leaders[side] = world_replica(&w->machines[leader], r->groups[side][i]);
             if (!leaders[side]->ready || store_has_staged(leaders[side]->store))
                 return false;
@@ -305,6 +311,14 @@ static void operator_ask(struct workload_client *m, const struct mirror_feed_run
         m->next_ns = m->run->world->time.now_ns + 100 * MS_NS;
 }
 
+static void writer_ask(struct workload_client *m, struct mirror_feed_run *r,
+                       uint32_t shard)
+{
+    if (m->run->ends || r->newest[shard] >= VERSIONS_MAX / 2) return;
+    r->n_scripts[shard]++;
+    workload_send(m, "EVAL \"%s\" 1 %s", SCRIPT, version_keys[shard]);
+}
+
 static void ask(struct workload_client *m)
 {
     struct mirror_feed_run *r = m->run->state;
@@ -321,8 +335,8 @@ static void ask(struct workload_client *m)
         workload_send(m, "CLIENT IMPORT ON");
     else if (side == TARGET)
         copier_ask(m, &r->copiers[i]);
-    else if (!m->run->ends && r->newest[i - COPIERS] < VERSIONS_MAX / 2)
-        workload_send(m, "EVAL \"%s\" 1 %s", SCRIPT, version_keys[i - COPIERS]);
+    else
+        writer_ask(m, r, i - COPIERS);
 }
 
 static void told(struct workload_client *m, enum fate fate, struct bytes reply)

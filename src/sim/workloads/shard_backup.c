@@ -6,6 +6,7 @@
 #include <stdio.h>
 
 #include "sim/checkers/backup_contents.h"
+#include "sim/faults/flipped_byte.h"
 #include "sim/workloads/caller.h"
 #include "sim/workloads/client.h"
 
@@ -60,7 +61,7 @@ static void refused(struct shard_backup_client *t, struct bytes text)
     static const char *const may_be[] = {"MOVED ",     "NOLEADER ", "NOQUORUM ",
                                          "UNCERTAIN ", "FULL ",     "ERR backup aborted"};
     struct world *w = t->world;
-    bool known = false;
+    bool known = flipped_byte_explains(w, text);
 
     world_log(w, "     backup client at s%u: %.*s", t->caller.target + 1, (int)text.len,
               (const char *)text.at);

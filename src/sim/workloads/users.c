@@ -6,7 +6,8 @@
  * "guaranteed" if its command was acknowledged while all servers were reachable.
  *
  *   A1  A server never enforces a lower revision of the users than it has enforced
- *       before, even after a crash.
+ *       before, even after a crash. If a full disk or a corrupt log has lost that revision, the
+ *       rule holds again once the server has reached a quorum and caught up.
  *   A2  All servers have the same users in each revision, and all running servers end at
  *       the same revision.
  *   A3  A new server accepts clients only with the users that existed before it joined.
@@ -37,6 +38,7 @@ struct application {
 struct server_history {
     struct server_id id;
     uint64_t revision; /* The highest revision that the server `id` has enforced. */
+    bool is_unsaved;   /* The disk was full when the server enforced `revision`. */
     /* The highest committed revision when this server had not joined yet. */
     uint64_t at_join;
 };
@@ -84,6 +86,12 @@ static void check_record(struct workload_run *run, const struct machine *m)
                    m->index + 1, (unsigned long long)revision_of(s));
 }
 
+/* Returns whether the server enforces the changes that a quorum reported at its start. */
+static bool has_caught_up(const struct users *u)
+{
+    return u->catch_up == CATCH_UP_ANSWERED && u->enforced_index.v >= u->catch_up_index.v;
+}
+
 static void inspect(struct workload_run *run, const struct machine *m)
 {
     struct user_clients *all = run->state;
@@ -107,13 +115,18 @@ static void inspect(struct workload_run *run, const struct machine *m)
             m->index + 1, (unsigned long long)revision,
             (unsigned long long)history->at_join);
     if (s->users->enforced_index.v == 0 && !s->users->are_known) return;
+    if (revision < history->revision && (m->damaged || history->is_unsaved) &&
+        !has_caught_up(s->users))
+        return;
     if (revision < history->revision)
         world_fail(run->world,
                    "s%u went back from revision %llu of the users to %llu (A1)",
                    m->index + 1, (unsigned long long)history->revision,
                    (unsigned long long)revision);
-    if (revision > history->revision) check_record(run, m);
+    if (revision == history->revision) return;
+    check_record(run, m);
     history->revision = revision;
+    history->is_unsaved = s->store_lacks != 0;
 }
 
 static bool have_converged(const struct workload_run *run)

@@ -17,6 +17,7 @@
 #include "host/config/config_rewrite.h"
 #include "host/disk/data_dir.h"
 #include "host/disk/kv_lmdb.h"
+#include "host/disk/rollback.h"
 #include "host/loop.h"
 #include "host/os/clock.h"
 #include "host/os/entropy.h"
@@ -179,7 +180,7 @@ static bool process_text(const struct host *h, const char *name, char *out,
     if (strcmp(name, "store_unused_bytes") == 0)
         return store_text(h, false, out, out_bytes);
     if (strcmp(name, "rollback_files") != 0) return usage_text(name, out, out_bytes);
-    snprintf(out, out_bytes, "%u", loop_rollback_files(h->loop));
+    snprintf(out, out_bytes, "%u", rollback_count());
     return true;
 }
 

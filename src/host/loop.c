@@ -236,18 +236,9 @@ static void rollback_done(struct loop *loop, const struct job_done *done)
     if (rollback_is_late(done->job))
         log_linef(loop->log, LOG_INFO, "wrote rollback/%s after retrying",
                   rollback_name(done->job));
-    loop->rollback_files = rollback_count(loop->rollback_dir);
     rollback_free(done->job);
     if (loop_event(loop, "rollback", group.v, 0))
         server_rollback_done(loop->server, group);
-}
-
-uint32_t loop_rollback_files(struct loop *loop)
-{
-    /* The operator may have deleted files. A server that has none does not read the disk. */
-    if (loop->rollback_files > 0)
-        loop->rollback_files = rollback_count(loop->rollback_dir);
-    return loop->rollback_files;
 }
 
 static void perform(struct loop *loop, const struct server_action *a)
@@ -682,7 +673,6 @@ struct loop *loop_new(const struct loop_config *config, char why[LOOP_ERROR_MAX]
     loop->clients_max = config->clients_max;
     loop->admin.path = config->admin_socket;
     loop->rollback_dir = config->rollback_dir;
-    loop->rollback_files = rollback_count(config->rollback_dir);
     loop->start_ns = clock_monotonic_ns();
     loop->fds_reserved = loop_fds_reserved(config->settings);
     loop->io_fd = -1;

@@ -82,8 +82,6 @@ struct instant loop_now(const struct loop *loop);
 /* Runs the event loop until the server core issues a SERVER_EXIT action, and returns that
  * action's exit code. */
 int loop_run(struct loop *loop, struct server *server);
-/* Returns the number of files in the rollback directory that are not empty. */
-uint32_t loop_rollback_files(struct loop *loop);
 /* Returns the state with which the loop reloads files on SIGHUP. */
 struct reload *loop_reload(const struct loop *loop);
 /* Writes the value of an INFO field about TLS connections. Returns false if the field is

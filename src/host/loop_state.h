@@ -102,7 +102,6 @@ struct loop {
     struct audit_file *audit;     /* NULL without an audit log. */
     struct members_file *members; /* NULL without --members-file. */
     const char *rollback_dir;
-    uint32_t rollback_files;
     /* List of failed rollback jobs, which the `rollback_again` timer retries. */
     struct kv_job *rollback_late;
 

@@ -8,6 +8,7 @@ import pytest
 import sites
 from cluster import run, wait_until
 from load import Load, rolled_back
+from preload import build_preload
 from test_force import ask, make_manual, with_role
 from test_leaderless_wal import corrupt, count_up, group_of, kill_when_durable
 
@@ -209,16 +210,34 @@ def test_a_recovering_replica_saves_its_writes_before_a_checkpoint(make_cluster)
     assert outcomes(victim).get("m:lost") == "unknown"
 
 
-def test_only_existing_files_with_changes_are_reported(make_cluster):
-    cluster = make_cluster(1)
+def restart_with_files(cluster):
+    """Leaves an empty file and one with a change in rollback/, and returns the second."""
     server = cluster[0]
     assert server.terminate() == 0
     directory = pathlib.Path(server.data, "rollback")
     directory.mkdir(exist_ok=True)
     (directory / "shard-1-term-1-2-2.jsonl").touch()
-    reviewed = directory / "shard-1-term-1-3-3.jsonl"
-    reviewed.write_text('{"shard":1,"change":"put","key":"a","value":"1"}\n')
+    file = directory / "shard-1-term-1-3-3.jsonl"
+    file.write_text('{"shard":1,"change":"put","key":"a","value":"1"}\n')
     cluster.restart(server)
-    assert server.info()["rollback_files"] == "1"
+    return file
+
+
+def test_only_existing_files_with_changes_are_reported(make_cluster):
+    cluster = make_cluster(1)
+    reviewed = restart_with_files(cluster)
+    assert cluster[0].info()["rollback_files"] == "1"
     reviewed.unlink()
-    assert server.info()["rollback_files"] == "0"
+    wait_until(lambda: cluster[0].info()["rollback_files"] == "0")
+
+
+def test_info_reports_the_files_while_the_disk_hangs(make_cluster, tmp_path_factory, tmp_path):
+    cluster, blocked = make_cluster(1), tmp_path / "blocked"
+    cluster[0].env.update(LD_PRELOAD=build_preload(tmp_path_factory, "slow_disk"),
+                          SLOW_DIRECTORY_FILE=str(blocked))
+    restart_with_files(cluster)
+    blocked.touch()
+    try:
+        assert cluster[0].info()["rollback_files"] == "1"
+    finally:
+        blocked.unlink()

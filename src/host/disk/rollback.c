@@ -5,6 +5,8 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <pthread.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -28,6 +30,10 @@ struct rollback {
     size_t len;
     uint8_t entries[];
 };
+
+static _Atomic uint32_t n_files;
+/* Held while a thread counts, so that an older count cannot replace a newer one. */
+static pthread_mutex_t counting = PTHREAD_MUTEX_INITIALIZER;
 
 static int write_all(int fd, const uint8_t *at, size_t len)
 {
@@ -112,8 +118,12 @@ static int make_file(struct rollback *r)
 
 static int run(struct kv_job *job, struct kv_txn *txn)
 {
+    struct rollback *r = (struct rollback *)(void *)job;
+    const int error = make_file(r);
+
     (void)txn;
-    return make_file((struct rollback *)(void *)job);
+    if (error == 0) rollback_recount(r->dir);
+    return error;
 }
 
 struct kv_job *rollback_job(const char *dir, struct group_id group, const char *name,
@@ -171,13 +181,14 @@ void rollback_free(struct kv_job *job)
     free(job);
 }
 
-uint32_t rollback_count(const char *dir)
+/* Returns the previous count if the directory exists but cannot be opened. */
+static uint32_t count_files(const char *dir)
 {
     DIR *at = opendir(dir);
     const struct dirent *entry;
     uint32_t n = 0;
 
-    if (at == NULL) return 0;
+    if (at == NULL) return errno == ENOENT ? 0 : n_files;
     while ((entry = readdir(at)) != NULL) {
         const size_t len = strlen(entry->d_name);
         struct stat file;
@@ -188,4 +199,16 @@ uint32_t rollback_count(const char *dir)
     }
     closedir(at);
     return n;
+}
+
+void rollback_recount(const char *dir)
+{
+    pthread_mutex_lock(&counting);
+    n_files = count_files(dir);
+    pthread_mutex_unlock(&counting);
+}
+
+uint32_t rollback_count(void)
+{
+    return n_files;
 }

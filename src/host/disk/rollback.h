@@ -30,6 +30,9 @@ void rollback_put(struct kv_job **list, struct kv_job *job);
 struct kv_job *rollback_take(struct kv_job **list);
 /* Frees a rollback job. */
 void rollback_free(struct kv_job *job);
-/* Returns the number of rollback files in `dir` that are not empty, or 0 if the directory
- * does not exist. */
-uint32_t rollback_count(const char *dir);
+
+/* Counts the rollback files in `dir` that are not empty. This blocks while the disk hangs, so
+ * the event loop must not call it. A job calls it after writing its file. */
+void rollback_recount(const char *dir);
+/* Returns the last count, without reading the disk. */
+uint32_t rollback_count(void);

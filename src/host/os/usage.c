@@ -15,12 +15,16 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "host/disk/rollback.h"
+
 enum { MEASURE_EVERY_S = 2, STALE_AFTER_S = 30, STAT_BLOCK_BYTES = 512 };
 
 /* The files stay open, so that the measurements still work when the process has no free
  * descriptor. A file that could not be opened is NULL or -1. */
 static DIR *wal_dir, *store_dir, *fd_dir;
 static int statm_fd;
+/* The operator may delete this directory, so it is opened for each count. */
+static char rollback_dir[DATA_DIR_PATH_MAX];
 
 static int64_t monotonic_s(void)
 {
@@ -130,6 +134,7 @@ static void *measure_forever(void *unused)
             m->valid_until_s = monotonic_s() + STALE_AFTER_S;
         }
         sleep(MEASURE_EVERY_S);
+        rollback_recount(rollback_dir);
     }
     return NULL;
 }
@@ -142,6 +147,8 @@ int usage_start(const struct data_dir *dir)
     store_dir = opendir(dir->store);
     fd_dir = opendir("/proc/self/fd");
     statm_fd = open("/proc/self/statm", O_RDONLY | O_CLOEXEC);
+    memcpy(rollback_dir, dir->rollback, sizeof rollback_dir);
+    rollback_recount(rollback_dir);
     const int error = pthread_create(&thread, NULL, measure_forever, NULL);
     return error != 0 ? error : pthread_detach(thread);
 }

@@ -12,8 +12,8 @@
 
 #include "host/disk/data_dir.h"
 
-/* Starts the thread for the data directory `dir`. Call this at most once per process.
- * Returns 0 or an errno. */
+/* Starts the thread for the data directory `dir`. The thread also keeps rollback_count()
+ * current. Call this at most once per process. Returns 0 or an errno. */
 int usage_start(const struct data_dir *dir);
 /* Writes the last measurement of `name` as a decimal number. The names are
  * disk_free_bytes, disk_size_bytes, wal_bytes, store_bytes, open_fds, max_fds,

@@ -5,6 +5,9 @@
 #include "data/effect.h"
 #include "mem_test_alloc.h"
 #include "meta/record.h"
+#include "shard/txn/claims.h"
+#include "shard/txn/record_codec.h"
+#include "shard/txn/txn.h"
 #include "store/disk/checksum.h"
 #include "store/disk/kv_memory.h"
 #include "store/disk/record.h"
@@ -193,10 +196,57 @@ static void fuzz_raft_records(struct mem *mem, struct bytes input)
     buf_free(&again);
 }
 
+/* A lock must survive encoding and decoding. */
+static void fuzz_lock(struct mem *mem, struct bytes input)
+{
+    struct buf encoded = buf_new(mem);
+    struct lock lock, again;
+
+    if (!lock_decode(input, &lock)) return;
+    lock_encode(&encoded, &lock);
+    check(lock_decode(buf_bytes(&encoded), &again) && lock.used_ms <= lock.ttl_ms);
+    check(again.token == lock.token && again.ttl_ms == lock.ttl_ms &&
+          again.used_ms == lock.used_ms && bytes_equal(again.owner, lock.owner));
+    buf_free(&encoded);
+}
+
+/* The value of a request id must survive encoding and decoding. */
+static void fuzz_request_id(struct mem *mem, struct bytes input)
+{
+    struct buf encoded = buf_new(mem);
+    struct dedup_value value, again;
+
+    if (!dedup_value_decode(input, &value)) return;
+    dedup_value_encode(&encoded, &value);
+    check(dedup_value_decode(buf_bytes(&encoded), &again));
+    check(again.has_reply == value.has_reply && again.fingerprint == value.fingerprint &&
+          bytes_equal(again.reply, value.reply));
+    buf_free(&encoded);
+}
+
+/* The input is the key of a transaction's record in a blob, and the record. The change feed
+ * reads a record part by part, so the list of shards must be accepted only when complete. */
+static void fuzz_transaction(struct mem *mem, struct bytes input)
+{
+    struct cursor in = cursor_of(input);
+    struct bytes key, groups;
+    struct txn_id id;
+    uint32_t part;
+
+    (void)mem;
+    if (!get_blob(&in, &key) || !txn_read_key(key, &id, &part)) return;
+    check(part != 0 || txn_id_hash(&id) == hash64(key));
+    if (!txn_read_done((struct bytes){in.at, cursor_left(&in)}, &groups)) return;
+    const size_t len = (size_t)(groups.at - in.at) + groups.len;
+    check(len <= cursor_left(&in) && groups.len % sizeof(uint32_t) == 0);
+    check(!txn_read_done((struct bytes){in.at, len - 1}, &groups));
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     static void (*const decoders[])(struct mem *, struct bytes) = {
-        fuzz_metadata, fuzz_snapshot, fuzz_checksums, fuzz_root, fuzz_raft_records};
+        fuzz_metadata,     fuzz_snapshot, fuzz_checksums,  fuzz_root,
+        fuzz_raft_records, fuzz_lock,     fuzz_request_id, fuzz_transaction};
     struct mem mem = mem_for_test();
 
     if (size == 0 || data[0] >= sizeof decoders / sizeof *decoders) return 0;

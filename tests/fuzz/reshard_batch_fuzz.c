@@ -2,7 +2,8 @@
 /* Fuzzes the decoders of resharding. Each input is decoded in four ways:
  *
  *  - As a MESSAGE_RESHARD (shard/reshard/batch.h). An accepted reply must encode to the same
- *    bytes. An accepted batch must contain only effects that a destination can log.
+ *    bytes. An accepted batch must contain only effects that a destination can log, and
+ *    only locks that its leader can read.
  *  - As the reports of a RESHARD_REPORT command, whose states must be known.
  *  - As the metadata record "r", and as a record "h/" of the history. A refused record must
  *    change nothing. An accepted record must survive encoding, and the lookups. */
@@ -13,6 +14,7 @@
 #include "meta/reshard_codec.h"
 #include "shard/reshard/batch.h"
 #include "shard/reshard/reshard.h"
+#include "shard/txn/record_codec.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
@@ -20,6 +22,7 @@ static void check_batch(const struct reshard_batch *batch, struct buf *encoded)
 {
     struct cursor in = cursor_of(batch->logged);
     struct reshard_batch again;
+    struct lock lock;
     struct effect e;
 
     check(reshard_entry_is_batch(batch->logged));
@@ -27,8 +30,11 @@ static void check_batch(const struct reshard_batch *batch, struct buf *encoded)
     while (effect_decode(&in, &e) == EFFECT_OK)
         check((e.flags & EFFECT_SYSTEM) == 0 && e.kind != EFFECT_WIPE);
     check(cursor_left(&in) == 0);
-    for (in = cursor_of(batch->merged); effect_decode(&in, &e) == EFFECT_OK;)
+    for (in = cursor_of(batch->merged); effect_decode(&in, &e) == EFFECT_OK;) {
         check((e.flags & EFFECT_SYSTEM) != 0 && batch_takes_system_effect(&e));
+        if (e.kind == EFFECT_PUT && e.key.at[0] == SYSTEM_LOCK)
+            check(lock_decode(e.value, &lock));
+    }
     check(cursor_left(&in) == 0);
 
     stream_record_put(encoded, &batch->record);

@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "data/collection/hash_order.h"
 #include "shard/reshard/reshard.h"
+#include "shard/txn/record_codec.h"
 
 enum { FORMAT_PLAIN = 1, FORMAT_POSITION };
 enum { POSITION_HAS_PARTIAL_TREE = 1, POSITION_HAS_GAPS = 2, POSITION_FLAGS_ALL = 3 };
@@ -156,6 +157,17 @@ bool batch_takes_system_effect(const struct effect *e)
            (kind == SYSTEM_REQUEST || kind == SYSTEM_LOCK || kind == SYSTEM_MIRROR);
 }
 
+/* A stored lock that does not decode would stop every leader of the destination. A request id
+ * that does not decode only makes the retry fail. */
+static bool is_valid_system_effect(const struct effect *e)
+{
+    struct lock lock;
+
+    return batch_takes_system_effect(e) &&
+           (e->kind != EFFECT_PUT || e->key.at[0] != SYSTEM_LOCK ||
+            lock_decode(e->value, &lock));
+}
+
 bool reshard_batch_decode(struct bytes whole, struct reshard_batch *out)
 {
     struct cursor in = cursor_of(whole);
@@ -167,7 +179,7 @@ bool reshard_batch_decode(struct bytes whole, struct reshard_batch *out)
     const uint8_t *logged_end = in.at;
     while ((got = effect_decode(&in, &e)) == EFFECT_OK) {
         const bool is_system = (e.flags & EFFECT_SYSTEM) != 0;
-        if (is_system ? !batch_takes_system_effect(&e)
+        if (is_system ? !is_valid_system_effect(&e)
                       : in_section_3 || !takes_key_effect(&e))
             return false;
         in_section_3 = is_system;

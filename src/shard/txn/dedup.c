@@ -22,10 +22,9 @@
  * deletes. A leader that started recently keeps ids longer, which is safe. */
 #include "base/hash.h"
 #include "shard/paxos/acceptor.h"
+#include "shard/txn/record_codec.h"
 
 enum {
-    DEDUP_FORMAT = 1,
-    DEDUP_HEAD = 1 + 1 + 8,
     DEDUP_ANSWER_MAX = 4096,
     SWEEP_ENTRY_MAX = 256, /* Maximum number of old request ids removed per log entry. */
     SWEEP_STEPS_MIN = 64,
@@ -33,7 +32,7 @@ enum {
      * many calls of shard_expire(). */
     SWEEP_CALLS = 600,
 };
-static_assert(DEDUP_HEAD + DEDUP_ANSWER_MAX <= SYSTEM_VALUE_MAX,
+static_assert(DEDUP_HEAD_BYTES + DEDUP_ANSWER_MAX <= SYSTEM_VALUE_MAX,
               "a record must fit in a system item");
 static_assert(1 + 2 + SHARD_DEDUP_MAX <= SYSTEM_KEY_MAX,
               "an id must fit in a system key");
@@ -78,33 +77,11 @@ static uint64_t fingerprint(const struct shard_request *q, uint8_t resp)
     return h;
 }
 
-static bool has_fingerprint(struct bytes record, uint64_t asked)
-{
-    return record.len >= DEDUP_HEAD &&
-           load_u64le(record.at + DEDUP_HEAD - sizeof asked) == asked;
-}
-
-static bool answer_again(struct bytes record, uint64_t asked, struct reply *reply)
-{
-    struct cursor in = cursor_of(record);
-    uint8_t format, kept;
-    uint64_t first;
-
-    if (!get_u8(&in, &format) || format != DEDUP_FORMAT) return false;
-    if (!get_u8(&in, &kept) || !get_u64(&in, &first)) return false;
-    if (first != asked)
-        reply_error(reply, error_row(ERROR_REQUEST_OTHER)->text);
-    else if (!kept)
-        return false;
-    else
-        buf_put(reply->out, in.at, cursor_left(&in));
-    return true;
-}
-
 bool dedup_repeat_reply(struct shard *s, const struct shard_request *q,
                         struct reply *reply)
 {
     const struct dedup_key key = key_of(s, q->dedup);
+    struct dedup_value first;
     struct item item;
 
     if (!store_find_system(s->store, (struct bytes){key.at, key.len}, &item))
@@ -112,11 +89,16 @@ bool dedup_repeat_reply(struct shard *s, const struct shard_request *q,
     if (item.change.v > s->seen.v) s->seen = item.change;
     /* A resharding changes how a request is divided among shards. The fingerprint and the
      * reply of one division do not fit another. */
-    const uint64_t asked = fingerprint(q, reply->version);
+    const bool is_known = dedup_value_decode(item.value, &first);
+    const bool is_same = is_known && first.fingerprint == fingerprint(q, reply->version);
     const bool is_redivided = item.change.v <= s->reshard.ended.v &&
-                              (q->claims || !has_fingerprint(item.value, asked));
-    if (is_redivided || !answer_again(item.value, asked, reply))
+                              (q->claims || !is_same);
+    if (!is_known || is_redivided || (is_same && !first.has_reply))
         reply_error(reply, error_row(ERROR_REQUEST_DONE)->text);
+    else if (!is_same)
+        reply_error(reply, error_row(ERROR_REQUEST_OTHER)->text);
+    else
+        buf_put(reply->out, first.reply.at, first.reply.len);
     return true;
 }
 
@@ -148,12 +130,11 @@ void dedup_record(struct shard *s, const struct shard_request *q, uint8_t resp,
                   struct bytes answer)
 {
     const struct dedup_key key = key_of(s, q->dedup);
-    const bool kept = answer.len <= DEDUP_ANSWER_MAX;
+    const struct dedup_value record = {answer.len <= DEDUP_ANSWER_MAX,
+                                       fingerprint(q, resp), answer};
     struct buf value = buf_new(s->config.mem);
-    buf_put_u8(&value, DEDUP_FORMAT);
-    buf_put_u8(&value, kept);
-    buf_put_u64(&value, fingerprint(q, resp));
-    if (kept) buf_put(&value, answer.at, answer.len);
+
+    dedup_value_encode(&value, &record);
     const struct effect e = {
         .kind = EFFECT_PUT,
         .flags = EFFECT_SYSTEM | EFFECT_CREATED,

@@ -32,10 +32,9 @@
 #include "shard/reshard/hooks.h"
 #include "shard/shard_internal.h"
 #include "shard/txn/lock_move.h"
+#include "shard/txn/record_codec.h"
 
 enum {
-    LOCK_FORMAT = 1,
-    LOCK_FORMAT_USED = 2,
     NAME_MAX_BYTES = SYSTEM_KEY_MAX - 1,
     LOCKS_MAX = 65536,
     DAY_MS = 86400000,
@@ -57,17 +56,6 @@ struct lease {
     uint32_t ttl_ms;
     uint32_t len;
     uint8_t name[];
-};
-
-struct lock {
-    uint64_t token;
-    uint32_t ttl_ms;
-    /* The OWNER argument of LOCK ACQUIRE. The bytes are in the store and are valid until
-     * the next store call. */
-    struct bytes owner;
-    /* Part of the TTL that had already elapsed when the lock was last logged; less than
-     * `ttl_ms`, or 0. */
-    uint32_t used_ms;
 };
 
 struct ask { /* The arguments of LOCK ACQUIRE. */
@@ -110,20 +98,13 @@ static struct bytes key_of(struct item_key *room, enum system_kind kind,
     return (struct bytes){room->at, 1 + name.len};
 }
 
-/* Decodes a lock item. The WAL and the storage engine have checksums, so a malformed
- * value is a bug and aborts. */
+/* Decodes a lock item. The WAL and the storage engine have checksums, and a resharding
+ * validates the locks that it receives, so a malformed value is a bug and aborts. */
 static struct lock read_lock(struct bytes value)
 {
-    struct cursor in = cursor_of(value);
-    struct lock lock = {.used_ms = 0};
-    uint8_t format;
+    struct lock lock;
 
-    const bool ok = get_u8(&in, &format) && get_u64(&in, &lock.token) &&
-                    get_u32(&in, &lock.ttl_ms) &&
-                    (format == LOCK_FORMAT ||
-                     (format == LOCK_FORMAT_USED && get_u32(&in, &lock.used_ms)));
-    check(ok);
-    lock.owner = (struct bytes){in.at, cursor_left(&in)};
+    check(lock_decode(value, &lock));
     return lock;
 }
 
@@ -145,15 +126,11 @@ static bool find(struct shard *s, enum system_kind kind, struct bytes name,
 static void encode(const struct shard *s, const struct lock *lock, struct buf *out)
 {
     const struct meta *m = s->config.meta;
-    const bool has_used = lock->used_ms > 0 &&
-                          (m == NULL ||
-                           m->cluster.feature >= META_FEATURE_LOCK_REMAINDER);
+    struct lock stored = *lock;
 
-    buf_put_u8(out, has_used ? LOCK_FORMAT_USED : LOCK_FORMAT);
-    buf_put_u64(out, lock->token);
-    buf_put_u32(out, has_used ? lock->ttl_ms : remaining_ms(lock));
-    if (has_used) buf_put_u32(out, lock->used_ms);
-    if (lock->owner.len > 0) buf_put(out, lock->owner.at, lock->owner.len);
+    if (m != NULL && m->cluster.feature < META_FEATURE_LOCK_REMAINDER)
+        stored = (struct lock){lock->token, remaining_ms(lock), lock->owner, 0};
+    lock_encode(out, &stored);
 }
 
 static void put(struct shard *s, enum system_kind kind, struct bytes name,

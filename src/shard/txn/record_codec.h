@@ -1,0 +1,35 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Encodes and decodes the stored values of locks (lock.c) and request ids (dedup.c). Those files describe
+ * the formats. A resharding sends the values to other servers. */
+#pragma once
+
+#include "base/buf.h"
+
+struct lock {
+    uint64_t token;
+    uint32_t ttl_ms;
+    /* The OWNER argument of LOCK ACQUIRE. The bytes are in the store and are valid until
+     * the next store call. */
+    struct bytes owner;
+    /* Part of the TTL that had already elapsed when the lock was last logged; less than
+     * `ttl_ms`, or 0. */
+    uint32_t used_ms;
+};
+
+/* Appends a lock's value. Format 2 is used if `used_ms` is not 0. */
+void lock_encode(struct buf *out, const struct lock *lock);
+/* Returns false if `value` is not the value of a lock. */
+MUST_USE bool lock_decode(struct bytes value, struct lock *out);
+
+enum { DEDUP_HEAD_BYTES = 1 + 1 + 8 }; /* The part of a value before the reply. */
+
+struct dedup_value {
+    bool has_reply; /* False if the reply was too long to keep. */
+    uint64_t fingerprint;
+    struct bytes reply;
+};
+
+/* Appends the value of a request id. */
+void dedup_value_encode(struct buf *out, const struct dedup_value *v);
+/* Returns false if `value` is not the value of a request id. */
+MUST_USE bool dedup_value_decode(struct bytes value, struct dedup_value *out);

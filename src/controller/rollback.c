@@ -105,8 +105,8 @@ static void put_field(struct buf *out, const struct effect *e)
     if (is_deadline)
         buf_putf(out, ",\"deadline_ms\":%lld",
                  has_value ? (long long)load_u64be(e->value.at) : 0);
-    else if (has_value && e->type == ITEM_ZSET && isinf(score_load(e->value.at)))
-        /* JSON has no number for infinity, so write an infinite score as a string. */
+    else if (has_value && e->type == ITEM_ZSET && !isfinite(score_load(e->value.at)))
+        /* JSON has no number for infinity or NaN, so write such a score as a string. */
         buf_putf(out, ",\"score\":\"%g\"", score_load(e->value.at));
     else if (has_value && e->type == ITEM_ZSET)
         buf_putf(out, ",\"score\":%.17g", score_load(e->value.at));

@@ -1,9 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Fuzzes the decoder of effects (logged state changes). An effect that decodes must be
  * valid and must encode to the same bytes. A failed decode must not move the cursor. The
- * change feed must encode any payload, with the same result for any budget. */
+ * change feed must encode any payload, with the same result for any budget. Each line
+ * that a rollback file has for the payload must be a JSON object. */
 #include <stdint.h>
 
+#include "base/json.h"
+#include "controller/rollback.h"
 #include "data/feed/encoder.h"
 #include "mem_test_alloc.h"
 
@@ -47,6 +50,41 @@ static void compare_budgets(struct mem *mem, struct bytes payload)
     buf_free(&in_steps);
 }
 
+/* Replaces the exponent of a score with digits, because json_is_flat_object() allows none. */
+static void remove_exponent(char *line)
+{
+    char *at = strstr(line, "\"score\":");
+
+    if (at == NULL) return;
+    at += strlen("\"score\":");
+    const size_t len = strspn(at, "-.0123456789");
+    if (len > 0 && at[len] == 'e' && (at[len + 1] == '+' || at[len + 1] == '-'))
+        at[len] = at[len + 1] = '0';
+}
+
+static void check_rollback_lines(struct mem *mem, struct bytes payload)
+{
+    struct buf entry = buf_new(mem), lines = buf_new(mem);
+
+    buf_put_u64(&entry, 1); /* The term and the index. */
+    buf_put_u64(&entry, 1);
+    buf_put_u8(&entry, payload.len % 2);
+    buf_put_u32(&entry, (uint32_t)payload.len);
+    buf_put(&entry, payload.at, payload.len);
+    struct cursor in = cursor_of(buf_bytes(&entry));
+    check(server_rollback_lines(&in, 1, &lines) && cursor_left(&in) == 0);
+    for (size_t at = 0; at < lines.len;) {
+        char *line = (char *)lines.at + at, *end = memchr(line, '\n', lines.len - at);
+        check(end != NULL);
+        *end = 0;
+        remove_exponent(line);
+        check(json_is_flat_object((struct bytes){lines.at + at, (size_t)(end - line)}));
+        at += (size_t)(end - line) + 1;
+    }
+    buf_free(&entry);
+    buf_free(&lines);
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct mem mem = mem_for_test();
@@ -69,6 +107,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         buf_free(&again);
     }
     compare_budgets(&mem, (struct bytes){data, size});
+    check_rollback_lines(&mem, (struct bytes){data, size});
     check(mem.used == 0);
     return 0;
 }

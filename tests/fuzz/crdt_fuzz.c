@@ -2,13 +2,13 @@
 /* Fuzzes the CRDT decoders. A version vector, counter, register or cell that decodes must
  * encode to the same bytes, and must not change when merged with itself. The first input
  * byte selects the type. A register's value is preceded by a blob of metadata. A cell is
- * followed by a write from another replica. */
+ * followed by a write from another replica. A mass write is followed by a cell. */
 #include <stdint.h>
 
-#include "crdt/cell.h"
+#include "crdt/mass.h"
 #include "mem_test_alloc.h"
 
-enum { VECTOR, COUNTER, REG, REG_LWW, CELL, CELL_LWW, KINDS };
+enum { VECTOR, COUNTER, REG, REG_LWW, CELL, CELL_LWW, MASS, KINDS };
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
@@ -125,6 +125,34 @@ static void check_cell(struct mem *mem, struct writers *w, struct bytes of, bool
     cell_free(&c);
 }
 
+/* Decodes a mass write, and applies it to the cell in the next two blobs. The result must be a
+ * cell that can be encoded and decoded. */
+static void check_mass(struct mem *mem, struct writers *w, struct bytes of)
+{
+    struct cursor in = cursor_of(of);
+    struct mass_write by = mass_new(mem);
+    struct cell c = cell_new(mem, false), back = cell_new(mem, false);
+    struct buf again = buf_new(mem), room = buf_new(mem);
+    struct bytes meta, value;
+
+    if (mass_decode(&in, &by)) {
+        mass_encode(&again, &by);
+        check(bytes_equal(buf_bytes(&again),
+                          (struct bytes){of.at, (size_t)(in.at - of.at)}));
+        again.len = 0;
+        if (get_blob(&in, &meta) && get_blob(&in, &value) &&
+            cell_decode(meta, value, w, &c) && mass_apply(&by, &c)) {
+            value = cell_encode(&again, &room, &c, w);
+            check(cell_decode(buf_bytes(&again), value, w, &back));
+        }
+    }
+    buf_free(&again);
+    buf_free(&room);
+    cell_free(&back);
+    cell_free(&c);
+    mass_free(&by);
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct mem mem = mem_for_test();
@@ -139,6 +167,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     switch (data[0] % KINDS) {
     case VECTOR: check_vector(&mem, of); break;
     case COUNTER: check_counter(&mem, &w, of); break;
+    case MASS: check_mass(&mem, &w, of); break;
     case REG:
     case REG_LWW: check_reg(&mem, &w, of, data[0] % KINDS == REG_LWW); break;
     default: check_cell(&mem, &w, of, data[0] % KINDS == CELL_LWW); break;

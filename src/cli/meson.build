@@ -45,6 +45,7 @@ cli_sources = files(
     'load/large.c',
     'load/load.c',
     'mirror/connection.c',
+    'mirror/cursor.c',
     'mirror/follow.c',
     'mirror/mirror_command.c',
     'mirror/setup.c',

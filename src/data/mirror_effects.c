@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Validates and emits the effects of MIRROR APPLY. See mirror_effects.h.
+/* Validates and emits effects from outside the cluster. See mirror_effects.h.
  *
  * A "run" is a sequence of effects on the elements of one collection. Inside a run, the
  * collection may be empty, and batch effects (batch.h) may leave the two indexes of a sorted
@@ -331,6 +331,28 @@ static enum error_code emit_effect(struct checker *k, const struct effect *e)
     return ERROR_NONE;
 }
 
+/* Emits the conflicting effect `e` with the result that a follower's store would give. */
+static enum error_code resolve_conflict(struct checker *k, struct effect e)
+{
+    const struct view *view = k->view;
+    struct item item;
+
+    if (!end_run(k)) return ERROR_EFFECTS_INVALID;
+    k->m->n_conflicts++;
+    const bool found = view->find(view->ctx, e.key, &item);
+    if (e.kind == EFFECT_PUT) {
+        const bool merges = found && item.type == e.type && e.type != ITEM_ZSET;
+        if (found && !merges) eval_key_clear(k->m->call, e.key, item.type);
+        e.flags = merges ? 0 : e.flags | EFFECT_CREATED;
+    } else if (e.kind == EFFECT_RENAME && found) {
+        if (view->find(view->ctx, e.value, &item))
+            eval_key_clear(k->m->call, e.value, item.type);
+    } else {
+        return ERROR_NONE;
+    }
+    return effect_is_sound(&e) ? emit_effect(k, &e) : ERROR_EFFECTS_INVALID;
+}
+
 enum error_code mirror_effects_emit(struct mirror_effects *m, struct bytes effects)
 {
     struct checker k = {.m = m, .view = m->call->view, .seed = prng_next(m->call->prng)};
@@ -340,7 +362,9 @@ enum error_code mirror_effects_emit(struct mirror_effects *m, struct bytes effec
 
     k.pages = (struct tree_pages){.find = find_page, .ctx = &k};
     while ((got = effect_decode(&in, &e)) == EFFECT_OK) {
-        const enum error_code refusal = emit_effect(&k, &e);
+        enum error_code refusal = emit_effect(&k, &e);
+        if (refusal == ERROR_EFFECTS_CONFLICT && m->resolves_conflicts)
+            refusal = resolve_conflict(&k, e);
         if (refusal != ERROR_NONE) return refusal;
     }
     return got == EFFECT_END && end_run(&k) ? ERROR_NONE : ERROR_EFFECTS_INVALID;

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Validates and emits the effects that a client has sent with MIRROR APPLY.
+/* Validates and emits the effects that a client has sent with MIRROR APPLY, or that a restore
+ * has read from a continuous backup.
  *
  * The store trusts effects, because commands produce them from the stored state. An effect
  * that does not fit that state could stop every replica, again at each restart. So each
@@ -14,7 +15,12 @@ struct mirror_effects {
     /* Returns the reason why the effect may not change its key in this shard, or
      * ERROR_NONE. The argument is call->view->ctx. */
     enum error_code (*key_refusal)(void *ctx, const struct effect *e);
-    bool has_wiped; /* Set if the effects have deleted all earlier keys. */
+    /* An effect "conflicts" if its key is missing, has another type, or exists although the
+     * effect creates it. A leader logs such effects after its storage engine has lost a key.
+     * They are refused, unless this flag is set: they then change the key as in a follower. */
+    bool resolves_conflicts;
+    uint64_t n_conflicts; /* The number of conflicts that were resolved. */
+    bool has_wiped;       /* Set if the effects have deleted all earlier keys. */
 };
 
 /* Emits the encoded `effects` into the call's view. On an error, some effects may already

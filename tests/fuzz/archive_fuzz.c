@@ -4,7 +4,10 @@
  * `end` to a temporary directory.
  *
  * A record that decodes must encode to the same bytes. If the generation loads, its catalog
- * must be consistent, and one changed or missing byte must make the load fail. */
+ * must be consistent, and one changed or missing byte must make the load fail.
+ *
+ * The effects of all entries are also replayed. If they are accepted, the store must be
+ * consistent, and the export must have all its keys. */
 #include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -12,8 +15,10 @@
 
 #include "base/hash.h"
 #include "cli/archive/generation.h"
+#include "cli/archive/replay.h"
 #include "cli/archive/timestamp.h"
 #include "mem_test_alloc.h"
+#include "store/store.h"
 
 #define SEGMENT "segment-00000001"
 
@@ -97,6 +102,31 @@ static bool load(struct mem *mem, struct bytes segment)
     return is_loaded;
 }
 
+/* A flush of an even shard deletes all hash slots, and one of an odd shard half of them. */
+static void replay_entries(struct mem *mem, struct bytes input)
+{
+    struct backup_dir dir = {.mem = mem, .path = directory, .fd = directory_fd};
+    struct manifest_shard shard = {.shard = 1};
+    enum replay_result result = REPLAY_APPLIED;
+    struct cursor in = cursor_of(input);
+    struct archive_record r;
+    struct replay replay;
+    struct bytes body;
+
+    check(replay_open(&replay, &dir, &shard, 1));
+    while (result == REPLAY_APPLIED && get_blob(&in, &body))
+        if (archive_record_decode(body, &r) == ARCHIVE_DECODED && r.effects.len > 0)
+            result = replay_apply(&replay, 0, r.effects, r.entry.shard % 2 * SLOTS / 2,
+                                  SLOTS - 1);
+    check(result != REPLAY_FAILED);
+    if (result == REPLAY_APPLIED) {
+        store_verify(replay.stores[0]);
+        check(replay_export(&replay, &shard) ? shard.keys == store_count(replay.stores[0])
+                                             : dir.error[0] != 0);
+    }
+    replay_close(&replay);
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct mem mem = mem_for_test();
@@ -121,6 +151,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         check(!load(&mem, buf_bytes(&segment)));
     }
     buf_free(&segment);
+    replay_entries(&mem, (struct bytes){data, size});
     check(mem.used == 0);
     return 0;
 }

@@ -10,6 +10,8 @@
 #include "cli/feed/cursor_file.h"
 #include "cli/feed/names.h"
 #include "cli/feed/streams.h"
+#include "cli/mirror/mirror.h"
+#include "data/mirror_cursor.h"
 #include "host/members_file.h"
 #include "mem_test_alloc.h"
 #include "memory_file.h"
@@ -195,6 +197,42 @@ static void fuzz_successors(struct mem *mem, struct bytes in)
     check_and_free_streams(&r);
 }
 
+/* ---- mirrors ---- */
+
+/* A cursor must survive printing as `sennit mirror` prints it. The server must agree on
+ * whether that cursor is inside a snapshot. */
+static void fuzz_mirror_cursor(struct mem *mem, struct bytes in)
+{
+    struct buf text = buf_new(mem);
+    struct mirror_cursor c, again;
+
+    (void)mirror_cursor_is_partial(in);
+    if (!mirror_cursor_parse(in, &c)) return;
+    buf_putf(&text, "%.*s %.*s", (int)c.stream.len, (const char *)c.stream.at,
+             (int)c.id.len, (const char *)c.id.at);
+    check(mirror_cursor_parse(buf_bytes(&text), &again));
+    check(bytes_equal(again.stream, c.stream) && bytes_equal(again.id, c.id));
+    if (c.id.at[0] != '0' || c.id.len == 1 || c.id.at[1] == '-') /* No leading zero. */
+        check(mirror_cursor_is_partial(buf_bytes(&text)) ==
+              (feed_id_compare(c.id, BYTES_OF("1-0")) < 0));
+    buf_free(&text);
+}
+
+/* If the input is a cursor's name, the name of the last of that many shards must give the same
+ * number, and must belong to that shard. */
+static void fuzz_mirror_cursor_name(struct mem *mem, struct bytes in)
+{
+    const uint32_t n = mirror_cursor_name_shards(in);
+    char text[MIRROR_NAME_MAX];
+
+    (void)mem;
+    if (n == 0 || n > SLOTS) return;
+    const uint32_t first = SLOTS - SLOTS / n;
+    const struct bytes name = mirror_cursor_name(text, BYTES_OF("k"), n, first,
+                                                 SLOTS - 1);
+    check(mirror_cursor_name_shards(name) == n && key_slot(name) >= first);
+}
+
 /* ---- others ---- */
 
 /* An accepted file must have a list of addresses, which is also part of the file. */
@@ -232,8 +270,8 @@ static void fuzz_timestamp(struct mem *mem, struct bytes in)
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     static void (*const parsers[])(struct mem *, struct bytes) = {
-        fuzz_replies, fuzz_cursor_file, fuzz_successors, fuzz_members_file,
-        fuzz_timestamp};
+        fuzz_replies,   fuzz_cursor_file,   fuzz_successors,        fuzz_members_file,
+        fuzz_timestamp, fuzz_mirror_cursor, fuzz_mirror_cursor_name};
     struct mem mem = mem_for_test();
 
     if (size == 0 || data[0] >= sizeof parsers / sizeof *parsers) return 0;

@@ -1,7 +1,7 @@
 # Each line gives a fuzz target's name and source files. The target's corpus is in corpus/<name>/.
 fuzz_targets = [
     ['acl', 'acl_fuzz.c'],
-    ['archive', 'archive_fuzz.c'],
+    ['archive', ['archive_fuzz.c', 'replay_stubs.c']],
     ['causal', 'causal_fuzz.c'],
     ['cli', 'cli_fuzz.c'],
     ['client', 'client_fuzz.c'],
@@ -46,14 +46,14 @@ fuzz_support = static_library('fuzz_support',
 # The code under test that is not part of the core.
 fuzz_host_sources = []
 foreach name : [
-    'cli/archive/catalog', 'cli/archive/generation', 'cli/archive/record', 'cli/archive/timestamp',
-    'cli/backup/manifest', 'cli/bench/replies', 'cli/client', 'cli/feed/cursor_file',
-    'cli/feed/names', 'cli/feed/streams', 'cli/migrate/convert', 'cli/migrate/convert_network',
-    'cli/migrate/convert_read', 'cli/migrate/convert_settings', 'cli/migrate/convert_state',
-    'cli/migrate/convert_users', 'cli/migrate/stream', 'host/config/config',
-    'host/config/config_edit', 'host/config/config_hint', 'host/config/config_parse',
-    'host/config/config_problems', 'host/config/redis_directive', 'host/config/text_file',
-    'host/members_file', 'host/os/clock', 'host/os/entropy',
+    'cli/archive/catalog', 'cli/archive/generation', 'cli/archive/record', 'cli/archive/replay',
+    'cli/archive/timestamp', 'cli/backup/manifest', 'cli/bench/replies', 'cli/client',
+    'cli/feed/cursor_file', 'cli/feed/names', 'cli/feed/streams', 'cli/migrate/convert',
+    'cli/migrate/convert_network', 'cli/migrate/convert_read', 'cli/migrate/convert_settings',
+    'cli/migrate/convert_state', 'cli/migrate/convert_users', 'cli/migrate/stream',
+    'cli/mirror/cursor', 'host/config/config', 'host/config/config_edit', 'host/config/config_hint',
+    'host/config/config_parse', 'host/config/config_problems', 'host/config/redis_directive',
+    'host/config/text_file', 'host/members_file', 'host/os/clock', 'host/os/entropy',
 ]
     fuzz_host_sources += '../../src/' + name + '.c'
 endforeach

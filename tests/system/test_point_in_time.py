@@ -7,6 +7,7 @@ import os
 import random
 import resource
 import shutil
+import struct
 import subprocess
 import time
 
@@ -15,6 +16,7 @@ import pytest
 from cluster import SENNIT, Cluster, run, wait_until
 from feed_reader import read_keys
 from load import Workers, fill
+from peer_wire import xxh3
 from wire import Closed, Error
 
 FAR_MS = 4102444800000
@@ -246,6 +248,53 @@ def test_damaged_files_are_found_before_any_change(source, history, tmp_path, da
         refused(restore(source, copy, "--keyspace", "shop", "--as", "never"),
                 os.path.basename(name), "nothing was restored")
     assert b"never" not in source.ask("KEYSPACE", "LIST")
+
+
+def forge(path, copy, old, new):
+    """Copies a backup of one segment, replaces some bytes and corrects the checksums."""
+    generation = shutil.copytree(path, copy) / "full-000001"
+    segment = generation / "segment-00000001"
+    rest, forged, checksum = segment.read_bytes(), b"", 0
+    assert rest.count(old) == 1 and len(new) == len(old)
+    while rest:
+        size = int.from_bytes(rest[:4], "little")
+        body, rest = rest[4:4 + size].replace(old, new), rest[12 + size:]
+        checksum = xxh3(body, size, checksum)
+        forged += struct.pack("<I", size) + body + struct.pack("<Q", checksum)
+    segment.write_bytes(forged)
+    end = struct.pack("<3Q", 1, len(forged), checksum)
+    (generation / "end").write_bytes(end + struct.pack("<Q", xxh3(end, len(end), 0)))
+    return copy
+
+
+def test_changes_with_valid_checksums_are_compared_with_the_data(source, tmp_path):
+    def effect(kind, flags, item_type, *rest):
+        return bytes([kind, flags, 6]) + b"odd:ab" + bytes([item_type, *bytes(8), *rest])
+
+    path, first = tmp_path / "backup", [9, 3, 0x80, *bytes(7)]
+    write(source, "KEYSPACE CREATE odd MODE raft SHARDS 1", "RPUSH odd:ab first")
+    with Follower(source, path, "--keyspace", "odd") as follower:
+        follower.wait_past(0)
+        before_ms = moment(source)
+        write(source, "SET odd:ab " + "x" * 18)
+        follower.wait_past(moment(source))
+        follower.stop()
+    # SET deletes the list and creates a string.
+    logged = b"\x05\x40\x06odd:ab" + effect(1, 1, 1, 0, 18, *b"x" * 18)
+
+    increments_list = effect(2, 0, 6, *first, *bytes(8), 10, *b"1" * 10)
+    copy = forge(path, tmp_path / "invalid", logged, increments_list)
+    refused(restore(source, copy, "--keyspace", "odd", "--as", "never"),
+            "keyspace odd", "invalid", "--to", "nothing was restored")
+    assert list(restored(source, copy, "odd", before_ms)) == [b":ab"]
+
+    # A leader logs this effect if its storage engine has lost the list.
+    creates_list = effect(1, 1, 6, *first[:-1], 1, 18, *b"y" * 18)
+    copy = forge(path, tmp_path / "lost", logged, creates_list)
+    done = restore(source, copy, "--keyspace", "odd", "--as", "merged")
+    assert done.returncode == 0 and "may have lost a key" in done.stderr, done.stderr
+    assert source.ask("LRANGE", "merged:ab", 0, -1) == [b"first", b"y" * 18]
+    write(source, "KEYSPACE DROP odd", "KEYSPACE DROP merged")
 
 
 def test_an_ordinary_backup_is_restored_under_another_name(source, tmp_path):

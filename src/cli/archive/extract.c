@@ -212,6 +212,31 @@ static uint32_t store_of(const struct extract *x, const struct catalog_keyspace 
     return i;
 }
 
+static bool apply_entry(struct replay *replay, uint32_t store,
+                        const struct catalog_stream *s, const struct archive_record *r)
+{
+    const uint64_t n_conflicts = replay->n_conflicts;
+    const enum replay_result result = replay_apply(replay, store, r->effects,
+                                                   s->slot_first, s->slot_last);
+    const bool is_first_conflict = n_conflicts == 0 && replay->n_conflicts > 0;
+    char text[TIMESTAMP_TEXT_MAX];
+
+    if (result != REPLAY_INVALID && !is_first_conflict) return result == REPLAY_APPLIED;
+    const char *time = r->entry.time_ms != 0 ? timestamp_text(r->entry.time_ms, text)
+                                             : "the start of a full backup";
+    if (result == REPLAY_INVALID)
+        problem(
+            "the backup has a change to keyspace %s at %s that is invalid, or that needs "
+            "a newer sennit version; choose an earlier time with --to",
+            s->keyspace->name, time);
+    else
+        problem(
+            "warning: a change to keyspace %s at %s does not match the earlier data, so "
+            "a replica may have lost a key; the change was applied as far as possible",
+            s->keyspace->name, time);
+    return result == REPLAY_APPLIED;
+}
+
 static bool apply_entries(struct extract *x, struct replay *replay)
 {
     struct generation *g = &x->generation;
@@ -225,7 +250,7 @@ static bool apply_entries(struct extract *x, struct replay *replay)
         const struct catalog_stream *s = catalog_stream(&g->catalog, r.entry.shard);
         const uint32_t i = store_of(x, s->keyspace);
         if (i < x->first_of_base && (!is_change(&r) || cut_includes(&x->cut, &r.entry)))
-            good = replay_apply(replay, i, r.effects, s->slot_first, s->slot_last);
+            good = apply_entry(replay, i, s, &r);
         progress_add(&progress, 0, r.effects.len);
     }
     progress_hide(&progress);

@@ -7,6 +7,8 @@
 
 #include "base/hash.h"
 #include "cli/cli.h"
+#include "data/mirror_effects.h"
+#include "host/os/entropy.h"
 #include "host/os/log.h"
 #include "store/disk/export.h"
 
@@ -29,7 +31,8 @@ bool replay_open(struct replay *r, struct backup_dir *dir,
     struct kv_lmdb_error error;
     bool found;
 
-    *r = (struct replay){dir->mem, dir, kv_lmdb_open(&config, &error), .index = 1};
+    *r = (struct replay){dir->mem, dir, kv_lmdb_open(&config, &error), .index = 1,
+                         .prng = prng_seed(entropy_u64())};
     unlinkat(dir->fd, "data.mdb", 0);
     unlinkat(dir->fd, "lock.mdb", 0);
     if (r->engine == NULL) {
@@ -94,7 +97,7 @@ static bool limit_memory(struct replay *r)
 
 static void stage(struct replay *r, struct store *s, const struct effect *e)
 {
-    store_stage_final(s, (struct log_index){r->index}, e);
+    store_stage(s, (struct log_index){r->index}, e);
     r->unchecked_bytes += EFFECT_BYTES + e->value.len;
 }
 
@@ -156,25 +159,69 @@ static bool flush_slots(struct replay *r, struct store *s, uint64_t slot_first,
     return good;
 }
 
-bool replay_apply(struct replay *r, uint32_t i, struct bytes effects, uint64_t slot_first,
-                  uint64_t slot_last)
-{
-    struct store *s = r->stores[i];
-    struct cursor in = cursor_of(effects);
-    enum effect_result got;
-    struct effect e;
+/* ---- the view through which the effects are validated ---- */
 
-    while ((got = effect_decode(&in, &e)) == EFFECT_OK) {
-        if (e.kind != EFFECT_WIPE)
-            stage(r, s, &e);
-        else if (!flush_slots(r, s, slot_first, slot_last))
-            return false;
-    }
-    if (got == EFFECT_END) return commit(r, s);
-    problem("the backup has changes that this version cannot read; use a newer sennit "
-            "version");
-    return false;
+struct entry {
+    struct replay *replay;
+    struct store *store;
+    uint64_t slot_first, slot_last;
+    bool has_failed;
+};
+
+static bool view_find(void *ctx, struct bytes key, struct item *out)
+{
+    const struct entry *entry = ctx;
+
+    return store_find(entry->store, key, out);
 }
+
+static struct bytes view_page(void *ctx, struct tree_id id, uint64_t number)
+{
+    const struct entry *entry = ctx;
+
+    return store_page(entry->store, id, number);
+}
+
+static void view_emit(void *ctx, const struct effect *e)
+{
+    struct entry *entry = ctx;
+
+    if (e->kind != EFFECT_WIPE)
+        stage(entry->replay, entry->store, e);
+    else
+        entry->has_failed = !flush_slots(entry->replay, entry->store, entry->slot_first,
+                                         entry->slot_last);
+}
+
+/* Any key is allowed, but a failed flush ends the entry. */
+static enum error_code key_refusal(void *ctx, const struct effect *e)
+{
+    const struct entry *entry = ctx;
+
+    (void)e;
+    return entry->has_failed ? ERROR_CLOSED : ERROR_NONE;
+}
+
+enum replay_result replay_apply(struct replay *r, uint32_t i, struct bytes effects,
+                                uint64_t slot_first, uint64_t slot_last)
+{
+    struct entry entry = {r, r->stores[i], slot_first, slot_last, false};
+    const struct view view = {
+        .ctx = &entry, .find = view_find, .emit = view_emit, .page = view_page};
+    struct buf no_reply = buf_new(r->mem); /* A call allocates from its reply's memory. */
+    const struct command_call call = {
+        .prng = &r->prng, .view = &view, .reply = &(struct reply){.out = &no_reply}};
+    struct mirror_effects m = {
+        .call = &call, .key_refusal = key_refusal, .resolves_conflicts = true};
+    const enum error_code refusal = mirror_effects_emit(&m, effects);
+
+    r->n_conflicts += m.n_conflicts;
+    if (entry.has_failed) return REPLAY_FAILED;
+    if (refusal != ERROR_NONE) return REPLAY_INVALID;
+    return commit(r, entry.store) ? REPLAY_APPLIED : REPLAY_FAILED;
+}
+
+/* ---- the export ---- */
 
 /* Adds the records in `bytes` to the totals of `reader`. */
 static void count_records(struct backup_reader *reader, struct bytes bytes)

@@ -122,14 +122,6 @@ enum mirror_result mirror_call(struct mirror *m, struct link *l, struct owned_re
     return result;
 }
 
-bool mirror_cursor_parse(struct bytes text, struct mirror_cursor *out)
-{
-    out->stream = feed_take_word(&text);
-    out->id = feed_take_word(&text);
-    return feed_name_parse(out->stream, &out->name) && out->name.is_raw &&
-           feed_id_is_valid(out->id) && out->id.at[0] != '$' && text.len == 0;
-}
-
 bool mirror_is_read_only(const struct value *info)
 {
     return row_text(info, "mirror").len > 0;

@@ -81,14 +81,17 @@ enum mirror_result mirror_call(struct mirror *m, struct link *l, struct owned_re
 #define MIRROR_CALL(m, l, out, ...)                                                      \
     mirror_call(m, l, out, (const char *const[]){__VA_ARGS__, NULL})
 
+/* Returns whether a reply to KEYSPACE INFO shows MIRROR yes. */
+bool mirror_is_read_only(const struct value *info);
+
+/* ---- cursor.c ---- */
+
 struct mirror_cursor {
     struct bytes stream, id;
     struct feed_name name; /* The parts of `stream`. */
 };
 /* Returns false if `text` is not a cursor of `sennit mirror`. */
 MUST_USE bool mirror_cursor_parse(struct bytes text, struct mirror_cursor *out);
-/* Returns whether a reply to KEYSPACE INFO shows MIRROR yes. */
-bool mirror_is_read_only(const struct value *info);
 
 /* ---- setup.c ---- */
 

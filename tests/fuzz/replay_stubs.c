@@ -1,0 +1,60 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Replaces the disk for cli/archive/replay.c. The storage engine is in memory, and the shard
+ * files are discarded. */
+#include <string.h>
+#include <sys/mman.h>
+
+#include "cli/archive/replay.h"
+#include "mem_test_alloc.h"
+#include "store/disk/kv_memory.h"
+
+/* One short effect can create a string of 512 MB, so the disk is full after this size. */
+enum { FILE_BYTES_MAX = 256 << 10 };
+
+struct kv_lmdb {
+    struct mem mem;
+    struct kv_memory *engine;
+};
+
+static size_t file_bytes;
+
+struct kv_lmdb *kv_lmdb_open(const struct kv_lmdb_config *config,
+                             struct kv_lmdb_error *error)
+{
+    static struct kv_lmdb l;
+
+    (void)config, (void)error;
+    l.mem = mem_for_test();
+    l.engine = kv_memory_new(&l.mem);
+    return &l;
+}
+
+void kv_lmdb_close(struct kv_lmdb *l)
+{
+    kv_memory_free(l->engine);
+}
+
+struct kv kv_lmdb_kv(struct kv_lmdb *l)
+{
+    return kv_memory_kv(l->engine);
+}
+
+int kv_lmdb_run(struct kv_lmdb *l, struct kv_job *job)
+{
+    return kv_memory_run(l->engine, job, 0);
+}
+
+int shard_file_create(struct backup_dir *d, uint32_t shard)
+{
+    (void)d, (void)shard;
+    file_bytes = 0;
+    return memfd_create("shard", 0);
+}
+
+bool shard_file_write(struct backup_dir *d, int fd, struct bytes bytes)
+{
+    (void)fd;
+    file_bytes += bytes.len;
+    if (file_bytes > FILE_BYTES_MAX) strcpy(d->error, "disk full");
+    return file_bytes <= FILE_BYTES_MAX;
+}

@@ -62,6 +62,21 @@ static uint64_t missed_round(const struct server *s, const struct meta_shard *sh
     return shard_reshard_final(gs->shard).v > seal.index.v ? seal.round : 0;
 }
 
+/* Returns the round of the running ADOPT if the local replica has begun the cleanup, which
+ * first closes the prefix. Otherwise returns 0. */
+static uint64_t adopted_round(const struct server *s, const struct meta_shard *shard)
+{
+    const struct group_state *gs = server_group_state_find(s, shard->group);
+    const struct bytes prefix = meta_reshard_prefix(&s->meta);
+    struct shard_closed closed;
+
+    if (!has_replica(gs) || prefix.len == 0 ||
+        !shard_closed(gs->shard, prefix, &closed) ||
+        closed.keyspace != s->meta.planned.id)
+        return 0;
+    return shard_reshard_ended(gs->shard, shard->group);
+}
+
 /* Returns whether the round belongs to the attempt that the metadata describes. */
 static bool is_round_of_attempt(const struct server *s, struct group_id source,
                                 uint64_t round)
@@ -85,9 +100,11 @@ static bool is_round_of_attempt(const struct server *s, struct group_id source,
 static void repeat_cutover(struct server *s, struct shard *root)
 {
     for (uint32_t i = 0; i < s->meta.n_shards; i++) {
-        const uint64_t round = missed_round(s, s->meta.shards[i]);
-        if (round == 0 || !is_round_of_attempt(s, s->meta.shards[i]->group, round))
-            continue;
+        const struct meta_shard *shard = s->meta.shards[i];
+        const uint64_t round = s->meta.reshard.kind == RESHARD_ADOPT
+                                   ? adopted_round(s, shard)
+                                   : missed_round(s, shard);
+        if (round == 0 || !is_round_of_attempt(s, shard->group, round)) continue;
 
         struct meta sealing = s->meta;
         struct buf effects = buf_new(s->mem);
@@ -246,6 +263,23 @@ static void checkpoint_dropped(struct server *s)
     }
 }
 
+/* Skips the ids of the keyspaces whose creation the metadata lacks, but for which a local
+ * replica has closed a prefix. Such a keyspace then counts as dropped, so the prefix reopens. */
+static void skip_lost_keyspaces(struct server *s)
+{
+    for (uint32_t i = 0; i < s->n_slots; i++) {
+        const struct group_state *gs = s->all_groups[i];
+        struct key_place place = {0};
+        struct shard_closed closed;
+        struct bytes name;
+        uint32_t skip = 0;
+        while (has_replica(gs) &&
+               shard_closed_next(gs->shard, &place, &skip, &name, &closed))
+            if (closed.keyspace >= s->meta.cluster.next_keyspace)
+                s->meta.cluster.next_keyspace = closed.keyspace + 1;
+    }
+}
+
 static void rewrite(struct server *s)
 {
     struct group_state *root = server_group_state_find(s, (struct group_id){META_GROUP});
@@ -257,6 +291,7 @@ static void rewrite(struct server *s)
     do
         s->identity.cluster.v = prng_next(&s->prng) | 1;
     while (s->identity.cluster.v == s->identity.was.v);
+    skip_lost_keyspaces(s);
     meta_recover(&s->meta, s->identity.server, s->identity.cluster, next_epoch, s,
                  &(struct meta_change){&effects});
 

@@ -45,8 +45,8 @@ static void on_lost(void *ctx, uint64_t cut_mask, uint64_t unused)
 
 /* In half of the runs, the server that will survive is partitioned before the other
  * servers are lost. The survivor then lacks the last writes that the other servers
- * acknowledged. A third of the runs with reshardings instead cut only the survivor's link to
- * the meta leader, so that the survivor's shards are ahead of its metadata. */
+ * acknowledged. A third of the runs that change keyspaces instead cut only the survivor's
+ * link to the meta leader, so that the survivor's shards are ahead of its metadata. */
 void disaster_begins(struct world *w, uint64_t number)
 {
     enum { BEFORE_RELAY_MS = 400 };
@@ -58,11 +58,13 @@ void disaster_begins(struct world *w, uint64_t number)
     /* Writes that are acknowledged from `cut_ns` on may be lost in the recovery. Include
      * the last 6 s, because an earlier fault may already have partitioned the server that
      * will survive. */
-    w->cut_ns = w->time.now_ns - 6 * SEC_NS;
+    w->cut_ns = w->time.now_ns > 6 * SEC_NS ? w->time.now_ns - 6 * SEC_NS : 0;
     w->survivor = some_survivor(w);
     w->old_returning = (uint32_t)w->schedule.faults[number].n;
     uint64_t cut_mask = cuts ? (1u << DISASTER_MEMBERS) - 1 : 0;
-    if (plan_reshards(w->plan) && w->seed % 3 == 2 && leader >= 0) {
+    const bool changes_metadata = plan_reshards(w->plan) ||
+                                  (w->plan->traits & PLAN_KEYSPACES) != 0;
+    if (changes_metadata && w->seed % 3 == 2 && leader >= 0) {
         cut_mask = UINT64_C(1) << leader;
         wait_ns = BEFORE_RELAY_MS * MS_NS;
     }
@@ -126,19 +128,33 @@ static bool has_final_entry(struct shard *s)
     return shard_reshard_final(s).v != 0;
 }
 
-/* Iterates over the destinations that have received all keys of the emptied `source`,
+/* Returns the round of the cutover after which `source` deletes its keys, or 0. */
+static uint64_t cleanup_round(const struct meta *meta, struct shard *source)
+{
+    const struct bytes prefix = meta_reshard_prefix(meta);
+    struct shard_closed closed;
+    struct shard_seal seal;
+
+    if (prefix.len == 0)
+        return has_final_entry(source) && shard_reshard_seal(source, &seal) ? seal.round
+                                                                            : 0;
+    return shard_closed(source, prefix, &closed) && closed.keyspace == meta->planned.id
+               ? shard_reshard_ended(source, shard_group(source))
+               : 0;
+}
+
+/* Iterates over the destinations that have received the keys which `source` deletes,
  * although the machine's metadata has no cutover. */
 static struct shard *next_destination(const struct machine *m, struct shard *source,
                                       uint32_t *at)
 {
-    struct shard_seal seal;
+    const struct meta *meta = &m->process->server->meta;
+    const uint64_t round = cleanup_round(meta, source);
     struct shard *s;
 
-    if (!has_final_entry(source) || !shard_reshard_seal(source, &seal)) return NULL;
-    while ((s = server_shard(m->process->server, at)) != NULL)
-        if (meta_reshard_role(&m->process->server->meta, shard_group(s)) ==
-                RESHARD_ROLE_DESTINATION &&
-            shard_reshard_ended(s, shard_group(source)) == seal.round)
+    while (round != 0 && (s = server_shard(m->process->server, at)) != NULL)
+        if (meta_reshard_role(meta, shard_group(s)) == RESHARD_ROLE_DESTINATION &&
+            shard_reshard_ended(s, shard_group(source)) == round)
             return s;
     return NULL;
 }
@@ -312,6 +328,24 @@ static void check_destinations_kept(struct machine *m)
     }
 }
 
+/* A prefix reopens only if the metadata has assigned the id of the prefix's keyspace. */
+static void check_closed_prefixes(struct machine *m)
+{
+    const struct server *server = m->process->server;
+    struct shard *s;
+
+    for (uint32_t i = 0; (s = server_shard(server, &i)) != NULL;) {
+        struct key_place place = {0};
+        struct shard_closed closed;
+        struct bytes name;
+        for (uint32_t skip = 0; shard_closed_next(s, &place, &skip, &name, &closed);)
+            if (closed.keyspace >= server->meta.cluster.next_keyspace)
+                world_fail(m->world,
+                           "after sennit recover, the prefix '%.*s' stays closed",
+                           (int)name.len, (const char *)name.at);
+    }
+}
+
 /* Handles the exit of `sennit recover` by removing the WAL files, oldest first. In
  * production src/host performs this last step, so the simulator has to imitate it.
  * Sometimes the removal is interrupted, and `sennit recover` runs again. */
@@ -326,6 +360,7 @@ static void recovery_ended(struct machine *m, int code, const char *why)
     if (code != 0)
         world_fail(w, "recovery of %s exited with code %d: %s", m->name, code, why);
     check_destinations_kept(m);
+    check_closed_prefixes(m);
     world_kill(w, m->index, false);
     for (uint32_t i = 0; i < upto; i++)
         (void)disk_remove(&m->disk, files[i].file);

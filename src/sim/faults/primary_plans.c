@@ -223,6 +223,19 @@ static const struct plan plans[] = {
                   MARK_joins, MARK_gone},
         .n_marks = 7,
     },
+    {
+        .name = "recover-keyspaces",
+        .about = "two of three machines are lost while keyspaces are created and dropped",
+        .machines = 5, .shards = 2, .faults_ms = 15000, .is_long = true,
+        .traits = PLAN_LOSSY | PLAN_RECOVERS | PLAN_KEYSPACES,
+        .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_DISASTER, 1, 1, 5000, 8000, 0, 2}, {FAULT_KILL, 0, 3, 50, 800, 0, 0},
+            {FAULT_CUT_BOTH, 2, 8, 200, 3000, 0, 0}, {FAULT_PAUSE, 0, 3, 200, 3000, 0, 0},
+            {FAULT_POWER, 0, 2, 50, 1000, 0, 0}, {FAULT_FAILOVER, 0, 2, 0, 0, 0, 0},
+        },
+        .marks = {MARK_recovered}, .n_marks = 1,
+    },
 };
 /* clang-format on */
 const struct plan_table primary_plans = PLAN_TABLE(plans);

@@ -326,7 +326,8 @@ static void handle_reply(void *ctx, const struct parsed_reply *a)
     else if (l->state == RELEASES)
         l->token = 0;
     else if (l->state == READS)
-        check_writes(l->all, first->b);
+        /* The key does not exist if no write has passed FENCE. */
+        check_writes(l->all, first->type == '_' ? BYTES_OF("") : first->b);
     l->state = RESTS;
     /* Sometimes pause for so long that the lease expires. */
     l->slept = !abandons(l) && prng_chance(&l->prng, 150);

@@ -92,7 +92,8 @@ if is_whole
     # GCC would clear and copy structs with x86 string instructions, which are slow to start.
     whole = ['-O3', '-flto=auto'] + cc.get_supported_arguments('-mstringop-strategy=libcall')
     # Debian's hardening flags, so that the tests and benchmarks run the code that the package ships.
-    whole += ['-fstack-protector-strong', '-U_FORTIFY_SOURCE', '-D_FORTIFY_SOURCE=2']
+    hardening = ['-fstack-protector-strong', '-U_FORTIFY_SOURCE', '-D_FORTIFY_SOURCE=2']
+    whole += hardening
     whole_link = whole + '-Wl,-z,relro,-z,now'
     trained = get_option('trained')
     if trained and not (meson.can_run_host_binaries() and
@@ -102,7 +103,8 @@ if is_whole
     endif
     if trained
         counts = ['-dumpdir', 'profile/'] # both builds must give their functions the same names
-        counting = counts + ['-O3', '-g0', '-w', '-fprofile-generate', '-fprofile-update=single']
+        counting = counts + hardening # The profile fits only code with the same branches.
+        counting += ['-O3', '-g0', '-w', '-fprofile-generate', '-fprofile-update=single']
         learner = executable('sennit-learner', server_sources,
             c_args: server_args + counting,
             link_args: '-fprofile-generate',

@@ -11,7 +11,8 @@
 #
 # Each phase is a function phase_NAME in scripts/phases/. NAME:K/N runs part K of N of a phase. A
 # failed phase does not stop the later phases, and a phase that finds nothing to check fails. The last
-# line of the output is "N passed, N failed, N skipped".
+# line of the output is "N passed, N failed, N skipped". The long tests draw new seeds in each run,
+# unless SENNIT_SEED is a number.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 
@@ -37,6 +38,9 @@ slices=(
     'tsan threads'
     'tsan_fast tsan_system:'{1..4}/4
 )
+
+# The seed of the long tests. It is below the simulator's special ranges (src/sim/README.md).
+fresh_seed=$((1000 + ${SENNIT_SEED:-$SRANDOM} % 490000))
 
 work=$(mktemp -d)
 background=

@@ -5,7 +5,7 @@
 phase_model() {
     local model=tests/model/multi model_search=(--seconds 5 --seed 1)
     if [ "$long" = yes ]; then
-        model_search=(--seconds 120 --seed $RANDOM)
+        model_search=(--seconds 120 --seed "$fresh_seed")
         echo "random searches: ${model_search[*]}"
     fi
     expect "each rule of MODE multi is needed" /usr/bin/python3 $model/cases.py

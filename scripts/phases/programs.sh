@@ -45,28 +45,23 @@ simulate() {
     count_summary "$(tail -n 1 "$log")" $status
 }
 
-# Prints a random seed below the ranges that have a special meaning (src/sim/README.md).
-fresh_seed() {
-    echo $((1000 + RANDOM * 15))
-}
-
 phase_simulator() {
     if [ "$long" = yes ]; then
-        simulate build --long --seeds 4 --first "$(fresh_seed)"
+        simulate build --long --seeds 4 --first "$fresh_seed"
     else
         simulate build --ci --seeds 2
     fi
 }
 
 phase_swarm() {
-    simulate build --sample --plan swarm --seeds 1500 --first "$(fresh_seed)"
+    simulate build --sample --plan swarm --seeds 1500 --first "$fresh_seed"
 }
 
 # The sanitizers make the simulator up to ten times slower, so a default run uses only the plan that
 # combines all features. The long form uses the build without the fuzzer's counters, which is faster.
 phase_sanitized_simulator() {
     if [ "$long" = yes ]; then
-        simulate build-asan --sample --seeds 1 --first "$(fresh_seed)"
+        simulate build-asan --sample --seeds 1 --first "$fresh_seed"
     else
         simulate build-clang --sample --plan swarm --seeds 8
     fi
@@ -98,7 +93,7 @@ fuzz_one() {
 phase_fuzz() {
     local seconds=2 seed=1 corpora=$work/corpus all good
     if [ "$long" = yes ]; then
-        seconds=45 seed=$(fresh_seed) corpora=$HOME/.cache/sennit/corpus
+        seconds=45 seed=$fresh_seed corpora=$HOME/.cache/sennit/corpus
     fi
     seconds=${SENNIT_FUZZ_SECONDS:-$seconds}
     echo "seed $seed, $seconds s for each target"

@@ -89,15 +89,19 @@ def run(*args, timeout=30, **kwargs):
 
 
 @functools.cache
+def has_symbol(name):
+    if not os.path.exists(SENNIT):  # The packaging tests build their own server.
+        return False
+    with open(SENNIT, "rb") as f:
+        return name in f.read()
+
+
 def uses_thread_sanitizer():
-    with open(SENNIT, "rb") as f:
-        return b"__tsan_init" in f.read()
+    return has_symbol(b"__tsan_init")
 
 
-@functools.cache
 def uses_address_sanitizer():
-    with open(SENNIT, "rb") as f:
-        return b"__asan_init" in f.read()
+    return has_symbol(b"__asan_init")
 
 
 def slowdown():

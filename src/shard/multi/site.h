@@ -210,10 +210,10 @@ struct site {
         struct buf field;
     } search;
 
-    /* The entry whose mass write may scan for survivors (site_mass.c), and the time of the
-     * last step. */
+    /* The entry whose mass write may scan for survivors (site_mass.c), and how often other
+     * entries have been refused since its last step. */
     struct dot scanner;
-    struct instant scanned;
+    uint32_t n_scans_refused;
 
     /* ---- the log entry that is being built ---- */
     struct wall now;

@@ -28,8 +28,9 @@ enum {
     /* Each of these many pending writes adds the threshold once more for a key. This
      * slows down a client that fills and deletes a key faster than the pass proceeds. */
     PENDING_PER_RAISE = 8,
-    /* An entry that has not been offered for this long loses its turn to scan. */
-    SCAN_TURN_MS = 5000,
+    /* An entry loses its turn to scan if it is not offered while other entries are refused
+     * this often. The replication core may have discarded that entry. */
+    SCAN_REFUSALS_MAX = 256,
     SWEEP_UNITS = 100, /* The cost of one EFFECT_SWEEP in units of site_budget.h. */
     /* Maximum size of a mass write's meta. A step of its scan adds a varint. */
     META_BYTES_MAX = ITEM_META_MAX - VARINT_MAX,
@@ -244,10 +245,10 @@ static bool takes_turn(struct shard *s, struct dot dot)
 
     if (!dot_equal(site->scanner, dot) &&
         !vector_sees(causal_vector(site->causal), site->scanner) &&
-        s->now.ns < site->scanned.ns + SCAN_TURN_MS * MS_NS)
+        site->n_scans_refused++ < SCAN_REFUSALS_MAX)
         return false;
     site->scanner = dot;
-    site->scanned = s->now;
+    site->n_scans_refused = 0;
     return true;
 }
 

@@ -5,6 +5,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 
+#include "crdt/mass.h"
 #include "data/collection/collection.h"
 #include "mem_test_alloc.h"
 #include "shard/multi/site.h"
@@ -380,6 +381,42 @@ static void writes_that_no_command_makes_are_refused(void **state)
     buf_free(&name);
 }
 
+/* Offers site 1 an entry whose mass write on the hash "h" needs a scan. Returns whether the
+ * entry can be applied. */
+static bool offer_mass_write(struct shards *w, struct dot dot)
+{
+    struct mem mem = mem_for_test();
+    struct buf meta = buf_new(&mem), effects = buf_new(&mem);
+
+    buf_put_u8(&meta, ITEM_HASH | SITE_MASS);
+    mass_encode(&meta, &(struct mass_write){.dot = dot});
+    effect_encode(&effects, &(struct effect){.kind = EFFECT_REMOVE,
+                                             .key = BYTES_OF("h"),
+                                             .meta = buf_bytes(&meta)});
+    const bool is_ready = site_mass_prepare(w->at[1].shard, dot,
+                                            cursor_of(buf_bytes(&effects)));
+    buf_free(&effects);
+    buf_free(&meta);
+    return is_ready;
+}
+
+static void a_discarded_entry_does_not_block_other_scans(void **state)
+{
+    struct shards *w = three_sites();
+    uint32_t offers = 0;
+
+    (void)state;
+    for (int i = 0; i < 40; i++)
+        ask(w, 1, "HSET h %d x", i);
+    shards_run(w, 500);
+    w->at[1].budget.work_max = 16;
+    assert_false(offer_mass_write(w, (struct dot){7, 1}));
+    while (!offer_mass_write(w, (struct dot){8, 1}))
+        assert_in_range(++offers, 1, 1000);
+    shards_run(w, 500);
+    shards_free(w);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -391,6 +428,7 @@ int main(void)
         cmocka_unit_test(a_digest_tells_of_one_element),
         cmocka_unit_test(a_collection_that_never_rests_forgets_and_so_does_a_start),
         cmocka_unit_test(a_start_counts_a_string_that_took_the_place_of_a_collection),
+        cmocka_unit_test(a_discarded_entry_does_not_block_other_scans),
         cmocka_unit_test(writes_that_no_command_makes_are_refused),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

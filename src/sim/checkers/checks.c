@@ -16,7 +16,10 @@ enum { VERIFY_EVERY = 16 };
 
 struct checks *checks_new(struct world *w)
 {
-    return mem_zero(&w->mem, sizeof(struct checks));
+    struct checks *c = mem_zero(&w->mem, sizeof *c);
+
+    c->leaderless_groups = hmap_new(&w->mem);
+    return c;
 }
 
 static uint32_t group_of(struct world *w, uint32_t machine, struct group_id group)
@@ -205,9 +208,9 @@ void checks_after_iteration(struct world *w, uint32_t machine)
         struct shard *s = server_shard(m->process->server, &i);
         if (s == NULL) break;
         check_totals(w, m, s);
-        if (shard_is_site(s)) c->leaderless_group = shard_group(s);
+        if (shard_is_site(s)) hmap_put(&c->leaderless_groups, shard_group(s).v, c);
         const bool is_raft = shard_group(s).v == META_GROUP ||
-                             shard_group(s).v != c->leaderless_group.v;
+                             hmap_find(&c->leaderless_groups, shard_group(s).v) == NULL;
         if (!sites_after_iteration(w, machine, s) && is_raft)
             check_replica(w, machine, s);
     }

@@ -98,10 +98,10 @@ struct replica_check {
 };
 
 struct checks {
-    /* The last group that was seen in MODE multi or MODE paxos, or 0. A removed replica of
-     * that group can look like a Raft replica after a restart, but the Raft invariants
-     * do not apply to it. */
-    struct group_id leaderless_group;
+    /* The set of groups that were seen in MODE multi or MODE paxos. A removed replica of such a
+     * group can look like a Raft replica after a restart, but the Raft invariants do not apply
+     * to it. */
+    struct hmap leaderless_groups;
     struct group_check groups[GROUPS_MAX];
     uint32_t n_groups;
     struct replica_check replicas[PLAN_MACHINES_MAX][GROUPS_MAX];

@@ -124,7 +124,7 @@ static void put_other(struct planned_client *c, struct buf *out)
 
     /* Only one server gets DBSIZE, which corrects the presumed leaders of all shards. */
     switch (prng_below(&c->prng, c->machine == 0 ? 4 : 3)) {
-    case 0: buf_putf(out, "PUBLISH news #%u\r\n", expect_write(c, ":")); break;
+    case 0: buf_putf(out, "PUBLISH plan #%u\r\n", expect_write(c, ":")); break;
     case 1:
         buf_putf(out, "SET %s:{w%u}#%u x\r\nWAIT 1 0\r\n", keyspace, c->machine,
                  expect_write(c, "+OK"));
@@ -172,7 +172,7 @@ static void put_request(struct planned_client *c, struct buf *out)
     case ROLE_SUBSCRIBER:
         if (c->has_asked) break;
         buf_putf(out, "CONFIG SET notify-keyspace-events E$\r\n"
-                      "SUBSCRIBE news __keyevent@0__:set\r\n");
+                      "SUBSCRIBE plan __keyevent@0__:set\r\n");
         expect(c, "+OK");
         expect(c, "*3\r\n$9\r\nsubscribe");
         expect(c, "*3\r\n$9\r\nsubscribe");

@@ -630,18 +630,23 @@ static bool extend_parked_deadline(struct server *s, struct request *r)
 
 /* Postpones the timeout of a request that may be waiting for a busy server (peer/busy.h).
  * Returns false if the request times out now. A timeout that the client chose, or that an
- * outage or a leader change has shortened, is not postponed. */
+ * outage has shortened, is not postponed. A former leader is awaited only while it shows
+ * signs of life, as it does if it became busy just after it had transferred leadership. */
 static bool waits_for_busy_server(struct server *s, const struct group_state *gs,
                                   struct request *r)
 {
-    enum { AGAIN_MS = 100 };
+    enum { AGAIN_MS = 100, ALIVE_MS = 500 };
 
     if (r->state == REQUEST_COPIES || r->state == REQUEST_REFUSED) return false;
-    if (s->now.ns < r->deadline.ns) return false;
     if (server_is_overdue(s, r->deadline, gs->patient_until)) return false;
     if (r->state == REQUEST_SENT && gs->shard != NULL && r->term.v != 0 &&
-        r->term.v < shard_term(gs->shard).v)
+        r->term.v < shard_term(gs->shard).v) {
+        if (s->now.ns >= gs->patient_until.ns ||
+            s->now.ns >= peer_heard(s, r->target).ns + ALIVE_MS * MS_NS)
+            return false;
+    } else if (s->now.ns < r->deadline.ns) {
         return false;
+    }
     heap_set(&s->route->timers, &r->timer, s->now.ns + AGAIN_MS * MS_NS);
     return true;
 }

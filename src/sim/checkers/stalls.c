@@ -44,12 +44,30 @@ void stalls_log_line(struct machine *m, const char *text)
         world_fail(m->world, "%s logs in a healthy cluster: %s (ST1)", m->name, text);
 }
 
+/* Returns from when on every server has read the machine's busy notices. A server counts
+ * busy-timeout from the first notice that it reads, which a pause delays. */
+static uint64_t noticed_ns(const struct machine *m)
+{
+    const struct world *w = m->world;
+    uint64_t since_ns = m->process->busy_since_ns;
+
+    for (uint32_t i = 0; i < w->schedule.n; i++) {
+        const struct fault *f = &w->schedule.faults[i];
+        const uint64_t began_ns = w->faults_began_ns + f->at_ns;
+        if (f->kind == FAULT_PAUSE && !w->schedule.left_out[i] &&
+            began_ns <= since_ns + 2 * BUSY_NOTICE_MS * MS_NS + distance_rtt_ns(w) &&
+            began_ns + f->lasts_ns > since_ns)
+            since_ns = began_ns + f->lasts_ns;
+    }
+    return since_ns;
+}
+
 /* Returns whether the machine is paused, or busy for longer than busy-timeout. */
 static bool is_hung(const struct machine *m)
 {
     return m->paused > 0 ||
-           (work_is_busy(m) && m->world->time.now_ns >
-                                   m->process->busy_since_ns + m->limits.busy_timeout_ns);
+           (work_is_busy(m) &&
+            m->world->time.now_ns > noticed_ns(m) + m->limits.busy_timeout_ns);
 }
 
 static bool is_idle(const struct machine *m)

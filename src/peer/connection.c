@@ -216,15 +216,26 @@ static struct peer_conn *newest_inbound(const struct server *s, struct server_id
     return best;
 }
 
-/* Returns whether this server has dialed the peer of `c` again since it dialed `c`. The
- * failure of `c` must then cause no third attempt. That attempt would replace the second
- * connection, and the requests on the second connection would end as UNCERTAIN. */
-static bool has_newer_dial(const struct server *s, const struct peer_conn *c)
+/* Returns a connection that this server has dialed to the peer of `c` after `c`, or NULL. */
+static struct peer_conn *newer_dial(const struct server *s, const struct peer_conn *c)
 {
-    for (const struct peer_conn *other = peer_conns_of(s, c->id); other != NULL;
+    for (struct peer_conn *other = peer_conns_of(s, c->id); other != NULL;
          other = other->sibling)
         if (other->dialed && !peer_conn_is_tunnel(other) && other->conn.v > c->conn.v)
-            return true;
+            return other;
+    return NULL;
+}
+
+bool peer_conn_resolve_dials(struct server *s, struct peer_conn *c)
+{
+    struct peer_conn *newer;
+
+    if (!c->dialed || peer_conn_is_tunnel(c)) return true;
+    while ((newer = newer_dial(s, c)) != NULL && newer->state == PEER_DIALING)
+        peer_conn_close(s, newer, "an earlier attempt has succeeded");
+    /* A handshake with another address may never complete. */
+    if (newer == NULL || strcmp(newer->address, c->address) != 0) return true;
+    peer_conn_close(s, c, "a later attempt replaces this one");
     return false;
 }
 
@@ -256,7 +267,9 @@ static void conn_lost(struct server *s, struct peer_conn *c)
          * has sent its last SYN a second ago, and a member that has lost its disk must get
          * a SYN every second (server/lost_disk.c). */
         const struct instant since = c->state == PEER_DIALING ? c->opened : s->now;
-        if (!has_newer_dial(s, c)) p->dial_at.ns = since.ns + wait_ms * MS_NS;
+        /* A third attempt would replace the second connection, and the requests on the second
+         * connection would end as UNCERTAIN. */
+        if (newer_dial(s, c) == NULL) p->dial_at.ns = since.ns + wait_ms * MS_NS;
         if (p->dial_tries < 16) p->dial_tries++;
         /* Use the peer's address from the cluster metadata for the next attempt. If the
          * peer has moved, it will announce its new address again. */

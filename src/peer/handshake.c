@@ -266,7 +266,9 @@ static bool conn_is_up(struct server *s, struct peer_conn *c)
         s->peer->events->suspected(s);
         return true;
     }
-    if (c->id.v != 0 && c != s->peer->join_conn && !let_in(s, c)) return false;
+    if (c->id.v != 0 && c != s->peer->join_conn &&
+        (!let_in(s, c) || !peer_conn_resolve_dials(s, c)))
+        return false;
     c->state = PEER_UP;
     c->heard = s->now;
     c->ping_at.ns = s->now.ns + PEER_PING_MS * MS_NS;

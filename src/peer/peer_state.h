@@ -181,6 +181,10 @@ struct peers {
     struct clock_job *clock_job;
 };
 
+/* Keeps only one of `c`, whose handshake is complete, and this server's later attempts to reach
+ * the same server. That server closes an older connection when a newer one arrives, which would
+ * lose the requests on `c`. Returns false if `c` was closed and freed. */
+MUST_USE bool peer_conn_resolve_dials(struct server *s, struct peer_conn *c);
 /* Opens a connection to an address at which no particular server is expected. */
 struct peer_conn *peer_dial_address(struct server *s, struct bytes address);
 

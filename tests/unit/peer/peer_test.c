@@ -1069,6 +1069,32 @@ static void a_late_failure_of_an_old_dial_causes_no_third_one(void **state)
     lone_free(l);
 }
 
+/* The other server would close the first connection, with its requests, when the second
+ * connection's HELLO arrives. */
+static void only_one_of_two_concurrent_dials_is_kept(void **state)
+{
+    (void)state;
+    for (int second_is_open = 0; second_is_open < 2; second_is_open++) {
+        struct term term;
+        struct lone *l = lone_with_dialer(&term);
+        const struct frame head = head_of(l, FRAME_HELLO);
+        const struct conn_id first = l->dialed;
+
+        run(l, 3000);
+        server_peer_open(l->server, first, BYTES_OF("127.0.0.1:8002"), true);
+        run(l, 2500);
+        const struct conn_id second = l->dialed;
+        assert_int_not_equal(second.v, first.v);
+        if (second_is_open)
+            server_peer_open(l->server, second, BYTES_OF("127.0.0.1:8002"), true);
+        answer_hello(l, first.v, &head, false, META_FEATURE);
+        turn(l);
+        assert_int_equal(l->closed[first.v], second_is_open);
+        assert_int_equal(l->closed[second.v], !second_is_open);
+        lone_free(l);
+    }
+}
+
 /* A server that connects again treats the messages on its old connection as lost. The old
  * connection must be closed, so that those messages cannot arrive late. */
 static void who_dials_again_has_given_up_the_connection_before(void **state)
@@ -1428,6 +1454,7 @@ int main(void)
         cmocka_unit_test(requests_of_a_client_do_not_overtake_on_a_new_connection),
         cmocka_unit_test(a_large_request_goes_on_as_it_began),
         cmocka_unit_test(a_late_failure_of_an_old_dial_causes_no_third_one),
+        cmocka_unit_test(only_one_of_two_concurrent_dials_is_kept),
         cmocka_unit_test(who_dials_again_has_given_up_the_connection_before),
         cmocka_unit_test(what_moves_puts_an_end_off_and_not_away),
         cmocka_unit_test(busy_notices_need_their_feature_level),

@@ -61,13 +61,13 @@ struct shard_view {
 };
 
 /* Returns the problem that keeps a replica from taking part in writes, or an empty text. A
- * replica with some corrupt records still takes part. */
+ * replica with some corrupt records or with a wrong clock still takes part. */
 static struct bytes obstacle_of(const struct report_row *row)
 {
     const enum integrity_state state = integrity_of_problem(row->problem);
 
     return state == INTEGRITY_DISPUTED || state == INTEGRITY_CORRUPT ||
-                   is_removal_wait(row->problem)
+                   is_removal_wait(row->problem) || report_is_clock_warning(row->problem)
                ? BYTES_OF("")
                : row->problem;
 }

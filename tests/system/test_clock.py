@@ -115,3 +115,16 @@ def test_a_server_alone_follows_no_clock_that_jumps(make_cluster, wall_clock, ho
     server.terminate()
     cluster.restart(server)
     assert abs(int(server.ask("TIME")[0]) - time.time() - hours * 3600) < 5
+
+
+def test_a_leader_with_a_wrong_clock_is_reported_as_writable(make_cluster, wall_clock):
+    cluster, clocks = three(make_cluster, wall_clock)
+    first = cluster[0]
+    assert first.ask("KEYSPACE", "CREATE", "lone", "MODE", "raft", "REPLICAS", "1",
+                     "SHARDS", "3") == "OK"
+    clocks[2].jump(5 * 3600)
+    wait_until(lambda: "remains leader" in str(first.ask("SHARD", "LIST")), 30)
+    health = first.ask("KEYSPACE", "HEALTH", "lone")[0]
+    assert health[health.index(b"writable") + 1] == 1
+    for i in range(20):
+        assert first.ask("SET", f"lone:{i}", "v") == "OK"

@@ -112,6 +112,18 @@ static enum report_role role_of(const struct raft_info *info, struct server_id s
     return raft_members_has_voter(&info->config, self) ? REPORT_FOLLOWER : REPORT_LEARNER;
 }
 
+#define LEADER_CLOCK_OFF                                                                 \
+    "its clock is off, but it remains leader because no other replica can take over"
+
+bool report_is_clock_warning(struct bytes problem)
+{
+    /* Older releases send the second text. */
+    return bytes_equal(problem, BYTES_OF(LEADER_CLOCK_OFF)) ||
+           bytes_equal(
+               problem,
+               BYTES_OF("it leads with a clock that is off, for want of another"));
+}
+
 /* Returns the reason why this replica would refuse a write, or NULL. Health checks use
  * the reason that the shard's leader reports. A follower also reports a reason if its
  * write-ahead log is full. */
@@ -160,8 +172,7 @@ static struct report_row replica_here(const struct server *s,
     if (shard_integrity(gs->shard) >= INTEGRITY_HALTED) refusal = NULL;
     if (problem == NULL && info.role == RAFT_LEADER && !is_site &&
         clocks_off(s, s->identity.server))
-        problem = "its clock is off, but it remains leader because no other replica can "
-                  "take over";
+        problem = LEADER_CLOCK_OFF;
     return (struct report_row){
         .group = gs->group,
         .role = shard_is_acceptor(gs->shard) ? REPORT_ACCEPTOR

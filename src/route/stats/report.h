@@ -73,6 +73,8 @@ bool report_send(struct server *s, struct server_id to, const struct report *hea
  * with which to reply to REPORT_ASK_STATUS. */
 void report_handle(struct server *s, struct server_id from, const struct report *r,
                    struct bytes figures);
+/* Returns whether a row's problem is the wrong clock of a leader that still accepts writes. */
+bool report_is_clock_warning(struct bytes problem);
 
 /* ---- refusal.c ---- */
 /* Two reasons that have no enum shard_refusal of their own. */

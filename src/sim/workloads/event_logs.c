@@ -65,6 +65,8 @@ static bool is_healthy(struct world *w, const struct server *s, struct bytes doc
     const bool healthy = strstr(text, "every keyspace is writable") != NULL ||
                          (has_ack_all(s) &&
                           strstr(text, "the ACK option requires all") != NULL);
+    if (!healthy && w->calm)
+        world_log(w, "     server %u reports: %s", s->identity.server.v, text);
     buf_free(&summary);
     return healthy;
 }

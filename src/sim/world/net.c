@@ -389,15 +389,24 @@ size_t net_send(struct net *n, struct net_stream *s, int side, struct bytes byte
 {
     struct net_pipe *p = &s->pipes[side];
     const uint64_t room = net_space(s, side);
-    const size_t len = bytes.len < room ? bytes.len : (size_t)room;
+    size_t len = bytes.len < room ? bytes.len : (size_t)room;
 
     p->sender_waits = len < bytes.len;
     if (len == 0 || p->ended) return len;
     const struct bytes taken = {bytes.at, len};
-    if (s->peer && n->by_frames)
-        send_framed(n, s, side, taken);
-    else
+    if (!s->peer || !n->by_frames) {
         send_raw(n, s, side, taken);
+        return len;
+    }
+    send_framed(n, s, side, taken);
+    /* A frame departs only when it is complete. If the frame is larger than the window, no
+     * arrival would wake the sender, so the pipe takes more bytes now. */
+    while (p->sender_waits && p->on_way == 0 && p->readable.len == 0) {
+        const size_t more = bytes.len - len < room ? bytes.len - len : (size_t)room;
+        send_framed(n, s, side, (struct bytes){bytes.at + len, more});
+        len += more;
+        p->sender_waits = len < bytes.len;
+    }
     return len;
 }
 

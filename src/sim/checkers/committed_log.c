@@ -4,6 +4,7 @@
 #include <inttypes.h>
 
 #include "base/hash.h"
+#include "context/context.h"
 #include "shard/reshard/reshard.h"
 #include "sim/checkers/checks_state.h"
 #include "sim/checkers/reshard_check.h"
@@ -281,8 +282,9 @@ void committed_log_check_fence(struct world *w, uint32_t machine, struct group_c
 /* Returns whether the replica that `info` describes could still form a quorum from the
  * voters that have not learned of a newer epoch (range of terms). As leader, such a
  * replica can keep committing writes after FAILOVER FORCE has begun the newer epoch, and
- * those writes may be lost. */
-static bool may_lead_on(const struct world *w, struct group_id group,
+ * those writes may be lost. The voters that had not reported when the leader of that epoch
+ * was chosen count too, because they may have renewed the lease until a moment ago. */
+static bool may_lead_on(const struct world *w, struct group_id group, uint32_t n_reported,
                         const struct raft_info *info)
 {
     const struct raft_members *c = &info->config;
@@ -294,7 +296,7 @@ static bool may_lead_on(const struct world *w, struct group_id group,
         const struct shard *s = m == NULL ? NULL : world_replica(m, group);
         n += s == NULL || term_epoch(shard_term(s)) <= term_epoch(info->term);
     }
-    return n >= needed;
+    return n >= needed || c->n_voters >= n_reported + needed;
 }
 
 void committed_log_check_leases(struct world *w, uint32_t machine, struct group_check *g,
@@ -305,6 +307,11 @@ void committed_log_check_leases(struct world *w, uint32_t machine, struct group_
 
     if (!info->ready || h == NULL || h->served) return;
     h->served = true;
+    const struct meta_shard *record = meta_shard(
+        &w->machines[machine].process->server->meta, g->group);
+    const bool has_warned = record != NULL && record->epoch == epoch &&
+                            record->heard > 0 && (record->heard & META_HEARD_ENOUGH) == 0;
+    const uint32_t n_reported = has_warned ? record->heard : META_REPLICAS_MAX;
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
         const struct shard *s = world_replica(m, g->group);
@@ -313,7 +320,7 @@ void committed_log_check_leases(struct world *w, uint32_t machine, struct group_
         old = shard_status(s);
         struct history *past = history_of(g, term_epoch(old.term));
         if (past == NULL || past->epoch >= epoch) continue;
-        past->outlives = past->outlives || may_lead_on(w, g->group, &old);
+        past->outlives = past->outlives || may_lead_on(w, g->group, n_reported, &old);
         if (past->outlives || !raft_lease_valid(shard_raft(s), world_instant(m)))
             continue;
         world_fail(w,

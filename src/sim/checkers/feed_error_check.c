@@ -152,7 +152,10 @@ static bool may_be_lost(const struct world *w, const struct feed_request *q)
 
 static bool is_temporary(const struct world *w, struct bytes error)
 {
-    if (reply_begins(error, "-CORRUPT")) return flipped_byte_is_planned(w->plan);
+    if (reply_begins(error, "-CORRUPT"))
+        return flipped_byte_is_planned(w->plan) ||
+               (w->plan->workload == &workload_flipped_bytes &&
+                w->report.marks[MARK_flips] > 0);
     return reply_begins(error, "-NOLEADER") || reply_begins(error, "-TRYAGAIN") ||
            reply_begins(error, "-FULL") || reply_begins(error, "-LOADING");
 }

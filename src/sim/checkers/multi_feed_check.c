@@ -108,6 +108,16 @@ static void load_state(struct site_state *state, struct shard *s)
     }
 }
 
+static bool may_have_corrupt_records(const struct world *w)
+{
+    const struct workload *workload = w->plan->workload;
+
+    return flipped_byte_is_planned(w->plan) ||
+           (w->report.marks[MARK_flips] > 0 &&
+            (workload == &workload_flipped_bytes || workload == &workload_corruption ||
+             workload == &workload_sole_copy));
+}
+
 void multi_feed_check_record(void *world, struct shard *site,
                              const struct site_feed_entry *entry, struct wall now)
 {
@@ -116,9 +126,7 @@ void multi_feed_check_record(void *world, struct shard *site,
 
     if (now.ms > c->latest.ms) c->latest = now;
     /* The checker must not be the first to read a corrupt record. */
-    if (!entry->is_current || flipped_byte_is_planned(w->plan) ||
-        w->plan->workload == &workload_flipped_bytes)
-        return;
+    if (!entry->is_current || may_have_corrupt_records(w)) return;
     struct site_state *state = &c->states[c->n_states++ % STATES];
     state->id_hash = hash64(buf_bytes(&entry->id));
     state->at = c->latest;

@@ -54,6 +54,7 @@ static bool lookup_step(struct server *s, struct task *t)
             return lookup_finish(t, ERROR_NOLEADER);
         return lookup_finish(t, found > 0 ? ERROR_NONE : ERROR_FEED_UNKNOWN);
     }
+    if (t->last.seen.index.v == 0) return lookup_finish(t, ERROR_NOLEADER);
     t->deadline = t->last.deadline;
     if (reconcile_known(s).v < t->last.seen.index.v || !s->meta.founded) return false;
     const struct meta_shard *shard =

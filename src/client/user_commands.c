@@ -77,7 +77,8 @@ static bool after_position(struct server *s, struct user_command *u)
 {
     struct task *t = &u->task;
 
-    if (t->last.outcome != ERROR_NONE) return task_fail(t, ERROR_NOQUORUM);
+    if (t->last.outcome != ERROR_NONE || t->last.seen.index.v == 0)
+        return task_fail(t, ERROR_NOQUORUM);
     t->deadline = t->last.deadline;
     if (reconcile_known(s).v < t->last.seen.index.v || s->controller->meta_rebuild)
         return false;

@@ -79,7 +79,7 @@ static void position_received(struct server *s, struct request *r,
                               const struct forward_reply *reply, enum error_code error)
 {
     (void)r;
-    if (error != ERROR_NONE) return;
+    if (error != ERROR_NONE || reply->position.index.v == 0) return;
     s->users->catch_up = CATCH_UP_ANSWERED;
     s->users->catch_up_index = reply->position.index;
 }

@@ -466,6 +466,7 @@ static void put_effects(const void *arg)
     const struct chunk_reading *r = arg;
     struct store_export *x = r->x;
 
+    key_effects_verify(x->effects);
     while (*r->budget > 0 && x->at != AT_DONE && !is_chunk_full(r)) {
         const size_t before = r->chunk->len;
         if (!key_effects_next(x->effects, r->chunk) && !open_next_key(x)) x->at = AT_DONE;

@@ -193,7 +193,12 @@ static bool plan_done(void *ctx, uint32_t i, const struct run_options *order,
             t->sound_seeds[plan] |= UINT64_C(1) << order->seed;
         return true;
     }
-    if (t->bad[plan]++ < FAILURES_SHOWN) tell_failure(order, report);
+    /* Shrinking is slow, so later failures get only their first line. */
+    if (t->bad[plan]++ < FAILURES_SHOWN)
+        tell_failure(order, report);
+    else
+        printf("FAILED plan %s, seed %" PRIu64 ": %.*s\n", order->plan->name, order->seed,
+               (int)strcspn(report->text, "\n"), report->text);
     return true;
 }
 

@@ -55,6 +55,7 @@ static const size_t flag_offsets[MUTANT_END] = {
     SETS(reshard_skips_replay, reshard_bugs.skips_replay),
     SETS(reshard_ignores_gaps, reshard_bugs.ignores_gaps),
     SETS(reshard_keeps_partial_tree, reshard_bugs.keeps_partial_tree),
+    SETS(reshard_replaces_end, reshard_bugs.replaces_end),
     SETS(never_closed, bug_never_closed),
     SETS(site_halves, bugs.halves),
     SETS(site_unnamed, bugs.unnamed),
@@ -179,6 +180,7 @@ static const enum paxos_rule paxos_rules[MUTANT_END] = {
     [MUTANT_paxos_unfair] = RULE_ROUND_ROBIN,
     [MUTANT_paxos_fixed_timers] = RULE_FOLLOWS_RTT,
     [MUTANT_paxos_late_repair] = RULE_READ_REPAIRS,
+    [MUTANT_paxos_sweep_preempts] = RULE_SWEEP_WAITS,
 };
 
 void mutant_settings_apply(struct shard_config *config, enum mutant mutant)

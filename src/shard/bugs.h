@@ -120,5 +120,5 @@ struct reshard_bugs {
     bool seal_unsynced, skips_entry, batch_twice, tails_uncommitted, keeps_tree_ids;
     bool plain_rename, flush_after_end, serves_early, counts_old_end, ends_prepared;
     bool omits_requests, omits_token, reopens_on_timer, reopens_adopted;
-    bool skips_replay, ignores_gaps, keeps_partial_tree;
+    bool skips_replay, ignores_gaps, keeps_partial_tree, replaces_end;
 };

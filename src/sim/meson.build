@@ -124,6 +124,7 @@ sim_sources = files(
     'workloads/outage_probe.c',
     'workloads/paxos_contention.c',
     'workloads/paxos_missed.c',
+    'workloads/paxos_sweeps.c',
     'workloads/pubsub.c',
     'workloads/feed_reader.c',
     'workloads/feed_reply.c',

@@ -161,6 +161,7 @@ enum paxos_rule {
     RULE_ROUND_ROBIN,  /* Waiting servers own a hash slot in turn. */
     RULE_FOLLOWS_RTT,  /* The timers grow with the round-trip time. */
     RULE_READ_REPAIRS, /* A failed read of an idle hash slot fetches the slot. */
+    RULE_SWEEP_WAITS, /* A sweep waits longer than a client before it preempts an owner. */
     /* The code for the remaining rules is in src/shard/paxos. */
     RULE_SWEEP,
     RULE_SWEEP_WRITES,

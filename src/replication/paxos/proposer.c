@@ -208,7 +208,8 @@ bool paxos_owns_for_sweep(struct paxos *p, uint32_t bucket, struct instant now)
     const bool is_for_sweep = b->owner == NULL || b->owner->is_for_sweep;
     const bool owns = paxos_owns(p, bucket, now);
 
-    if (b->owner != NULL) b->owner->is_for_sweep = is_for_sweep;
+    if (b->owner != NULL && paxos_keeps(p, RULE_SWEEP_WAITS))
+        b->owner->is_for_sweep = is_for_sweep;
     return owns;
 }
 

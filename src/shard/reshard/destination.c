@@ -256,7 +256,7 @@ static struct stream_record log_takeover(struct shard *s, const struct stream_re
  * metadata is outdated after a restart does not know that. */
 static bool is_needed_end(const struct shard *s, const struct stream_record *record)
 {
-    return record->round != 0 &&
+    return record->round != 0 && !s->config.reshard_bugs.replaces_end &&
            meta_reshard_round_state(s->config.meta, record->source, record->round,
                                     BYTES_OF("")) != RESHARD_ROUND_ABANDONED;
 }

@@ -37,6 +37,14 @@ static const struct plan plans[] = {
         .policies = {"MODE paxos"},
     },
     {
+        .name = "paxos-sweeps",
+        .about = "the replicas of a MODE paxos shard change while owners of hash slots stall",
+        .machines = 5, .shards = 1, .faults_ms = 5000, .workload = &workload_paxos_sweeps,
+        .faults = {{FAULT_PAUSE, 16, 20, 150, 250, 0, 0}},
+        .marks = {MARK_pauses}, .n_marks = 1, LATENCIES,
+        .policies = {"MODE paxos"},
+    },
+    {
         .name = "paxos-pipelines",
         .about = "distant MODE paxos replicas pipeline writes to the same 1,500 keys",
         .machines = 3, .faults_ms = 2000, .workload = &workload_paxos_pipelines, CONTENDED,

@@ -148,6 +148,8 @@ extern const struct workload workload_paxos_hot, workload_paxos_stalls,
     workload_paxos_races, workload_paxos_pipelines;
 /* Tests reads of missed writes in MODE paxos. See paxos_missed.c. */
 extern const struct workload workload_paxos_missed;
+/* Tests that the sweep of a MODE paxos shard discards no write. See paxos_sweeps.c. */
+extern const struct workload workload_paxos_sweeps;
 /* Tests WAITAOF with DURABILITY memory. See synced_writer.c. */
 extern const struct workload workload_synced_writes;
 /* Tests that writers wait at the memory limit. See fast_writers.c. */

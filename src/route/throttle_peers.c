@@ -143,7 +143,8 @@ static void resume_followers(struct server *s)
     s->route->throttle.any_paused = false;
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];
-        if (!gs->route->throttle.paused || gs->shard == NULL) continue;
+        /* A replica that is being removed sends nothing, so its pauses never end. */
+        if (!gs->route->throttle.paused || group_state_replica(gs) == NULL) continue;
         s->route->throttle.any_paused = true;
         if (shard_may_resume(gs->shard, pause_of, s)) group_state_touch(s, gs);
     }

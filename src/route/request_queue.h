@@ -82,8 +82,8 @@ struct request_queue {
     bool deferred; /* The leader has returned a request of the current run. */
     /* Since when the requests could have gone to a closer replica (N3 in nearby.h). */
     struct instant usual_since;
-    /* MODE paxos: when a request of the queue last succeeded or was executed
-     * (paxos_wait.h), and when the queue's hash slots were last requested (prefetch.h). */
+    /* When a request of the queue last succeeded or was executed, and in MODE paxos
+     * when the queue's hash slots were last requested (prefetch.h). */
     struct instant advanced_at, prefetched_at;
     /* The same client's next request queue. A client has one queue per Raft group. */
     struct request_queue *sibling;

@@ -651,6 +651,25 @@ static bool waits_for_busy_server(struct server *s, const struct group_state *gs
     return true;
 }
 
+/* Restarts the timeout of a client's pipelined request while the earlier requests keep
+ * getting replies from another server. Large requests are forwarded one at a time, so a
+ * pipeline can take longer than the timeout although nothing has failed. */
+static bool pipeline_advances(const struct server *s, const struct group_state *gs,
+                              struct request *r)
+{
+    const uint64_t timeout_ns = server_request_timeout_ns(s);
+
+    if (r->origin != FROM_CLIENT || r->queue == NULL || r->claimed || r->closed ||
+        r->stale || r->waits || is_paxos(s, r) || group_state_leads(gs) ||
+        (r->state != REQUEST_WAITING && r->state != REQUEST_SENT))
+        return false;
+    if (s->now.ns < r->deadline.ns || s->now.ns < r->born.ns + timeout_ns ||
+        s->now.ns >= r->queue->advanced_at.ns + timeout_ns / 2)
+        return false;
+    r->deadline.ns = r->queue->advanced_at.ns + timeout_ns;
+    return true;
+}
+
 void request_timeout(struct server *s, struct request *r)
 {
     struct group_state *gs = server_group_state(s, r->group);
@@ -660,7 +679,8 @@ void request_timeout(struct server *s, struct request *r)
     }
     if (extend_parked_deadline(s, r)) return;
     if (is_asked_again(s, gs, r) || restore_deadline(s, gs, r)) return;
-    if (throttle_extends(s, gs, r) || paxos_wait_extends(s, r)) {
+    if (throttle_extends(s, gs, r) || paxos_wait_extends(s, r) ||
+        pipeline_advances(s, gs, r)) {
         set_timer(s, r);
         return;
     }

@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# Usage: build.sh [release|quick|asan|tsan|tsan-fast|clang] [TARGET...]
+# Usage: build.sh [release|quick|trained|asan|tsan|tsan-fast|clang] [TARGET...]
 #
 # Builds one of the configurations below, and sets up its build directory on first use. If targets
 # are given, only those are built.
 #
 #   release    build/            the default, and what the packages ship; uses link-time optimization
 #   quick      build/            omits that optimization, unless build/ is already a release build
+#   trained    build-trained/    like release, with profile-guided optimization; builds only the server
 #   asan       build-asan/       AddressSanitizer, UndefinedBehaviorSanitizer and slow checks
 #   tsan       build-tsan/       ThreadSanitizer; builds only the server
 #   tsan-fast  build-tsan-fast/  like tsan, but optimized, for tests with much data
@@ -31,6 +32,10 @@ quick)
     dir=build
     options=(-Dwhole=false)
     ;;
+trained)
+    options=(-Dtrained=true)
+    targets=(sennit)
+    ;;
 asan)
     options=('-Db_sanitize=address,undefined' -Dslow_checks=true -Doptimization=1)
     ;;
@@ -54,7 +59,7 @@ clang)
     targets=(meson-test-prereq fuzzers sennit-sim)
     ;;
 *)
-    echo "usage: $0 [release|quick|asan|tsan|tsan-fast|clang] [TARGET...]" >&2
+    echo "usage: $0 [release|quick|trained|asan|tsan|tsan-fast|clang] [TARGET...]" >&2
     exit 2
     ;;
 esac

@@ -9,7 +9,7 @@
 #   test.sh --long PHASE...    the long form of these phases
 #   test.sh --list             lists the phases and the slices
 #
-# Each phase is a function phase_NAME in scripts/phases/. NAME:K/N runs part K of N of a phase. A
+# Each phase is a function phase_NAME in scripts/phases/. NAME:PART runs one part of a phase. A
 # failed phase does not stop the later phases, and a phase that finds nothing to check fails. The last
 # line of the output is "N passed, N failed, N skipped". The long tests draw new seeds in each run,
 # unless SENNIT_SEED is a number.
@@ -24,6 +24,8 @@ background_phases=(clang format tidy)
 # Each slice must end within 30 minutes on two cores, including its builds.
 slices=(
     'model'
+    'exhaustive:'{multi,txn,paxos,reshard}
+    'trained'
     'clang tidy'
     'quick simulator'
     'quick swarm'
@@ -32,7 +34,7 @@ slices=(
     'release soak'
     'release matrix'
     'release long_system:'{1..6}/6
-    'packaging:'{1..3}/3
+    'packaging:'{bookworm,trixie,others}
     'release io_threads'
     'asan asan_system:'{1..3}/3
     'tsan threads'

@@ -22,6 +22,7 @@ build() {
 
 phase_quick() { build quick; }
 phase_release() { build release sennit; }
+phase_trained() { build trained; }
 phase_clang() { build clang; }
 phase_asan() { build asan sennit sennit-sim; }
 phase_tsan() { build tsan; }

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # SPDX-License-Identifier: Apache-2.0
-# The phase that checks the Python models in tests/model.
+# The phases that check the Python models in tests/model.
 
 phase_model() {
     local model=tests/model/multi model_search=(--seconds 5 --seed 1)
@@ -24,11 +24,16 @@ phase_model() {
     model=tests/model/paxos
     expect "each rule of Paxos keyspaces is needed" /usr/bin/python3 $model/cases.py
     expect "random MODE paxos histories pass" /usr/bin/python3 $model/search.py "${model_search[@]}"
-    [ "$long" = yes ] || return 0
-    expect "all MODE multi histories of 4 steps pass" \
-        /usr/bin/python3 tests/model/multi/exhaustive.py --length 4
-    expect "the exhaustive search of transactions passes" \
-        /usr/bin/python3 tests/model/txn/exhaustive.py --more 1
-    expect "all longer reshardings pass" /usr/bin/python3 tests/model/reshard/exhaustive.py --long
-    expect "the exhaustive search of MODE paxos passes" /usr/bin/python3 $model/exhaustive.py
+}
+
+# phase_exhaustive MODEL checks every scenario of one model up to a size.
+phase_exhaustive() {
+    local size=()
+    case $1 in
+    multi) size=(--length 4) ;;
+    txn) size=(--more 1) ;;
+    reshard) size=(--long) ;;
+    esac
+    expect "the exhaustive search of tests/model/$1 passes" \
+        /usr/bin/python3 "tests/model/$1/exhaustive.py" "${size[@]}"
 }

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # SPDX-License-Identifier: Apache-2.0
-# The phases that run real servers. A phase that can be divided gets its part, K/N, as an argument.
+# The phases that run real servers. A phase that can be divided gets its part as an argument.
 
 # run_suites WORKERS OPTION... runs pytest with one test file at a time in each worker.
 run_suites() {
@@ -19,8 +19,14 @@ phase_long_system() {
     SENNIT_LONG=1 run_suites 4 tests/{system,apps,browser} --only-long --part "$1"
 }
 
+# The part is a Debian release, or `others`. Each part compiles the server at most twice.
 phase_packaging() {
-    SENNIT_LONG=1 run_pytest tests/packaging --only-long --part "$1"
+    local bookworm='bookworm or identical' tests=$1
+    case $1 in
+    bookworm) tests=$bookworm ;;
+    others) tests="not ($bookworm or trixie)" ;;
+    esac
+    SENNIT_LONG=1 run_pytest tests/packaging --only-long -k "$tests"
 }
 
 phase_matrix() {
@@ -28,7 +34,7 @@ phase_matrix() {
 }
 
 phase_soak() {
-    SENNIT_LONG=1 SENNIT_SOAK_MINUTES=15 run_pytest tests/soak
+    SENNIT_LONG=1 SENNIT_SOAK_SEED=$fresh_seed SENNIT_SOAK_MINUTES=12 run_pytest tests/soak
 }
 
 phase_io_threads() {

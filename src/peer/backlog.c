@@ -55,8 +55,8 @@ static bool delays_requests(const struct server *s, const struct send_queue *q,
     struct raft_peer follower;
 
     if (q->kind != MESSAGE_RAFT) return q->kind == MESSAGE_FORWARD;
-    if (shard == NULL || shard_is_site(shard)) return false;
-    if (shard_is_acceptor(shard)) return true;
+    if (shard == NULL) return false;
+    if (shard_is_site(shard)) return shard_is_acceptor(shard);
     const struct raft *raft = shard_raft(shard);
     return raft_peer_of(raft, to, &follower) &&
            (follower.voter || (raft_answers_early(raft) && !raft_answers_at_once(raft)));

@@ -162,8 +162,7 @@ void peer_notify_fallback(struct server *s, struct peer_conn *c)
     c->awaits_fallback = false;
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];
-        if (gs->shard != NULL &&
-            (shard_is_site(gs->shard) || shard_is_acceptor(gs->shard)) &&
+        if (gs->shard != NULL && shard_is_site(gs->shard) &&
             shard_peer_up(gs->shard, c->id, s->now))
             group_state_touch(s, gs);
     }

@@ -608,6 +608,8 @@ static bool resend_ballot(struct paxos *p, struct paxos_owner *o)
          * member would then ask for the slot's whole state. */
         if (backpressure_space(&p->config.backpressure, p->members[i].id) > 0)
             say_ballot(p, i, o->bucket->number, ballot, ballot);
+        else if (o->writes != NULL)
+            o->tries = 0; /* Nothing was sent, and a client waits, so do not back off. */
         any = true;
     }
     return any;

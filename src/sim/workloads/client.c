@@ -6,6 +6,8 @@
 
 #include <inttypes.h>
 
+#include "route/route.h"
+
 static void on_tick(void *ctx, uint64_t index, uint64_t unused);
 
 /* ---- sending ---- */
@@ -52,12 +54,16 @@ void client_send_output(struct client *c)
 void client_expect(struct client *c, enum pending_kind kind, struct object *o,
                    uint32_t op, uint32_t replies)
 {
+    const struct process *target = c->all->world->machines[c->target].process;
+
     check(c->n_pending < PENDING_MAX);
-    c->pending[c->n_pending++] = (struct pending){.kind = kind,
-                                                  .object = o,
-                                                  .op = op,
-                                                  .replies_left = replies,
-                                                  .asked_ns = c->all->world->time.now_ns};
+    c->pending[c->n_pending++] = (struct pending){
+        .kind = kind,
+        .object = o,
+        .op = op,
+        .replies_left = replies,
+        .awaits_start = target != NULL && target->server->route->awaits_subscriptions,
+        .asked_ns = c->all->world->time.now_ns};
 }
 
 /* ---- replies and connections ---- */
@@ -72,7 +78,7 @@ static void check_latency(const struct client *c, const struct pending *p)
     /* Across regions, a request may wait four round trips for each client that shares its
      * hash slot. A sealing round of a resharding may take 16 more. */
     const uint64_t trips = 4 * WORLD_CLIENTS_MAX + (plan_reshards(w->plan) ? 16 : 0);
-    if (ms != 0 && ns > ms * MS_NS + distance_rtt_ns(w) * trips)
+    if (ms != 0 && !p->awaits_start && ns > ms * MS_NS + distance_rtt_ns(w) * trips)
         world_fail(w, "client %u waited %" PRIu64 " ms for a reply from s%u about %s",
                    c->index, ns / MS_NS, c->target + 1,
                    p->object == NULL ? "" : p->object->key);

@@ -70,6 +70,8 @@ struct pending {
      * reply. */
     bool refused;
     uint64_t asked_ns;
+    /* The server was still waiting for the subscriptions of the others (pubsub/sync.c). */
+    bool awaits_start;
 };
 
 struct client {

@@ -31,6 +31,7 @@ struct slow_readers {
     enum { CREATING = 0, FILLING, READING } phase;
     struct slow_reader readers[WORKLOAD_CLIENTS];
     uint64_t long_stalls;
+    uint64_t finished_ns; /* When the last client finished, or 0. */
 };
 
 /* ---- checks ---- */
@@ -109,6 +110,9 @@ static void ask(struct workload_client *m)
 
     for (uint32_t i = 0; i < WORKLOAD_CLIENTS; i++)
         done &= all->readers[i].finished;
+    if (done && all->finished_ns == 0) all->finished_ns = w->time.now_ns;
+    /* A server may still hold a reply or a reservation for a request in transit. */
+    done = done && w->time.now_ns >= all->finished_ns + SEC_NS + 4 * distance_rtt_ns(w);
     check_servers(m->run, done);
     m->run->done = done;
     if (m->caller.stalls && w->time.now_ns >= r->stall_ends_ns) caller_resume(&m->caller);

@@ -48,7 +48,7 @@ static const struct plan plans[] = {
         .name = "paxos-pipelines",
         .about = "distant MODE paxos replicas pipeline writes to the same 1,500 keys",
         .machines = 3, .faults_ms = 2000, .workload = &workload_paxos_pipelines, CONTENDED,
-        .regions = "abc", .link = {.rtt_ms = 250},
+        .regions = "abc", .link = {.rtt_ms = 250}, .part_keys_min = 16,
         .policies = {"MODE paxos"},
     },
     {

@@ -26,7 +26,7 @@ def test_the_dashboard_explains_an_alert_and_its_commands_end_it(
         server.kill9()
     wait_until(lambda: alerts() == {"SennitNoLeader", "SennitDown"}, 60, every_s=0.2)
 
-    browser.open(survivor.http_url)
+    browser.open(survivor.http_url, ignoreHTTPSErrors=True)  # The test has its own authority.
     print(browser.wait_text("#health", "have failed since"))
     look("incident")
     assert "sennit bench" not in browser.text("body")

@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from cluster import Server, wait_until
+from cluster import Server, live, wait_until
 from load import Load
 from wire import Conn, Error
 
@@ -59,6 +59,10 @@ def small_disk(tmp_path):
         mounted.append(path)
         return str(path / "mine" if kind == "quota" else path)
     yield make
+    for cluster in live:  # A server exits if its data directory disappears.
+        for server in cluster.servers:
+            if server.data.startswith(f"{tmp_path}/"):
+                server.end()
     for path in mounted:
         run("umount", "-l", path)
 

@@ -19,7 +19,7 @@ phase_long_system() {
     SENNIT_LONG=1 run_suites 4 tests/{system,apps,browser} --only-long --part "$1"
 }
 
-# The part is a Debian release, or `others`. Each part compiles the server at most twice.
+# The part is a Debian release, or `others`.
 phase_packaging() {
     local bookworm='bookworm or identical' tests=$1
     case $1 in

@@ -58,8 +58,6 @@ struct store *store_open(const struct store_config *config, bool *found)
     s->long_key = buf_new(mem);
     s->due_key = buf_new(mem);
     s->due_at = buf_new(mem);
-    s->install.last = buf_new(mem);
-    s->install.in = buf_new(mem);
     s->taken.records = buf_new(mem);
     read_root(s);
     s->count = (struct counts){s->root.keys, s->root.system};

@@ -175,10 +175,7 @@ struct job {
  * snapshot can then be abandoned, and the next one started, while that job is still
  * writing. */
 struct install {
-    bool active, headed, ended, broken;
-    /* Sequence number of this snapshot among those that the store has started to receive,
-     * from 1. */
-    uint64_t number;
+    bool headed, ended, broken;
     uint64_t offset; /* Number of stream bytes accepted so far. */
     struct buf in;
     /* Length of the prefix of `in` that consists of complete, validated records. */
@@ -202,8 +199,8 @@ struct install {
 
 struct taken {
     struct buf records;
-    /* The install.number of the snapshot that these records belong to. */
-    uint64_t number;
+    /* The records belong to the snapshot in store.install, and not to an abandoned one. */
+    bool is_current;
     bool last;
 };
 
@@ -385,7 +382,7 @@ struct store {
     int64_t next_ms;
 
     struct job *job; /* NULL while no job runs, which saves memory in idle shards. */
-    struct install install;
+    struct install *install; /* NULL unless a snapshot is being received. */
     struct taken taken;
     bool installed;
     struct digest digest;
@@ -616,6 +613,8 @@ void state_replace(struct store *s, const struct root *root);
 void install_done(struct store *s, int error);
 /* Frees the state of a snapshot that is being received. */
 void install_free(struct store *s);
+/* Returns the generation of the snapshot that is being received, or 0. */
+uint32_t install_gen(const struct store *s);
 /* Saves the result of the background job that hashed the shard's data (the digest), and
  * ends the job's read transaction. */
 void digest_done(struct store *s, int error);

@@ -42,7 +42,7 @@ struct kv_job *job_begin(struct store *s, enum job_kind kind,
         .group = s->config.group,
         .gen = s->root.gen,
         .gen_new = s->root.gen,
-        .gen_spared = s->install.gen,
+        .gen_spared = install_gen(s),
         .bug_part_is_whole = s->config.bug_part_is_whole,
     };
     return &s->job->kv;
@@ -283,7 +283,7 @@ struct kv_job *store_sweep(struct store *s)
      * shards have listed for deletion, and does not keep the engine from reusing freed
      * pages. */
     store_renew(s);
-    const struct job as = {.group = s->config.group, .gen_spared = s->install.gen};
+    const struct job as = {.group = s->config.group, .gen_spared = install_gen(s)};
     uint32_t gen = 0;
     struct ekey at;
     struct bytes key, value;

@@ -14,16 +14,20 @@ static void drop_taken(struct store *s)
     buf_free(&s->taken.records);
 }
 
-/* Resets the state of the snapshot being received. Records that a running background job
+/* Frees the state of the snapshot being received. Records that a running background job
  * is writing (s->taken) are kept until that job is done. */
 static void clear(struct store *s)
 {
-    struct buf in = s->install.in, last = s->install.last;
+    struct install *in = s->install;
 
-    buf_free(&in);
-    buf_free(&last);
-    root_free(&s->install.root, s->config.mem);
-    s->install = (struct install){.number = s->install.number, .in = in, .last = last};
+    if (in != NULL) {
+        buf_free(&in->in);
+        buf_free(&in->last);
+        root_free(&in->root, s->config.mem);
+        mem_free(s->config.mem, in, sizeof *in);
+    }
+    s->install = NULL;
+    s->taken.is_current = false;
     if (s->job == NULL || s->job->kind != JOB_INSTALL) drop_taken(s);
 }
 
@@ -38,10 +42,12 @@ void install_free(struct store *s)
 
 void store_install_begin(struct store *s, const struct store_base *base)
 {
+    struct mem *mem = s->config.mem;
+
     clear(s);
-    s->install.active = true;
-    s->install.number++;
-    root_set_base(&s->install.root, s->config.mem, base);
+    s->install = mem_alloc(mem, sizeof *s->install);
+    *s->install = (struct install){.in = buf_new(mem), .last = buf_new(mem)};
+    root_set_base(&s->install->root, mem, base);
     s->installed = false;
 }
 
@@ -52,7 +58,12 @@ void store_install_abort(struct store *s)
 
 uint64_t store_install_offset(const struct store *s)
 {
-    return s->install.offset;
+    return s->install != NULL ? s->install->offset : 0;
+}
+
+uint32_t install_gen(const struct store *s)
+{
+    return s->install != NULL ? s->install->gen : 0;
 }
 
 /* ---- validation ---- */
@@ -187,17 +198,17 @@ static bool check_next(struct install *in, bool *more)
 
 static bool has_job(const struct store *s)
 {
-    const struct install *in = &s->install;
+    const struct install *in = s->install;
 
-    if (!in->active || in->broken) return false;
-    if (s->taken.records.len > 0 && s->taken.number == in->number) return true;
+    if (in == NULL || in->broken) return false;
+    if (s->taken.records.len > 0 && s->taken.is_current) return true;
     return in->checked >= BATCH_BYTES || in->ended;
 }
 
 enum store_install_result store_install_take(struct store *s, struct bytes piece)
 {
-    struct install *in = &s->install;
-    check(in->active);
+    struct install *in = s->install;
+    check(in != NULL);
     if (in->broken) return STORE_INSTALL_BROKEN;
     if (in->ended && piece.len > 0) in->broken = true;
     check(in->ended || !has_job(s));
@@ -267,14 +278,14 @@ static int install_run(struct kv_job *kv, struct kv_txn *txn)
 
 struct kv_job *store_install_job(struct store *s)
 {
-    struct install *in = &s->install;
+    struct install *in = s->install;
     struct taken *taken = &s->taken;
     if (store_busy(s) || !has_job(s)) return NULL;
 
-    if (taken->records.len == 0 || taken->number != in->number) {
+    if (taken->records.len == 0 || !taken->is_current) {
         drop_taken(s);
         taken->records = in->in;
-        taken->number = in->number;
+        taken->is_current = true;
         taken->last = in->ended;
         in->in = buf_new(s->config.mem);
         buf_put(&in->in, taken->records.at + in->checked,
@@ -291,15 +302,14 @@ struct kv_job *store_install_job(struct store *s)
 
 void install_done(struct store *s, int error)
 {
-    struct install *in = &s->install;
-    const bool given_up = !in->active || s->taken.number != in->number;
+    const bool given_up = !s->taken.is_current;
 
     if (error != 0) {
         if (given_up) drop_taken(s);
         return;
     }
     drop_taken(s);
-    if (!given_up) in->gen = s->job->gen_new;
+    if (!given_up) s->install->gen = s->job->gen_new;
     if (!s->job->last) return;
     /* Use the snapshot even if the install was abandoned while the job ran, because the
      * job has already replaced the shard's data on disk. */

@@ -133,6 +133,6 @@ bool flipped_byte_replace_stranded(struct world *w)
 bool flipped_byte_all_repaired(struct world *w)
 {
     for (uint32_t i = 0; i < w->plan->machines; i++)
-        if (w->machines[i].has_flipped_byte) return false;
+        if (w->machines[i].has_flipped_byte && !w->machines[i].removed) return false;
     return true;
 }

@@ -122,17 +122,33 @@ struct record {
     struct buf bytes; /* The concatenated values of the items that are loaded. */
     uint32_t loaded, parts;
     size_t at; /* The offset in `bytes` of the next field. */
+    /* An item is corrupt, so the replica has halted. All further fields read as 0. */
+    bool is_corrupt;
 };
+
+/* Looks up one item of a transaction's record. If the item is corrupt, the store halts, and
+ * the replica stops serving requests. */
+static bool find_item(struct shard *s, const struct txn_id *id, uint32_t part,
+                      struct item *item)
+{
+    uint8_t room[KEY_BYTES];
+    const bool found = store_find_system(s->store, item_key(room, id, part), item);
+
+    if (shard_is_halted(s)) s->ready = false;
+    return found;
+}
 
 /* Loads the record's items until `bytes` has at least `len` bytes or the record ends. */
 static void record_load(struct record *r, size_t len)
 {
-    uint8_t room[KEY_BYTES];
     struct item item;
 
     for (; r->bytes.len < len && r->loaded < r->parts; r->loaded++) {
-        check(
-            store_find_system(r->shard->store, item_key(room, r->id, r->loaded), &item));
+        if (!find_item(r->shard, r->id, r->loaded, &item)) {
+            check(shard_is_halted(r->shard));
+            r->is_corrupt = true;
+            return;
+        }
         buf_put(&r->bytes, item.value.at, item.value.len);
     }
 }
@@ -142,6 +158,7 @@ static void record_load(struct record *r, size_t len)
 static size_t record_skip(struct record *r, size_t len)
 {
     record_load(r, r->at + len);
+    if (r->is_corrupt) return 0;
     r->at += len;
     check(r->at <= r->bytes.len);
     return r->at - len;
@@ -152,6 +169,7 @@ static uint32_t record_number(struct record *r, size_t len)
 {
     const size_t at = record_skip(r, len);
 
+    if (r->is_corrupt) return 0;
     return len == 1 ? r->bytes.at[at] : load_u32le(r->bytes.at + at);
 }
 
@@ -161,13 +179,14 @@ struct head {
 };
 
 /* Opens the record of the transaction `id`, and reads it up to the end of the claims. The
- * caller must free r->bytes. */
+ * caller must check r->is_corrupt, and free r->bytes. */
 static struct head record_open(struct record *r, struct shard *s, const struct txn_id *id)
 {
     struct head h = {0};
 
     *r = (struct record){s, id, buf_new(s->config.mem), .parts = 1};
     const uint32_t format = record_number(r, 1), state = record_number(r, 1);
+    if (r->is_corrupt) return h;
     check(format == FORMAT_NARROW || format == FORMAT_WIDE);
     check(state > TXN_NOTHING && state < TXN_STATE_END);
     h.state = (enum txn_state)state;
@@ -430,6 +449,11 @@ static void open_add(struct shard *s, const struct txn_id *id, struct log_index 
 {
     struct record r;
     const struct head h = record_open(&r, s, id);
+
+    if (r.is_corrupt) {
+        buf_free(&r.bytes);
+        return;
+    }
     const struct txn_open sizes = {.txn.groups.len = h.groups_len,
                                    .claims.len = h.claims_len};
     struct txn_open *o = mem_zero(s->config.mem, open_size(&sizes));
@@ -812,37 +836,45 @@ int64_t txn_prepared_ms(struct shard *s, const struct txn_id *id)
     (void)record_open(&r, s, id);
     (void)record_skip(&r, record_number(&r, 4));
     record_load(&r, r.at + TIME_BYTES_MAX);
-    const struct bytes effects = {r.bytes.at + r.at, r.bytes.len - r.at};
-    const int64_t time_ms = entry_time_of(effects).time_ms;
+    int64_t time_ms = 0;
+    if (!r.is_corrupt)
+        time_ms =
+            entry_time_of((struct bytes){r.bytes.at + r.at, r.bytes.len - r.at}).time_ms;
     buf_free(&r.bytes);
     return time_ms;
 }
 
-/* Begins the resolving entry with the effects of a PREPARED record. */
-static void emit_effects(struct shard *s, const struct txn_id *id)
+/* Opens a PREPARED record and loads all its items. Returns false if an item is corrupt.
+ * Otherwise the caller must free r->bytes. */
+static bool record_open_whole(struct record *r, struct shard *s, const struct txn_id *id)
 {
-    struct record r;
+    (void)record_open(r, s, id);
+    buf_reserve(&r->bytes, (size_t)(r->parts - r->loaded) * SYSTEM_VALUE_MAX);
+    record_load(r, SIZE_MAX);
+    if (r->is_corrupt) buf_free(&r->bytes);
+    return !r->is_corrupt;
+}
+
+/* Begins the resolving entry with the effects of the PREPARED record `r`. */
+static void emit_effects(struct shard *s, const struct record *r)
+{
     struct bytes events;
     struct effect e;
     enum effect_result got;
     uint32_t n = 0;
 
-    (void)record_open(&r, s, id);
-    buf_reserve(&r.bytes, (size_t)(r.parts - r.loaded) * SYSTEM_VALUE_MAX);
-    record_load(&r, SIZE_MAX);
-    struct cursor in = cursor_of(buf_bytes(&r.bytes));
-    in.at += r.at;
+    struct cursor in = cursor_of(buf_bytes(&r->bytes));
+    in.at += r->at;
     check(get_u32(&in, &n) && get_bytes(&in, n, &events));
     if (s->events != NULL) buf_put(&s->events->out, events.at, events.len);
     const struct bytes effects = {in.at, cursor_left(&in)};
     entry_time_put(s, &s->entry,
                    &(struct entry_time){.prepared_ms = entry_time_of(effects).time_ms,
-                                        .prepared_index = shard_open(s, id)->change});
+                                        .prepared_index = shard_open(s, r->id)->change});
     in = entry_effects(effects, NULL);
     while ((got = effect_decode(&in, &e)) == EFFECT_OK)
         shard_emit(s, &e);
     check(got == EFFECT_END);
-    buf_free(&r.bytes);
 }
 
 enum shard_refusal shard_settle(struct shard *s, const struct txn_id *id,
@@ -858,10 +890,16 @@ enum shard_refusal shard_settle(struct shard *s, const struct txn_id *id,
 
     const bool commit = end == TXN_COMMITS;
     const uint32_t parts = o->parts;
+    struct record prepared;
+    if (commit && !record_open_whole(&prepared, s, id)) return may_log(s);
+
     struct buf done = buf_new(s->config.mem);
     put_head(&done, &o->txn, TXN_DONE);
     evaluation_begin(s, s->wall);
-    if (commit) emit_effects(s, id);
+    if (commit) {
+        emit_effects(s, &prepared);
+        buf_free(&prepared.bytes);
+    }
     if (commit && !s->config.txn_bugs.undone)
         emit_record(s, id, &done, parts);
     else
@@ -890,9 +928,11 @@ enum shard_refusal shard_tell(struct shard *s, const struct txn_id *id, bool pre
     if (refusal != SHARD_TAKEN) return refusal;
     if (!raft_may_read(s->raft)) return SHARD_BUSY;
 
-    uint8_t room[KEY_BYTES];
     struct item item;
+    const bool found = find_item(s, id, 0, &item);
+    if (shard_is_halted(s)) return may_log(s);
     const struct txn_open *o = shard_open(s, id);
+    check(found == (o != NULL));
     *state = o != NULL ? o->state : TXN_NOTHING;
     /* With ACK async the reply does not wait for the commit. If a failover undid DONE after
      * the asking shard had removed its record, this shard would abort. */
@@ -903,8 +943,6 @@ enum shard_refusal shard_tell(struct shard *s, const struct txn_id *id, bool pre
         hmap_put(&s->claims->marks, txn_id_hash(id), s->claims);
     }
     evaluation_begin(s, s->wall);
-    const bool found = store_find_system(s->store, item_key(room, id, 0), &item);
-    check(found == (o != NULL));
     evaluation_saw(s, found, &item);
     evaluation_end(s, s->config.txn_bugs.unproved ? READ_ANY : READ_LINEARIZABLE,
                    condition);

@@ -2,8 +2,11 @@
 /* Tests a shard's role as participant in the two-phase commit of a cross-shard
  * transaction (shard/txn/txn.h). A "claim" is a transaction's lock on a key. T numbers
  * are those of tests/model/txn/rules.py. */
+#include "shard/corruption.h"
+#include "shard/entry_time.h"
 #include "shard/shard_world.h"
 #include "shard/txn/reservation.h"
+#include "store/disk/record.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -507,6 +510,81 @@ static void a_script_that_is_prepared_touches_what_it_names(void **state)
     shards_free(w);
 }
 
+/* Changes a byte in the stored item number `part` of a replica's only transaction record. */
+static void corrupt_item(const struct replica *replica, uint32_t part)
+{
+    const struct kv kv = kv_memory_kv(replica->kv);
+    struct kv_reader *reader = kv.ops->reader_open(kv.engine);
+    struct bytes key, value;
+    struct data_key item;
+    size_t len;
+
+    assert_true(kv.ops->seek(reader, BYTES_OF("D"), &key, &value));
+    while (!data_key_decode(key, &item) || item.suffix.at[0] != SYSTEM_TXN ||
+           load_u32le(item.suffix.at + item.suffix.len - 4) != part)
+        assert_true(kv.ops->next(reader, &key, &value));
+    uint8_t *stored = kv_memory_stored(replica->kv, key, &len);
+    stored[len / 2] ^= 1;
+    kv.ops->reader_close(kv.engine, reader);
+}
+
+static void read_by_commit(struct shard *s, struct wall now)
+{
+    struct shard_reply_condition condition;
+
+    (void)now;
+    assert_int_equal(shard_settle(s, &one.id, TXN_COMMITS, &condition), SHARD_BUSY);
+}
+
+static void read_by_inquiry(struct shard *s, struct wall now)
+{
+    struct shard_reply_condition condition;
+    enum txn_state state;
+
+    (void)now;
+    assert_int_equal(shard_tell(s, &one.id, true, &state, &condition), SHARD_BUSY);
+}
+
+static void read_by_watermark(struct shard *s, struct wall now)
+{
+    assert_int_equal(shard_watermark(s, now).time_ms, 0);
+}
+
+/* The record becomes corrupt while the leader runs, so the check at the start cannot find
+ * it. The leader must halt, and another replica must be able to commit. */
+static void expect_halt(void (*read)(struct shard *s, struct wall now), uint32_t part)
+{
+    struct shards *w = shards_new(3, 3);
+    const uint32_t old = shards_lead(w);
+    const struct kv kv = kv_memory_kv(w->at[old].kv);
+    static char large[2 * SYSTEM_VALUE_MAX] = "SET b ";
+    const char *const lines[] = {"SET a 2", large};
+
+    memset(large + 6, 'x', sizeof large - 7);
+    kv.ops->enable_checksums(kv.engine);
+    expect_prepared(w, old, &one, lines, 2, "+OK\r\n+OK\r\n");
+    shard_want_checkpoint(w->at[old].shard);
+    shards_run(w, 200);
+    corrupt_item(&w->at[old], part);
+    read(w->at[old].shard, w->wall);
+    assert_true(shard_is_halted(w->at[old].shard));
+
+    shards_crash(w, old);
+    const uint32_t next = shards_lead(w);
+    settle(w, next, &one, TXN_COMMITS);
+    shards_expect(w, next, "GET a", "$1\r\n2\r\n");
+    shards_free(w);
+}
+
+static void a_corrupt_record_halts_the_leader(void **state)
+{
+    (void)state;
+    expect_halt(read_by_commit, 0);
+    expect_halt(read_by_commit, 1);
+    expect_halt(read_by_inquiry, 0);
+    expect_halt(read_by_watermark, 0);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -526,6 +604,7 @@ int main(void)
         cmocka_unit_test(a_reservation_that_ends_wakes_the_waiting_requests),
         cmocka_unit_test(a_record_lists_every_shard_of_a_cluster),
         cmocka_unit_test(a_script_that_is_prepared_touches_what_it_names),
+        cmocka_unit_test(a_corrupt_record_halts_the_leader),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -82,7 +82,8 @@ static void begin_burst(struct workload_run *run, struct burst *b)
         struct workload_client *m = &run->clients[i];
         while (b->writers[i].out.len < CLIENT_BYTES)
             put_set(m, &b->writers[i],
-                    i == 0 ? CLIENT_BYTES : VALUE_BYTES_MAX >> prng_below(&m->prng, 10));
+                    i == 0 ? CLIENT_BYTES
+                           : (size_t)VALUE_BYTES_MAX >> prng_below(&m->prng, 10));
         m->waits = m->sleeps = true;
     }
 }

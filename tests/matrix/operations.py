@@ -261,12 +261,16 @@ def request_id(testbed, keyspace):
 def transaction(testbed, keyspace):
     """Transfers between the shards of the keyspace and of `default`."""
     accounts = ["public-account"] + [f"{keyspace.name}:public-account{i}" for i in range(6)]
+
+    def total():
+        return sum(int(balance or 0) for balance in testbed.ask("MGET", *accounts))
+    total_before = total()  # In a soak run, earlier operations have changed some accounts.
     for _ in range(10):
         writes = [("INCRBY", key, 1) for key in accounts]
         writes.append(("DECRBY", testbed.rng.choice(accounts), len(accounts)))
         replies = testbed.execute_all([("MULTI",), *writes, ("EXEC",)])[-1]
         assert [type(reply) for reply in replies] == [int] * len(writes), replies
-    assert sum(map(int, testbed.ask("MGET", *accounts))) == 0
+    assert total() == total_before
 
 
 # ---- users and functions ----

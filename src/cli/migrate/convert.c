@@ -44,12 +44,15 @@ static void warn_about_unsupported(struct conversion *c)
 /* Appends a word to a comment that lists words, and wraps the line if necessary. */
 static void put_listed(struct buf *out, size_t *column, const char *word)
 {
-    if (*column == 0 || *column + 1 + strlen(word) > COLUMNS) {
+    const struct bytes text = bytes_of_str(word);
+
+    if (*column == 0 || *column + 1 + text.len > COLUMNS) {
         buf_putf(out, "\n#    ");
         *column = strlen("#    ");
     }
-    buf_putf(out, " %s", word);
-    *column += 1 + strlen(word);
+    buf_put_u8(out, ' ');
+    buf_put(out, text.at, text.len);
+    *column += 1 + text.len;
 }
 
 /* Lists the directives that are `translated` or not, and belong to the row `only` or, if

@@ -65,6 +65,9 @@ bool store_report_corrupt(struct store *s, struct bytes ekey);
 /* Reports that other replicas have the same digest at `index`, which proves that no record
  * is missing. Returns true if a checkpoint is needed to correct the counts (recount.h). */
 bool store_confirm_digest(struct store *s, struct log_index index);
+/* Adds `keys` to the number of keys, for a committed effect that a corrupt record has kept
+ * from being applied. A later effect that replaces the record assumes this number. */
+void store_count_skipped_effect(struct store *s, int8_t keys);
 /* Returns how many checkpoints have corrected the totals, for tests and the simulator. */
 uint32_t store_count_corrections(const struct store *s);
 

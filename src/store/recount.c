@@ -119,6 +119,12 @@ bool store_confirm_digest(struct store *s, struct log_index index)
     return r->is_confirmed;
 }
 
+void store_count_skipped_effect(struct store *s, int8_t keys)
+{
+    s->count.keys += (uint64_t)keys;
+    s->count_newest.keys += (uint64_t)keys;
+}
+
 uint32_t store_count_corrections(const struct store *s)
 {
     return s->recount.corrections;

@@ -282,7 +282,12 @@ static void join_effect(const struct joined *j, struct log_index index, struct e
                           item.deadline_ms < s->wall.ms;
     const bool was_key = site_load(s, e->key, &item);
     /* The key stays corrupt, because a merge with empty state would lose versions. */
-    if (UNLIKELY(store_failures(s->store) != failures)) return;
+    if (UNLIKELY(store_failures(s->store) != failures)) {
+        if (site_is_collection_key(e)) return;
+        if (j->noted) store_count_skipped_effect(s->store, noted);
+        if (!j->again) note_more(flags, e->kind, 0);
+        return;
+    }
     if (UNLIKELY(site_is_collection_key(e) || meta_is_crdt_collection(item.meta))) {
         site_collection_join(s, index, e, w.write, !j->noted);
         if (notifications_is_tracked(s)) notifications_note(s, e);

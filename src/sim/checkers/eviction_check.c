@@ -224,6 +224,14 @@ static void check_admission(struct world *w, const struct model *model, uint64_t
         fail(w, model, "EV5", "is created above 105 % of the limit", created);
 }
 
+static void stage(struct model *model, struct log_index index, const struct effect *e)
+{
+    if (is_system(e, SYSTEM_SIZE))
+        model->size = (struct shard_size){e->value.len > 0 ? load_u64le(e->value.at) : 0,
+                                          e->value.len == sizeof(uint64_t)};
+    store_stage(model->store, index, e);
+}
+
 static void apply_command(struct eviction_check *c, struct model *model,
                           const struct raft_entry *entry)
 {
@@ -241,13 +249,31 @@ static void apply_command(struct eviction_check *c, struct model *model,
     while (effect_decode(&in, &e) == EFFECT_OK) {
         if (e.kind == EFFECT_CLEAR && (e.flags & EFFECT_EVICTED) != 0 && !is_imported)
             check_eviction(c, model, options, e.key);
-        if (is_system(&e, SYSTEM_SIZE))
-            model->size = (struct shard_size){e.value.len > 0 ? load_u64le(e.value.at)
-                                                              : 0,
-                                              e.value.len == sizeof(uint64_t)};
-        store_stage(model->store, entry->index, &e);
+        stage(model, entry->index, &e);
     }
     store_commit(model->store, entry->index);
+}
+
+/* Starts the model after the entries that the replica has compacted before the clients
+ * began. Those entries store no keys, but may store the shard's size. */
+static void skip_setup(struct model *model, struct shard *s)
+{
+    static const uint8_t size_key[] = {SYSTEM_SIZE};
+    const struct bytes key = {size_key, sizeof size_key};
+    struct store *store = shard_store(s);
+    struct item item;
+
+    if (model->applied.v != 1 || shard_status(s).base.v <= 1 || store_count(store) > 0)
+        return;
+    model->applied = shard_applied(s);
+    if (!store_find_system(store, key, &item)) return;
+    stage(model, item.change,
+          &(struct effect){.kind = EFFECT_PUT,
+                           .flags = EFFECT_SYSTEM | EFFECT_CREATED,
+                           .type = item.type,
+                           .key = key,
+                           .value = item.value});
+    store_commit(model->store, item.change);
 }
 
 static void follow_log(struct eviction_check *c, struct model *model,
@@ -336,6 +362,7 @@ void eviction_check_inspect(struct eviction_check *c, const struct machine *m)
         struct model *model = model_of(c, shard_group(s));
         if (model->is_retired) continue;
         const struct raft_info info = shard_status(s);
+        skip_setup(model, s);
         note_options(model, m, s, &info);
         follow_log(c, model, s, info.commit);
         compare(c->world, model, m, s);

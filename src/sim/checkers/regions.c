@@ -16,8 +16,9 @@
  * Some time after the faults:
  *
  *    RG6  Each region has as many replicas as REGIONS and its servers allow, and the leader
- *         is in the home region. */
+ *         is in the home region, unless the clocks of all its voters are wrong. */
 #include "context/context.h"
+#include "peer/clocks.h"
 #include "sim/faults/region_outage.h"
 #include "sim/workloads/workload.h"
 
@@ -188,6 +189,23 @@ static bool region_is_placed(const struct world *w, const struct placement *v,
     return replicas <= quota && replicas >= (active < quota ? active : quota);
 }
 
+/* Returns whether the shard's leader knows a voter in `region` whose clock is right. A server
+ * with a wrong clock is never given the leadership. */
+static bool has_right_clock(struct world *w, const struct placement *v,
+                            const char *region)
+{
+    const int leader = world_leader(w, v->shard->group);
+
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        const struct machine *m = &w->machines[i];
+        const struct server_id id = server_self(m->process->server);
+        if (strcmp(m->region, region) == 0 && votes(v->shard, id) &&
+            (leader < 0 || !clocks_off(w->machines[leader].process->server, id)))
+            return true;
+    }
+    return false;
+}
+
 /* Returns a region that violates RG6, or NULL. */
 static const char *misplaced_region(struct world *w)
 {
@@ -207,6 +225,7 @@ static const char *misplaced_region(struct world *w)
     if (meta_has_sites(v.meta, v.shard)) return NULL;
     /* A swarm sends FAILOVER TO for any server, and that choice lasts. */
     if (w->plan->is_swarm && v.shard->pinned) return NULL;
+    if (!has_right_clock(w, &v, home)) return NULL;
     return strcmp(leader_region(w, v.shard->group), home) == 0 ? NULL : home;
 }
 

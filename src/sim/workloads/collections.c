@@ -215,6 +215,8 @@ static void act(struct collection_client *c)
      * shard. */
     const bool one_shard = !plan_reshards(c->all->world->plan) &&
                            strstr(clients_policy(c->all->world), "SHARDS") == NULL;
+    /* A failover that loses writes can leave a cross-shard transaction partly applied. */
+    const bool is_lossy = (c->all->world->plan->traits & PLAN_LOSSY) != 0;
     struct deed *d = &c->deed;
 
     *d = (struct deed){0};
@@ -241,7 +243,8 @@ static void act(struct collection_client *c)
     d->scripted = prng_chance(&c->prng, 350);
     for (uint64_t left = prng_range(&c->prng, 1, 4); left > 0;) {
         const uint32_t n = model_draw(&c->prng, c->all->kind, writes, d->steps + d->n);
-        if (d->scripted && !one_shard && !has_tag_of_trail(d->steps + d->n)) continue;
+        if ((d->scripted || is_lossy) && !one_shard && !has_tag_of_trail(d->steps + d->n))
+            continue;
         d->n += n;
         left--;
     }

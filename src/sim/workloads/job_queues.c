@@ -273,6 +273,18 @@ static void got(struct queue_client *p, const struct parsed_reply *a)
             other->passed_ns = w->time.now_ns;
 }
 
+/* Returns the true time after which the fastest clock has measured `timeout_ns`, less 1 %. */
+static uint64_t earliest_timeout_ns(const struct world *w, uint64_t timeout_ns)
+{
+    int64_t fastest_ppm = 0;
+
+    for (uint32_t i = 0; i < w->schedule.n; i++) {
+        const struct fault *f = &w->schedule.faults[i];
+        if (f->kind == FAULT_CLOCK_RATE && f->n > fastest_ppm) fastest_ppm = f->n;
+    }
+    return timeout_ns / (uint64_t)(1000000 + fastest_ppm) * 990000;
+}
+
 static void popped(struct queue_client *p, const struct parsed_reply *a)
 {
     struct queue_clients *all = p->all;
@@ -284,7 +296,8 @@ static void popped(struct queue_client *p, const struct parsed_reply *a)
         (p->task == TASK_NEWS ? check_stream_reply : got)(p, a);
         return;
     }
-    if (!all->drains && (p->timeout_ns == 0 || waited_ns < p->timeout_ns / 100 * 99))
+    if (!all->drains && (p->timeout_ns == 0 ||
+                         waited_ns < earliest_timeout_ns(all->world, p->timeout_ns)))
         world_fail(all->world, "worker %u timed out too early (Q3)", number_of(p));
     if (all->drains && all->n_pushed > all->n_unsure)
         world_fail(all->world,

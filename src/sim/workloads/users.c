@@ -114,7 +114,9 @@ static void inspect(struct workload_run *run, const struct machine *m)
             "existed before the server joined (A3)",
             m->index + 1, (unsigned long long)revision,
             (unsigned long long)history->at_join);
-    if (s->users->enforced_index.v == 0 && !s->users->are_known) return;
+    /* A server whose metadata is corrupt has no users, and accepts no clients. */
+    if (!s->users->are_known && (s->users->enforced_index.v == 0 || m->has_flipped_byte))
+        return;
     if (revision < history->revision && (m->damaged || history->is_unsaved) &&
         !has_caught_up(s->users))
         return;

@@ -108,6 +108,9 @@ void stop_before_removal(struct server *s)
 
     if (UNLIKELY(life->removal_seen != s->meta.version)) {
         const struct meta_server *self = meta_server(&s->meta, s->identity.server);
+        /* A completed removal must not cancel the departure. That would execute the postponed
+         * commands, whose messages the other servers no longer accept. */
+        if (meta_was_removed(&s->meta, s->identity.server)) return;
         life->removal_seen = s->meta.version;
         life->awaits_removal = self != NULL && self->state == SERVER_LEAVING &&
                                meta_held(&s->meta, self->id) == 0;

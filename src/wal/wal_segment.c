@@ -284,9 +284,7 @@ static void retire(struct wal *wal)
      * newest segment does not count, because it may be almost empty. */
     const uint64_t kept = wal->bytes_held - oldest->length -
                           wal->segments[wal->n_segments - 1].length;
-    const bool is_short = wal->full != 0 || wal->makes_way ||
-                          (wal->spare_refused != 0 && wal->n_spares == 0);
-    if (!is_short && kept < wal->config.keep_bytes) return;
+    if (!wal_is_short_of_space(wal) && kept < wal->config.keep_bytes) return;
     if (wal_segment_pinned(wal, oldest)) return;
     if (oldest->length < oldest->made) {
         drop_without_note(wal);

@@ -398,6 +398,14 @@ struct wal {
     uint32_t n_dones;
 };
 
+/* Returns whether the log or the storage engine lacks disk space. The log then keeps no
+ * segments for lagging followers. */
+static inline bool wal_is_short_of_space(const struct wal *wal)
+{
+    return wal->full != 0 || wal->makes_way ||
+           (wal->spare_refused != 0 && wal->n_spares == 0);
+}
+
 /* Makes space for one more element of `size` bytes in the array `at`, doubling *cap if
  * necessary. Returns the array, which may have moved. */
 void *wal_grow(struct wal *wal, void *at, size_t n, size_t *cap, size_t size);

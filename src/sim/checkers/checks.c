@@ -7,6 +7,7 @@
 
 #include "sim/checkers/checks_state.h"
 #include "sim/checkers/feed_log.h"
+#include "sim/checkers/paxos_members.h"
 #include "sim/checkers/recycled_wal.h"
 #include "sim/checkers/reshard_check.h"
 #include "sim/checkers/sites.h"
@@ -214,6 +215,7 @@ void checks_after_iteration(struct world *w, uint32_t machine)
         if (!sites_after_iteration(w, machine, s) && is_raft)
             check_replica(w, machine, s);
     }
+    paxos_members_check_switch(w, machine);
     check_level(w, machine);
     if (c->turns[machine]++ % VERIFY_EVERY == 0 && m->process->ready)
         server_verify(m->process->server);

@@ -73,6 +73,8 @@ struct replica_check {
     /* If the replica is a leader, each follower's Raft match index, by machine. The index
      * is 0 if the follower is unresponsive, or cannot catch up from the leader's log. */
     struct log_index held[PLAN_MACHINES_MAX];
+    /* A lack of disk space may have removed the entries up to this index from the WAL. */
+    struct log_index freed;
     uint32_t epoch;        /* The replica's epoch at the previous check. */
     struct log_end last;   /* The end of the replica's log at the previous check. */
     struct term led;       /* The newest term in which the replica was leader. */
@@ -110,6 +112,11 @@ struct checks {
     uint64_t turns[PLAN_MACHINES_MAX];
     struct buf discarded; /* The entries for rule K19 (rollback_check.h). */
     uint32_t level; /* The highest cluster feature level that any server has seen. */
+    /* Each server's versions of the metadata and of the MODE paxos member list, at the
+     * previous check of the rule M2 (paxos_members.h). */
+    struct paxos_versions {
+        uint64_t metadata, members;
+    } paxos_versions[PLAN_MACHINES_MAX];
 };
 
 /* ---- checks.c ---- */

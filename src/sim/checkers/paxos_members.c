@@ -4,6 +4,7 @@
 
 #include "context/context.h"
 #include "shard/paxos/acceptor.h"
+#include "sim/checkers/checks_state.h"
 
 enum { LOOK_MS = 20, SLOTS_MAX = 64 };
 
@@ -19,15 +20,20 @@ struct members_check {
     uint64_t epoch; /* The version of the newest member list that was checked. */
 };
 
-/* Returns the machine's replica of the keyspace "own", which has one shard, or NULL. */
-static struct shard *acceptor_of(const struct machine *m)
+/* Returns the machine's MODE paxos replica of the shard that has `key`, or NULL. */
+static struct shard *acceptor_of_key(const struct machine *m, struct bytes key)
 {
     if (m->process == NULL || !m->process->ready) return NULL;
-    const struct meta_shard *record = meta_route(&m->process->server->meta, 0,
-                                                 BYTES_OF("own:"));
+    const struct meta_shard *record = meta_route(&m->process->server->meta, 0, key);
     struct shard *s = record != NULL ? world_replica(m, record->group) : NULL;
 
     return s != NULL && shard_is_acceptor(s) ? s : NULL;
+}
+
+/* Returns the machine's replica of the keyspace "own", which has one shard, or NULL. */
+static struct shard *acceptor_of(const struct machine *m)
+{
+    return acceptor_of_key(m, BYTES_OF("own:"));
 }
 
 /* Returns the replica of server `id`, or NULL if the replica cannot be inspected now. */
@@ -122,4 +128,21 @@ void paxos_members_check_begin(struct world *w)
     struct members_check *c = mem_zero(&w->mem, sizeof *c);
     c->world = w;
     on_look(c, 0, 0);
+}
+
+void paxos_members_check_switch(struct world *w, uint32_t machine)
+{
+    if (strcmp(w->plan->name, "planned") != 0) return;
+    const struct machine *m = &w->machines[machine];
+    const struct shard *s = acceptor_of_key(m, BYTES_OF("paxos:"));
+    const struct paxos_versions before = w->checks->paxos_versions[machine];
+    const struct paxos_versions now = {
+        .metadata = m->process->server->meta.version,
+        .members = s == NULL ? 0 : paxos_epoch(s->acceptor->core)};
+
+    w->checks->paxos_versions[machine] = now;
+    if (now.metadata != before.metadata && now.members > before.members &&
+        shard_has_pending_writes(s))
+        world_fail(w, "%s switched to a new member list while writes were pending (M2)",
+                   m->name);
 }

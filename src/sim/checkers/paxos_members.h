@@ -5,10 +5,17 @@
  *       majority of each later member list has that ballot or a higher one.
  *
  * Clients notice a violation only if a server also fails before the next write to the
- * slot, which is too rare to find. */
+ * slot, which is too rare to find.
+ *
+ *   M2  A replica does not switch to a new member list in the iteration in which the list
+ *       arrives if writes are pending. Most such writes would still succeed, so clients rarely
+ *       notice. Only the plan `planned` checks this rule, because after a fault the other
+ *       members may have switched already. */
 #pragma once
 
 #include "sim/world/world.h"
 
 /* Starts the periodic check, if the plan's keyspace is in MODE paxos. */
 void paxos_members_check_begin(struct world *w);
+/* Checks the rule M2 after an event loop iteration of the machine's server. */
+void paxos_members_check_switch(struct world *w, uint32_t machine);

@@ -3,7 +3,9 @@
  * K14, K15 and K18 of checks.h. */
 #include <inttypes.h>
 
+#include "context/context.h"
 #include "sim/checkers/checks_state.h"
+#include "wal/wal_state.h"
 
 /* ---- K7: an idle replica has a leader ---- */
 
@@ -150,15 +152,18 @@ void replica_check_snapshots(struct world *w, uint32_t machine,
                              const struct group_check *g, struct replica_check *r,
                              const struct raft *raft, const struct raft_info *info)
 {
+    const struct wal *wal = w->machines[machine].process->server->wal;
     struct raft_peer peer;
 
+    if (wal != NULL && wal_is_short_of_space(wal)) r->freed = info->applied;
     if (info->role != RAFT_LEADER) memset(r->held, 0, sizeof r->held);
     for (uint32_t i = 0; raft_peer(raft, i, &peer); i++) {
         const struct machine *to = checks_machine_of(w, peer.id);
         if (to == NULL) continue;
         struct log_index *held = &r->held[to->index];
         const bool sound = peer.active && !peer.needs_repair;
-        if (sound && peer.snapshotting) check_snapshot(w, machine, g, info, *held, to);
+        if (sound && peer.snapshotting && held->v >= r->freed.v)
+            check_snapshot(w, machine, g, info, *held, to);
         *held = peer.match;
         if (!sound || peer.snapshotting || peer.match.v < info->base.v) held->v = 0;
     }

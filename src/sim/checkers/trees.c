@@ -5,6 +5,7 @@
 #include <inttypes.h>
 
 #include "base/hash.h"
+#include "context/context.h"
 #include "data/collection/hash_order.h"
 #include "shard/reshard/reshard.h"
 #include "sim/checkers/reshard_check.h"
@@ -201,6 +202,34 @@ void trees_audit_replica(const struct machine *m, struct shard *s)
     hmap_free(&states);
 }
 
+/* Returns the earliest expiry time of the item and its fields, or 0 if there is none. */
+static int64_t first_expiry_ms(struct mem *mem, const struct item *item)
+{
+    const struct tree_pages no_pages = {0};
+    int64_t ms = item->deadline_ms;
+    struct collection c;
+
+    if (item->type != ITEM_HASH) return ms;
+    collection_open(&c, item->value, &no_pages, mem);
+    if (c.timed.count > 0 && (ms == 0 || c.timed.first_ms < ms)) ms = c.timed.first_ms;
+    collection_close(&c);
+    return ms;
+}
+
+/* Returns whether the replica has `key`, whose short TTL is yet to expire. If all servers
+ * restart and no two wall clocks agree, the cluster time can go back by an hour or more. A
+ * key that expires that much later does not count. */
+static bool awaits_expiry(const struct machine *m, struct shard *s, struct bytes key)
+{
+    enum { SHORT_TTL_MS_MAX = 10000 };
+    struct item item;
+
+    return store_find(shard_store(s), key, &item) &&
+           ((m->world->plan->traits & PLAN_WILD_CLOCKS) == 0 ||
+            first_expiry_ms(&m->world->mem, &item) <=
+                m->process->server->wall.ms + SHORT_TTL_MS_MAX);
+}
+
 bool trees_audit(struct world *w, struct hmap *states, struct bytes expiring_key)
 {
     bool tidy = true;
@@ -208,7 +237,6 @@ bool trees_audit(struct world *w, struct hmap *states, struct bytes expiring_key
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
         struct shard *s;
-        struct item item;
 
         if (m->process == NULL) continue;
         if (m->has_flipped_byte) {
@@ -219,7 +247,7 @@ bool trees_audit(struct world *w, struct hmap *states, struct bytes expiring_key
             /* A former shard has deleted all its pages, but not the list of dead trees. */
             const bool is_former = shard_reshard_final(s).v != 0;
             tidy &= !reshard_is_importing(w, s) && (audit(m, s, states) || is_former) &&
-                    !store_find(shard_store(s), expiring_key, &item);
+                    !awaits_expiry(m, s, expiring_key);
         }
     }
     return tidy;

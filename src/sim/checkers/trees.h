@@ -17,8 +17,8 @@
 /* Checks on every replica that the page trees of collections are consistent and agree
  * between replicas (rules E4 to E8 above). Pass the same map `states`, initially empty,
  * to every call; the map keeps hashes for comparing replicas. Returns true if every
- * replica has freed the pages of all deleted collections, and no replica still has the
- * key `expiring_key`. */
+ * replica has freed the pages of all deleted collections, and no replica still waits for
+ * the expiry of the key `expiring_key`. */
 bool trees_audit(struct world *w, struct hmap *states, struct bytes expiring_key);
 /* Checks the rules E4, E5 and E7 on one replica. */
 void trees_audit_replica(const struct machine *m, struct shard *s);

@@ -172,6 +172,18 @@ static void end_stream(struct reader *r, struct stream *s, struct bytes next)
 
 /* ---- replies ---- */
 
+/* Returns whether the stream's shard is still a shard of the reader's keyspace. The stream
+ * of a replaced shard must be read up to its field `next`, even if no change is left. */
+static bool is_in_keyspace(const struct reader *r, const struct stream *s)
+{
+    const struct meta *meta = reshard_newest_meta(r->all->world);
+
+    if (meta == NULL) return false;
+    const struct meta_keyspace *k = meta_keyspace_named(meta, bytes_of_str(r->keyspace));
+    const struct meta_shard *shard = meta_shard(meta, s->group);
+    return k != NULL && shard != NULL && shard->keyspace == k->id;
+}
+
 static void take_entries(struct reader *r, struct stream *s, struct bytes reply)
 {
     struct feed_reply entries = feed_reply_open(reply);
@@ -186,7 +198,7 @@ static void take_entries(struct reader *r, struct stream *s, struct bytes reply)
             feed_check_entry(r->all->world, s->group, &s->at, &e);
         if (e.next.len > 0) end_stream(r, s, e.next);
     }
-    s->is_current = r->all->is_catching_up && s->next.len == 0 &&
+    s->is_current = r->all->is_catching_up && s->next.len == 0 && is_in_keyspace(r, s) &&
                     feed_check_is_current(r->all->world, s->group, &s->at, NULL);
 }
 
@@ -400,10 +412,8 @@ static bool is_current(const struct reader *r, const struct meta *meta)
     uint32_t n = 0;
 
     if (k == NULL || r->must_list) return false;
-    for (const struct stream *s = r->streams; s != NULL; s = s->older) {
-        const struct meta_shard *shard = meta_shard(meta, s->group);
-        n += s->is_current && shard != NULL && shard->keyspace == k->id;
-    }
+    for (const struct stream *s = r->streams; s != NULL; s = s->older)
+        n += s->is_current && is_in_keyspace(r, s);
     return n == k->policy.shards;
 }
 

@@ -327,7 +327,7 @@ static bool needs_repair(const struct paxos *p, const struct paxos_survey *v,
  * this repeatedly. Returns true once a majority has accepted the write. */
 static bool repair_step(struct paxos *p, struct repair *r)
 {
-    if (r->ticket == 0 && paxos_owns(p, r->bucket, p->now))
+    if (r->ticket == 0 && paxos_owns_for_sweep(p, r->bucket, p->now))
         r->ticket = paxos_write_nothing(p, r->bucket);
     if (r->ticket == 0) return false;
     const enum paxos_outcome outcome = paxos_outcome(p, r->ticket);

@@ -28,7 +28,8 @@
 enum {
     /* Preempt a holder that replies but keeps the slot for this many resend intervals. */
     ASKS_MAX = 3,
-    /* The additional resend intervals for which a sweep waits before it preempts anyone. */
+    /* The additional resend intervals for which a sweep or a survey waits before it
+     * preempts anyone. */
     SWEEP_RESENDS = 5,
     /* The longest time for which an owner keeps a wanted slot for a queued request, in
      * units of tenure_ns. A pipeline can collect its other slots in this time. The time

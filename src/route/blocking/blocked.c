@@ -235,7 +235,7 @@ static bool may_wait_on(const struct server *s, const struct blocked *b,
     if (problem == ERROR_NONE || b->passed) return false;
     if (is_uncertain(problem))
         return r->reads_only || s->config.mutant == MUTANT_waiter_pops_again;
-    return b->tried->placed || b->unblock != UNBLOCK_NOT ||
+    return b->tried->placed || b->unblock != UNBLOCK_NOT || problem == ERROR_PREEMPTED ||
            (problem != ERROR_NOQUORUM && !outage_lasts(s, b->tried->shard->gs));
 }
 
@@ -424,6 +424,13 @@ static struct leg *next_leg(struct blocked *b)
     return NULL;
 }
 
+static bool is_in_paxos(const struct server *s, struct group_id group)
+{
+    const struct policy *policy = policy_of_group(s, group);
+
+    return policy != NULL && policy->mode == MODE_PAXOS;
+}
+
 static bool split(struct server *s, struct blocked *b);
 
 /* Sends the blocking command's next request to a leader, or finishes the command. Returns
@@ -444,8 +451,11 @@ static bool step(struct server *s, struct blocked *b)
         return false;
     }
     /* Resume reading the client's later commands before the pop is committed, so that
-     * pipelined pops share one log write. */
-    if (b->out != NULL && b->out->state == REQUEST_AWAITING && b->call.pops) let_go(s, b);
+     * pipelined pops share one log write. MODE paxos may still discard the pop, and the
+     * command must then be able to continue waiting. */
+    if (b->out != NULL && b->out->state == REQUEST_AWAITING && b->call.pops &&
+        !is_in_paxos(s, b->out->group))
+        let_go(s, b);
     return true;
 }
 
@@ -617,8 +627,7 @@ static void on_renewed(struct server *s, struct request *r,
     shard->renewal = NULL;
     if (!placed_read(reply, o, &p) && trouble_of(reply, o) != ERROR_NONE) return;
     /* A MODE paxos replica can miss a push whose writer fails, so check every command. */
-    const struct policy *policy = policy_of_group(s, r->group);
-    const bool checks_all = policy != NULL && policy->mode == MODE_PAXOS;
+    const bool checks_all = is_in_paxos(s, r->group);
     if (p.lease == shard->lease && !shard->unsure && !checks_all) return;
     shard->lease = p.lease;
     shard->unsure = false;

@@ -31,7 +31,7 @@
  *  B1  A command has at most one try in flight. The command ends only when the result of
  *      that try is known, or with UNCERTAIN.
  *  B2  The server reads no further commands of the client until the blocking command
- *      ends, or until its pop has been evaluated on this server.
+ *      ends, or until its pop has been evaluated on this server in MODE raft or primary.
  *  B3  Elements that were popped for a client that has disconnected are pushed back.
  *  B4  A command waits through elections, but fails with NOQUORUM once this server is
  *      partitioned from one of its shards (outage_is_cut_off()), so that its client can

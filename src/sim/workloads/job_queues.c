@@ -6,6 +6,7 @@
 
 #include "base/text.h"
 #include "sim/workloads/caller.h"
+#include "sim/workloads/workload.h"
 
 enum {
     CLIENTS = WORKLOAD_CLIENTS_MAX - 1,
@@ -289,15 +290,22 @@ static void popped(struct queue_client *p, const struct parsed_reply *a)
 {
     struct queue_clients *all = p->all;
     const uint64_t waited_ns = all->world->time.now_ns - p->caller.asked_ns;
+    const bool is_early = p->timeout_ns == 0 ||
+                          waited_ns < earliest_timeout_ns(all->world, p->timeout_ns);
 
     all->n_unsure += is_uncertain(a) && p->task == TASK_POP;
-    if (a->parts[0].type == '-') return;
+    if (a->parts[0].type == '-') {
+        if (is_early && !all->drains &&
+            reply_begins(a->parts[0].b, "TRYAGAIN another server acquired"))
+            world_fail(all->world, "worker %u stopped waiting after a discarded pop (Q8)",
+                       number_of(p));
+        return;
+    }
     if (a->parts[0].type != '_') {
         (p->task == TASK_NEWS ? check_stream_reply : got)(p, a);
         return;
     }
-    if (!all->drains && (p->timeout_ns == 0 ||
-                         waited_ns < earliest_timeout_ns(all->world, p->timeout_ns)))
+    if (!all->drains && is_early)
         world_fail(all->world, "worker %u timed out too early (Q3)", number_of(p));
     if (all->drains && all->n_pushed > all->n_unsure)
         world_fail(all->world,

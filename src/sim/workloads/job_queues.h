@@ -14,6 +14,7 @@
  *   Q4  In the quiet period, every worker that is still blocked gets a job.
  *   Q7  XREAD returns each entry after its id once and in order, and no entry whose
  *       XADD was rejected.
+ *   Q8  In MODE paxos, a worker whose pop is discarded waits until its timeout.
  *
  * In plans without faults, two more rules hold:
  *

@@ -11,7 +11,7 @@
  *
  *  - The write-ahead log of its leader no longer has the shard's last changes.
  *  - Its keyspace is dropped, or `sennit recover` runs.
- *  - Half of its voters are lost or have left the cluster.
+ *  - Half of its voters are lost or have left the cluster, counting one with a corrupt log.
  *  - Newer former shards exceed one of the limits below. */
 #pragma once
 

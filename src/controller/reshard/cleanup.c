@@ -131,6 +131,23 @@ static void list_led_shards(struct server *s, uint32_t keyspace, struct buf *gro
             buf_put(groups, &shard->group, sizeof shard->group);
 }
 
+/* Returns whether the former shard can never elect a leader again. A former shard does not
+ * replace removed voters, and a replica with a corrupt log does not vote until a leader has
+ * repaired it. Only this server's replica is known to be corrupt. */
+static bool has_lost_majority(const struct server *s, const struct group_state *gs)
+{
+    uint32_t n_removed = 0;
+
+    if (gs == NULL || gs->shard == NULL) return false;
+    const struct raft_info info = shard_status(gs->shard);
+    if (!info.needs_repair || info.leader.v != 0 ||
+        !raft_members_has_voter(&info.config, s->identity.server))
+        return false;
+    for (uint32_t i = 0; i < info.config.n_voters; i++)
+        n_removed += meta_was_removed(&s->meta, info.config.voters[i]);
+    return n_removed > 0 && 2 * (n_removed + 1) >= info.config.n_voters;
+}
+
 /* Reports the former shards that no reader of the change feed can finish any more. Also
  * completes a cleanup that the resharding did not wait for. */
 static void visit_former_shards(struct server *s)
@@ -142,9 +159,11 @@ static void visit_former_shards(struct server *s)
                          (shard = meta_shard_of(&s->meta, KEYSPACE_FORMER, i)) != NULL;
          i++) {
         struct group_state *gs = server_group_state_find(s, shard->group);
-        if (!group_state_leads(gs) || !step_replaced(s, gs)) continue;
-        const struct log_index first = wal_first_index(s->wal, gs->group);
-        if (first.v != 0 && first.v <= shard_reshard_final(gs->shard).v) continue;
+        if (!has_lost_majority(s, gs)) {
+            if (!group_state_leads(gs) || !step_replaced(s, gs)) continue;
+            const struct log_index first = wal_first_index(s->wal, gs->group);
+            if (first.v != 0 && first.v <= shard_reshard_final(gs->shard).v) continue;
+        }
         reshard_report_expired(s, gs->group);
         n_reports++;
     }

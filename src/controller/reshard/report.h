@@ -21,7 +21,7 @@ enum reshard_state {
     RESHARD_STATE_RESTART, /* The attempt cannot continue, for the reason in `failure`. */
     RESHARD_STATE_NO_SPACE, /* The disk of a destination is full. */
     RESHARD_STATE_CLEANED,  /* After the cutover: the source has finished its cleanup. */
-    /* The write-ahead log no longer has the last changes of a former shard. */
+    /* No reader of the change feed can finish the log of a former shard any more. */
     RESHARD_STATE_EXPIRED,
     RESHARD_STATE_END,
 };

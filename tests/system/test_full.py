@@ -154,13 +154,13 @@ def test_a_full_disk_of_the_only_server(make_cluster, small_disk, kind):
 def test_a_full_disk_of_one_of_three_does_not_stop_the_others(make_cluster, small_disk):
     """R109: the one leaves the quorum, and returns when there is room for what it must hold
     (450 MB) and the log that it has: this makes way for the checkpoint."""
-    disk = small_disk(700)
+    disk = small_disk(1000)  # If checkpoints lag, the log takes all 380 MB beside the ballast.
     cluster = make_cluster(2)
     third = Server("s3", disk)
     cluster.servers.append(third)
     third.start(join=cluster[0].advertised)
     cluster.wait_ready()
-    free_some = with_ballast(disk, 320)
+    free_some = with_ballast(disk, 620)
     leader = cluster.leader()
     if leader is third:
         assert third.ask("FAILOVER", "default", "TO", "s1") == "OK"

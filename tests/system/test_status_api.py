@@ -321,8 +321,9 @@ def test_discarded_writes(make_cluster):
 
 @pytest.mark.long
 def test_a_full_disk(make_cluster, small_disk):  # noqa: F811
-    disk = small_disk(600)
-    free_some = with_ballast(disk, 250)
+    # If checkpoints lag, the log fills the disk, and the store then needs as much space again.
+    disk = small_disk(800)
+    free_some = with_ballast(disk, 450)
     server = make_cluster(1, directory=disk, http=True)[0]
     fill_up(server)
     assert wait_event(server, "disk", "cannot write")["severity"] == "error"

@@ -335,7 +335,11 @@ bool store_rest(struct store *s)
 bool store_trim(struct store *s)
 {
     count(s);
+    const uint64_t bytes_before = s->kept.bytes;
     tidy(s, STEPS_PER_CALL);
     grave_on_iteration(s);
-    return is_too_much(s) || s->unused > 0;
+    /* A page with uncommitted edits is in no memtable, so it counts as cached, but cannot be
+     * evicted. More calls would not help until the edits are committed. */
+    const bool is_stuck = s->kept.bytes >= bytes_before && !page_undo_is_empty(s);
+    return (is_too_much(s) && !is_stuck) || s->unused > 0;
 }

@@ -90,7 +90,7 @@ static const struct plan plans[] = {
     {
         .name = "secret-rotation",
         .about = "the secret is rotated in a healthy cluster, which no client may notice",
-        .machines = 3, .shards = 1, .faults_ms = 10000, .traits = PLAN_SECRET,
+        .machines = 3, .shards = 1, .faults_ms = 13000, .traits = PLAN_SECRET,
         .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 3000,
         .marks = {MARK_answered, MARK_rotations},
         .n_marks = 2,

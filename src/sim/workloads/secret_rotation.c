@@ -9,8 +9,9 @@
 enum {
     SECRETS = 16,
     WRONG_SECRET = SECRETS - 1,
-    /* The controller balances the leaders of a new cluster within this time. */
-    SETTLE_MS = 5000,
+    /* The controller balances the leaders of a new cluster within this time: 5 s for a
+     * steady connection, and then 1 s for each transfer. */
+    SETTLE_MS = 8000,
     /* The operator pauses for longer than a message takes to arrive. Two round trips
      * between regions are added, for a handshake. */
     PAUSE_MIN_MS = 50,

@@ -651,6 +651,8 @@ void raft_replicate_commit(struct raft *raft)
         !raft->settings.bug_commit_old_term)
         return;
     raft->commit = upto;
+    /* This is the true commit index, so no later entry was applied before the last restart. */
+    if (upto.v < raft->once.v) raft->once = upto;
     while (raft->counted.v < upto.v) {
         raft->counted.v++;
         const struct raft_entry *entry = log_at(&raft->log, raft->counted);

@@ -134,6 +134,33 @@ static void a_start_reads_no_less_than_the_life_before(void **state)
     }
 }
 
+/* A replica with a corrupt log does not know what it had applied. It can be repaired and
+ * elected before another leader has reported the commit index. */
+static void a_repaired_replica_learns_the_commit_index_as_leader(void **state)
+{
+    struct rig rig;
+    (void)state;
+    rig_open(&rig, 1, rig_settings(), (struct raft_start){.config = rig_voters(3)});
+    raft_doubt(rig.raft);
+    raft_restored(rig.raft);
+    rig_append(&rig, 2, 2, 0, 0, TERMS(1, 2), 1);
+    rig_durable(&rig);
+    rig_recv(&rig, (struct raft_msg){.kind = RAFT_APPEND,
+                                     .from = {2},
+                                     .term = {2},
+                                     .index = {2},
+                                     .log_term = {2},
+                                     .commit = {1},
+                                     .flags = RAFT_CLEARED});
+    rig_durable(&rig);
+    rig_apply(&rig);
+    assert_false(rig_info(&rig).needs_repair);
+    assert_false(rig_info(&rig).regained);
+    rig_lead(&rig);
+    assert_true(rig_info(&rig).regained);
+    rig_close(&rig);
+}
+
 /* The commit index is written to disk once, when no more entries are arriving. */
 static void what_is_committed_is_noted_once(void **state)
 {
@@ -643,6 +670,7 @@ int main(void)
         cmocka_unit_test(R74_what_was_overwritten_does_not_come_back),
         cmocka_unit_test(a_start_knows_its_log_below_the_checkpoint),
         cmocka_unit_test(a_start_reads_no_less_than_the_life_before),
+        cmocka_unit_test(a_repaired_replica_learns_the_commit_index_as_leader),
         cmocka_unit_test(what_is_committed_is_noted_once),
         cmocka_unit_test(what_does_not_lead_up_to_the_checkpoint_does_not_count),
         cmocka_unit_test(a_log_with_a_hole_is_doubtful),

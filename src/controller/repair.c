@@ -14,6 +14,7 @@
 #include "meta/withdrawal.h"
 #include "route/outage.h"
 #include "shard/multi/site_recovery.h"
+#include "store/orphan_pages.h"
 
 enum {
     /* Leadership goes only to a replica that lacks at most this many entries. */
@@ -254,6 +255,20 @@ static bool repair_site(struct server *s, struct group_state *gs)
     return has_quorum;
 }
 
+/* Ends the repair of a replica's orphan pages if no absent server can make that repair
+ * possible. The pages only waste space, and other replicas may need this one as a source. */
+static void accept_orphan_pages(struct server *s, struct group_state *gs)
+{
+    const struct meta_shard *record = meta_shard(&s->meta, gs->group);
+
+    if (record == NULL || meta_is_withdrawn(record, s->identity.server)) return;
+    for (uint8_t i = 0; i < record->n_voters; i++)
+        if (record->voters[i].v != s->identity.server.v &&
+            !outage_may_ask(s, record->voters[i]))
+            return;
+    store_accept_orphan_pages(shard_store(gs->shard));
+}
+
 /* Continues a rebuild after the corrupt replica is gone, or is no longer corrupt. */
 static void continue_rebuild(struct server *s, struct group_state *gs)
 {
@@ -324,6 +339,7 @@ void repair_look(struct server *s, struct group_state *gs, enum integrity_state 
     const bool proceeds = is_site ? repair_site(s, gs) : repair_member(s, gs, state);
     const bool is_replaced = is_site ? in->source.v != 0 : proceeds;
     const bool has_spare = is_site && survivors_have_spare(s, gs);
+    if (is_site && !proceeds && !has_spare) accept_orphan_pages(s, gs);
     in->status.is_blocked = !(proceeds || has_spare) ||
                             (is_site && !may_change_metadata(s));
     set_service(s, gs,

@@ -5,12 +5,14 @@
  *
  *      u64 place   blob suffix
  *
- * The entry of a collection names its page 0, whichever page is corrupt. */
+ * The entry of a collection names its page 0, whichever page is corrupt. The entry for
+ * orphan pages names page 0 of the tree whose id has all bits set. */
 #include "store/quarantine.h"
 
 #include "base/check.h"
 #include "base/temporary.h"
 #include "data/multi/crdt_collection.h"
+#include "store/orphan_pages.h"
 
 /* With more entries than this, the store halts. Lookups search the list linearly. */
 enum { ENTRIES_MAX = 4096 };
@@ -158,6 +160,22 @@ static struct data_key first_page(const uint8_t *id, uint8_t key[PAGE_KEY_BYTES]
     return (struct data_key){page_place_of(name).v, name};
 }
 
+static struct data_key orphan_pages_entry(uint8_t key[PAGE_KEY_BYTES])
+{
+    uint8_t id[TREE_ID_BYTES];
+
+    memset(id, UINT8_MAX, sizeof id);
+    return first_page(id, key);
+}
+
+static struct quarantined *find_orphan_pages(const struct store *s)
+{
+    uint8_t key[PAGE_KEY_BYTES];
+    const struct data_key at = orphan_pages_entry(key);
+
+    return find(s, &at);
+}
+
 static bool is_page(const struct data_key *at)
 {
     return kind_of(at->place) == PLACE_PAGE && at->suffix.len == PAGE_KEY_BYTES;
@@ -193,6 +211,25 @@ void quarantine_add(struct store *s, const struct data_key *item)
     q->at[q->n] = (struct quarantined){.place = at.place};
     name_set(&q->at[q->n++].suffix, at.suffix);
     q->n_active++;
+    q->is_unsaved = true;
+}
+
+void store_note_orphan_pages(struct store *s)
+{
+    uint8_t key[PAGE_KEY_BYTES];
+    const struct data_key at = orphan_pages_entry(key);
+
+    quarantine_add(s, &at);
+}
+
+void store_accept_orphan_pages(struct store *s)
+{
+    struct quarantine *q = s->quarantine;
+    struct quarantined *e = find_orphan_pages(s);
+
+    if (e == NULL || e->replaced.v != 0) return;
+    *e = q->at[--q->n];
+    q->n_active--;
     q->is_unsaved = true;
 }
 
@@ -351,6 +388,7 @@ bool store_next_finding(struct store *s, struct store_finding *out)
         const enum place_kind kind = kind_of(e->place);
         if (e->is_logged) continue;
         e->is_logged = true;
+        if (e == find_orphan_pages(s)) continue;
         *out = (struct store_finding){FOUND_KEY,
                                       name_bytes(e->has_owner ? &e->owner : &e->suffix)};
         if (out->key.len > STORE_KEY_INLINE) out->key.len = STORE_KEY_INLINE;

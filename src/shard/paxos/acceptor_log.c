@@ -11,6 +11,7 @@
 #include "shard/corruption.h"
 #include "shard/paxos/acceptor.h"
 #include "shard/repair.h"
+#include "store/orphan_pages.h"
 
 enum { BUCKET_SHIFT = KEY_PLACE_BITS - 14 };
 static_assert(PAXOS_BUCKETS == 1 << 14, "there must be one bucket per hash slot");
@@ -129,9 +130,13 @@ void acceptor_replay(struct shard *s, const struct raft_entry *entry)
         set_stamp(a, &stamp, false);
     }
     while (effect_decode(&in, &e) == EFFECT_OK) {
+        const uint64_t failures = store_failures(s->store);
         e.block = entry->block;
         e = marked(s, &e);
         store_stage_final(s->store, entry->index, &e);
+        /* The deletion ends the key's quarantine, so nothing else would start a repair. */
+        if (e.kind == EFFECT_CLEAR && store_failures(s->store) != failures)
+            store_note_orphan_pages(s->store);
         close_note(s, &e);
     }
     store_commit(s->store, entry->index);

@@ -12,6 +12,7 @@
 #include "store/disk/export.h"
 #include "store/disk/kv_memory.h"
 #include "store/disk/scrub_step.h"
+#include "store/orphan_pages.h"
 
 enum { FIELDS = 60, LARGE_BYTES = STORE_PIECE_BYTES + 40, STREAM_BYTES = 4 << 20 };
 
@@ -239,6 +240,27 @@ static void a_key_stays_unreadable_until_it_is_replaced(void **state)
     checkpoint(&r);
     assert_true(store_find(r.store, key, &item));
     assert_int_equal(scrub(&r), 0);
+    rig_close(&r);
+}
+
+static void orphan_pages_count_as_corruption_until_accepted(void **state)
+{
+    (void)state;
+    struct store_finding finding;
+    struct rig r;
+
+    rig_open(&r, true, false);
+    store_note_orphan_pages(r.store);
+    put(&r, (struct effect){.key = BYTES_OF("string")});
+    checkpoint(&r);
+    assert_int_equal(store_corruption(r.store).count, 1);
+    assert_false(store_next_finding(r.store, &finding));
+    assert_true(store_is_readable(r.store, BYTES_OF("hash")));
+    store_accept_orphan_pages(r.store);
+    assert_false(store_checkpoint_is_tainted(r.store));
+    put(&r, (struct effect){.key = BYTES_OF("string")});
+    checkpoint(&r);
+    assert_int_equal(store_corruption(r.store).count, 0);
     rig_close(&r);
 }
 
@@ -499,6 +521,7 @@ int main(void)
         cmocka_unit_test(no_changed_byte_passes_for_valid_or_for_the_old_format),
         cmocka_unit_test(every_changed_byte_of_every_record_is_detected),
         cmocka_unit_test(a_key_stays_unreadable_until_it_is_replaced),
+        cmocka_unit_test(orphan_pages_count_as_corruption_until_accepted),
         cmocka_unit_test(expiry_skips_a_corrupt_key_and_its_outdated_entry),
         cmocka_unit_test(a_checkpoint_corrects_the_totals_after_wrong_flags),
         cmocka_unit_test(deleting_absent_keys_does_not_abort),

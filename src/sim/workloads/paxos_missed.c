@@ -7,12 +7,16 @@
  *         client's server has been connected to a majority for SETTLE_MS, and no server
  *         starts or stops. New connections may still be replaced and lose messages. A round
  *         trip includes the local network and one sync. The slowest read fails twice while
- *         a write may be in transit, and then acquires, fetches and writes the slot. */
+ *         a write may be in transit, and then acquires, fetches and writes the slot. Only
+ *         one server at a time can do that, so the limit starts again when a concurrent read of
+ *         the key has acquired the slot and ended. */
 #include "peer/peer.h"
 #include "sim/workloads/workload.h"
 #include "sim/world/distance.h"
 
 enum { KEYS_MAX = 1000, ROUND_TRIPS_MAX = 5, READERS = 3, SETTLE_MS = 1000 };
+/* A read that takes longer than this has acquired its hash slot. */
+enum { ROUND_TRIPS_UNACQUIRED = 3 };
 
 struct reader {
     uint32_t key;    /* The key that the client is reading or writing. */
@@ -25,7 +29,8 @@ struct reader {
 struct missed {
     struct reader list[WORKLOAD_CLIENTS];
     uint32_t n_keys, n_written;
-    uint32_t written[KEYS_MAX]; /* The keys whose writes were acknowledged. */
+    uint32_t written[KEYS_MAX];     /* The keys whose writes were acknowledged. */
+    uint64_t acquired_ns[KEYS_MAX]; /* When the last read that acquired each key ended. */
 };
 
 /* Returns a number that changes whenever a server starts or stops. */
@@ -101,7 +106,13 @@ static void receive_reply(struct workload_client *m, enum fate fate, struct byte
               r->key, (double)took_ns / (double)round_trip_ns);
     if (fate != FATE_DONE || workload_counter_value(reply) != r->key + 1)
         world_fail(w, "client %u could not read key %u (PM1)", m->number, r->key);
-    if (distance_rtt_ns(w) != 0 && took_ns > ROUND_TRIPS_MAX * round_trip_ns)
+    const uint64_t from_ns = all->acquired_ns[r->key] > r->sent_ns
+                                 ? all->acquired_ns[r->key]
+                                 : r->sent_ns;
+    if (took_ns > ROUND_TRIPS_UNACQUIRED * round_trip_ns)
+        all->acquired_ns[r->key] = w->time.now_ns;
+    if (distance_rtt_ns(w) != 0 &&
+        w->time.now_ns - from_ns > ROUND_TRIPS_MAX * round_trip_ns)
         world_fail(w, "client %u waited %u ms for key %u, more than %u round trips (PM1)",
                    m->number, (unsigned)(took_ns / MS_NS), r->key, ROUND_TRIPS_MAX);
 }

@@ -142,6 +142,19 @@ static enum shard_position_state state_of(const struct server *s,
     return state;
 }
 
+/* Marks the client's positions in the sources of `destination` as committed. An END has
+ * confirmed them, and no END could do so after the next resharding. */
+static void mark_committed(const struct server *s, struct client_ctx *c,
+                           struct group_id destination)
+{
+    struct reshard_origin origin;
+
+    if (!meta_reshard_origin(&s->meta, destination, &origin)) return;
+    for (uint32_t i = 0; i < c->n_positions; i++)
+        if (is_source(&origin, c->positions[i].group))
+            c->positions[i].seen.settled = true;
+}
+
 static void on_confirmed(struct server *s, struct request *r,
                          const struct forward_reply *reply, enum error_code o)
 {
@@ -154,6 +167,7 @@ static void on_confirmed(struct server *s, struct request *r,
     } else if (o == ERROR_NONE && reply->bytes.len == 0 && reply->position.index.v != 0) {
         const struct shard_position seen = position_in(&reply->position);
         client_ctx_note(c, r->group, &seen, false);
+        mark_committed(s, c, r->group);
     } else {
         return; /* The next periodic retry of the waiting request asks again. */
     }

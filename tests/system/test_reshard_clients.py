@@ -201,6 +201,18 @@ def test_watch_session_wait_and_request_ids_outlast_a_cutover(three, space):
             assert c("MGET", key, other) == [b"1", b"1"] and c("GET", key) == b"1"
 
 
+def test_an_active_session_outlasts_two_reshardings(three):
+    """With ACK async, the session's position in the first shard is not known to be committed."""
+    name = create(three, "MODE", "primary", "ACK", "async")
+    key = f"{name}:a"
+    three.wait_writes(key=key)
+    with three.leader(name).conn() as c:
+        assert c.pipeline([("SESSION", "TOKEN"), ("SET", key, "1")])[1] == "OK"
+        for shards in (4, 2):
+            reshard(three, name, shards)
+            assert c("GET", key) == b"1"
+
+
 def test_blocked_clients_and_lock_waiters_follow_their_keys(three, space):
     lock = f"{space}:lock"
     first = three[0].ask("LOCK", "ACQUIRE", lock, MINUTE)

@@ -264,6 +264,8 @@ def test_a_thousand_that_wait_cost_nothing(make_cluster):
         conns = [server.conn() for _ in range(1000)]
         for conn in conns:
             conn.send("LOCK", "ACQUIRE", "job", MINUTE, "WAIT", MINUTE * slowdown())
+            if conn is conns[0]:  # I/O threads read different connections in any order.
+                wait_until(lambda: waiting(server, "job") == 1)
         wait_until(lambda: waiting(server, "job") == 1000)
         assert server.info()["locks_waiting"] == "1000"
         assert cost(lambda: time.sleep(3)) < 0.15

@@ -458,7 +458,7 @@ def test_many_primaries_die_at_once(make_cluster):
     with rest[0].conn(timeout=30) as c:
         assert set(c.pipeline([("SET", f"{k}:again", k) for k in keys])) == {"OK"}
     print(f"all written {time.monotonic() - began:.1f} s after the death")
-    assert sum(map(led_by, rest)) == 64
+    wait_until(lambda: sum(map(led_by, rest)) == 64)  # A transfer can be counted twice.
     for s in rest:
         with s.conn(timeout=30) as c:
             assert c.pipeline([("GET", k) for k in keys]) == [k.encode() for k in keys]

@@ -383,7 +383,8 @@ def test_an_unauthenticated_client_that_never_reads_stays_small(cluster):
         line = next(line for line in cluster.ask(s, "CLIENT", "LIST").decode().splitlines()
                     if f":{c.sock.getsockname()[1]} " in line)
         fields = dict(field.split("=", 1) for field in line.split())
-        assert int(fields["qbuf"]) < 256 << 10 and int(fields["omem"]) < 64 << 10, line
+        # An I/O thread may have read 256 KB ahead.
+        assert int(fields["qbuf"]) < 512 << 10 and int(fields["omem"]) < 64 << 10, line
     with s.conn() as c:
         assert c.pipeline([("AUTH", cluster.password), *[("PING",)] * 20000])[-1] == "PONG"
     with s.conn() as c:

@@ -143,13 +143,16 @@ static enum shard_position_state state_of(const struct server *s,
 }
 
 /* Marks the client's positions in the sources of `destination` as committed. An END has
- * confirmed them, and no END could do so after the next resharding. */
+ * confirmed them, and no END could do so after the next resharding. The source of an ADOPT
+ * continues to take writes, which its END does not cover. */
 static void mark_committed(const struct server *s, struct client_ctx *c,
                            struct group_id destination)
 {
     struct reshard_origin origin;
 
-    if (!meta_reshard_origin(&s->meta, destination, &origin)) return;
+    if (!meta_reshard_origin(&s->meta, destination, &origin) ||
+        origin.kind == RESHARD_ADOPT)
+        return;
     for (uint32_t i = 0; i < c->n_positions; i++)
         if (is_source(&origin, c->positions[i].group))
             c->positions[i].seen.settled = true;

@@ -846,7 +846,7 @@ int64_t txn_prepared_ms(struct shard *s, const struct txn_id *id)
 
 /* Opens a PREPARED record and loads all its items. Returns false if an item is corrupt.
  * Otherwise the caller must free r->bytes. */
-static bool record_open_whole(struct record *r, struct shard *s, const struct txn_id *id)
+static bool record_load_all(struct record *r, struct shard *s, const struct txn_id *id)
 {
     (void)record_open(r, s, id);
     buf_reserve(&r->bytes, (size_t)(r->parts - r->loaded) * SYSTEM_VALUE_MAX);
@@ -891,7 +891,7 @@ enum shard_refusal shard_settle(struct shard *s, const struct txn_id *id,
     const bool commit = end == TXN_COMMITS;
     const uint32_t parts = o->parts;
     struct record prepared;
-    if (commit && !record_open_whole(&prepared, s, id)) return may_log(s);
+    if (commit && !record_load_all(&prepared, s, id)) return may_log(s);
 
     struct buf done = buf_new(s->config.mem);
     put_head(&done, &o->txn, TXN_DONE);

@@ -83,6 +83,7 @@ core_sources += files(
     'txn/dedup.c',
     'txn/lock.c',
     'txn/lock_carry.c',
+    'txn/record.c',
     'txn/record_codec.c',
     'txn/reservation.c',
     'txn/txn.c',

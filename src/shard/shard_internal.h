@@ -65,7 +65,7 @@ bool txn_has_decided(const struct shard *s, struct log_index index);
 /* Returns whether any prepared transaction has locked the key. */
 bool txn_has_claimed(const struct shard *s, struct bytes key);
 /* Returns the time at which this shard prepared the transaction, which must be PREPARED.
- * Returns 0 if that happened below feature level 4. */
+ * Returns 0 if that happened below feature level 4, or if the record is corrupt. */
 int64_t txn_prepared_ms(struct shard *s, const struct txn_id *id);
 
 /* ---- entry_time.c ---- */

@@ -651,7 +651,8 @@ void raft_replicate_commit(struct raft *raft)
         !raft->settings.bug_commit_old_term)
         return;
     raft->commit = upto;
-    /* This is the true commit index, so no later entry was applied before the last restart. */
+    /* A replica with a corrupt log does not know how far it had applied before its restart
+     * (`once`). It cannot have applied more than a leader has committed in its own term. */
     if (upto.v < raft->once.v) raft->once = upto;
     while (raft->counted.v < upto.v) {
         raft->counted.v++;

@@ -284,6 +284,7 @@ static void join_effect(const struct joined *j, struct log_index index, struct e
     /* The key stays corrupt, because a merge with empty state would lose versions. */
     if (UNLIKELY(store_failures(s->store) != failures)) {
         if (site_is_collection_key(e)) return;
+        /* A replay may later replace the key, so the number of keys must stay exact. */
         if (j->noted) store_count_skipped_effect(s->store, noted);
         if (!j->again) note_more(flags, e->kind, 0);
         return;

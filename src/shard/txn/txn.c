@@ -13,10 +13,9 @@
 #include "shard/shard_internal.h"
 #include "shard/txn/backup_hold.h"
 #include "shard/txn/claims.h"
+#include "shard/txn/record.h"
 #include "shard/txn/reservation.h"
 
-enum { FORMAT_NARROW = 1, FORMAT_WIDE = 2 };
-enum { ID_BYTES = 4 + 8 + 8, KEY_BYTES = 1 + ID_BYTES + 4 };
 enum { TIME_BYTES_MAX = 16 }; /* The time in a PREPARED record, with its header. */
 
 /* A request that waits for keys that transactions have locked. The request has a place in
@@ -42,215 +41,6 @@ enum { CLAIM_WRITES = 1, CLAIM_READER = 2 };
 /* A pseudo-key for commands such as SCAN and FLUSHALL that access all keys. A
  * transaction's lock on any key also counts as a lock on this pseudo-key. */
 enum { CLAIM_ALL = 0 };
-
-/* ---- items ---- */
-
-static struct bytes item_key(uint8_t room[KEY_BYTES], const struct txn_id *id,
-                             uint32_t part)
-{
-    room[0] = SYSTEM_TXN;
-    store_u32le(room + 1, id->server.v);
-    store_u64le(room + 5, id->incarnation.v);
-    store_u64le(room + 13, id->number);
-    store_u32le(room + 21, part);
-    return (struct bytes){room, KEY_BYTES};
-}
-
-static bool item_id(struct bytes key, struct txn_id *id, uint32_t *part)
-{
-    if (key.len != KEY_BYTES || key.at[0] != SYSTEM_TXN) return false;
-    id->server.v = load_u32le(key.at + 1);
-    id->incarnation.v = load_u64le(key.at + 5);
-    id->number = load_u64le(key.at + 13);
-    *part = load_u32le(key.at + 21);
-    return true;
-}
-
-bool txn_read_key(struct bytes key, struct txn_id *id, uint32_t *part)
-{
-    return item_id(key, id, part);
-}
-
-bool txn_read_done(struct bytes record, struct bytes *groups)
-{
-    struct cursor in = cursor_of(record);
-    uint8_t format, state, narrow = 0;
-    uint32_t parts, wide = 0;
-
-    if (!get_u8(&in, &format) || !get_u8(&in, &state) || state != TXN_DONE ||
-        !get_u32(&in, &parts) ||
-        !(format == FORMAT_WIDE ? get_u32(&in, &wide) : get_u8(&in, &narrow)))
-        return false;
-    *groups = (struct bytes){in.at, ((size_t)wide + narrow) * sizeof(uint32_t)};
-    return groups->len <= cursor_left(&in);
-}
-
-struct bytes txn_bug_prepared_effects(struct bytes payload)
-{
-    struct cursor all = entry_effects(payload, NULL);
-    struct bytes skipped;
-    struct effect e;
-    struct txn_id id;
-    uint32_t part, parts, n;
-    uint8_t format, state, n_groups;
-
-    while (effect_decode(&all, &e) == EFFECT_OK) {
-        struct cursor in = cursor_of(e.value);
-        if ((e.flags & EFFECT_SYSTEM) != 0 && item_id(e.key, &id, &part) && part == 0 &&
-            get_u8(&in, &format) && format == FORMAT_NARROW && get_u8(&in, &state) &&
-            state == TXN_PREPARED && get_u32(&in, &parts) && parts == 1 &&
-            get_u8(&in, &n_groups) &&
-            get_bytes(&in, n_groups * sizeof(uint32_t), &skipped) && get_u32(&in, &n) &&
-            get_bytes(&in, n * sizeof(uint64_t), &skipped) && get_u32(&in, &n) &&
-            get_bytes(&in, n, &skipped))
-            return (struct bytes){in.at, cursor_left(&in)};
-    }
-    return payload;
-}
-
-uint64_t txn_id_hash(const struct txn_id *id)
-{
-    uint8_t room[KEY_BYTES];
-
-    return hash64(item_key(room, id, 0));
-}
-
-/* Reads a transaction's record, whose items are loaded only as far as needed. */
-struct record {
-    struct shard *shard;
-    const struct txn_id *id;
-    struct buf bytes; /* The concatenated values of the items that are loaded. */
-    uint32_t loaded, parts;
-    size_t at; /* The offset in `bytes` of the next field. */
-    /* An item is corrupt, so the replica has halted. All further fields read as 0. */
-    bool is_corrupt;
-};
-
-/* Looks up one item of a transaction's record. If the item is corrupt, the store halts, and
- * the replica stops serving requests. */
-static bool find_item(struct shard *s, const struct txn_id *id, uint32_t part,
-                      struct item *item)
-{
-    uint8_t room[KEY_BYTES];
-    const bool found = store_find_system(s->store, item_key(room, id, part), item);
-
-    if (shard_is_halted(s)) s->ready = false;
-    return found;
-}
-
-/* Loads the record's items until `bytes` has at least `len` bytes or the record ends. */
-static void record_load(struct record *r, size_t len)
-{
-    struct item item;
-
-    for (; r->bytes.len < len && r->loaded < r->parts; r->loaded++) {
-        if (!find_item(r->shard, r->id, r->loaded, &item)) {
-            check(shard_is_halted(r->shard));
-            r->is_corrupt = true;
-            return;
-        }
-        buf_put(&r->bytes, item.value.at, item.value.len);
-    }
-}
-
-/* Advances past the next `len` bytes and returns their offset. The WAL and the storage
- * engine have checksums, so a malformed record is a bug and aborts. */
-static size_t record_skip(struct record *r, size_t len)
-{
-    record_load(r, r->at + len);
-    if (r->is_corrupt) return 0;
-    r->at += len;
-    check(r->at <= r->bytes.len);
-    return r->at - len;
-}
-
-/* Reads a u8 or a u32. */
-static uint32_t record_number(struct record *r, size_t len)
-{
-    const size_t at = record_skip(r, len);
-
-    if (r->is_corrupt) return 0;
-    return len == 1 ? r->bytes.at[at] : load_u32le(r->bytes.at + at);
-}
-
-struct head {
-    enum txn_state state;
-    size_t groups_at, groups_len, claims_at, claims_len; /* Ranges of record.bytes. */
-};
-
-/* Opens the record of the transaction `id`, and reads it up to the end of the claims. The
- * caller must check r->is_corrupt, and free r->bytes. */
-static struct head record_open(struct record *r, struct shard *s, const struct txn_id *id)
-{
-    struct head h = {0};
-
-    *r = (struct record){s, id, buf_new(s->config.mem), .parts = 1};
-    const uint32_t format = record_number(r, 1), state = record_number(r, 1);
-    if (r->is_corrupt) return h;
-    check(format == FORMAT_NARROW || format == FORMAT_WIDE);
-    check(state > TXN_NOTHING && state < TXN_STATE_END);
-    h.state = (enum txn_state)state;
-    r->parts = record_number(r, 4);
-    h.groups_len = record_number(r, format == FORMAT_WIDE ? 4 : 1) * sizeof(uint32_t);
-    h.groups_at = record_skip(r, h.groups_len);
-    if (h.state == TXN_PREPARED) h.claims_len = record_number(r, 4) * sizeof(uint64_t);
-    h.claims_at = record_skip(r, h.claims_len);
-    return h;
-}
-
-/* Appends the header of a record. emit_record() fills in the number of parts. */
-static void put_head(struct buf *out, const struct txn *txn, enum txn_state state)
-{
-    const uint32_t n = txn_n_groups(txn);
-
-    buf_put_u8(out, n > TXN_LEVEL_3_GROUPS ? FORMAT_WIDE : FORMAT_NARROW);
-    buf_put_u8(out, (uint8_t)state);
-    buf_put_u32(out, 0);
-    if (n > TXN_LEVEL_3_GROUPS)
-        buf_put_u32(out, n);
-    else
-        buf_put_u8(out, (uint8_t)n);
-    buf_put(out, txn->groups.at, txn->groups.len);
-}
-
-static void emit_part(struct shard *s, const struct txn_id *id, uint32_t part,
-                      struct bytes value, uint8_t flags)
-{
-    uint8_t room[KEY_BYTES];
-    const struct effect e = {
-        .kind = value.len > 0 ? EFFECT_PUT : EFFECT_CLEAR,
-        .flags = EFFECT_SYSTEM | flags,
-        .type = value.len > 0 ? ITEM_STRING : ITEM_NONE,
-        .key = item_key(room, id, part),
-        .value = value,
-    };
-
-    shard_emit(s, &e);
-}
-
-static void clear_parts(struct shard *s, const struct txn_id *id, uint32_t from,
-                        uint32_t upto)
-{
-    for (uint32_t i = upto; i-- > from;)
-        emit_part(s, id, i, (struct bytes){NULL, 0}, 0);
-}
-
-/* Stores the record `whole`, which replaces a record of `old_parts` items. */
-static void emit_record(struct shard *s, const struct txn_id *id, const struct buf *whole,
-                        uint32_t old_parts)
-{
-    const uint32_t parts = (uint32_t)((whole->len - 1) / SYSTEM_VALUE_MAX + 1);
-
-    store_u32le(whole->at + 2, parts);
-    clear_parts(s, id, parts, old_parts);
-    for (uint32_t i = parts; i-- > 0;) {
-        const size_t from = (size_t)i * SYSTEM_VALUE_MAX;
-        const size_t left = whole->len - from;
-        const struct bytes part = {whole->at + from,
-                                   left < SYSTEM_VALUE_MAX ? left : SYSTEM_VALUE_MAX};
-        emit_part(s, id, i, part, i >= old_parts ? EFFECT_CREATED : 0);
-    }
-}
 
 /* ---- claims ---- */
 
@@ -447,8 +237,8 @@ static void open_drop(struct shard *s, const struct txn_id *id)
 static void open_add(struct shard *s, const struct txn_id *id, struct log_index change,
                      bool inherited)
 {
-    struct record r;
-    const struct head h = record_open(&r, s, id);
+    struct txn_record r;
+    const struct txn_record_head h = txn_record_open(&r, s, id);
 
     if (r.is_corrupt) {
         buf_free(&r.bytes);
@@ -528,7 +318,7 @@ void txn_note(struct shard *s, struct log_index index, const struct effect *e,
     struct txn_id id;
     uint32_t part;
 
-    if ((e->flags & EFFECT_SYSTEM) == 0 || !item_id(e->key, &id, &part) || part != 0)
+    if ((e->flags & EFFECT_SYSTEM) == 0 || !txn_read_key(e->key, &id, &part) || part != 0)
         return;
     claims_begin(s);
     open_drop(s, &id);
@@ -550,7 +340,7 @@ void txn_rebuild(struct shard *s)
         uint32_t part;
         skip = at.v == from.v ? skip + 1 : 1;
         from = at;
-        if (!item_id(key, &id, &part) || part != 0) continue;
+        if (!txn_read_key(key, &id, &part) || part != 0) continue;
         claims_begin(s);
         open_add(s, &id, change, true);
     }
@@ -739,7 +529,7 @@ static void emit_prepared(struct shard *s, const struct txn *txn, struct bytes c
     const struct bytes events = tells ? buf_bytes(&s->events->out) : BYTES_OF("");
     struct buf whole = buf_new(s->config.mem);
 
-    put_head(&whole, txn, TXN_PREPARED);
+    txn_record_put_head(&whole, txn, TXN_PREPARED);
     buf_reserve(&whole, 2 * sizeof(uint32_t) + claims.len + events.len + TIME_BYTES_MAX +
                             effects.len);
     buf_put_u32(&whole, (uint32_t)(claims.len / sizeof(uint64_t)));
@@ -749,7 +539,7 @@ static void emit_prepared(struct shard *s, const struct txn *txn, struct bytes c
     entry_time_put(s, &whole, NULL);
     buf_put(&whole, effects.at, effects.len);
     evaluation_begin(s, now);
-    emit_record(s, &txn->id, &whole, 0);
+    txn_record_emit(s, &txn->id, &whole, 0);
     buf_free(&whole);
 }
 
@@ -831,11 +621,11 @@ static enum shard_refusal may_log(const struct shard *s)
 
 int64_t txn_prepared_ms(struct shard *s, const struct txn_id *id)
 {
-    struct record r;
+    struct txn_record r;
 
-    (void)record_open(&r, s, id);
-    (void)record_skip(&r, record_number(&r, 4));
-    record_load(&r, r.at + TIME_BYTES_MAX);
+    (void)txn_record_open(&r, s, id);
+    (void)txn_record_skip(&r, txn_record_number(&r, 4));
+    txn_record_load(&r, r.at + TIME_BYTES_MAX);
     int64_t time_ms = 0;
     if (!r.is_corrupt)
         time_ms =
@@ -846,17 +636,18 @@ int64_t txn_prepared_ms(struct shard *s, const struct txn_id *id)
 
 /* Opens a PREPARED record and loads all its items. Returns false if an item is corrupt.
  * Otherwise the caller must free r->bytes. */
-static bool record_load_all(struct record *r, struct shard *s, const struct txn_id *id)
+static bool open_complete_record(struct txn_record *r, struct shard *s,
+                                 const struct txn_id *id)
 {
-    (void)record_open(r, s, id);
+    (void)txn_record_open(r, s, id);
     buf_reserve(&r->bytes, (size_t)(r->parts - r->loaded) * SYSTEM_VALUE_MAX);
-    record_load(r, SIZE_MAX);
+    txn_record_load(r, SIZE_MAX);
     if (r->is_corrupt) buf_free(&r->bytes);
     return !r->is_corrupt;
 }
 
 /* Begins the resolving entry with the effects of the PREPARED record `r`. */
-static void emit_effects(struct shard *s, const struct record *r)
+static void emit_effects(struct shard *s, const struct txn_record *r)
 {
     struct bytes events;
     struct effect e;
@@ -890,20 +681,20 @@ enum shard_refusal shard_settle(struct shard *s, const struct txn_id *id,
 
     const bool commit = end == TXN_COMMITS;
     const uint32_t parts = o->parts;
-    struct record prepared;
-    if (commit && !record_load_all(&prepared, s, id)) return may_log(s);
+    struct txn_record prepared;
+    if (commit && !open_complete_record(&prepared, s, id)) return may_log(s);
 
     struct buf done = buf_new(s->config.mem);
-    put_head(&done, &o->txn, TXN_DONE);
+    txn_record_put_head(&done, &o->txn, TXN_DONE);
     evaluation_begin(s, s->wall);
     if (commit) {
         emit_effects(s, &prepared);
         buf_free(&prepared.bytes);
     }
     if (commit && !s->config.txn_bugs.undone)
-        emit_record(s, id, &done, parts);
+        txn_record_emit(s, id, &done, parts);
     else
-        clear_parts(s, id, 0, parts);
+        txn_record_clear_parts(s, id, 0, parts);
     evaluation_end(s, READ_ANY, condition);
     if (commit)
         s->claims->committed[condition->index.v % COMMITTED_MAX] = condition->index.v;
@@ -929,7 +720,7 @@ enum shard_refusal shard_tell(struct shard *s, const struct txn_id *id, bool pre
     if (!raft_may_read(s->raft)) return SHARD_BUSY;
 
     struct item item;
-    const bool found = find_item(s, id, 0, &item);
+    const bool found = txn_record_find_item(s, id, 0, &item);
     if (shard_is_halted(s)) return may_log(s);
     const struct txn_open *o = shard_open(s, id);
     check(found == (o != NULL));
@@ -958,7 +749,8 @@ enum shard_refusal shard_forget(struct shard *s, const struct txn_id *ids, uint3
     evaluation_begin(s, s->wall);
     for (uint32_t i = 0; i < n; i++) {
         const struct txn_open *o = shard_open(s, &ids[i]);
-        if (o != NULL && o->state == TXN_DONE) clear_parts(s, &ids[i], 0, o->parts);
+        if (o != NULL && o->state == TXN_DONE)
+            txn_record_clear_parts(s, &ids[i], 0, o->parts);
     }
     evaluation_end(s, READ_ANY, &condition);
     return SHARD_TAKEN;

@@ -1,0 +1,47 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Reads and writes the record that a shard stores for a cross-shard transaction (txn.h). A
+ * record is divided into numbered system items. For use within src/shard/txn. */
+#pragma once
+
+#include "shard/shard_internal.h"
+#include "shard/txn/txn.h"
+
+/* Reads a transaction's record, whose items are loaded only as far as needed. */
+struct txn_record {
+    struct shard *shard;
+    const struct txn_id *id;
+    struct buf bytes; /* The concatenated values of the items that are loaded. */
+    uint32_t loaded, parts;
+    size_t at; /* The offset in `bytes` of the next field. */
+    /* An item is corrupt, so the replica has halted. All further fields read as 0. */
+    bool is_corrupt;
+};
+
+struct txn_record_head {
+    enum txn_state state;
+    size_t groups_at, groups_len, claims_at, claims_len; /* Ranges of record.bytes. */
+};
+
+/* Looks up one item of a transaction's record. If the item is corrupt, the store halts, and
+ * the replica stops serving requests. */
+bool txn_record_find_item(struct shard *s, const struct txn_id *id, uint32_t part,
+                          struct item *item);
+/* Loads the record's items until `bytes` has at least `len` bytes or the record ends. */
+void txn_record_load(struct txn_record *r, size_t len);
+/* Advances past the next `len` bytes and returns their offset. The WAL and the storage
+ * engine have checksums, so a malformed record is a bug and aborts. */
+size_t txn_record_skip(struct txn_record *r, size_t len);
+/* Reads a u8 or a u32. */
+uint32_t txn_record_number(struct txn_record *r, size_t len);
+/* Opens the record of the transaction `id`, and reads it up to the end of the claims. The
+ * caller must check r->is_corrupt, and free r->bytes. */
+struct txn_record_head txn_record_open(struct txn_record *r, struct shard *s,
+                                       const struct txn_id *id);
+/* Appends the header of a record. txn_record_emit() fills in the number of parts. */
+void txn_record_put_head(struct buf *out, const struct txn *txn, enum txn_state state);
+/* Emits the effects that delete the items from number `from` up to, but not including, `upto`. */
+void txn_record_clear_parts(struct shard *s, const struct txn_id *id, uint32_t from,
+                            uint32_t upto);
+/* Stores the record `whole`, which replaces a record of `old_parts` items. */
+void txn_record_emit(struct shard *s, const struct txn_id *id, const struct buf *whole,
+                     uint32_t old_parts);

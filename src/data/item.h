@@ -89,6 +89,9 @@ enum system_kind {
     /* The seal of a source, or what a destination has received from one source
      * (src/shard/reshard). */
     SYSTEM_RESHARD = 11,
+    /* The term history of a shard whose keys this shard has received
+     * (src/shard/reshard/former_log.h). */
+    SYSTEM_FORMER_LOG = 12,
     SYSTEM_KIND_END,
 };
 enum { SYSTEM_KEY_MAX = 256, SYSTEM_META_MAX = 32, SYSTEM_VALUE_MAX = 8 * 1024 };

@@ -127,6 +127,7 @@ enum {
     META_FEATURE_RESHARD = 4,        /* Online resharding (reshard_record.h). */
     META_FEATURE_CUTOVER_EPOCH = 5,  /* A cutover records the epoch of its sources. */
     META_FEATURE_RESHARD_RESUME = 5, /* Stream positions (shard/reshard/resume.h). */
+    META_FEATURE_FORMER_LOG = 5,     /* See shard/reshard/former_log.h. */
     /* MODE multi replicas save, and ask for, the writes that other replicas have. */
     META_FEATURE_REPLICATED = 5,
     META_FEATURE_HOLDINGS = 5, /* Term histories, and controller/holdings.h. */

@@ -197,6 +197,20 @@ struct group_range meta_reshard_heirs(const struct meta *m, struct group_id old_
                    c->destinations.n);
 }
 
+bool meta_reshard_is_ancestor(const struct meta *m, struct group_id old_group,
+                              struct group_id group)
+{
+    const struct meta_cutover *from = meta_reshard_cutover_from(m, old_group);
+    const struct meta_cutover *into = cutover_into(m, group);
+
+    if (from == NULL || into == NULL || from->keyspace != into->keyspace ||
+        from->round > into->round)
+        return false;
+    return group_range_has(overlap(index_in(from->sources, old_group), from->sources.n,
+                                   into->destinations.first.v, into->destinations.n),
+                           group);
+}
+
 const char *reshard_phase_name(enum reshard_phase phase)
 {
     static const char *const names[RESHARD_PHASE_END] = {

@@ -84,6 +84,10 @@ uint32_t meta_reshard_successor(const struct meta *m, struct group_id old_group)
  * empty range in the cases in which meta_reshard_successor() returns 0. The destinations
  * may be former sources themselves. */
 struct group_range meta_reshard_heirs(const struct meta *m, struct group_id old_group);
+/* Returns whether the shard `group` has some hash slots of the former source `old_group`,
+ * after one or more reshardings that the history still has. */
+bool meta_reshard_is_ancestor(const struct meta *m, struct group_id old_group,
+                              struct group_id group);
 
 /* Returns the name of a phase: "idle", "copying", "sealing" or "cleaning". */
 const char *reshard_phase_name(enum reshard_phase phase);

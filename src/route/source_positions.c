@@ -16,6 +16,16 @@ static bool is_source(const struct reshard_origin *origin, struct group_id group
     return false;
 }
 
+/* Returns whether `p` is an uncommitted position in an ancestor of `destination`, and no
+ * shard has confirmed it yet. A committed position in an ancestor needs no confirmation. */
+static bool is_unconfirmed_ancestor(const struct meta *m, const struct client_ctx *c,
+                                    const struct client_ctx_seen *p,
+                                    struct group_id destination)
+{
+    return !p->seen.settled && meta_reshard_is_ancestor(m, p->group, destination) &&
+           !source_position_is_covered(c, p->group);
+}
+
 /* ---- the request ---- */
 
 static uint32_t put_position(struct buf *out, struct group_id source,
@@ -42,9 +52,12 @@ struct request *source_positions_request(struct server *s, const struct client_c
 
     for (uint32_t i = 0; has_origin && i < c->n_positions; i++) {
         const struct client_ctx_seen *p = &c->positions[i];
-        if (!is_source(&origin, p->group)) continue;
-        if (c->session) f.n_watches += put_position(&watches, p->group, p->seen);
-        if (writes) f.n_watches += put_position(&watches, p->group, p->wrote);
+        const bool in_source = is_source(&origin, p->group);
+        if (c->session &&
+            (in_source || is_unconfirmed_ancestor(&s->meta, c, p, destination)))
+            f.n_watches += put_position(&watches, p->group, p->seen);
+        if (writes && in_source)
+            f.n_watches += put_position(&watches, p->group, p->wrote);
     }
     forward_encode(&r->body, &f);
     buf_put(&r->body, watches.at, watches.len);
@@ -105,20 +118,6 @@ static bool awaits_metadata(const struct server *s, struct client_ctx *c)
     return false;
 }
 
-/* Returns whether `p` is an uncommitted position in a shard that was replaced by a source of
- * `destination`, or by an even older shard. No END can confirm such a position. */
-static bool is_unconfirmable(const struct meta *m, const struct client_ctx *c,
-                             const struct client_ctx_seen *p, struct group_id destination)
-{
-    const struct meta_shard *shard = meta_shard(m, destination);
-
-    if (p->seen.settled || shard == NULL ||
-        meta_reshard_successor(m, p->group) != shard->keyspace)
-        return false;
-    return meta_reshard_successor(m, meta_reshard_heirs(m, p->group).first) != 0 &&
-           !source_position_is_covered(c, p->group);
-}
-
 /* Returns POSITION_AHEAD if `group` must confirm some of the client's positions (P1). */
 static enum shard_position_state state_of(const struct server *s,
                                           const struct client_ctx *c,
@@ -134,28 +133,15 @@ static enum shard_position_state state_of(const struct server *s,
         const struct client_ctx_seen *p = &c->positions[i];
         if (p->group.v == group.v && p->lost_in_source) return POSITION_LOST;
         if (p->seen.index.v == 0) continue;
-        if (is_source(&origin, p->group))
+        if (is_source(&origin, p->group)) {
             state = POSITION_AHEAD;
-        else if (is_unconfirmable(&s->meta, c, p, group))
-            return POSITION_LOST;
+        } else if (is_unconfirmed_ancestor(&s->meta, c, p, group)) {
+            /* The leader of an older version would accept any position in an ancestor. */
+            if (s->meta.cluster.feature < META_FEATURE_FORMER_LOG) return POSITION_LOST;
+            state = POSITION_AHEAD;
+        }
     }
     return state;
-}
-
-/* Marks the client's positions in the sources of `destination` as committed. An END has
- * confirmed them, and no END could do so after the next resharding. The source of an ADOPT
- * continues to take writes, which its END does not cover. */
-static void mark_committed(const struct server *s, struct client_ctx *c,
-                           struct group_id destination)
-{
-    struct reshard_origin origin;
-
-    if (!meta_reshard_origin(&s->meta, destination, &origin) ||
-        origin.kind == RESHARD_ADOPT)
-        return;
-    for (uint32_t i = 0; i < c->n_positions; i++)
-        if (is_source(&origin, c->positions[i].group))
-            c->positions[i].seen.settled = true;
 }
 
 static void on_confirmed(struct server *s, struct request *r,
@@ -170,7 +156,6 @@ static void on_confirmed(struct server *s, struct request *r,
     } else if (o == ERROR_NONE && reply->bytes.len == 0 && reply->position.index.v != 0) {
         const struct shard_position seen = position_in(&reply->position);
         client_ctx_note(c, r->group, &seen, false);
-        mark_committed(s, c, r->group);
     } else {
         return; /* The next periodic retry of the waiting request asks again. */
     }

@@ -8,7 +8,8 @@
  *
  *  P1  Before a session first uses a destination, the destination's leader confirms the
  *      session's positions in the sources (FORWARD_POSITIONS). The reply is a position in
- *      the destination, or the error LOST.
+ *      the destination, or the error LOST. The leader also confirms uncommitted positions in
+ *      "ancestors", the shards that had its keys before the sources.
  *  P2  A session with a position in a shard that this server's metadata does not show as
  *      serving waits for newer metadata. The session could otherwise read older data from a
  *      lagging replica of a source. */

@@ -72,6 +72,7 @@ core_sources += files(
     'reshard/batch.c',
     'reshard/copy.c',
     'reshard/destination.c',
+    'reshard/former_log.c',
     'reshard/replica.c',
     'reshard/resume.c',
     'reshard/route.c',

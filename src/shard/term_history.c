@@ -85,14 +85,27 @@ void term_history_end_term(struct shard *s)
     encode(&s->ended_terms, own.at + dropped, own.n - dropped);
 }
 
+static bool has_entry(const struct term_ends *ends, const struct shard_position *p)
+{
+    for (uint32_t i = 0; i < ends->n; i++)
+        if (ends->at[i].term.v == p->term.v) return p->index.v <= ends->at[i].index.v;
+    return false;
+}
+
 bool term_history_has(const struct shard *s, const struct shard_position *p)
 {
     struct term_ends own;
 
     get_own(s, &own);
-    for (uint32_t i = 0; i < own.n; i++)
-        if (own.at[i].term.v == p->term.v) return p->index.v <= own.at[i].index.v;
-    return false;
+    return has_entry(&own, p);
+}
+
+bool term_history_of_leader_has(struct bytes history, const struct shard_position *p)
+{
+    struct term_ends ends;
+
+    if (!decode(cursor_of(history), &ends) || ends.n == 0) return false;
+    return p->term.v >= ends.at[ends.n - 1].term.v || has_entry(&ends, p);
 }
 
 void shard_put_term_history(const struct shard *s, struct buf *out)

@@ -213,6 +213,47 @@ def test_an_active_session_outlasts_two_reshardings(three):
             assert c("GET", key) == b"1"
 
 
+def write_uncommitted(cluster, primary, key, value):
+    """Isolates the primary, writes to it, and returns the token of the session."""
+    with primary.conn() as c:
+        c("SESSION", "TOKEN")
+        cluster.isolate(primary)
+        assert c("SET", key, value) == "OK"
+        return c("SESSION", "TOKEN")
+
+
+def read_in_session(server, token, key):
+    with server.conn() as c:
+        assert c("SESSION", "RESUME", token) == "OK"
+        return c("GET", key)
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_an_uncommitted_position_is_judged_after_a_failover_and_reshardings(make_cluster,
+                                                                            is_lost):
+    cluster = make_cluster(3, partitions=True)
+    name = create(cluster, "MODE", "primary", "ACK", "async")
+    key = f"{name}:a"
+    cluster.wait_writes(key=key)
+    primary = cluster.leader(name)
+    other = cluster.others(primary)[0]
+    token = write_uncommitted(cluster, primary, key, "new")
+    if is_lost:
+        cluster.wait_leader(name, server=other, other_than=primary)
+    cluster.heal()
+    cluster.wait_equal_digests(name)
+    if not is_lost:
+        wait_until(lambda: other.ask("FAILOVER", name, "TO", other.name) == "OK")
+    # A slow machine may elect a new primary before the network heals.
+    is_kept = other.ask("GET", key) == b"new"
+    assert not (is_lost and is_kept)
+    for shards in (4, 2, 3):
+        reshard(cluster, name, shards)
+        for server in cluster.servers:
+            reply = read_in_session(server, token, key)
+            assert reply == b"new" if is_kept else reply.code == "LOST", (shards, reply)
+
+
 def test_blocked_clients_and_lock_waiters_follow_their_keys(three, space):
     lock = f"{space}:lock"
     first = three[0].ask("LOCK", "ACQUIRE", lock, MINUTE)

@@ -154,7 +154,8 @@ bool batch_takes_system_effect(const struct effect *e)
     if (e->key.len < 2) return false;
     if (e->kind == EFFECT_CLEAR) return kind == SYSTEM_LOCK && e->flags == EFFECT_SYSTEM;
     return e->kind == EFFECT_PUT && e->type == ITEM_STRING &&
-           (kind == SYSTEM_REQUEST || kind == SYSTEM_LOCK || kind == SYSTEM_MIRROR);
+           (kind == SYSTEM_REQUEST || kind == SYSTEM_LOCK || kind == SYSTEM_MIRROR ||
+            kind == SYSTEM_FORMER_LOG);
 }
 
 /* A stored lock that does not decode would stop every leader of the destination. A request id

@@ -6,8 +6,8 @@
  *  1. A PUT of the "stream record", the system item in which the destination stores what
  *     it has received from this source.
  *  2. Effects on user keys and pages. The destination logs sections 1 and 2 unchanged.
- *  3. Effects on request ids, locks and import positions. Several sources may send the
- *     same system item, so the destination merges these effects with its own state.
+ *  3. Effects on request ids, locks, import positions and term histories. Several sources
+ *     may send the same system item, so the destination merges these effects with its state.
  *
  *    stream record  key    u8 SYSTEM_RESHARD, u32 source
  *                   value  u8 format, then the fields of struct stream_record from `id`

@@ -5,6 +5,7 @@
 #include "meta/reshard.h"
 #include "shard/evict/access.h"
 #include "shard/mirror.h"
+#include "shard/reshard/former_log.h"
 #include "shard/reshard/hooks.h"
 #include "shard/txn/lock_move.h"
 
@@ -141,16 +142,15 @@ static bool is_source_of(const struct shard *s, struct group_id source)
 {
     struct reshard_origin origin;
 
-    if (s->config.meta == NULL ||
-        !meta_reshard_origin(s->config.meta, s->config.group, &origin))
-        return false;
+    if (!meta_reshard_origin(s->config.meta, s->config.group, &origin)) return false;
     for (uint32_t i = 0; i < origin.sources.n; i++)
         if (origin.sources.at[i].v == source.v) return true;
     return false;
 }
 
 /* The source's leader had every entry of its own term, and every committed entry of its
- * epoch. A later leader's log contains the seal, and thus all entries that END includes. */
+ * epoch. A later leader's log contains the seal, and thus all entries that END includes. Any
+ * other position needs the source's term history. */
 enum shard_position_state shard_reshard_position(struct shard *s, struct group_id source,
                                                  const struct shard_position *p)
 {
@@ -159,11 +159,15 @@ enum shard_position_state shard_reshard_position(struct shard *s, struct group_i
 
     if (p->index.v == 0) return POSITION_HERE;
     if (s->reshard.importing) return POSITION_AHEAD;
-    if (!is_source_of(s, source)) return POSITION_HERE;
+    if (!is_source_of(s, source))
+        return meta_reshard_is_ancestor(s->config.meta, source, s->config.group) &&
+                       !former_log_has(s, source, p)
+                   ? POSITION_LOST
+                   : POSITION_HERE;
     if (!destination_find_stream(s, source, &end, &change) ||
         (end.flags & STREAM_IS_END) == 0)
         return POSITION_LOST;
-    if (p->term.v >= end.term.v) return POSITION_HERE;
+    if (p->term.v >= end.term.v || former_log_has(s, source, p)) return POSITION_HERE;
     return p->settled && term_epoch(p->term) == term_epoch(end.term) &&
                    p->index.v <= end.index.v
                ? POSITION_HERE

@@ -75,7 +75,7 @@ bool shard_reshard_start(struct shard *s, struct log_index *out);
 struct log_index shard_reshard_last_record(const struct shard *s);
 /* Compares a client's position in the log of the former source `source` with the data of
  * the destination `s`. The result is POSITION_AHEAD while the replica is importing. If
- * `source` has sent nothing to this destination, the result is POSITION_HERE. */
+ * no keys of `source` have come to this destination, the result is POSITION_HERE. */
 enum shard_position_state shard_reshard_position(struct shard *s, struct group_id source,
                                                  const struct shard_position *p);
 /* Returns whether the payload of a log entry is a batch that a source has sent. */

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Decides which of a source's streams receive a key or a system item. */
 #include "meta/reshard.h"
+#include "shard/reshard/former_log.h"
 #include "shard/reshard/hooks.h"
 #include "shard/reshard/source_state.h"
 
@@ -23,8 +24,8 @@ bool source_will_separate(void *ctx, struct bytes a, struct bytes b)
            source_stream_of(s, a) != source_stream_of(s, b);
 }
 
-/* A request id names no key, so every destination receives it. Destinations remove old ids
- * by themselves. */
+/* A request id or a term history names no key, so every destination receives it. Destinations
+ * remove old ids by themselves. */
 struct reshard_stream *source_system_streams(const struct shard *s,
                                              const struct effect *e, uint32_t *n)
 {
@@ -34,6 +35,10 @@ struct reshard_stream *source_system_streams(const struct shard *s,
     if (!batch_takes_system_effect(e)) return NULL;
     if (e->key.at[0] == SYSTEM_REQUEST) {
         if (!s->config.reshard_bugs.omits_requests) *n = src->n_streams;
+        return src->streams;
+    }
+    if (e->key.at[0] == SYSTEM_FORMER_LOG) {
+        if (former_log_is_needed(s, e->key)) *n = src->n_streams;
         return src->streams;
     }
     if (e->key.at[0] == SYSTEM_LOCK && s->config.meta->planned.policy.mode != MODE_RAFT)

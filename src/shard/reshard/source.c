@@ -3,6 +3,7 @@
 #include "meta/reshard.h"
 #include "shard/corruption.h"
 #include "shard/mirror.h"
+#include "shard/reshard/former_log.h"
 #include "shard/reshard/hooks.h"
 #include "shard/reshard/resume.h"
 #include "shard/txn/lock_move.h"
@@ -233,6 +234,7 @@ static void send_end(struct shard *s)
 
     if (mirror_has_write_record(s)) end.flags |= STREAM_HAS_WRITE_RECORD;
     if (mirror_was_written(s)) end.flags |= STREAM_CLIENT_WROTE;
+    former_log_send(s);
     for (uint32_t i = 0; i < src->n_streams; i++)
         reshard_stream_end(&src->streams[i], &end);
     src->has_sent_end = true;

@@ -1,0 +1,24 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Remembers which entries the log of a replaced shard had, so that a client's position in that
+ * log can still be checked (route/source_positions.h).
+ *
+ * In MODE primary, a client may have seen an entry that was not committed yet. A later leader
+ * may have kept or discarded that entry, and only the term history (shard/term_history.h) shows
+ * which. A source therefore sends its history with each END. The destination stores the history
+ * as a system item, and passes it on in later reshardings while the metadata lists the source.
+ *
+ *    key    u8 SYSTEM_FORMER_LOG, u32 group
+ *    value  the term history of the leader that sent the END */
+#pragma once
+
+#include "shard/shard.h"
+
+enum { FORMER_LOG_KEY_BYTES = 1 + 4 };
+
+/* Adds the term history of the source `s` to each of its streams. */
+void former_log_send(struct shard *s);
+/* Returns whether the source `s` must pass its item with this key on to its destinations. */
+bool former_log_is_needed(const struct shard *s, struct bytes key);
+/* Returns whether `s` has a history of the shard `former` that includes the position. */
+bool former_log_has(struct shard *s, struct group_id former,
+                    const struct shard_position *p);

@@ -231,11 +231,20 @@ static uint64_t patience_ns(const struct causal *c, const struct causal_peer *p)
     return usual + causal_beat_ns(c) * (writer == p ? 1 : SOURCE_BEATS);
 }
 
+/* Returns true if the missing entry is the distant peer's own, and that peer is still sending
+ * other replicas' entries because of an earlier ASK. The missing entry is queued after those, and
+ * another ASK would add more of them to the queue. */
+static bool is_queued(struct causal *c, const struct causal_peer *p)
+{
+    return p->is_distant && causal_server_of(p->brings.dot.writer).v == p->id.v &&
+           !causal_due(c, p->relays_until.ns);
+}
+
 /* Returns true if peer `p` has an entry that this replica lacks, and the wait for that
  * entry has timed out. */
 static bool may_ask(struct causal *c, const struct causal_peer *p)
 {
-    return p->up && p->brings.dot.n > 0 &&
+    return p->up && p->brings.dot.n > 0 && !is_queued(c, p) &&
            causal_due(c, later(p->brings.since.ns + patience_ns(c, p), c->ask_at.ns));
 }
 

@@ -294,7 +294,8 @@ struct causal {
 
     struct causal_mark mark;
     /* The earliest time to start the next attempt to advance `settled`, the point up to
-     * which tombstones can be removed. An attempt starts by setting `mark`. */
+     * which tombstones can be removed. An attempt starts by setting `mark`. A new replica
+     * waits until this time for its peers' first status messages. */
     struct instant mark_at;
     struct settled settled;
 
@@ -467,7 +468,7 @@ void causal_settle_heard(struct causal *c, struct causal_peer *p, int64_t clock)
 bool causal_settle_waits(const struct causal *c, const struct causal_peer *p);
 /* Returns true if this replica is new and has caught up with an existing replica, but the
  * caller has not yet confirmed that by passing `ready` to causal_members(). */
-bool causal_has_joined(const struct causal *c);
+bool causal_has_joined(struct causal *c);
 
 /* ---- status.c ---- */
 /* Updates `age` from the version vectors of the peer and of this replica. */

@@ -20,9 +20,10 @@
 #include "replication/multi/causal_state.h"
 
 /* On a new replica, sets the version vector that the replica must reach to count as
- * caught up (M14 in tests/model/README.md). The vector comes from the first status
- * message (BEAT) of a peer that has the same member list and is not itself catching
- * up. */
+ * caught up (M14 in tests/model/README.md). The trigger is a status message (BEAT) of a peer
+ * that has the same member list and is not itself catching up. That peer may have lost its
+ * log, so the vector includes the writes of all connected peers. The first BEAT of each peer
+ * clears the mark, and the vector is then computed again. */
 static void join(struct causal *c)
 {
     struct causal_mark *m = &c->mark;
@@ -32,11 +33,23 @@ static void join(struct causal *c)
     m->vector.n = 0;
     vector_join(&m->vector, &c->read);
     vector_join(&m->vector, &c->read_too);
+    causal_join_peer_vectors(c, true, &m->vector);
+    c->mark_at.ns = c->now.ns + causal_beat_ns(c);
 }
 
-bool causal_has_joined(const struct causal *c)
+/* Returns true if a connected peer has sent no BEAT yet, and may still do so in time. */
+static bool awaits_first_beat(struct causal *c)
 {
-    return !c->ready && c->mark.is_set && vector_covers(&c->on_disk, &c->mark.vector);
+    for (uint32_t i = 0; i < c->n_peers; i++)
+        if (c->peers[i].up && c->peers[i].start == 0)
+            return !causal_due(c, c->mark_at.ns);
+    return false;
+}
+
+bool causal_has_joined(struct causal *c)
+{
+    return !c->ready && c->mark.is_set && vector_covers(&c->on_disk, &c->mark.vector) &&
+           !awaits_first_beat(c);
 }
 
 /* Checks whether a peer's status message (BEAT) reports a clock and version vector beyond

@@ -262,10 +262,13 @@ static void accept_orphan_pages(struct server *s, struct group_state *gs)
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);
 
     if (record == NULL || meta_is_withdrawn(record, s->identity.server)) return;
-    for (uint8_t i = 0; i < record->n_voters; i++)
-        if (record->voters[i].v != s->identity.server.v &&
-            !outage_may_ask(s, record->voters[i]))
-            return;
+    for (uint8_t i = 0; i < record->n_voters; i++) {
+        const struct server_id id = record->voters[i];
+        if (id.v == s->identity.server.v) continue;
+        if (!outage_may_ask(s, id)) return;
+        /* A healthy Raft replica becomes a source as soon as it is the leader. */
+        if (!shard_is_site(gs->shard) && state_of(s, gs, id) == INTEGRITY_HEALTHY) return;
+    }
     store_accept_orphan_pages(shard_store(gs->shard));
 }
 
@@ -339,7 +342,7 @@ void repair_look(struct server *s, struct group_state *gs, enum integrity_state 
     const bool proceeds = is_site ? repair_site(s, gs) : repair_member(s, gs, state);
     const bool is_replaced = is_site ? in->source.v != 0 : proceeds;
     const bool has_spare = is_site && survivors_have_spare(s, gs);
-    if (is_site && !proceeds && !has_spare) accept_orphan_pages(s, gs);
+    if (!proceeds && !has_spare) accept_orphan_pages(s, gs);
     in->status.is_blocked = !(proceeds || has_spare) ||
                             (is_site && !may_change_metadata(s));
     set_service(s, gs,

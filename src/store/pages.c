@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "data/collection/collection.h"
 #include "store/memory/page_undo.h"
+#include "store/orphan_pages.h"
 #include "store/quarantine.h"
 
 /* The context of the B+tree callbacks (struct tree_pages) while one effect (a logged
@@ -391,10 +392,15 @@ void elements_rename(struct store *s, struct log_index index, const struct effec
 
 void elements_bury(struct store *s, struct log_index index, struct bytes key)
 {
+    const uint64_t failures = store_failures(s);
     struct tree_id ids[ITEM_TREES_MAX];
     struct item item;
 
-    if (!find_at(s, key_place_of(key).v, key, &item)) return;
+    if (!find_at(s, key_place_of(key).v, key, &item)) {
+        /* The deletion ends the key's quarantine, so nothing else would start a repair. */
+        if (store_failures(s) != failures) store_note_orphan_pages(s);
+        return;
+    }
     for (uint32_t i = item_tree_ids(s, &item, ids); i-- > 0;)
         elements_bury_tree(s, index, ids[i]);
 }

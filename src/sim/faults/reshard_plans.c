@@ -69,6 +69,17 @@ static const struct plan plans[] = {
         .n_marks = 4,
     },
     {
+        .name = "adopt-power",
+        .about = "all servers lose power just after the cutover of an adoption, and restart "
+                 "with older metadata",
+        .machines = 3, .shards = 1, .faults_ms = 8000, LAN, .traits = PLAN_KEYSPACES,
+        .first_feature = META_FEATURE,
+        .reshard = {.keyspaces = {"fill"}, .steps = 1u << STEP_CLEANUP},
+        .faults = {ACTIONS(ACTION_POWER_ALL, 4, 6)},
+        .marks = {MARK_adoptions},
+        .n_marks = 1,
+    },
+    {
         .name = "reshard-rounds",
         .about = "sealing rounds on five servers fail and are repeated, in keyspaces that "
                  "acknowledge writes before a sync",

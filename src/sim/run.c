@@ -5,8 +5,10 @@
 
 #include <errno.h>
 #include <inttypes.h>
+#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/time.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -277,7 +279,9 @@ _Noreturn void run_here(const struct run_options *order)
         world_log(w, "%s", choices);
     }
     w->mutant = order->mutant;
-    if (order->seconds_max > 0) (void)alarm(order->seconds_max);
+    /* The limit is on processor time, so that a busy machine cannot fail a run. */
+    (void)setitimer(ITIMER_PROF,
+                    &(struct itimerval){.it_value.tv_sec = order->seconds_max}, NULL);
     if (plan_is_scale(w->plan))
         scale_run(w);
     else
@@ -341,7 +345,7 @@ static void read_report(struct child *c, int status, struct report *out)
     out->verdict = REPORT_FAILED;
     if (WIFSIGNALED(status))
         snprintf(out->text, sizeof out->text, "killed by signal %d%s", WTERMSIG(status),
-                 WTERMSIG(status) == 14 ? ": the run exceeded its time limit" : "");
+                 WTERMSIG(status) == SIGPROF ? ": the run exceeded its time limit" : "");
     else
         snprintf(out->text, sizeof out->text, "exited with code %d and without a report",
                  WEXITSTATUS(status));

@@ -20,7 +20,7 @@ struct run_options {
     enum mutant mutant;
     struct distance_options distance;
     bool left_out[SCHEDULE_MAX];
-    /* Limit in seconds of real time, after which the run fails. 0 means no limit. */
+    /* Limit in seconds of CPU time, after which the run fails. 0 means no limit. */
     uint32_t seconds_max;
 };
 

@@ -23,10 +23,10 @@ background_phases=(clang format tidy)
 
 # Each slice must end within 30 minutes on two cores, including its builds.
 slices=(
-    'model'
-    'exhaustive:'{multi,txn,paxos,reshard}
+    'model exhaustive:paxos exhaustive:reshard'
+    'exhaustive:'{multi,txn}
     'trained'
-    'clang tidy'
+    'clang tidy:'{1..3}/3
     'quick simulator'
     'quick swarm'
     'asan sanitized_simulator'
@@ -39,6 +39,7 @@ slices=(
     'asan asan_system:'{1..3}/3
     'tsan threads'
     'tsan_fast tsan_system:'{1..4}/4
+    'quick scale'
 )
 
 # The seed of the long tests. It is below the simulator's special ranges (src/sim/README.md).

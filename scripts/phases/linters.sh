@@ -53,8 +53,9 @@ phase_rules() {
     expect "the dashboard passes its linters and its type check" check_dashboard
 }
 
+# tidy_sources K/N prints part K of the files.
 tidy_sources() {
-    find src tools tests/unit tests/fuzz -name '*.c' "$@"
+    find src tools tests/unit tests/fuzz -name '*.c' | sort | split -n "r/$1"
 }
 
 # tidy_files FILE... runs clang-tidy, and creates NAME.ok or NAME.bad in $work for each file.
@@ -78,14 +79,15 @@ phase_tidy() {
         nothing "clang build to check"
         return
     fi
+    rm -rf "$work/tidy"
     mkdir "$work/tidy"
     export -f tidy_files
     local batch=20 # One process checks several files, because starting clang-tidy is slow.
     [ "$long" = no ] || batch=1
-    tidy_sources -print0 | work=$work/tidy timeout --foreground 7200 \
-        xargs -0 -r -P 2 -n $batch bash -c 'tidy_files "$@"' tidy
+    tidy_sources "$1" | work=$work/tidy timeout --foreground 7200 \
+        xargs -r -P 2 -n $batch bash -c 'tidy_files "$@"' tidy
     local all good
-    all=$(tidy_sources | wc -l)
+    all=$(tidy_sources "$1" | wc -l)
     good=$(find "$work/tidy" -name '*.ok' | wc -l)
     find "$work/tidy" -name '*.bad' | while read -r file; do
         grep -vE '^(Suppressed|Use -)' "${file%.bad}.log" | head -n 40

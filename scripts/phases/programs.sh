@@ -53,6 +53,10 @@ phase_simulator() {
     fi
 }
 
+phase_scale() {
+    GLIBC_TUNABLES=glibc.malloc.hugetlb=1 simulate build --sample --plan scale-512 --seeds 1
+}
+
 phase_swarm() {
     simulate build --sample --plan swarm --seeds 1500 --first "$fresh_seed"
 }

@@ -16,6 +16,9 @@ enum { MARK_SEEDS_MAX = 32 };
 
 enum { SCALE_TIME_FACTOR = 60, SCALE_SEEDS = 2 };
 
+/* A plan with more machines needs so much memory that it runs only with --plan. */
+enum { LONG_MACHINES_MAX = 128 };
+
 /* The part of a report that two runs with the same seed must share. */
 struct outcome {
     enum report_verdict verdict;
@@ -106,8 +109,10 @@ static void tell_failure(const struct run_options *order, const struct report *r
 
 static bool wants(const struct ci_options *order, uint32_t plan)
 {
-    if (order->plan == NULL) return order->long_plans || !ci_is_long(plan_at(plan));
-    return strcmp(order->plan, plan_at(plan)->name) == 0;
+    const struct plan *p = plan_at(plan);
+
+    if (order->plan != NULL) return strcmp(order->plan, p->name) == 0;
+    return !ci_is_long(p) || (order->long_plans && p->machines <= LONG_MACHINES_MAX);
 }
 
 static struct outcome outcome_of(const struct report *r)

@@ -6,10 +6,12 @@ as many as the plan says, and N more.
 """
 import argparse
 import gc
+import multiprocessing
 import sys
 import time
 from collections import deque
 from collections.abc import Iterator
+from functools import partial
 from typing import NamedTuple
 
 import moves
@@ -99,6 +101,21 @@ def without(plan: tuple[str, ...], line: str) -> tuple[str, ...]:
     return plan[:at] + plan[at + 1:]
 
 
+def search(given: argparse.Namespace, name: str) -> tuple[bool, str]:
+    """Checks one plan. Returns whether the plan passed, and a report."""
+    plan = PLANS[name]
+    began = time.monotonic()
+    world = World(Rules(given.off), plan.shards, plan.trouble + given.more)
+    for line in plan.before:
+        do(world, line)
+    world.plan = plan.calls
+    try:
+        count = sum(1 for _ in stories(world))
+    except Failed as story:
+        return False, "\n".join([f"{name}: this story fails:", *plan.before, str(story)])
+    return True, f"{name}: {count} worlds end well, {time.monotonic() - began:.0f} s"
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--plan", choices=PLANS, action="append")
@@ -107,19 +124,10 @@ def main() -> int:
     given = parser.parse_args()
     gc.disable()  # there are no cycles, and a million worlds to look for them in
     failed = 0
-    for name in given.plan or PLANS:
-        plan = PLANS[name]
-        began = time.monotonic()
-        world = World(Rules(given.off), plan.shards, plan.trouble + given.more)
-        for line in plan.before:
-            do(world, line)
-        world.plan = plan.calls
-        try:
-            count = sum(1 for _ in stories(world))
-            print(f"{name}: {count} worlds end well, {time.monotonic() - began:.0f} s", flush=True)
-        except Failed as story:
-            failed = 1
-            print(f"{name}: this story fails:", *plan.before, story, sep="\n")
+    with multiprocessing.Pool(2, maxtasksperchild=1) as pool:
+        for passed, report in pool.imap(partial(search, given), given.plan or PLANS):
+            print(report, flush=True)
+            failed |= not passed
     return failed
 
 

@@ -169,7 +169,7 @@ void backup_reply_no_export(struct shard *shard, struct reply *r)
                        "open; try again later");
 }
 
-static void open(struct server *s, struct begin *w, struct backup_part *p)
+static void open_part(struct server *s, struct begin *w, struct backup_part *p)
 {
     struct shard *shard = server_group_state_find(s, w->group)->shard;
     struct reply r = {&w->task.answer->bytes, w->task.resp};
@@ -196,7 +196,7 @@ static bool is_written(struct server *s, struct begin *w)
         return task_fail(&w->task, ERROR_NOLEADER);
     struct store *store = shard_store(gs->shard);
     if (store_base(store).index.v >= w->wanted.v && store_mixed(store, &term).v == 0) {
-        open(s, w, &part);
+        open_part(s, w, &part);
         return true;
     }
     if (shard_applied(gs->shard).v < w->wanted.v || s->now.ns < w->ask_at.ns)

@@ -97,6 +97,7 @@ void client_flush(struct server *s, struct client *c)
 
     if (!a->in_flight) join(s, c);
     const struct bytes run = answer_run(a);
+    check(run.len > 0 || a->far.block != NULL);
     if (run.len == 0 && a->far.block->is_broken) {
         client_drop(
             s, c, "a stored value is corrupt, and a part of the reply was already sent");

@@ -26,8 +26,10 @@ enum {
 static struct float80 round_to_64_bits(bool is_negative, wide_t v, int32_t exponent)
 {
     if (v == 0) return (struct float80){0};
-    const int zeros = v >> 64 != 0 ? __builtin_clzll((uint64_t)(v >> 64))
-                                   : 64 + __builtin_clzll((uint64_t)v);
+    /* NOLINTNEXTLINE(clang-analyzer-core.*): the analyzer may forget that v has 128 bits. */
+    const uint64_t high = (uint64_t)(v >> 64);
+    const int zeros = high != 0 ? __builtin_clzll(high)
+                                : 64 + __builtin_clzll((uint64_t)v);
     const uint64_t half = UINT64_C(1) << 63, rest = (uint64_t)(v << zeros);
     struct float80 out = {is_negative, exponent + 64 - zeros,
                           (uint64_t)(v << zeros >> 64)};

@@ -29,6 +29,7 @@ static bool is_large(const struct queued *m)
 static void list_add(struct queued_list *list, struct queued *m)
 {
     m->next = NULL;
+    check(list->first == NULL || list->last != NULL);
     *(list->first == NULL ? &list->first : &list->last->next) = m;
     list->last = m;
 }

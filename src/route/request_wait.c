@@ -734,7 +734,10 @@ void request_timeout(struct server *s, struct request *r)
     /* The request does not time out here. Its pending reply, which waits for an event
      * such as the commit, has a separate deadline. */
     case REQUEST_AWAITING: return;
-    case REQUEST_REFUSED: request_finish(s, r, NULL, r->refusal); return;
+    case REQUEST_REFUSED:
+        check(r->refusal != ERROR_NONE);
+        request_finish(s, r, NULL, r->refusal);
+        return;
     }
 }
 

@@ -284,7 +284,7 @@ static void expiry_step(struct probe *p, const struct value *reply)
     p->out->has_changed = reply->integer == -2;
     if (reply->integer >= 0 && !p->reader->has_expiry_time)
         p->out->expiry_ms += (int64_t)clock_ms();
-    strcpy(p->cursor, strcmp(type, "stream") == 0 ? "-" : "0");
+    snprintf(p->cursor, sizeof p->cursor, "%s", strcmp(type, "stream") == 0 ? "-" : "0");
     if (strcmp(type, "string") == 0) string_ask(p);
     if (strcmp(type, "list") == 0 || strcmp(type, "zset") == 0) range_ask(p);
     if (strcmp(type, "hash") == 0 || strcmp(type, "set") == 0) scan_ask(p);

@@ -168,7 +168,7 @@ static int start_keyspace(struct mirror *m, const struct mirror_options *options
 /* A keyspace that fails does not stop the others. */
 static int run_all(struct mirror *all, uint32_t n)
 {
-    pthread_t threads[CLI_ARGS_MAX];
+    pthread_t threads[CLI_ARGS_MAX] = {0};
     int code = 0;
 
     for (uint32_t i = 0; i < n && code == 0; i++)

@@ -195,7 +195,7 @@ bool undump_decode(struct reading *r, const struct undump_text *text, struct buf
 
 bool undump_next(struct reading *r, struct buf *room, struct bytes *out)
 {
-    struct undump_text text;
+    struct undump_text text = {0};
 
     return undump_locate(r, &text) && undump_decode(r, &text, room, out);
 }

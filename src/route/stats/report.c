@@ -366,7 +366,7 @@ uint32_t digests_rows(struct server *s, const struct digests *d, struct report_r
     for (uint32_t i = 0; i < d->n; i++)
         cap += d->all[i].known;
     *rows = cap == 0 ? NULL : mem_alloc(s->mem, cap * sizeof **rows);
-    for (uint32_t i = 0; i < d->n; i++)
+    for (uint32_t i = 0; n < cap; i++)
         if (d->all[i].known) (*rows)[n++] = d->all[i].row;
     return n;
 }

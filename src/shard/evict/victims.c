@@ -181,7 +181,7 @@ static void select_best(const struct sample *x, uint32_t *best, uint32_t n)
 
 static void find_candidates(struct shard *s, struct victims *v)
 {
-    uint32_t best[CANDIDATES_MAX];
+    uint32_t best[CANDIDATES_MAX] = {0};
     struct sample x;
 
     sample_keys(s, v, &x);

@@ -73,6 +73,7 @@ static void check_copies(struct world *w, const struct relay_run *r)
 
     for (int letter = 'b'; letter < 'a' + NET_REGIONS_MAX; letter++)
         other_regions += strchr(w->plan->regions, letter) != NULL;
+    check(other_regions > 0);
     const uint64_t percent = (link_bytes(w) - r->link_bytes_before) * 100 /
                              (r->value_bytes * other_regions);
     for (uint32_t i = 0; i < w->plan->machines; i++)

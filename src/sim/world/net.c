@@ -144,8 +144,10 @@ static void on_arrival(void *ctx, uint64_t id, uint64_t from_side)
         hold(n, s, side);
         return;
     }
-    while (p->head != p->unsent && p->head->arrives_ns <= n->time->now_ns && !ended) {
+    while (p->head != p->unsent && !ended) {
         struct net_chunk *c = p->head;
+        check(c != NULL);
+        if (c->arrives_ns > n->time->now_ns) break;
         p->head = c->next;
         if (p->head == NULL) p->tail = NULL;
         p->on_way -= c->len;

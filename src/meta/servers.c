@@ -74,6 +74,23 @@ static uint32_t count_rest_in_regions(const struct leaving *l, const struct poli
     return n;
 }
 
+/* Returns the number of voters that shard `s` of keyspace `k` keeps if the server stays. A
+ * forced failover leaves one voter for a moment, and the reachable servers then vote again. */
+static uint32_t voters_if_staying(const struct leaving *l, const struct meta_keyspace *k,
+                                  const struct meta_shard *s)
+{
+    const struct leaving nobody = {.m = l->m, .judge = l->judge};
+    uint32_t alive;
+
+    if (s->epoch == 0 || !is_alive(l, l->server.id)) return s->n_voters;
+    if (k->policy.n_regions > 0)
+        (void)count_rest_in_regions(&nobody, &k->policy, &alive);
+    else
+        (void)count_rest(&nobody, &alive);
+    const uint32_t voters = place_voters(alive, k->policy.replicas, false);
+    return voters > s->n_voters ? voters : s->n_voters;
+}
+
 /* Returns whether the server may leave shard `s` of keyspace `k`, which has REGIONS. If
  * not, writes an error reply. */
 static bool regions_allow_leaving(const struct leaving *l, const struct meta_keyspace *k,
@@ -81,7 +98,8 @@ static bool regions_allow_leaving(const struct leaving *l, const struct meta_key
 {
     const bool sites = k->policy.mode == MODE_MULTI;
     const char *name = l->server.name.at;
-    bool is_voter = false;
+    const uint32_t now = voters_if_staying(l, k, s);
+    bool is_voter = now > s->n_voters; /* The server may be about to vote again. */
     uint32_t alive;
 
     for (uint8_t i = 0; i < s->n_voters; i++)
@@ -101,12 +119,12 @@ static bool regions_allow_leaving(const struct leaving *l, const struct meta_key
             "ERR only %u of the %u other servers that may vote for keyspace '%s' "
             "are reachable, which is not a majority; start the others first",
             alive, rest, k->name.at);
-    else if (voters < s->n_voters && !l->server.shrink)
+    else if (voters < now && !l->server.shrink)
         reply_errorf(
             l->reply,
             "ERR without '%s' the REGIONS of keyspace '%s' allow %u voter%s instead "
             "of %u; start another server in the same region first, or add SHRINK",
-            name, k->name.at, voters, voters == 1 ? "" : "s", s->n_voters);
+            name, k->name.at, voters, voters == 1 ? "" : "s", now);
     else
         return true;
     return false;
@@ -136,7 +154,9 @@ static bool may_leave(const struct leaving *l)
         const bool sites = meta_has_sites(l->m, s);
         const uint32_t voters = place_voters(rest, k != NULL ? k->policy.replicas : 3,
                                              sites);
-        const uint32_t now = k != NULL || s->n_voters < 3 ? s->n_voters : 3;
+        const uint32_t now = k != NULL         ? voters_if_staying(l, k, s)
+                             : s->n_voters < 3 ? s->n_voters
+                                               : 3;
         if (!sites && alive < voters / 2 + 1) {
             reply_errorf(l->reply,
                          "ERR only %u of the %u other servers are reachable, which is "

@@ -62,15 +62,17 @@ def test_randomkey_picks_from_the_shard_except_in_mode_paxos(cluster):
 
 
 def test_replies_and_errors_are_those_of_redis(one, redis_port):
-    calls = ["'DBSIZE'", "'KEYS', 's*'", "'KEYS', 'none'", "'KEYS', 'expired'", "'KEYS'",
+    calls = ["'KEYS', 's*'", "'KEYS', 'none'", "'KEYS', 'expired'", "'KEYS'",
              "'SCAN', 0, 'TYPE', 'hash'", "'SCAN', 0, 'match', 'h', 'count', 1e6", "'SCAN', 'x'",
              "'SCAN', 0, 'COUNT', 0", "'SCAN', 0, 'COUNT', 'x'", "'SCAN', 0, 'MATCH'",
              "'SCAN', 0, 'NO', 'x'"]
     replies = []
     for port in (redis_port, one[0].port):
         with Conn(port) as c:
-            c.pipeline([("FLUSHALL",), ("SET", "s", 1), ("HSET", "h", "f", 1),
-                        ("SET", "expired", 1, "PXAT", 1)])
+            c.pipeline([("FLUSHALL",), ("SET", "s", 1), ("HSET", "h", "f", 1)])
+            # DBSIZE counts an expired key until the server removes the key.
+            assert c("EVAL", "return redis.pcall('DBSIZE')", 0) == 2
+            assert c("SET", "expired", 1, "PXAT", 1) == "OK"
             replies.append([c("EVAL", f"return redis.pcall({call})", 0) for call in calls])
     assert replies[1] == replies[0]
 

@@ -102,6 +102,12 @@ static void keyless(struct server *s, struct client *c, const struct command *co
         pong(s, c, n_args == 2 ? args[1] : BYTES_OF(""));
         return;
     }
+    /* A removed server reaches no subscriber of the cluster. */
+    if (UNLIKELY(s->removed) &&
+        (command->id == COMMAND_PUBLISH || command->id == COMMAND_SPUBLISH)) {
+        client_ctx_error_code(s, &c->client_ctx, ERROR_REMOVED);
+        return;
+    }
     if (c->client_ctx.n_open == 0 && match_queue_is_needed(s, command, args, n_args)) {
         match_queue_command(s, &c->client_ctx, command, args);
         return;

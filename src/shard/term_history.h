@@ -22,8 +22,8 @@ MUST_USE bool shard_compare_term_history(const struct shard *s, struct bytes his
                                          uint32_t epoch, struct log_comparison *c);
 
 /* ---- for use within src/shard ---- */
-/* Returns whether a leader with this `history` had the entry at `p` or will have it. Entries of
- * the leader's own term and of later terms always count. A malformed history has no entry. */
+/* Returns whether a leader's `history` includes the entry at `p`. Entries of the leader's own
+ * term and of later terms always count as included. Returns false if `history` is malformed. */
 bool term_history_of_leader_has(struct bytes history, const struct shard_position *p);
 /* Records that the last applied entry is the last one of its term. */
 void term_history_end_term(struct shard *s);

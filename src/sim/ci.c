@@ -16,7 +16,7 @@ enum { MARK_SEEDS_MAX = 32 };
 
 enum { SCALE_TIME_FACTOR = 60, SCALE_SEEDS = 2 };
 
-/* A plan with more machines needs so much memory that it runs only with --plan. */
+/* --long omits plans with more machines than this, because they need too much memory. */
 enum { LONG_MACHINES_MAX = 128 };
 
 /* The part of a report that two runs with the same seed must share. */

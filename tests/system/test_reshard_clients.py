@@ -229,8 +229,7 @@ def read_in_session(server, token, key):
 
 
 @pytest.mark.parametrize("is_lost", [False, True])
-def test_an_uncommitted_position_is_judged_after_a_failover_and_reshardings(make_cluster,
-                                                                            is_lost):
+def test_a_session_gets_lost_after_reshardings_only_if_its_write_was_lost(make_cluster, is_lost):
     cluster = make_cluster(3, partitions=True)
     name = create(cluster, "MODE", "primary", "ACK", "async")
     key = f"{name}:a"
@@ -244,14 +243,12 @@ def test_an_uncommitted_position_is_judged_after_a_failover_and_reshardings(make
     cluster.wait_equal_digests(name)
     if not is_lost:
         wait_until(lambda: other.ask("FAILOVER", name, "TO", other.name) == "OK")
-    # A slow machine may elect a new primary before the network heals.
-    is_kept = other.ask("GET", key) == b"new"
-    assert not (is_lost and is_kept)
+    assert (other.ask("GET", key) == b"new") != is_lost
     for shards in (4, 2, 3):
         reshard(cluster, name, shards)
         for server in cluster.servers:
             reply = read_in_session(server, token, key)
-            assert reply == b"new" if is_kept else reply.code == "LOST", (shards, reply)
+            assert reply.code == "LOST" if is_lost else reply == b"new", (shards, reply)
 
 
 def test_blocked_clients_and_lock_waiters_follow_their_keys(three, space):

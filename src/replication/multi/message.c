@@ -232,8 +232,8 @@ static uint64_t patience_ns(const struct causal *c, const struct causal_peer *p)
 }
 
 /* Returns true if the missing entry is the distant peer's own, and that peer is still sending
- * other replicas' entries because of an earlier ASK. The missing entry is queued after those, and
- * another ASK would add more of them to the queue. */
+ * other replicas' entries because of an earlier ASK. The missing entry is queued after those
+ * entries, and another ASK would make the queue longer. */
 static bool is_queued(struct causal *c, const struct causal_peer *p)
 {
     return p->is_distant && causal_server_of(p->brings.dot.writer).v == p->id.v &&

@@ -73,11 +73,13 @@ struct replica_check {
     /* If the replica is a leader, each follower's Raft match index, by machine. The index
      * is 0 if the follower is unresponsive, or cannot catch up from the leader's log. */
     struct log_index held[PLAN_MACHINES_MAX];
-    /* A lack of disk space may have removed the entries up to this index from the WAL. */
-    struct log_index freed;
-    uint32_t epoch;        /* The replica's epoch at the previous check. */
-    struct log_end last;   /* The end of the replica's log at the previous check. */
-    struct term led;       /* The newest term in which the replica was leader. */
+    /* The WAL may have lost the entries up to this index, to a full disk or to an
+     * unreadable sector. */
+    struct log_index lost;
+    uint32_t wal_read_errors; /* The machine's count at the previous check. */
+    uint32_t epoch;           /* The replica's epoch at the previous check. */
+    struct log_end last;      /* The end of the replica's log at the previous check. */
+    struct term led;          /* The newest term in which the replica was leader. */
     struct term committed; /* The newest term in which the replica committed as leader. */
     bool joint;
     struct log_index config_index;

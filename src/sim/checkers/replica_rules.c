@@ -152,17 +152,20 @@ void replica_check_snapshots(struct world *w, uint32_t machine,
                              const struct group_check *g, struct replica_check *r,
                              const struct raft *raft, const struct raft_info *info)
 {
-    const struct wal *wal = w->machines[machine].process->server->wal;
+    const struct machine *m = &w->machines[machine];
+    const struct wal *wal = m->process->server->wal;
     struct raft_peer peer;
 
-    if (wal != NULL && wal_is_short_of_space(wal)) r->freed = info->applied;
+    if (wal != NULL && wal_is_short_of_space(wal)) r->lost = info->applied;
+    if (r->wal_read_errors != m->wal_read_errors) r->lost = info->applied;
+    r->wal_read_errors = m->wal_read_errors;
     if (info->role != RAFT_LEADER) memset(r->held, 0, sizeof r->held);
     for (uint32_t i = 0; raft_peer(raft, i, &peer); i++) {
         const struct machine *to = checks_machine_of(w, peer.id);
         if (to == NULL) continue;
         struct log_index *held = &r->held[to->index];
         const bool sound = peer.active && !peer.needs_repair;
-        if (sound && peer.snapshotting && held->v >= r->freed.v)
+        if (sound && peer.snapshotting && held->v >= r->lost.v)
             check_snapshot(w, machine, g, info, *held, to);
         *held = peer.match;
         if (!sound || peer.snapshotting || peer.match.v < info->base.v) held->v = 0;

@@ -5,6 +5,7 @@
 #include "sim/world/machine.h"
 
 #include <errno.h>
+#include <inttypes.h>
 
 #include "base/file_error.h"
 #include "context/context.h"
@@ -68,7 +69,10 @@ static int perform_op(struct machine *m, const struct wal_op *op, uint64_t *got)
     case WAL_OP_READ: {
         const int error = disk_read(&m->disk, op->file, op->offset, op->into, op->length,
                                     got);
-        if (error == EIO) w->report.marks[MARK_read_errors]++;
+        if (error != EIO) return error;
+        world_log(w, "     %s cannot read WAL file %" PRIu32, m->name, op->file);
+        w->report.marks[MARK_read_errors]++;
+        m->wal_read_errors++;
         return error;
     }
     case WAL_OP_WRITE: return disk_write(&m->disk, op->file, op->offset, op->data);

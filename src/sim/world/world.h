@@ -219,6 +219,7 @@ struct machine {
     uint32_t disk_factor;
     int errnos[PLACE_END]; /* The errno that each kind of write fails with, or 0. */
     bool sync_error_next, engine_error_next, damaged;
+    uint32_t wal_read_errors; /* The number of WAL reads that have failed so far. */
     /* The numbers of the machine's cluster secrets (secret_rotation.h). */
     uint32_t first_secret, second_secret;
     bool has_second_secret;

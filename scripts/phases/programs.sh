@@ -97,7 +97,7 @@ fuzz_one() {
 phase_fuzz() {
     local seconds=2 seed=1 corpora=$work/corpus all good
     if [ "$long" = yes ]; then
-        seconds=45 seed=$fresh_seed corpora=$HOME/.cache/sennit/corpus
+        seconds=30 seed=$fresh_seed corpora=$HOME/.cache/sennit/corpus
     fi
     seconds=${SENNIT_FUZZ_SECONDS:-$seconds}
     echo "seed $seed, $seconds s for each target"

@@ -7,21 +7,20 @@
  *         client's server has been connected to a majority for SETTLE_MS, and no server
  *         starts or stops. New connections may still be replaced and lose messages. A round
  *         trip includes the local network and one sync. The slowest read fails twice while
- *         a write may be in transit, and then acquires, fetches and writes the slot. Only
- *         one server at a time can do that, so the limit starts again when a concurrent read of
- *         the key has acquired the slot and ended. */
+ *         a write may be in transit, and then acquires, fetches and writes the slot. The
+ *         servers do that in turn, so each concurrent read of the key adds the same time. */
 #include "peer/peer.h"
 #include "sim/workloads/workload.h"
 #include "sim/world/distance.h"
 
 enum { KEYS_MAX = 1000, ROUND_TRIPS_MAX = 5, READERS = 3, SETTLE_MS = 1000 };
-/* A read that takes longer than this has acquired its hash slot. */
-enum { ROUND_TRIPS_UNACQUIRED = 3 };
 
 struct reader {
     uint32_t key;    /* The key that the client is reading or writing. */
     uint32_t n_read; /* The client has read this many keys of `written`. */
     uint64_t sent_ns;
+    bool is_reading;
+    uint32_t n_concurrent; /* The number of other reads of `key` during this read. */
     uint64_t unsettled_ns; /* When the server's connections last changed. */
     uint64_t processes;    /* processes_now() when the client last looked. */
 };
@@ -29,8 +28,7 @@ struct reader {
 struct missed {
     struct reader list[WORKLOAD_CLIENTS];
     uint32_t n_keys, n_written;
-    uint32_t written[KEYS_MAX];     /* The keys whose writes were acknowledged. */
-    uint64_t acquired_ns[KEYS_MAX]; /* When the last read that acquired each key ended. */
+    uint32_t written[KEYS_MAX]; /* The keys whose writes were acknowledged. */
 };
 
 /* Returns a number that changes whenever a server starts or stops. */
@@ -60,6 +58,18 @@ static bool is_connected(const struct world *w, uint32_t machine)
     return n > w->plan->machines / 2;
 }
 
+static void begin_read(struct missed *all, struct reader *r, uint64_t now_ns)
+{
+    r->sent_ns = now_ns;
+    r->n_concurrent = 0;
+    for (struct reader *other = all->list; other < all->list + READERS; other++) {
+        if (other == r || !other->is_reading || other->key != r->key) continue;
+        other->n_concurrent++;
+        r->n_concurrent++;
+    }
+    r->is_reading = true;
+}
+
 static void send_request(struct workload_client *m)
 {
     const struct world *w = m->run->world;
@@ -84,7 +94,7 @@ static void send_request(struct workload_client *m)
                w->time.now_ns >= r->unsettled_ns + SETTLE_MS * MS_NS) {
         r->n_read += (all->n_written - r->n_read) / 2; /* Keep up with the writers. */
         r->key = all->written[r->n_read++];
-        r->sent_ns = w->time.now_ns;
+        begin_read(all, r, w->time.now_ns);
         workload_send(m, "GET own:%u", r->key);
     }
 }
@@ -93,7 +103,8 @@ static void receive_reply(struct workload_client *m, enum fate fate, struct byte
 {
     struct world *w = m->run->world;
     struct missed *all = m->run->state;
-    const struct reader *r = &all->list[m->number];
+    struct reader *r = &all->list[m->number];
+    const uint32_t round_trips_max = ROUND_TRIPS_MAX * (1 + r->n_concurrent);
     const uint64_t took_ns = w->time.now_ns - r->sent_ns;
     const uint64_t round_trip_ns = workload_round_trip_ns(w);
 
@@ -101,20 +112,15 @@ static void receive_reply(struct workload_client *m, enum fate fate, struct byte
         if (fate == FATE_DONE) all->written[all->n_written++] = r->key;
         return;
     }
+    r->is_reading = false;
     if (r->processes != processes_now(w) || reply.len == 0) return;
     world_log(w, "     workload client %u read key %u in %.1f round trips", m->number,
               r->key, (double)took_ns / (double)round_trip_ns);
     if (fate != FATE_DONE || workload_counter_value(reply) != r->key + 1)
         world_fail(w, "client %u could not read key %u (PM1)", m->number, r->key);
-    const uint64_t from_ns = all->acquired_ns[r->key] > r->sent_ns
-                                 ? all->acquired_ns[r->key]
-                                 : r->sent_ns;
-    if (took_ns > ROUND_TRIPS_UNACQUIRED * round_trip_ns)
-        all->acquired_ns[r->key] = w->time.now_ns;
-    if (distance_rtt_ns(w) != 0 &&
-        w->time.now_ns - from_ns > ROUND_TRIPS_MAX * round_trip_ns)
+    if (distance_rtt_ns(w) != 0 && took_ns > round_trips_max * round_trip_ns)
         world_fail(w, "client %u waited %u ms for key %u, more than %u round trips (PM1)",
-                   m->number, (unsigned)(took_ns / MS_NS), r->key, ROUND_TRIPS_MAX);
+                   m->number, (unsigned)(took_ns / MS_NS), r->key, round_trips_max);
 }
 
 const struct workload workload_paxos_missed = {

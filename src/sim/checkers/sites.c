@@ -757,6 +757,20 @@ static bool is_held_by_member(const struct sites *s, uint32_t machine,
     return false;
 }
 
+/* Allows the loss of the write `c`, which the machine has saved in rollback/, if the
+ * machine's disk is corrupt and no other replica has the write. A halted replica cannot
+ * send its writes. */
+static void allow_loss(struct sites *s, uint32_t machine, const struct came *c)
+{
+    const uintptr_t named = (uintptr_t)hmap_find(&s->names, name_of(c->writer, c->n));
+
+    if (named == 0 || !s->world->machines[machine].damaged) return;
+    const uint32_t entry = (uint32_t)named - 1;
+    if (has_another(s, machine, entry)) return;
+    s->entries[entry].gone = true;
+    oracle_lose(s->oracle, entry, true);
+}
+
 void sites_check_rollback(struct world *w, uint32_t machine, struct group_id group,
                           struct cursor entries)
 {
@@ -781,6 +795,7 @@ void sites_check_rollback(struct world *w, uint32_t machine, struct group_id gro
                        "s%" PRIu32 " lists entry %" PRIu64
                        " as discarded in rollback/, but a member has it (Y20)",
                        machine + 1, saved.index.v);
+        if (is_write && saved.is_lost) allow_loss(s, machine, &c);
     }
 }
 

@@ -4,19 +4,15 @@
  * See backup.h for the protocol.
  *
  * Cross-shard transactions wait from HOLD until the shards are frozen, which is one or
- * two event loop iterations after FIX. They wait at most HOLD_MS or 16 round trips. Other commands are not
- * delayed. */
+ * two event loop iterations after FIX. Other commands are not delayed. */
 #include "shard/txn/backup_hold.h"
 
 #include <stdio.h>
 
 #include "admin/backup.h"
 
-enum {
-    HOLD_MS = 5000,
-    /* Maximum time that BACKUP FIX waits for the shards to write their checkpoints. */
-    WAIT_MS = 60000,
-};
+/* Maximum time that BACKUP FIX waits for the shards to write their checkpoints. */
+enum { WAIT_MS = 60000 };
 
 struct fix {
     struct task task;
@@ -113,7 +109,7 @@ void backup_hold(struct server *s, struct client_ctx *c, const struct bytes *arg
     if (b == NULL) return;
     b->parts_cap = n_args;
     b->parts = mem_zero(s->mem, n_args * sizeof *b->parts);
-    b->held_until.ns = s->now.ns + server_timeout_ns(s, HOLD_MS, 16);
+    b->held_until.ns = s->now.ns + server_timeout_ns(s, HOLD_MS, HOLD_ROUND_TRIPS);
     hold_all(s, b, args, n_args);
     task_start(s, task_new(s, c, &kind));
 }

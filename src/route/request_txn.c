@@ -130,8 +130,10 @@ enum shard_refusal run_prepare(struct server *s, struct group_state *gs,
     /* The periodic check ends a reservation whose coordinator has failed. */
     if (vote == TXN_RESERVED) group_state_watch(s, gs);
     if (refusal != SHARD_CLAIMED) return refusal;
-    if (wait_ms > 0 && !shard_holds(gs->shard)) return refusal;
-    buf_put_u8(&a->bytes, TXN_CLAIMED);
+    const bool is_held = shard_holds(gs->shard);
+    if (wait_ms > 0 && !is_held) return refusal;
+    const bool reports_hold = s->meta.cluster.feature >= META_FEATURE_VOTE_HELD;
+    buf_put_u8(&a->bytes, is_held && reports_hold ? TXN_HELD : TXN_CLAIMED);
     return SHARD_TAKEN;
 }
 

@@ -32,6 +32,8 @@ struct transaction {
     /* The sum of the shards' terms at the last NOLEADER, and how often that sum has changed. */
     uint64_t terms;
     uint32_t leader_changes;
+    /* When the first backup that has delayed this transaction must end its hold, or 0. */
+    struct instant hold_ends;
     /* Number of times that the delay between attempts has been doubled. */
     uint32_t doubled;
     enum error_code last; /* The reason why the last attempt failed. */

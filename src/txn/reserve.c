@@ -278,6 +278,7 @@ static enum reserve_result take_replies(struct reserver *r)
         if (!target_at(r, i)->replied) continue;
         const uint8_t vote = take_reply(r, target_at(r, i));
         if (vote == TXN_RESERVED) continue;
+        if (vote == TXN_HELD) return RESERVE_HELD;
         if (vote != TXN_CLAIMED) return RESERVE_FAILED;
         if (r->waited) return RESERVE_CLAIMED;
         refused = i;

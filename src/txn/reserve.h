@@ -24,6 +24,7 @@ enum reserve_result {
     RESERVE_DONE,
     RESERVE_REPLAN,  /* The caller must call plan_make(), and then repeat the call. */
     RESERVE_CLAIMED, /* Other transactions held a key for too long. */
+    RESERVE_HELD,    /* A backup has paused new transactions in a shard. */
     RESERVE_FAILED,  /* A shard has no leader, or has returned an error. */
 };
 

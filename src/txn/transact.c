@@ -8,6 +8,7 @@
 #include "route/request_wait.h"
 #include "route/source_positions.h"
 #include "shard/keyspace_error.h"
+#include "shard/txn/backup_hold.h"
 #include "txn/attempt.h"
 #include "txn/move.h"
 
@@ -188,6 +189,15 @@ static void note_leader_change(struct server *s, struct transaction *x)
     x->terms = terms;
 }
 
+/* Extends the time limit while a backup holds a shard, because a hold can last longer than
+ * that limit. A series of backups extends the limit no further than a single backup. */
+static void note_hold(const struct server *s, struct transaction *x)
+{
+    if (x->hold_ends.ns == 0)
+        x->hold_ends.ns = s->now.ns + server_timeout_ns(s, HOLD_MS, HOLD_ROUND_TRIPS);
+    x->renews |= s->now.ns < x->hold_ends.ns;
+}
+
 static bool retry(struct server *s, struct transaction *x, enum error_code why)
 {
     if (why == ERROR_NOLEADER) note_leader_change(s, x);
@@ -280,7 +290,9 @@ static bool refused(struct server *s, struct transaction *x, const struct call *
         return replan(s, x);
     }
     if (votes && reply.at[0] == TXN_LONG) return end(s, x, x->plan->limits->writes_much);
-    if (votes && reply.at[0] == TXN_CLAIMED) return claimed(s, x, no->group);
+    if (votes && reply.at[0] == TXN_HELD) note_hold(s, x);
+    if (votes && (reply.at[0] == TXN_CLAIMED || reply.at[0] == TXN_HELD))
+        return claimed(s, x, no->group);
     /* After TXN_REFUSED, the error follows the vote byte. */
     const size_t from = votes && reply.at[0] == TXN_REFUSED ? 1 : 0;
     if (from == 0 && is_transient(no))
@@ -368,6 +380,7 @@ static bool reserve(struct server *s, struct transaction *x)
         case RESERVE_WAITS: return false;
         case RESERVE_DONE: attempt_begin(s, x); return false;
         case RESERVE_CLAIMED: return retry(s, x, ERROR_TXNABORT);
+        case RESERVE_HELD: note_hold(s, x); return retry(s, x, ERROR_TXNABORT);
         case RESERVE_FAILED:
             /* An ordinary attempt waits for a leader, or finds the error to report. */
             x->reserves = false;

@@ -602,6 +602,18 @@ def test_a_keyspace_may_go_while_its_copy_waits(make_cluster):
         assert c("PING") == "PONG"
 
 
+def test_a_transaction_waits_for_a_backup_that_hangs_at_its_start(make_cluster):
+    server = make_cluster(1)[0]
+    with server.conn() as hanging, server.conn(timeout=30) as c:
+        for keyspace in ("held", "other"):
+            assert c("KEYSPACE", "CREATE", keyspace, "MODE", "raft") == "OK"
+        assert c("MSET", "held:a", 1, "other:a", 1) == "OK"
+        shard = table(c("SHARD", "LIST", "held")[0])["shard"]
+        assert hanging("BACKUP", "HOLD", 1, shard) == [1, shard]
+        assert c("MSET", "held:a", 2, "other:a", 2) == "OK"
+        assert isinstance(hanging("BACKUP", "FIX"), Error)  # The hold has expired.
+
+
 def test_copies_at_a_time_are_bounded_and_end_with_their_connections(three):
     leader = three.wait_leader()
     conns = [leader.conn(timeout=30) for _ in range(8)]

@@ -22,6 +22,10 @@
 #include "shard/shard.h"
 #include "store/disk/export.h"
 
+/* A backup holds a shard for at most this time or this many round trips, whichever is
+ * longer. */
+enum { HOLD_MS = 5000, HOLD_ROUND_TRIPS = 16 };
+
 enum hold_state {
     HOLD_NONE = 0, /* The backup has not paused this shard's transactions. */
     /* The backup has paused new transactions, but earlier ones are still prepared and

@@ -106,6 +106,8 @@ enum txn_vote {
     /* The reservation that the request asked for is granted. The replies that the
      * commands would give follow, if there are any. */
     TXN_RESERVED,
+    /* A backup has paused new transactions (backup_hold.h). src/route sends this vote. */
+    TXN_HELD,
 };
 
 enum txn_end {

@@ -415,6 +415,15 @@ static bool has_timed_out(const struct server *s, const struct peer_conn *c)
            s->now.ns >= c->heard.ns + SILENT_MS * MS_NS;
 }
 
+void peer_report_no_handshake(struct server *s, const struct peer_conn *c)
+{
+    if (c != s->peer->join_conn) return;
+    notice_event(s, NOTICE_JOINING, 0, LOG_WARNING,
+                 "no sennit handshake from %s; check that --join is the --peer "
+                 "address of a member; retrying",
+                 c->address);
+}
+
 void peers_close_timed_out(struct server *s)
 {
     uint64_t at = 0, key;
@@ -422,11 +431,7 @@ void peers_close_timed_out(struct server *s)
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         struct peer_conn *c = value;
         if (!has_timed_out(s, c)) continue;
-        if (c == s->peer->join_conn)
-            notice_event(s, NOTICE_JOINING, 0, LOG_WARNING,
-                         "no sennit handshake from %s; check that --join is the --peer "
-                         "address of a member; retrying",
-                         c->address);
+        peer_report_no_handshake(s, c);
         peer_conn_close(s, c, "timed out");
         /* Closing the connection has modified the hash table, so restart the
          * iteration. */

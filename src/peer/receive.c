@@ -281,6 +281,7 @@ void peer_conn_parse(struct server *s, struct peer_conn *c)
         const enum frame_result got = frame_decode(left, &used, &want, &f);
         if (got == FRAME_SHORT) break;
         if (got != FRAME_OK) {
+            if (!c->hello_got) peer_report_no_handshake(s, c);
             peer_refuse(s, c,
                         !c->hello_got && tls_is_hello(left)
                             ? "received a TLS handshake, but tls-peers is off"

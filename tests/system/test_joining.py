@@ -2,6 +2,7 @@
 """Servers join while clients write; those that must not join are told why."""
 import os
 import shutil
+import socket
 import time
 
 import pytest
@@ -235,6 +236,24 @@ def test_a_wrong_cluster_secret_is_refused(make_cluster, tmp_path):
         assert "ready: " not in s.log_text(), s.log_text()
     assert len(cluster.nodes(cluster[0])) == 3
     assert cluster[1].ask("GET", "a") == b"1"
+
+
+def test_joining_a_port_that_replies_in_another_protocol_gives_a_hint(make_cluster):
+    cluster = make_cluster(1)
+    s = cluster.new_server()
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(30)
+        address = f"127.0.0.1:{listener.getsockname()[1]}"
+        s.start(join=address)
+
+        def reply_and_look():
+            with listener.accept()[0] as connection:
+                connection.sendall(b"-ERR unknown command\r\n" * 10)
+            return f"no sennit handshake from {address}" in s.log_text()
+
+        wait_until(reply_and_look, 10)
+    s.kill9()
+    cluster.servers.remove(s)
 
 
 def test_joining_what_is_no_server_goes_on_trying_and_says_so(make_cluster):

@@ -179,6 +179,8 @@ static int run_all(struct mirror *all, uint32_t n)
     if (code != 0 || all[0].options->switches) {
         if (code == 0) code = mirror_switch(all, n);
         /* The threads may be waiting for a server, and have nothing to save. */
+        for (uint32_t i = 0; i < n; i++)
+            if (threads[i] != 0) pthread_detach(threads[i]);
         fflush(NULL);
         _exit(code);
     }

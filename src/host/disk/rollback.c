@@ -181,10 +181,21 @@ void rollback_free(struct kv_job *job)
     free(job);
 }
 
+/* Works like opendir(), which the thread sanitizer does not see opening a descriptor. The
+ * sanitizer would report a race with the socket that had the descriptor's number before. */
+static DIR *open_directory(const char *path)
+{
+    const int fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    DIR *dir = fd < 0 ? NULL : fdopendir(fd);
+
+    if (fd >= 0 && dir == NULL) close(fd);
+    return dir;
+}
+
 /* Returns the previous count if the directory exists but cannot be opened. */
 static uint32_t count_files(const char *dir)
 {
-    DIR *at = opendir(dir);
+    DIR *at = open_directory(dir);
     const struct dirent *entry;
     uint32_t n = 0;
 

@@ -6,6 +6,7 @@
 #include <inttypes.h>
 
 #include "base/file_error.h"
+#include "context/context.h"
 #include "sim/world/world.h"
 
 enum {
@@ -78,6 +79,7 @@ int errnos_at(struct machine *m, enum errno_place place)
     if (error == 0 || place / 2 == WAL_OP_READ) return 0;
     w->report.marks[file_error_is_transient(error) ? MARK_writes_lacked
                                                    : MARK_writes_broken]++;
+    if (file_error_is_transient(error) && l->server->wal_open) return error;
     if (!errnos_ends_server(m, place, error) || l->broken_ns != 0) return error;
     l->broken_ns = w->time.now_ns;
     return error;

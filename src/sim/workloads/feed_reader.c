@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "base/hash.h"
+#include "context/context.h"
 #include "resp/reply.h"
 #include "sim/checkers/checks.h"
 #include "sim/checkers/feed_error_check.h"
@@ -449,15 +450,28 @@ static _Noreturn void fail_lagging(struct world *w, const struct reader *r)
                r->number, r->keyspace, (int)why.len, why.at);
 }
 
+/* A server aborts a snapshot that is read too slowly. With the simulator's tiny chunks, a
+ * distant reader of a large keyspace is always too slow. */
+static void enlarge_chunks(struct world *w)
+{
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        struct process *process = w->machines[i].process;
+        if (process != NULL) process->server->config.limits.feed_chunk_bytes *= 32;
+    }
+}
+
 void feed_readers_catch_up(struct world *w, uint64_t limit_ns)
 {
     struct feed_readers *all = w->feed_readers;
 
     if (all == NULL) return;
     all->is_catching_up = true;
-    if (!world_run(w, w->time.now_ns + limit_ns, all_are_current) &&
-        first_lagging(w) != NULL)
-        fail_lagging(w, first_lagging(w));
+    if (!world_run(w, w->time.now_ns + limit_ns / 2, all_are_current)) {
+        enlarge_chunks(w);
+        if (!world_run(w, w->time.now_ns + limit_ns / 2, all_are_current) &&
+            first_lagging(w) != NULL)
+            fail_lagging(w, first_lagging(w));
+    }
     all->has_stopped = true;
     for (uint32_t i = 0; i < READERS_MAX; i++)
         if (all->readers[i].keyspace[0] != 0) reader_stop(&all->readers[i]);

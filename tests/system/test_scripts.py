@@ -273,7 +273,8 @@ def test_so_it_does_of_every_type(one, n):
         assert len(before) == 8
         assert c("EVAL", f"{calls(CHANGES)} while true do end", 0).startswith(STOPPED)
         assert held() == before
-        assert c("EVAL", f"{calls(CHANGES)} return 1", 0) == 1
+        with scaled_script_limit(one):
+            assert c("EVAL", f"{calls(CHANGES)} return 1", 0) == 1
         assert not held().items() & before.items()
         c("FLUSHALL")
 

@@ -117,6 +117,9 @@ void sites_put_back(struct world *w, uint32_t machine);
  * this machine has may be lost. */
 void sites_give_up(struct world *w, uint32_t machine);
 
+/* Returns whether `session` includes a write whose loss a disk fault explains. */
+bool sites_has_lost_write(const struct world *w, const struct sight *session);
+
 /* Records a write that a client is about to send. Returns the write's unique number,
  * which the client must include in the written value. */
 uint32_t sites_ask(struct world *w, const struct ask *ask);

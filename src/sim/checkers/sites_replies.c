@@ -169,6 +169,17 @@ static bool may_be_lost(const struct world *w, uint32_t entry)
     return e->gone || s->logs[e->machine].given_up;
 }
 
+bool sites_has_lost_write(const struct world *w, const struct sight *session)
+{
+    const struct sites *s = w->sites;
+
+    for (uint32_t entry = 0; entry < s->n_entries; entry++) {
+        const struct oracle_write *write = oracle_write(s->oracle, entry);
+        if (s->entries[entry].gone && session->n[write->writer] >= write->n) return true;
+    }
+    return false;
+}
+
 static void check_answers(struct world *w, uint32_t machine)
 {
     const struct sites *s = w->sites;

@@ -173,7 +173,9 @@ static void ask(struct workload_client *c)
         ask_at_end(c, f);
         return;
     }
-    if (prng_chance(&c->prng, FLIP_PER_MILLE)) flip(c);
+    /* While the server is down, the workload's shard is unknown. */
+    if (prng_chance(&c->prng, FLIP_PER_MILLE) && world_first_group(c->run->world).v != 0)
+        flip(c);
     send_request(
         c, f, (uint32_t)prng_below(&c->prng, prng_chance(&c->prng, 500) ? HASHES : KEYS));
 }

@@ -53,6 +53,7 @@ struct one {
     struct sight token_covers;
     struct buf token; /* The session token, or empty if there is none. */
     bool resumed;
+    bool is_lost; /* The session has received LOST. */
 };
 
 struct multi_clients {
@@ -278,7 +279,7 @@ static bool starts(struct bytes b, const char *word)
 
 /* Returns the outcome that an error reply implies. Fails the run if the error is
  * unexpected. */
-static enum ask_end end_of_error(const struct one *c, struct bytes text)
+static enum ask_end end_of_error(struct one *c, struct bytes text)
 {
     static const char *const no[] = {"NOLEADER ",  "NOQUORUM ", "FULL ",
                                      "STALE ",     "LOADING ",  "TRYAGAIN ",
@@ -287,6 +288,12 @@ static enum ask_end end_of_error(const struct one *c, struct bytes text)
     if (starts(text, "UNCERTAIN ")) return ASK_UNKNOWN;
     if (starts(text, "CORRUPT ") && flipped_byte_is_planned(c->all->world->plan))
         return ASK_REFUSED;
+    if (starts(text, "LOST ") &&
+        (sites_has_lost_write(c->all->world, &c->session) ||
+         sites_has_lost_write(c->all->world, &c->token_covers))) {
+        c->is_lost = true;
+        return ASK_REFUSED;
+    }
     /* Under CONFLICT merge, the test's Lua script concatenates concurrent values. The
      * resulting number may be too large for INCRBY, which then reports that the value is
      * not an integer. */
@@ -399,12 +406,21 @@ static void lose_reply(void *ctx)
 
 /* ---- connections and timers ---- */
 
+static void start_new_session(struct one *c)
+{
+    c->is_lost = false;
+    c->token.len = 0;
+    c->token_covers = (struct sight){{0}};
+    caller_give_up(&c->caller);
+}
+
 static void on_tick(void *ctx, uint64_t index, uint64_t unused)
 {
     struct world *w = ctx;
     struct one *c = &w->multi_clients->list[index];
 
     (void)unused;
+    if (c->is_lost) start_new_session(c);
     if (caller_tick(&c->caller, c->doing != RESTS) && c->doing == RESTS &&
         w->multi_clients->asking)
         ask(c);

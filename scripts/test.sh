@@ -21,7 +21,7 @@ default_phases=(deps start_background quick rules unit simulator model system fi
 # These phases use the processor time that the others leave unused.
 background_phases=(clang format tidy)
 
-# Each slice must end within 30 minutes on two cores, including its builds.
+# A CI run has 50 minutes on two cores for the default phases and one slice, including its builds.
 slices=(
     'model exhaustive:paxos exhaustive:reshard'
     'exhaustive:'{multi,txn}
@@ -36,9 +36,9 @@ slices=(
     'release long_system:'{1..6}/6
     'packaging:'{bookworm,trixie,others}
     'release io_threads'
-    'asan asan_system:'{1..3}/3
+    'asan asan_system:'{1..6}/6
     'tsan threads'
-    'tsan_fast tsan_system:'{1..4}/4
+    'tsan_fast tsan_system:'{1..8}/8
     'quick scale'
 )
 

@@ -221,14 +221,15 @@ void clients_free(struct server *s)
     uint64_t at = 0, key;
     void *value;
 
+    /* A request that waits for a lock reports its end to its task, so end it first. */
+    for (uint32_t i = 0; i < s->n_slots; i++)
+        lines_end(s, s->all_groups[i]);
     tasks_free(s);
     blocked_free(s);
     reports_free(s);
     backups_free(s);
-    for (uint32_t i = 0; i < s->n_slots; i++) {
-        lines_end(s, s->all_groups[i]);
+    for (uint32_t i = 0; i < s->n_slots; i++)
         awaiting_free(s, s->all_groups[i]);
-    }
     orphans_free(s);
     s->route->dirty = NULL;
     s->route->going_on = NULL;

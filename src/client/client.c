@@ -221,7 +221,7 @@ void clients_free(struct server *s)
     uint64_t at = 0, key;
     void *value;
 
-    /* A request that waits for a lock reports its end to its task, so end it first. */
+    /* Ending a lock wait passes a result to a task, so the tasks must still exist. */
     for (uint32_t i = 0; i < s->n_slots; i++)
         lines_end(s, s->all_groups[i]);
     tasks_free(s);

@@ -568,6 +568,8 @@ static void begin_incarnation(struct sites *s, uint32_t machine,
         log->taken = (struct sight){{0}};
         cut(s, machine, 0, false);
     }
+    /* A replica that halted during the start has been replaced, and its data is gone. */
+    if (log->halted_process == process) log->taken = (struct sight){{0}};
     if (log->n == 0) log->birth = seen_by_all(s, machine);
     log->before_corruption = (struct sight){{0}};
     if (shard_is_recovering(shard)) log->before_corruption = seen_by_all(s, machine);
@@ -701,9 +703,11 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
      * workload checks the replies itself, and this checker is not used. */
     if (s == NULL) return true;
     raft_info(shard_raft(shard), &info);
-    /* The server is still reading the log after a restart. */
-    if (!info.ready) return true;
     struct site_log *log = &s->logs[machine];
+    /* A replica is not ready while the server reads its log after a restart. */
+    if (!info.ready && shard_is_halted(shard))
+        log->halted_process = w->machines[machine].process->number;
+    if (!info.ready) return true;
     s->group = shard_group(shard);
     /* After a restart, compare the replica's log with the checker's record immediately. A
      * later checkpoint would compact the log, and the checker could then no longer find

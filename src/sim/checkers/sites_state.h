@@ -23,7 +23,8 @@ struct site_log {
     uint32_t n, cap;
     /* Number of the server process in which the checker last inspected this replica. */
     uint64_t process;
-    uint64_t durable; /* The highest log index that has ever been durable. */
+    uint64_t halted_process; /* The last process whose replica halted while it started. */
+    uint64_t durable;        /* The highest log index that has ever been durable. */
     const struct shard *shard;
     /* When the replica began to serve requests, or 0 if the replica is not serving. */
     uint64_t serves_ns;

@@ -44,6 +44,7 @@ slices=(
 
 # The seed of the long tests. It is below the simulator's special ranges (src/sim/README.md).
 fresh_seed=$((1000 + ${SENNIT_SEED:-$SRANDOM} % 490000))
+unset SENNIT_SEED # A server would warn that the variable is no setting.
 
 work=$(mktemp -d)
 background=

@@ -252,8 +252,8 @@ void peer_notify_fallback(struct server *s, struct peer_conn *c);
 /* Connects to each peer to which this server has not opened a direct connection, if that
  * peer's retry time has come. */
 void peers_dial_due(struct server *s);
-/* Logs a hint if `c` is the connection to the --join address, and has not delivered a
- * handshake. */
+/* Reports that `c` has ended without a handshake. Logs a hint if `c` leads to the --join
+ * address. */
 void peer_report_no_handshake(struct server *s, const struct peer_conn *c);
 /* Closes connections whose handshake or pings have timed out. */
 void peers_close_timed_out(struct server *s);

@@ -172,7 +172,9 @@ def test_a_script_trims_a_window_of_any_size(make_cluster):
         assert c("SADD", "{w}s", *range(n)) == n
         assert c("ZUNIONSTORE", "{w}", 1, "{w}s") == n
         assert c("ZADD", "{w}", 2, "recent") == 1
-        assert c("CONFIG", "SET", "busy-reply-threshold", 10 * slowdown()) == "OK"
+        # With a sanitizer, each removal takes longer than the time that it adds to the limit.
+        limit = "10ms" if slowdown() == 1 else "100s"
+        assert c("CONFIG", "SET", "busy-reply-threshold", limit) == "OK"
         script = "return redis.call('ZREMRANGEBYSCORE', KEYS[1], '-inf', 1)"
         assert c("EVAL", script, 1, "{w}") == n
         assert c("ZRANGE", "{w}", 0, -1) == [b"recent"]

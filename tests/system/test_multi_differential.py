@@ -7,7 +7,7 @@ import pytest
 import test_bits
 import test_scripts
 import test_type_input
-from cluster import Cluster, scaled_script_limit
+from cluster import Cluster
 from sites import create
 from test_differential import compare, script
 from wire import Conn, Marked
@@ -21,7 +21,7 @@ NUMBERS = ["0", "-0", "1", "-1", "3", "0.1", "0.2", "-0.3", "1.1", "1e-5", "1e-2
 
 @pytest.fixture(scope="module")
 def server():
-    with Cluster(1, args=("--request-timeout", "60s")) as cluster, scaled_script_limit(cluster):
+    with Cluster(1, args=("--request-timeout", "60s", "--busy-reply-threshold", "60s")) as cluster:
         for name, options in KEYSPACES.items():
             create(cluster, name, "CONFLICT", *options)
         assert cluster[0].ask("KEYSPACE", "CREATE", "db", "MODE", "multi", "DATABASE", DB) == "OK"

@@ -54,6 +54,7 @@ lua = declare_dependency(
     link_args: '-Wl,--wrap=luaS_newlstr',
 )
 lmdb = cc.find_library('lmdb', has_headers: 'lmdb.h')
+rocksdb = cc.find_library('rocksdb', has_headers: 'rocksdb/c.h')
 threads = dependency('threads')
 libm = cc.find_library('m')
 libcrypto = dependency('libcrypto')
@@ -78,7 +79,7 @@ server_sources = [main_sources, host_sources, cli_sources]
 server_args = ['-D_GNU_SOURCE', '-DSENNIT_VERSION="@0@"'.format(meson.project_version())]
 server = {
     'include_directories': src_inc,
-    'dependencies': [libuv, liburing, lmdb, libssl, libcrypto, threads, libm],
+    'dependencies': [libuv, liburing, lmdb, rocksdb, libssl, libcrypto, threads, libm],
 }
 
 # The release build of the server uses link-time optimization, and the option "trained" adds a profile

@@ -42,7 +42,6 @@ struct scrub {
     struct progress progress;
     struct buf saved; /* The encoded progress that the running job writes, or empty. */
     bool is_loaded, has_checksums;
-    uint64_t engine_records;
     uint64_t passes, records, recovered;
 };
 
@@ -79,7 +78,7 @@ void scrub_report(struct server *s, struct bytes ekey)
     /* Items and pieces without an owner are obsolete, and wait for the sweep. */
     if (ekey.at[0] != 'D' && ekey.at[0] != 'P' && ekey.at[0] != 'Q')
         server_log(s, LOG_ERROR,
-                   "corrupt record in store/data.mdb: an internal record of kind 0x%02x "
+                   "corrupt record in the store: an internal record of kind 0x%02x "
                    "cannot be recovered; check the disk and replace this server",
                    ekey.at[0]);
 }
@@ -121,6 +120,13 @@ static void log_finding(struct server *s, unsigned shard, struct store_finding f
             "the disk; if no other replica repairs the shard, restore a backup",
             shard);
         break;
+    case FOUND_LOSS:
+        server_log(s, LOG_ERROR,
+                   "corrupt record in shard %u: a corrupt file has destroyed a range of "
+                   "records; check the disk; if no other replica repairs the shard, see "
+                   "docs/operations/integrity.md",
+                   shard);
+        break;
     case FOUND_HALT:
         server_log(s, LOG_ERROR,
                    "halted the replica of shard %u: it cannot continue without a corrupt "
@@ -156,8 +162,8 @@ struct scrub_status scrub_status(const struct server *s)
     const struct scrub *scrub = s->scrub;
     const struct progress *p = &scrub->progress;
     const bool is_running = (p->flags & FLAG_RUNNING) != 0;
-    const uint64_t all = scrub->engine_records > p->records ? scrub->engine_records
-                                                            : p->records + 1;
+    const uint64_t all = s->engine.records > p->records ? s->engine.records
+                                                        : p->records + 1;
 
     return (struct scrub_status){
         .is_running = is_running && s->config.limits.scrub_interval_ns != 0,
@@ -189,7 +195,6 @@ static void load(struct server *s)
         !get_u64(&in, &p.unchecked) || cursor_left(&in) == 0)
         return;
     scrub->progress = p;
-    scrub->engine_records = s->config.kv.ops->count(s->kv_reader);
     scrub->step.adds_checksums = (p.flags & FLAG_ADDS_CHECKSUMS) != 0;
     ekey_set(&scrub->step.next, (struct bytes){in.at, cursor_left(&in)});
 }
@@ -248,7 +253,6 @@ static void begin_pass(struct server *s)
     p->flags = FLAG_RUNNING | (scrub->has_checksums ? FLAG_ADDS_CHECKSUMS : 0);
     p->started_ms = (uint64_t)s->wall.ms;
     p->steps = p->records = p->unchecked = 0;
-    scrub->engine_records = s->config.kv.ops->count(s->kv_reader);
     scrub->step.next = (struct ekey){.len = 1};
     scrub->step.adds_checksums = scrub->has_checksums;
 }
@@ -267,7 +271,8 @@ void scrub_on_sweep(struct server *s)
     }
     scrub->step.records_max = STEP_RECORDS;
     scrub->step.bug_skips = s->config.mutant == MUTANT_scrub_skips_records;
-    if (scrub_step_open(&scrub->step, s->config.kv)) start_job(s, false);
+    scrub_step_open(&scrub->step, s->config.kv);
+    start_job(s, false);
 }
 
 /* Takes over the results of a step. Returns true if a job must write afterwards. */
@@ -279,14 +284,16 @@ static bool end_step(struct server *s)
     struct bytes key;
 
     scrub_step_close(step, s->config.kv);
+    /* The repair of a corrupt file determines which records are affected. */
+    if (s->config.kv.ops->status(s->config.kv.engine).has_corrupt_file)
+        step->corrupt.len = 0;
     for (struct cursor in = cursor_of(buf_bytes(&step->corrupt)); get_blob(&in, &key);)
         scrub_report(s, key);
     if (step->recovered > 0)
-        server_log(
-            s, LOG_WARNING,
-            "recovered %u records in store/data.mdb whose bytes had changed; no data "
-            "is lost; check the disk",
-            step->recovered);
+        server_log(s, LOG_WARNING,
+                   "recovered %u records in the store whose bytes had changed; no data "
+                   "is lost; check the disk",
+                   step->recovered);
     scrub->records += step->records;
     scrub->recovered += step->recovered;
     p->steps++;

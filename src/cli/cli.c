@@ -32,6 +32,7 @@ static const struct command commands[] = {
     {"lock", "list locks and their owners", command_lock},
     {"cluster", "list, drain, remove or replace servers; fail over", command_cluster},
     {"recover", "turn a surviving server into a single-server cluster", command_recover},
+    {"store", "downgrade a stopped server's store, or accept lost data", command_store},
     {"backup", "back up a running cluster to a directory, or verify a backup",
      command_backup},
     {"restore", "restore a backup into a running cluster", command_restore},

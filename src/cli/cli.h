@@ -33,6 +33,7 @@ int command_lock(int n, const char *const *args);
 int command_cluster(int n, const char *const *args);
 /* Runs `sennit recover`, which turns a stopped server into a single-server cluster. */
 int command_recover(int n, const char *const *args);
+int command_store(int n, const char *const *args);
 /* Runs `sennit backup`, which creates or verifies a backup directory. */
 int command_backup(int n, const char *const *args);
 /* Runs `sennit restore`, which loads a backup into a running cluster. */

@@ -19,6 +19,9 @@ enum server_action_kind {
     SERVER_WAL,  /* Perform the write-ahead log operation `wal_op`. */
     /* Run the storage job `job`, such as a checkpoint, on the checkpoint thread. */
     SERVER_JOB,
+    /* Read records into the storage engine's cache (store/fetch.h). `bytes` has a u64 tag and a
+     * blob with the key for each record. Call server_fetch_done() with each tag. */
+    SERVER_FETCH,
     /* Save the discarded log entries in `bytes` to the file in rollback/ that `text`
      * names, unless that file exists. The host formats the entries with
      * server_rollback_lines(), and calls server_rollback_done() once the file is

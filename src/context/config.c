@@ -22,7 +22,7 @@ struct server_limits server_limits_default(void)
         /* Size limit of the read cache. A real server replaces this default with half of
          * the machine's memory. */
         .kept_bytes_max = 192 << 20,
-        .checkpoint_part_keys = 16384,
+        .checkpoint_part_keys = 1 << 20,
         .log_bytes_checkpoint = 128 << 20,
         .request_timeout_ns = 5 * SEC_NS,
         .busy_timeout_ns = 30 * SEC_NS,

@@ -38,6 +38,7 @@
 #include "meta/meta.h"
 #include "shard/multi/site_budget.h"
 #include "shard/shard.h"
+#include "store/fetch.h"
 
 struct server;
 
@@ -170,7 +171,7 @@ struct server_stats {
 };
 
 /* The limits of backups and of snapshots of the change feed. Both read a checkpoint, which
- * prevents the storage engine from reusing old pages. A client may be idle for BACKUP_IDLE_MS.
+ * prevents the storage engine from reclaiming space. A client may be idle for BACKUP_IDLE_MS.
  * After BACKUP_GRACE_MS, it must have read BACKUP_RATE_BYTES_S on average. */
 enum {
     BACKUPS_MAX = 8,
@@ -230,9 +231,13 @@ struct server {
      * priority over the WAL for free space until this time. 0 if no job has failed
      * recently. */
     struct instant store_room_at;
+    /* Growing writes are refused, so that the storage engine keeps space for compactions. */
+    bool is_low_on_space;
+    struct kv_status engine; /* As of the last periodic check. */
     struct kv_reader *kv_reader;
     uint32_t n_backups; /* The running backups and snapshots of the change feed. */
     struct store_read_cache kept;
+    struct store_shared stores;
     struct shard_rate transfer_rate;
     struct site_budget site_budget;
     struct keyspace_stats_table keyspace_stats;

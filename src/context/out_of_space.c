@@ -72,12 +72,30 @@ void out_of_space_in_store(struct server *s, int error)
         server_log(s, LOG_INFO, "store in %s is writable again", path);
 }
 
+void out_of_space_is_near(struct server *s, bool is_near)
+{
+    char path[OUT_OF_SPACE_PATH_MAX];
+
+    if (is_near == s->is_low_on_space) return;
+    s->is_low_on_space = is_near;
+    add_event(s, "store", is_near ? ENOSPC : 0);
+    (void)out_of_space_path(s, "store", path, sizeof path);
+    if (is_near)
+        server_log(
+            s, LOG_ERROR,
+            "disk almost full: the store in %s needs the remaining space to reclaim "
+            "deleted data; free some disk space, or delete keys. Writes that add data "
+            "are refused; reads and deletes still work",
+            path);
+    else
+        server_log(s, LOG_INFO, "store in %s has enough free space again", path);
+}
+
 enum error_code out_of_space_error(const struct server *s)
 {
     switch (s->wal_full != 0 ? s->wal_full : s->store_lacks) {
     case EDQUOT: return ERROR_FULL_QUOTA;
     case EFBIG: return ERROR_FULL_FILE;
-    case EOVERFLOW: return ERROR_FULL_STORE;
     case EMFILE:
     case ENFILE: return ERROR_FULL_FILES;
     case ENOMEM:

@@ -19,6 +19,8 @@ void out_of_space_in_log(struct server *s, int error);
 /* Records the errno that currently prevents writes to the store, or 0 if writes work.
  * Logs any change. */
 void out_of_space_in_store(struct server *s, int error);
+/* Sets s->is_low_on_space, and logs a change. */
+void out_of_space_is_near(struct server *s, bool is_near);
 /* Returns the FULL error code for a write that is refused because of the recorded
  * errno. */
 enum error_code out_of_space_error(const struct server *s);

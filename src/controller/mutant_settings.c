@@ -147,6 +147,7 @@ static const size_t flag_offsets[MUTANT_END] = {
     SETS(trees_born, tree_bugs.born),
     SETS(trees_unburied, tree_bugs.unburied),
     SETS(trees_edit_kept, tree_bugs.edit_kept),
+    SETS(lost_ranges_ignored, tree_bugs.ignores_lost_ranges),
     SETS(txn_unheld, txn_bugs.unheld),
     SETS(txn_unmarked, txn_bugs.unmarked),
     SETS(txn_overwrite, txn_bugs.overwrite),

@@ -21,6 +21,7 @@
 #include "route/reroute.h"
 #include "shard/corruption.h"
 #include "shard/evict/limit.h"
+#include "store/disk/engine_copy.h"
 
 enum {
     PLAN_MS = 200,
@@ -183,6 +184,7 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
         /* The meta shard needs no read cache, because s->meta already keeps the cluster
          * metadata in memory. */
         .kept = meta ? NULL : &s->kept,
+        .shared = s->config.recover == RECOVER_NOT ? &s->stores : NULL,
         .checkpoint_part_keys = whole ? 0 : l->checkpoint_part_keys,
         .table_bytes_max = l->table_bytes_max,
         .log_keep_bytes = l->wal_keep_bytes,
@@ -276,6 +278,9 @@ static void make_replica(struct server *s, struct group_id group,
     gs->shard = shard_new(&config, s->now);
     const bool first = !retire_return(s, gs) && begins(s, target);
     const bool is_site = target != NULL && meta_has_sites(&s->meta, target);
+    /* A lost store may have had a tombstone with this replica's last vote. */
+    if (!first && !is_site && engine_was_replaced(s->config.kv.ops, s->kv_reader))
+        shard_doubt(gs->shard);
     if (is_site) shard_policy(gs->shard, reconcile_policy(s, target));
     if (first || is_site) {
         const struct raft_config members = first_config(s, target);

@@ -16,8 +16,8 @@
 
 #include "host/config/config_rewrite.h"
 #include "host/disk/data_dir.h"
-#include "host/disk/kv_lmdb.h"
 #include "host/disk/rollback.h"
+#include "host/engine/store_dir.h"
 #include "host/loop.h"
 #include "host/os/clock.h"
 #include "host/os/entropy.h"
@@ -34,7 +34,9 @@ enum {
      * with each of up to 512 servers. */
     FDS_PEERS = 1536,
     CLIENTS_MIN = 16,
-    READERS_MAX = 1 << 17,
+    /* File descriptors wanted for the store, beyond those in FDS_RESERVED. Each file holds about
+     * 32 MB, and the storage engine reopens files as needed. */
+    FDS_STORE = 16384,
     /* How long a server that has created a new cluster waits before it serves keys. If
      * the server only looks new because it lost its disk, its old cluster makes contact
      * within this time, since peers reconnect at least once a second
@@ -50,11 +52,11 @@ struct host {
     struct tls_credentials *tls; /* NULL without TLS. */
     struct config_rewrite *rewrite;
     struct mem mem;
-    struct kv_lmdb *engine;
+    struct kv_rocksdb *engine;
     struct loop *loop;
     struct audit_file *audit;     /* NULL without an audit log. */
     struct members_file *members; /* NULL without --members-file. */
-    uint32_t clients_max;
+    uint32_t clients_max, store_files_max;
 };
 
 static int fail(const struct host *h, int code, const char *text)
@@ -69,14 +71,18 @@ static void raise_descriptors(struct host *h)
 {
     const uint64_t reserved = loop_fds_reserved(h->config);
     const uint64_t needed = h->config->clients_max + reserved;
-    const uint64_t wanted = needed + FDS_PEERS;
+    const uint64_t wanted = needed + FDS_PEERS + FDS_STORE;
     struct rlimit limit;
 
     h->clients_max = (uint32_t)h->config->clients_max;
+    h->store_files_max = FDS_STORE;
     if (getrlimit(RLIMIT_NOFILE, &limit) != 0 || limit.rlim_cur >= wanted) return;
     const rlim_t before = limit.rlim_cur;
     limit.rlim_cur = limit.rlim_max < wanted ? limit.rlim_max : wanted;
     if (setrlimit(RLIMIT_NOFILE, &limit) != 0) limit.rlim_cur = before;
+    h->store_files_max = limit.rlim_cur > needed + FDS_PEERS
+                             ? (uint32_t)(limit.rlim_cur - needed - FDS_PEERS)
+                             : 0;
     if (limit.rlim_cur >= needed) return;
 
     const uint64_t room = limit.rlim_cur > reserved ? limit.rlim_cur - reserved : 0;
@@ -153,17 +159,25 @@ static bool cpu_text(bool of_kernel, char *out, size_t out_bytes)
     return true;
 }
 
-/* Writes the size of the storage engine's pages that hold records, or of its other pages. */
-static bool store_text(const struct host *h, bool is_used, char *out, size_t out_bytes)
+/* Writes a figure of the storage engine. Returns false if `name` is not one. */
+static bool store_text(const struct host *h, const char *name, char *out,
+                       size_t out_bytes)
 {
-    const struct kv_lmdb_stats stats = kv_lmdb_stats(h->engine);
-    const uint64_t file_bytes = stats.used_bytes > stats.data_bytes ? stats.used_bytes
-                                                                    : stats.data_bytes;
+    if (strncmp(name, "store_", strlen("store_")) != 0) return false;
+    const struct kv_rocksdb_stats stats = kv_rocksdb_stats(h->engine);
+    const struct {
+        const char *name;
+        uint64_t value;
+    } figures[] = {{"store_used_bytes", stats.file_bytes},
+                   {"store_files", stats.files},
+                   {"store_unmerged_files", stats.unmerged_files},
+                   {"store_compaction_backlog_bytes", stats.backlog_bytes}};
 
-    snprintf(
-        out, out_bytes, "%llu",
-        (unsigned long long)(is_used ? stats.data_bytes : file_bytes - stats.data_bytes));
-    return true;
+    for (size_t i = 0; i < sizeof figures / sizeof figures[0]; i++)
+        if (strcmp(name, figures[i].name) == 0)
+            return snprintf(out, out_bytes, "%llu",
+                            (unsigned long long)figures[i].value) > 0;
+    return false;
 }
 
 /* Writes the value of an INFO field about the process or the machine. Returns false if
@@ -176,9 +190,7 @@ static bool process_text(const struct host *h, const char *name, char *out,
     if (strcmp(name, "total_system_memory") == 0) return memory_text(out, out_bytes);
     if (strcmp(name, "used_cpu_sys") == 0) return cpu_text(true, out, out_bytes);
     if (strcmp(name, "used_cpu_user") == 0) return cpu_text(false, out, out_bytes);
-    if (strcmp(name, "store_used_bytes") == 0) return store_text(h, true, out, out_bytes);
-    if (strcmp(name, "store_unused_bytes") == 0)
-        return store_text(h, false, out, out_bytes);
+    if (store_text(h, name, out, out_bytes)) return true;
     if (strcmp(name, "rollback_files") != 0) return usage_text(name, out, out_bytes);
     snprintf(out, out_bytes, "%u", rollback_count());
     return true;
@@ -270,16 +282,6 @@ static struct instant now(void *ctx)
 }
 
 /* ---- startup ---- */
-
-static int run_job(void *engine, struct kv_job *job)
-{
-    return kv_lmdb_run(engine, job);
-}
-
-static void rest_engine(void *engine)
-{
-    kv_lmdb_rest(engine);
-}
 
 static uint64_t boot_id_or_warn(const struct host *h)
 {
@@ -379,7 +381,7 @@ static int run_server(struct host *h, const char *version)
         .boot = boot_id_or_warn(h),
         .claim_ns = CLAIM_MS * MS_NS,
         .limits = server_limits_default(),
-        .kv = kv_lmdb_kv(h->engine),
+        .kv = kv_rocksdb_kv(h->engine),
         .wal_files = h->dir.wal_files,
         .n_wal_files = h->dir.n_wal_files,
         .mem = &h->mem,
@@ -408,7 +410,7 @@ static int run_loop(struct host *h, const char *version)
         .clients_max = h->clients_max,
         .log = &h->log,
         .wal_dir = h->dir.wal,
-        .engine = {run_job, rest_engine, h->engine},
+        .engine = h->engine,
         .rollback_dir = h->dir.rollback,
         .audit = h->audit,
         .tls = h->tls,
@@ -422,21 +424,25 @@ static int run_loop(struct host *h, const char *version)
 
 static int run_engine(struct host *h, const char *version)
 {
-    const struct kv_lmdb_config kc = {
-        .dir = h->dir.store, .readers = READERS_MAX, .log = &h->log};
-    struct kv_lmdb_error error;
+    const struct store_dir_config config = {
+        .dir = &h->dir,
+        .log = &h->log,
+        .memory_bytes = h->config->memory_bytes != 0
+                            ? h->config->memory_bytes
+                            : h->config->available_memory.bytes / 2,
+        .files_max = h->store_files_max,
+        .waits_for_space = true};
     struct data_dir_error why;
 
-    h->engine = kv_lmdb_open(&kc, &error);
-    if (h->engine == NULL) return fail(h, 1, error.text);
+    h->engine = store_dir_open(&config, &why);
+    if (h->engine == NULL) return fail(h, why.exit_code, why.text);
     const int usage_error = usage_start(&h->dir);
     if (usage_error != 0)
         log_linef(&h->log, LOG_WARNING,
                   "disk usage will not be reported: cannot start a thread: %s",
                   strerror(usage_error));
-    const int code = data_dir_sync(&h->dir, &why) ? run_loop(h, version)
-                                                  : fail(h, why.exit_code, why.text);
-    kv_lmdb_close(h->engine);
+    const int code = run_loop(h, version);
+    kv_rocksdb_close(h->engine);
     return code;
 }
 

@@ -267,6 +267,7 @@ static void perform(struct loop *loop, const struct server_action *a)
     /* submit_wal_ops() has already submitted this iteration's WAL operations. */
     case SERVER_WAL: break;
     case SERVER_JOB: job_thread_push(loop->jobs, a->job); break;
+    case SERVER_FETCH: fetch_threads_push(loop->fetches, a->bytes); break;
     case SERVER_ROLLBACK:
         job_thread_push(loop->jobs,
                         rollback_job(loop->rollback_dir, a->group, a->text, a->bytes));
@@ -416,7 +417,7 @@ static void end_iteration(struct loop *loop)
 static void take_done(struct loop *loop)
 {
     struct job_done done;
-    uint64_t times;
+    uint64_t times, tag;
 
     if (read(loop->done_fd, &times, sizeof times) != (ssize_t)sizeof times) return;
     take_wal_done(loop, loop->wal);
@@ -424,6 +425,9 @@ static void take_done(struct loop *loop)
     take_wal_done(loop, loop->maker);
     if (reload_is_done(loop->reload) && loop_event(loop, "reload", 0, 0))
         reload_finish(loop->reload);
+    for (struct cursor in = cursor_of(fetch_threads_take(loop->fetches));
+         get_u64(&in, &tag) && loop_event(loop, "fetch done", tag, 0);)
+        server_fetch_done(loop->server, tag);
     while (job_thread_take(loop->jobs, &done)) {
         if (rollback_is(done.job)) {
             rollback_done(loop, &done);
@@ -624,8 +628,13 @@ static bool start_threads(struct loop *loop, const struct loop_config *config,
         loop->syncer = wal_thread_start(config->wal_dir, true, notify, loop);
     if (loop->syncer != NULL)
         loop->maker = wal_thread_start(config->wal_dir, true, notify, loop);
-    if (loop->maker != NULL) loop->jobs = job_thread_start(config->engine, notify, loop);
-    if (loop->jobs != NULL) loop->busy = busy_thread_start();
+    if (loop->maker != NULL)
+        loop->jobs = job_thread_start((struct job_engine){kv_rocksdb_run, config->engine},
+                                      notify, loop);
+    if (loop->jobs != NULL)
+        loop->fetches = fetch_threads_start(
+            (struct fetch_config){kv_rocksdb_fetch, config->engine, notify, loop});
+    if (loop->fetches != NULL) loop->busy = busy_thread_start();
     if (loop->busy == NULL) {
         snprintf(why, LOOP_ERROR_MAX,
                  "cannot start a thread: %s; raise the limit of processes (ulimit -u) or "
@@ -725,6 +734,7 @@ void loop_free(struct loop *loop)
     if (loop->syncer != NULL) wal_thread_stop(loop->syncer);
     if (loop->maker != NULL) wal_thread_stop(loop->maker);
     if (loop->jobs != NULL) job_thread_stop(loop->jobs);
+    if (loop->fetches != NULL) fetch_threads_stop(loop->fetches);
     reload_free(loop->reload);
     net_close_all(&loop->net);
     if (loop->busy != NULL) busy_thread_stop(loop->busy);

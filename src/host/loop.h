@@ -29,6 +29,7 @@
 #include "host/config/reload.h"
 #include "host/disk/data_dir.h"
 #include "host/disk/job_thread.h"
+#include "host/engine/kv_rocksdb.h"
 #include "host/members_file.h"
 #include "host/os/audit_file.h"
 #include "host/os/log.h"
@@ -63,7 +64,7 @@ struct loop_config {
     uint32_t clients_max;
     const struct log *log;
     const char *wal_dir;
-    struct job_engine engine;
+    struct kv_rocksdb *engine;
     const char *rollback_dir;
     struct audit_file *audit;     /* SIGHUP reopens it. NULL without an audit log. */
     struct tls_credentials *tls;  /* NULL if TLS is off. */

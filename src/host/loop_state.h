@@ -14,6 +14,7 @@
 #include "host/disk/job_thread.h"
 #include "host/disk/rollback.h"
 #include "host/disk/wal_thread.h"
+#include "host/engine/fetch_threads.h"
 #include "host/io/proxy.h"
 #include "host/loop.h"
 #include "host/net/net.h"
@@ -97,6 +98,7 @@ struct loop {
     struct wal_thread *syncer;
     struct wal_thread *maker; /* Thread that creates new WAL segments, which is slow. */
     struct job_thread *jobs;
+    struct fetch_threads *fetches;
     struct busy_thread *busy;
     struct reload *reload;
     struct audit_file *audit;     /* NULL without an audit log. */

@@ -10,8 +10,8 @@
 #include <unistd.h>
 
 #include "host/disk/data_dir.h"
-#include "host/disk/kv_lmdb.h"
 #include "host/disk/wal_file.h"
+#include "host/engine/store_dir.h"
 #include "host/os/allocation.h"
 #include "host/os/clock.h"
 #include "host/os/entropy.h"
@@ -19,10 +19,10 @@
 #include "host/os/memory.h"
 #include "server/server.h"
 
-enum { READERS = 64 };
+enum { MEMORY_BYTES = 256 << 20 };
 
 struct world {
-    struct kv_lmdb *engine;
+    struct kv_rocksdb *engine;
     struct wal_dir wal;
     struct server *server;
     bool ended;
@@ -42,7 +42,7 @@ static void perform(struct world *w, const struct server_action *a)
         return;
     }
     case SERVER_JOB:
-        server_job_done(w->server, a->job, kv_lmdb_run(w->engine, a->job));
+        server_job_done(w->server, a->job, kv_rocksdb_run(w->engine, a->job));
         return;
     /* print_action() has already printed log and exit messages, before a call into the
      * server core could invalidate their text. */
@@ -55,6 +55,7 @@ static void perform(struct world *w, const struct server_action *a)
     case SERVER_PAUSE:
     case SERVER_RESUME:
     case SERVER_ROLLBACK:
+    case SERVER_FETCH:
     /* `sennit recover` opens no connections, so network actions are ignored. */
     case SERVER_DIAL: return;
     }
@@ -122,7 +123,7 @@ static int run_core(struct world *w, const struct data_dir *d, bool yes,
         .seed = entropy_u64(),
         .boot = entropy_boot(),
         .limits = server_limits_default(),
-        .kv = kv_lmdb_kv(w->engine),
+        .kv = kv_rocksdb_kv(w->engine),
         .wal_files = d->wal_files,
         .n_wal_files = d->n_wal_files,
         .mem = &mem,
@@ -138,33 +139,25 @@ static int run_core(struct world *w, const struct data_dir *d, bool yes,
 int recover_run(const char *data, bool yes, const char *version)
 {
     struct data_dir_error why;
-    struct kv_lmdb_error error;
     struct data_dir dir;
     struct world w = {.code = 1};
-    char format[DATA_DIR_PATH_MAX + 16];
 
-    snprintf(format, sizeof format, "%.*s/FORMAT", DATA_DIR_PATH_MAX, data);
-    if (access(format, F_OK) != 0 && (errno == ENOENT || errno == ENOTDIR)) {
-        fprintf(stderr, "sennit: %s is not a sennit data directory\n", data);
-        return 2;
-    }
-    if (!data_dir_open(&dir, data, &why)) {
+    if (!data_dir_open_existing(&dir, data, &why)) {
         fprintf(stderr, "sennit: %s\n", why.text);
         return why.exit_code;
     }
     const struct log log = {.fd = STDERR_FILENO, .level = LOG_INFO};
-    const struct kv_lmdb_config kc = {.dir = dir.store, .readers = READERS, .log = &log};
-    w.engine = kv_lmdb_open(&kc, &error);
+    w.engine = store_dir_open(&(struct store_dir_config){.dir = &dir,
+                                                         .log = &log,
+                                                         .memory_bytes = MEMORY_BYTES},
+                              &why);
     if (w.engine == NULL) {
-        fprintf(stderr, "sennit: %s\n", error.text);
-    } else if (!data_dir_sync(&dir, &why)) {
         fprintf(stderr, "sennit: %s\n", why.text);
-        kv_lmdb_close(w.engine);
     } else {
         wal_dir_init(&w.wal, dir.wal);
         w.code = run_core(&w, &dir, yes, version);
         wal_dir_free(&w.wal);
-        kv_lmdb_close(w.engine);
+        kv_rocksdb_close(w.engine);
         if (w.code == 0 && yes && !remove_log(&dir)) w.code = 1;
     }
     data_dir_close(&dir);

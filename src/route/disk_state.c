@@ -45,7 +45,7 @@ static enum disk_state classify(const struct server *s)
 
     if (d->wal_stalled_ns >= hung_ns || d->store_stalled_ns >= hung_ns) return DISK_HUNG;
     if (s->wal_full != 0 && !s->wal_low) return DISK_LOG_FULL;
-    if (s->wal_full != 0 || s->store_lacks != 0) return DISK_FULL;
+    if (s->wal_full != 0 || s->store_lacks != 0 || s->is_low_on_space) return DISK_FULL;
     return d->own != DISK_OK && s->now.ns < d->failed_at.ns + RECOVERING_MS * MS_NS
                ? DISK_RECOVERING
                : DISK_OK;

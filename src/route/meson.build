@@ -8,6 +8,7 @@ core_sources += files(
     'disk_state.c',
     'departure.c',
     'fanout.c',
+    'fetch_wait.c',
     'leader_transfer.c',
     'nearby.c',
     'outage.c',

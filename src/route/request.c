@@ -9,6 +9,7 @@
 #include "peer/clocks.h"
 #include "route/blocking/waiters.h"
 #include "route/cutover.h"
+#include "route/fetch_wait.h"
 #include "route/leader_transfer.h"
 #include "route/nearby.h"
 #include "route/outage.h"
@@ -137,6 +138,7 @@ enum error_code request_refusal_error(const struct server *s, enum shard_refusal
     case SHARD_BEHIND:
     case SHARD_CLAIMED:
     case SHARD_PARKED:
+    case SHARD_FETCHING:
     case SHARD_THROTTLED:
     case SHARD_AWAITS_MEMORY:
     case SHARD_EVICTING:
@@ -309,6 +311,7 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
             return true;
         }
         if (*refusal == SHARD_PARKED) park(s, gs, r);
+        if (*refusal == SHARD_FETCHING) fetch_wait_begin(s, gs, r);
         if (value_wait_is_pending(r)) group_state_touch(s, gs);
         if (r->logged && r->reads_only &&
             (*refusal == SHARD_THROTTLED ||
@@ -620,10 +623,12 @@ bool request_read_local(struct server *s, struct group_state *gs, struct request
     struct reply reply = {&bytes, r->resp};
     bool open = true;
     struct far far = {0};
+    r->fetch = 0;
     if (decode(s, f, &d)) {
         struct shard_request q = shard_request_of(s, &d, r);
         if (r->origin == FROM_CLIENT || r->origin == FROM_PEER) q.far = &far;
         q.verification = &r->verification;
+        q.fetch = fetch_wait_target(s, r);
         open = !request_misses_adoption(&s->meta, r->group, &d) &&
                shard_read_here(gs->shard, &q, &reply);
         /* The read may need a large value from disk, so schedule the shard to do its
@@ -640,7 +645,8 @@ bool request_read_local(struct server *s, struct group_state *gs, struct request
                                        .bytes = buf_bytes(&bytes),
                                        .position = position_out(saw),
                                        .far = far};
-    const bool waits = !open && value_wait_is_pending(r);
+    const bool waits = !open && (value_wait_is_pending(r) || r->fetch != 0);
+    if (r->fetch != 0) fetch_wait_begin(s, gs, r);
     if (waits) {
         value_wait_begin_read(s, r);
     } else if (open && !reply_flow_withhold_read(s, r, &done)) {
@@ -803,7 +809,8 @@ static bool fail_if_term_ended(struct server *s, struct group_state *gs,
     struct term term;
 
     if (r->only.v == 0 || refusal == SHARD_CLAIMED) return false;
-    if (refusal == SHARD_TAKEN && request_term(s, r->group, &term) && term.v == r->only.v)
+    if ((refusal == SHARD_TAKEN || refusal == SHARD_FETCHING) &&
+        request_term(s, r->group, &term) && term.v == r->only.v)
         return false;
     if (r->origin == FROM_PEER)
         request_refuse(s, gs, r, FORWARD_REFUSED);
@@ -858,7 +865,8 @@ static bool dispatch(struct server *s, struct group_state *gs, struct request *r
     }
     if (r->origin == FROM_PEER) {
         if (request_leader_term_here(gs).v != 0) return false;
-        if (r->nearby == NEARBY_SENT && r->verification != NULL &&
+        if (r->nearby == NEARBY_SENT &&
+            (r->verification != NULL || r->fetch_rounds > 0) &&
             nearby_repeat_read(s, gs, r))
             return true;
         request_refuse(s, gs, r, FORWARD_REFUSED);
@@ -907,6 +915,7 @@ bool request_go(struct server *s, struct group_state *gs, struct request *r)
         if (reroute_internal(s, r)) return true;
     }
     if (value_wait_is_pending(r) && value_wait_continue(s, gs, r)) return false;
+    if (r->fetch != 0 && fetch_wait_continues(s, r)) return false;
     if (reply_flow_must_wait(s, r)) return false;
     switch (check_session(s, r)) {
     case POSITION_HERE: return dispatch(s, gs, r);

@@ -149,6 +149,11 @@ struct request {
     struct forward_flow flow;
     /* The verification of a large value in the reply (value_wait.h), or NULL. */
     struct value_verification *verification;
+    /* The fetch that the request waits for, or 0, and the number of fetches that it has waited
+     * for (fetch_wait.h). */
+    uint64_t fetch;
+    uint32_t fetch_rounds;
+    bool has_looked_ahead;   /* The fetches for the request's keys have been started. */
     bool throttled;          /* The request has waited for the write throttle. */
     uint64_t queued_bytes;   /* The request's part of throttle.queued_bytes. */
     enum error_code refusal; /* REQUEST_REFUSED: the error to send. */

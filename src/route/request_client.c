@@ -119,6 +119,7 @@ static inline enum shard_refusal run_here(struct server *s, const struct call_he
     struct group_state *gs = call->gs;
     struct reply reply = {&a->bytes, c->resp};
     struct shard_reply_condition condition;
+    uint64_t fetch;
     const struct shard_request q = {
         .commands = &call->command,
         .args = &call->args,
@@ -137,10 +138,11 @@ static inline enum shard_refusal run_here(struct server *s, const struct call_he
         .writer.client = request_client_id(c),
         .lent = s->route->lent,
         .lent_at = s->route->lent_at,
+        .fetch = call->withheld_bytes != NULL ? &fetch : NULL,
         .far = a->far.block == NULL ? &a->far : NULL,
         .pressure = request_pressure(s, gs),
-        .log_full = s->wal_full != 0 || gs->route->disks.quorum_is_full,
-        .log_low = s->wal_low,
+        .log_full = request_lacks_space(s, gs),
+        .log_low = request_may_still_delete(s),
         .log_behind = !wal_room(s->wal),
         .clock_off = request_clock_off(s, call->policy),
         .read = policy_read_at_leader(call->policy),

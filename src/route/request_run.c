@@ -6,6 +6,7 @@
 #include "meta/reshard.h"
 #include "route/authorize.h"
 #include "route/cutover.h"
+#include "route/fetch_wait.h"
 #include "route/request_wait.h"
 #include "route/route.h"
 #include "shard/absent_keys.h"
@@ -202,8 +203,8 @@ struct shard_request shard_request_of(struct server *s, const struct decoded *d,
         .lent = s->route->lent,
         .lent_at = s->route->lent_at,
         .pressure = request_pressure(s, gs),
-        .log_full = s->wal_full != 0 || gs->route->disks.quorum_is_full,
-        .log_low = s->wal_low,
+        .log_full = request_lacks_space(s, gs),
+        .log_low = request_may_still_delete(s),
         .log_behind = !wal_room(s->wal),
         .ticket = r->serial,
         .settles = r->logged || r->tries >= SETTLES_AFTER,
@@ -227,6 +228,7 @@ enum shard_refusal run_commands(struct server *s, struct group_state *gs,
         struct shard_request q = shard_request_of(s, &d, r);
         if (r->origin == FROM_CLIENT || r->origin == FROM_PEER) q.far = &a->far;
         q.verification = &r->verification;
+        q.fetch = fetch_wait_target(s, r);
         q.dedup = f.dedup;
         q.position = position;
         refusal = request_belongs_here(s, r->group, &d)

@@ -55,6 +55,16 @@ static inline bool request_clock_off(const struct server *s, const struct policy
     return UNLIKELY(p != NULL && p->conflict == CONFLICT_LWW) &&
            clocks_off(s, s->identity.server);
 }
+/* These two functions return shard_request.log_full and shard_request.log_low. */
+static inline bool request_lacks_space(const struct server *s,
+                                       const struct group_state *gs)
+{
+    return s->wal_full != 0 || s->is_low_on_space || gs->route->disks.quorum_is_full;
+}
+static inline bool request_may_still_delete(const struct server *s)
+{
+    return s->wal_low || (s->wal_full == 0 && s->is_low_on_space);
+}
 /* Returns the error for LOCK and FENCE in a keyspace with policy `p`, or ERROR_NONE if
  * locks are available there. */
 static inline enum error_code request_no_locks(const struct server *s,

@@ -4,6 +4,7 @@
 #include "route/request_txn.h"
 
 #include "base/text.h"
+#include "route/fetch_wait.h"
 #include "route/route.h"
 #include "shard/txn/backup_hold.h"
 #include "shard/txn/reservation.h"
@@ -115,6 +116,7 @@ enum shard_refusal run_prepare(struct server *s, struct group_state *gs,
          * be copies rather than references to the receive buffer. */
         q.lent = NULL;
         q.claims = true;
+        q.fetch = fetch_wait_target(s, r);
         q.outbox = &s->route->counts;
         if (wait_ms <= 0) q.ticket = 0;
         buf_put_u8(&a->bytes, TXN_YES);
@@ -174,6 +176,7 @@ enum shard_refusal run_look(struct server *s, struct group_state *gs, struct req
         struct reply reply = {&a->bytes, r->resp};
         q.position = position;
         q.exec = true;
+        q.fetch = fetch_wait_target(s, r);
         refusal = request_belongs_here(s, r->group, &d)
                       ? look_at_keys(gs, &q, &a->bytes, condition)
                       : SHARD_CLOSED;

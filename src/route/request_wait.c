@@ -3,6 +3,7 @@
  * request_wait.h. */
 #include "route/request_wait.h"
 
+#include "route/fetch_wait.h"
 #include "route/outage.h"
 #include "route/paxos_wait.h"
 #include "route/prefetch.h"
@@ -206,6 +207,7 @@ void request_enter(struct server *s, struct request *r, enum request_state state
         outage_look(s, gs);
         if (may_hurry(s, r) && outage_lasts(s, gs)) hurry(s, r);
         request_queue_put_waiting(s, r);
+        fetch_wait_look_ahead(s, gs, r);
         if (group_state_leads(gs) && shard_is_acceptor(gs->shard))
             prefetch_queued(s, gs, r);
         return;
@@ -228,6 +230,7 @@ void request_enter(struct server *s, struct request *r, enum request_state state
     case REQUEST_APPLY: rounds_add(gs, r); break;
     }
     request_queue_put_out(s, r, state == REQUEST_SENT && goes_alone(r));
+    if (state == REQUEST_ROUND) fetch_wait_look_ahead(s, gs, r);
 }
 
 /* ---- finishing ---- */

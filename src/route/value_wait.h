@@ -18,5 +18,5 @@ static inline bool value_wait_is_pending(const struct request *r)
 }
 /* Continues the pending verification of `r`. Returns whether `r` must keep waiting. */
 bool value_wait_continue(struct server *s, struct group_state *gs, struct request *r);
-/* Makes a read wait at a follower, whose evaluation has started a verification. */
+/* Makes a read wait at a follower, whose evaluation has started a verification or a fetch. */
 void value_wait_begin_read(struct server *s, struct request *r);

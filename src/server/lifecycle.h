@@ -7,6 +7,7 @@
 #pragma once
 
 #include "client/client.h"
+#include "server/engine_care.h"
 #include "server/evict_balance.h"
 #include "server/evict_memory.h"
 
@@ -14,9 +15,7 @@ struct lifecycle {
     /* True if a disk operation of the write-ahead log has finished since the last event
      * loop iteration, which shows the shards that the disk is making progress. */
     bool wal_alive;
-    /* Index of the next group whose storage reader is moved to the storage engine's
-     * latest state, so that old pages can be reused. */
-    uint32_t renew_at;
+    struct engine_care engine_care;
     uint32_t
         dropped_at;   /* Index of the next group that free_dropped_groups() examines. */
     uint32_t trim_at; /* Index of the next group whose read cache is trimmed. */

@@ -1,5 +1,6 @@
 core_sources += files(
     'access_reports.c',
+    'engine_care.c',
     'evict_balance.c',
     'evict_memory.c',
     'lost_disk.c',

@@ -59,9 +59,6 @@ enum {
     /* Between two checkpoints, the write-ahead log may grow by at most (free memory /
      * TABLES_PART) bytes, because the memtables hold the same changes in memory. */
     TABLES_PART = 4,
-    /* Number of shards whose storage reader is moved to the latest state after each
-     * storage job (see renew_some()). */
-    RENEW_PER_JOB = 256,
     /* Each sweep examines and keeps at most this many groups, and frees at most this many. */
     DROPPED_PER_SWEEP = 256,
 };
@@ -151,6 +148,8 @@ struct server *server_new(const struct server_config *config, struct instant now
     http_begin(s);
     s->lifecycle = mem_zero(s->mem, sizeof *s->lifecycle);
     s->kept.bytes_max = s->config.limits.kept_bytes_max;
+    s->stores = (struct store_shared){.fetching = hmap_new(s->mem),
+                                      .new_fetches = buf_new(s->mem)};
     multi_budget_begin(s);
     scrub_begin(s);
     start_begin(s);
@@ -176,6 +175,8 @@ void server_free(struct server *s)
     heap_free(&s->group_state_timers);
     heap_free(&s->due);
     groups_free(s);
+    hmap_free(&s->stores.fetching);
+    buf_free(&s->stores.new_fetches);
     scrub_free(s);
     start_free(s);
     recover_free(s);
@@ -309,18 +310,12 @@ static void store_room_on_iteration(struct server *s)
     wal_make_way(s->wal, false);
 }
 
-/* Moves the storage readers of the next few shards to the storage engine's latest state.
- * A reader is a read transaction on a snapshot, and the engine cannot reuse that
- * snapshot's disk pages while the reader is open. An idle shard never moves its own
- * reader forward, so the files would keep growing. Each finished storage job therefore
- * calls this function, which visits the shards in rotation. */
-static void renew_some(struct server *s)
+void server_fetch_done(struct server *s, uint64_t tag)
 {
-    for (uint32_t i = 0; i < RENEW_PER_JOB && i < s->n_slots; i++) {
-        const struct group_state *gs =
-            s->all_groups[s->lifecycle->renew_at++ % s->n_slots];
-        if (gs->shard != NULL) store_renew(shard_store(gs->shard));
-    }
+    if (s->phase == PHASE_ENDED) return;
+    struct group_state *gs = server_group_state_find(s,
+                                                     store_fetch_done(&s->stores, tag));
+    if (gs != NULL) group_state_retry(s, gs);
 }
 
 void server_job_done(struct server *s, struct kv_job *job, int error)
@@ -339,7 +334,8 @@ void server_job_done(struct server *s, struct kv_job *job, int error)
     /* Transient errors such as a full disk or quota are retried. Any other error may come
      * from a failed sync, and a later successful sync would not prove that the data is on
      * disk. The server therefore exits, as after a log error. */
-    if (error != 0 && !file_error_is_transient(error)) {
+    const bool restarts = error != 0 && engine_care_restart_reason(s) != NULL;
+    if (error != 0 && !restarts && !file_error_is_transient(error)) {
         char path[OUT_OF_SPACE_PATH_MAX];
         server_exit(s, 1,
                     "the store in %s could not be written: %s; %s. No data is lost, "
@@ -348,9 +344,8 @@ void server_job_done(struct server *s, struct kv_job *job, int error)
                     file_error_text(error), file_error_remedy(error));
         return;
     }
-    if (error != 0) store_lacks_room(s, error);
-    s->config.kv.ops->reader_renew(s->config.kv.engine, s->kv_reader);
-    renew_some(s);
+    if (file_error_is_transient(error)) store_lacks_room(s, error);
+    engine_care_renew_readers(s, &s->lifecycle->engine_care);
     if (clocks_job_done(s, job) || backup_time_job_done(s, job) ||
         scrub_job_done(s, job, error))
         return;
@@ -717,7 +712,7 @@ static void sweep_group(struct server *s, struct group_state *gs)
 static void update_read_cache_limit(struct server *s)
 {
     const uint64_t others = s->mem->used - s->kept.bytes +
-                            s->route->throttle.wanted_bytes;
+                            s->route->throttle.wanted_bytes + s->engine.memory_bytes;
     const uint64_t limit = s->mem->limit == 0 ? UINT64_MAX : s->mem->limit;
     const uint64_t room = limit > others ? (limit - others) / 4 * 3 : 0;
     const uint64_t most = s->config.limits.kept_bytes_max;
@@ -784,6 +779,7 @@ static void sweep_on_iteration(struct server *s)
     pubsub_sweep(s);
     outage_on_iteration(s);
     if (s->wal_full) wal_retry(s->wal);
+    engine_care_on_sweep(s, &s->lifecycle->engine_care);
 }
 
 /* Returns how many bytes the log may grow between two rounds of checkpoints. The
@@ -927,6 +923,7 @@ void server_end_iteration(struct server *s, struct server_actions *out)
     }
     s->scripts->has_yielded = scripts_must_yield(s->scripts);
     const struct instant wake = wake_of(s, more || s->scripts->has_yielded);
+    if (s->phase != PHASE_ENDED) engine_care_end_iteration(s);
     temporary_collect(s->mem->temporary);
     context_hand_out(s, out);
     out->wake = wake;

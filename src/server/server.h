@@ -68,6 +68,8 @@ void server_writable(struct server *s, struct conn_id conn);
 void server_wal_done(struct server *s, uint64_t op, int error, uint64_t got);
 /* Reports that a storage job has finished. `error` is 0 or an errno value. */
 void server_job_done(struct server *s, struct kv_job *job, int error);
+/* Reports that a fetch of SERVER_FETCH has finished, with any result. */
+void server_fetch_done(struct server *s, uint64_t tag);
 /* Starts a graceful shutdown, as on SIGTERM: transfers leadership, syncs the log, and
  * exits with code 0. */
 void server_stop(struct server *s);
@@ -81,6 +83,9 @@ void server_end_iteration(struct server *s, struct server_actions *out);
 /* Writes the peer addresses of other members of the cluster to `out`, in the syntax of
  * --join, as far as they fit. The text is empty if there is no other member. */
 void server_member_addresses(const struct server *s, char *out, size_t out_bytes);
+
+/* Returns whether releases up to 0.3 can use a store with this identity record. */
+bool server_identity_allows_downgrade(struct bytes identity);
 
 /* ---- inspection, for the simulator's checkers and for tests ---- */
 struct shard;

@@ -29,7 +29,10 @@
 #include "controller/bootstrap.h"
 #include "meta/record.h"
 #include "server/lifecycle.h"
+#include "server/server.h"
 #include "shard/entry_time.h"
+#include "store/corruption.h"
+#include "store/disk/engine_copy.h"
 #include "wal/wal_time.h"
 
 enum {
@@ -51,16 +54,16 @@ struct identity_job {
 
 static int clear_all(const struct kv_ops *ops, struct kv_txn *txn)
 {
-    static const uint8_t first[1] = {0};
-    uint8_t room[KV_KEY_MAX];
+    uint8_t from[KV_KEY_MAX + 1] = {0};
     struct bytes key, value;
     int error = 0;
 
-    while (error == 0 &&
-           ops->txn_seek(txn, (struct bytes){first, sizeof first}, &key, &value)) {
-        check(key.len <= sizeof room);
-        memcpy(room, key.at, key.len);
-        error = ops->remove(txn, (struct bytes){room, key.len});
+    for (size_t len = 1;
+         error == 0 && ops->txn_seek(txn, (struct bytes){from, len}, &key, &value);
+         len = key.len + 1) {
+        memcpy(from, key.at, key.len);
+        from[key.len] = 0;
+        error = ops->remove(txn, key);
     }
     return error;
 }
@@ -120,6 +123,11 @@ void start_follow_level(struct server *s)
     if (format >= FORMAT_CHECKSUMS && !had_checksums) scrub_add_checksums(s);
 }
 
+bool server_identity_allows_downgrade(struct bytes identity)
+{
+    return identity.len > 0 && identity.at[0] < FORMAT_TERM_HISTORY;
+}
+
 static bool identity_load(struct server *s, bool *found)
 {
     struct bytes value, name, join = {0};
@@ -129,7 +137,7 @@ static bool identity_load(struct server *s, bool *found)
     if (kv_is_corrupt(value)) {
         server_exit(
             s, 1,
-            "both copies of this server's identity in store/data.mdb are corrupt; "
+            "both copies of this server's identity in the store are corrupt; "
             "start with an empty data directory and replace the server, or restore "
             "a backup");
         return false;
@@ -248,7 +256,8 @@ static void load_shards(struct server *s)
     const struct kv_ops *ops = s->config.kv.ops;
     uint8_t from[5] = {'R', 0, 0, 0, 0};
     struct bytes key, value;
-    bool more = ops->seek(s->kv_reader, (struct bytes){from, sizeof from}, &key, &value);
+    bool more = ops->seek_in(s->kv_reader, (struct bytes){from, sizeof from}, 1, &key,
+                             &value);
     struct buf groups = buf_new(s->mem);
     while (more && key.len == 5 && key.at[0] == 'R') {
         const uint32_t group = load_u32be(key.at + 1);
@@ -333,9 +342,13 @@ static void opened(struct server *s, const struct wal_out *out)
                    "other replicas have repaired them",
                    out->damage[i].file, (unsigned long long)out->damage[i].offset);
     const bool gone = log_is_gone(s);
+    const bool lost_store = engine_was_replaced(s->config.kv.ops, s->kv_reader);
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];
         if (gs->shard == NULL) continue;
+        /* The log of a replica without a checkpoint may continue one that was lost. */
+        if (lost_store && store_base(shard_store(gs->shard)).index.v == 0)
+            store_halt(shard_store(gs->shard));
         if (gone || may_have_lost_records(s, gs, out)) shard_doubt(gs->shard);
         if (s->config.recover != RECOVER_NOT) continue;
         shard_begin(gs->shard, s->now);
@@ -420,7 +433,6 @@ static void begin_to_join(struct server *s)
 void start_begin(struct server *s)
 {
     s->kv_reader = s->config.kv.ops->reader_open(s->config.kv.engine);
-    check(s->kv_reader != NULL);
     bool known;
     if (!identity_load(s, &known)) {
         server_exit(s, 1,

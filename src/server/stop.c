@@ -15,11 +15,23 @@
 
 enum { STOP_MS = 3000, STOP_ROUND_TRIPS = 16 };
 
+/* Ends the process, or restarts it if only the storage engine has caused the stop. */
+static void end(struct server *s, const char *text)
+{
+    const char *reason = engine_care_restart_reason(s);
+
+    if (reason != NULL && s->client->stop != STOP_SIGNAL &&
+        s->client->stop != STOP_COMMAND)
+        server_exit(s, SERVER_AGAIN, "%s", reason);
+    else
+        server_exit(s, 0, "%s", text);
+}
+
 void stop_begin(struct server *s)
 {
     if (s->phase == PHASE_ENDED || s->phase == PHASE_STOPPING) return;
     if (s->phase != PHASE_RUNNING) {
-        server_exit(s, 0, "stopped before it was ready");
+        end(s, "stopped before it was ready");
         return;
     }
     s->phase = PHASE_STOPPING;
@@ -191,5 +203,5 @@ void stop_on_iteration(struct server *s)
         return;
     }
     if (s->n_syncing > 0 && s->now.ns < deadline_ns + SEC_NS) return;
-    server_exit(s, 0, "stopped");
+    end(s, "stopped");
 }

@@ -115,6 +115,7 @@ static uint64_t apply_effects(struct shard *s, const struct raft_entry *entry,
         const enum effect_result got = effect_decode(in, &e);
         check(got == EFFECT_OK);
         if (in->at >= ahead && cursor_left(in) > 0) ahead = expect_effects(s, *in);
+        store_release(s->store);
         e.block = entry->block;
         work += units_of(&e);
         if (s->config.bug_expires_alone && !staged && e.deadline_ms != 0 &&
@@ -141,6 +142,7 @@ static uint64_t apply_effects(struct shard *s, const struct raft_entry *entry,
 static uint64_t apply_payload(struct shard *s, const struct raft_entry *entry,
                               bool staged)
 {
+    store_release(s->store);
     if (s->site == NULL && s->acceptor == NULL) {
         struct cursor in = entry_effects(entry->payload, NULL);
         return apply_effects(s, entry, &in, staged,

@@ -9,6 +9,7 @@
 #include "shard/corruption.h"
 #include "shard/entry_time.h"
 #include "shard/evict/admit.h"
+#include "shard/fetch.h"
 #include "shard/keyspace_error.h"
 #include "shard/mirror.h"
 #include "shard/multi/site.h"
@@ -244,6 +245,7 @@ static void view_emit(void *ctx, const struct effect *e)
     struct shard *s = ctx;
 
     stop_if_corrupt(s);
+    store_allow_page_fetch(s->store, false);
     /* In MODE multi the `expired` event is sent when the key is removed, not each time
      * that the expired key is read. */
     if (UNLIKELY(s->events != NULL) &&

@@ -10,6 +10,7 @@
 #include "shard/evict/access.h"
 #include "shard/evict/admit.h"
 #include "shard/evict/size.h"
+#include "shard/fetch.h"
 #include "shard/mirror.h"
 #include "shard/multi/site.h"
 #include "shard/repair.h"
@@ -295,6 +296,7 @@ static bool run_commands(struct shard *s, const struct shard_request *q,
     if (may_write_now && UNLIKELY(shard_is_corrupt(s))) corruption_replace_keys(s, q);
     if (UNLIKELY(s->events != NULL)) s->events->origins = cursor_of(q->origins);
     if (q->exec) reply_array(reply, q->n_commands);
+    fetch_begin_pages(s, q);
     for (uint32_t i = 0; i < q->n_commands && !stopped && !corruption_was_met(s); i++) {
         const size_t at = reply->out->len;
         const struct command_call call = {
@@ -331,12 +333,14 @@ static bool run_commands(struct shard *s, const struct shard_request *q,
         else if (UNLIKELY(stopped))
             undo(s, q, reply->out, start, at);
     }
+    const bool awaits_page = fetch_end_pages(s, q);
     if (UNLIKELY(s->acceptor != NULL) && !stopped && !corruption_was_met(s))
         stopped = refuse_too_large(s, q, reply, start);
     if (corruption_was_met(s)) {
         refuse_corrupt(s, q, reply, start, entry_len);
         stopped = true;
     }
+    if (UNLIKELY(awaits_page)) s->refused = SHARD_FETCHING;
     s->reads_at.ms = 0;
     s->request = NULL;
     if (UNLIKELY(s->events != NULL) && !may_write_now) notifications_hold(s, false);
@@ -776,7 +780,8 @@ enum shard_refusal evaluation_may_run(struct shard *s, const struct shard_reques
     if (refusal != SHARD_TAKEN) return refusal;
     if (close_refuses(s, q)) return SHARD_CLOSED;
     if (calls_stale_function(s, q)) return SHARD_BEHIND;
-    return txn_makes_wait(s, q) ? SHARD_CLAIMED : SHARD_TAKEN;
+    if (txn_makes_wait(s, q)) return SHARD_CLAIMED;
+    return fetch_delays_request(s, q) ? SHARD_FETCHING : SHARD_TAKEN;
 }
 
 /* Like evaluation_may_run(), but ignores transaction locks if the simulator has enabled

@@ -3,6 +3,7 @@
  * follower's state is recent enough, either by a read round with the leader or by the
  * follower's lag. */
 #include "shard/corruption.h"
+#include "shard/fetch.h"
 #include "shard/reshard/hooks.h"
 #include "shard/shard_internal.h"
 
@@ -14,6 +15,7 @@ bool shard_read_here(struct shard *s, const struct shard_request *q, struct repl
     if (reshard_refusal(s, q) != SHARD_TAKEN) return false;
     if (close_refuses(s, q) || evaluation_must_yield(s, q)) return false;
     if (!s->config.txn_bugs.read_here && txn_makes_wait(s, q)) return false;
+    if (fetch_delays_request(s, q)) return false;
     evaluation_begin(s, q->now);
     (void)evaluation_run_commands(s, q, reply, false);
     check(s->entry.len == 0);

@@ -11,6 +11,7 @@ core_sources += files(
     'evaluate.c',
     'expiry.c',
     'feed_source.c',
+    'fetch.c',
     'follower_read.c',
     'listing.c',
     'log_reader.c',

@@ -6,6 +6,7 @@
 #include "shard/evict/access.h"
 #include "shard/evict/evict.h"
 #include "shard/evict/limit.h"
+#include "shard/fetch.h"
 #include "shard/mirror.h"
 #include "shard/multi/site.h"
 #include "shard/multi/site_recovery.h"
@@ -44,7 +45,8 @@ struct shard *shard_new(const struct shard_config *config, struct instant now)
                                     config->checkpoint_part_keys,
                                     config->bug_part_is_whole,
                                     config->bug_flags_trusted,
-                                    config->tree_bugs};
+                                    config->tree_bugs,
+                                    config->shared};
     bool found;
     s->store = store_open(&sc, &found);
     evaluation_open(s);
@@ -736,7 +738,7 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
     dedup_age(s, now);
     const struct log_index applicable = repair_apply_limit(s, r.commit);
     transfer_overtaken(s, applicable);
-    if (!s->install.active) apply_committed(s, applicable);
+    if (!s->install.active) apply_committed(s, fetch_apply_limit(s, applicable));
     /* A reply that requires a commit also waits until the entry is applied, so that later
      * reads see the write. */
     s->acked = r.acked.v <= r.commit.v && s->applied.v < r.acked.v ? s->applied : r.acked;
@@ -771,7 +773,7 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
     out->wake = sooner(out->wake, retry_wake(s));
     if (!rests) out->wake = sooner(out->wake, (struct instant){now.ns + MS_NS});
     if (s->applied.v < repair_apply_limit(s, r.commit).v && !s->install.active &&
-        !shard_is_halted(s))
+        !shard_is_halted(s) && !fetch_delays_entries(s))
         out->wake = now;
     if (store_fill(s->store)) out->wake = now;
     if (store_resume_verifications(s->store)) {
@@ -789,6 +791,7 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
     if (s->site != NULL) site_on_iteration(s, out);
     if (s->site != NULL) site_replicated_save(s, wal, out);
     if (s->acceptor != NULL) corruption_acceptor_on_iteration(s, out);
+    store_release(s->store);
 }
 
 /* ---- inspection ---- */

@@ -157,6 +157,8 @@ enum shard_refusal {
     /* LOCK ACQUIRE has to wait, usually because the lock is held. shard_parking() returns
      * what the request waits for. */
     SHARD_PARKED,
+    /* A record is being read from the disk. shard_request.fetch names the fetch. */
+    SHARD_FETCHING,
 };
 
 /* A token bucket that limits the bandwidth for sending snapshots. All shards of a server
@@ -233,6 +235,7 @@ struct shard_config {
     struct kv kv;
     struct mem *mem;
     struct store_read_cache *kept; /* Read cache shared by all shards; may be NULL. */
+    struct store_shared *shared;   /* See store/fetch.h; may be NULL. */
     /* Maximum keys per storage engine transaction in a checkpoint; 0 means unlimited. */
     uint32_t checkpoint_part_keys;
     /* Memtable size that triggers a checkpoint; see is_table_large(). */
@@ -382,6 +385,8 @@ struct shard_request {
      * the verification if necessary, and refuses the request with SHARD_BUSY. If this field is
      * NULL, the shard only refuses. */
     struct value_verification **verification;
+    /* If not NULL, the request may be refused with SHARD_FETCHING (fetch.h). */
+    uint64_t *fetch;
     /* Collects the messages that the request's PUBLISH commands send. The buffer
      * outbox->said must be empty when the request is passed to the shard. */
     const struct outbox *outbox;

@@ -281,6 +281,10 @@ struct shard {
     /* The reason to refuse the current request, if one was found only during its
      * evaluation, such as a locked key that a script accesses. Otherwise SHARD_TAKEN. */
     enum shard_refusal refused;
+    /* The fetch that applying entries waits for, or 0, and the number of fetches that the next
+     * entry has waited for (fetch.h). */
+    uint64_t fetch;
+    uint32_t fetch_rounds;
     uint64_t failures_before; /* store_failures() when the evaluation began. */
     /* Evaluation time while a read-only command runs; otherwise 0. Used to count hits and
      * misses. */

@@ -29,6 +29,7 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(writes_torn, "unsynced writes torn")                                            \
     MARK(torn_tails, "torn WAL tails truncated at startup")                              \
     MARK(leftovers, "restarts with a stale record after the WAL's end")                  \
+    MARK(fetches, "records fetched from disk")                                           \
     MARK(flips, "bits flipped on disk")                                                  \
     MARK(doubtful, "replicas whose log needed repair")                                   \
     MARK(repaired, "replicas whose log was repaired")                                    \

@@ -15,8 +15,10 @@
  * the quarantine list, because a record that has missed an effect must stay unreadable even
  * if the disk later returns the original bytes.
  *
- * Damage to the storage engine's own structure can hide records. A snapshot, backup or
- * resharding that finds fewer keys than were counted therefore fails, and the store then
+ * A corrupt file of the storage engine destroys ranges of records (lost_ranges.h).
+ *
+ * A store that an earlier release has written may lack records for which no range is listed. A
+ * snapshot, backup or resharding that finds fewer keys than were counted therefore fails, and the store then
  * "lacks records". Such a store still serves its keys, because the count may be what is
  * wrong (recount.h).
  *
@@ -28,7 +30,7 @@
 #include "store/store.h"
 
 struct store_corruption {
-    uint32_t count; /* The number of keys and collections in quarantine. */
+    uint32_t count; /* The keys and collections in quarantine, plus the lost ranges. */
     bool lacks_records, halted;
 };
 /* Returns what the store knows about its corrupt records. */
@@ -78,6 +80,7 @@ struct store_finding {
         FOUND_COLLECTION, /* A collection is corrupt, and its key is not known yet. */
         FOUND_SYSTEM,     /* A system item is corrupt. */
         FOUND_MISSING,    /* Records are missing. */
+        FOUND_LOSS,       /* The store has lost ranges. */
         FOUND_HALT,       /* The store has halted. */
     } kind;
     struct bytes key; /* At most the first STORE_KEY_INLINE bytes of the key. */

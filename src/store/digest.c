@@ -225,6 +225,7 @@ static void hash_all(const void *arg)
                                               : hash_record(&l);
         sum += h;
         if (h != 0) counts_record(&counts, l.at.place, l.r.type);
+        kv->ops->release(job->reader, NULL, 0);
         any = kv->ops->next(job->reader, &l.key, &l.value);
     }
     uint8_t whole[16];
@@ -253,7 +254,6 @@ struct kv_job *store_digest(struct store *s, struct cells *cells, bool agreed)
     if (store_busy(s) || s->root.towards.v != 0) return NULL;
 
     struct kv_reader *reader = s->config.kv.ops->reader_open(s->config.kv.engine);
-    if (reader == NULL) return NULL;
     struct kv_job *kv = job_begin(s, JOB_DIGEST, digest_run);
     s->job->reader = reader;
     s->job->source = mem_alloc(s->config.mem, sizeof *s->job->source);

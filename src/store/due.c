@@ -84,7 +84,8 @@ static bool engine_due(struct store *s, int64_t *deadline_ms, struct data_key *a
         struct bytes key, value;
         struct ekey room;
         const struct kv_ops *ops = s->config.kv.ops;
-        bool any = ops->seek(s->reader, due_from(s, &room), &key, &value);
+        bool any = ops->seek_in(s->reader, due_from(s, &room), GEN_PREFIX_BYTES, &key,
+                                &value);
 
         /* A key whose entry is lost still expires when a command reads the key. */
         while (any && ekey_is_of(key, 'T', s->root.gen) &&
@@ -265,7 +266,8 @@ uint64_t store_count_due(struct store *s, struct wall now, uint64_t most)
     if (s->frozen != NULL) n += count_hints(s->frozen, now, most - n);
     if (s->root.gen == 0 || (s->frozen != NULL && s->frozen->wiped)) return n;
     struct ekey room;
-    bool more = kv->seek(s->reader, due_from(s, &room), &key, &value);
+    bool more = kv->seek_in(s->reader, due_from(s, &room), GEN_PREFIX_BYTES, &key,
+                            &value);
     for (; more && n < most && ekey_is_of(key, 'T', s->root.gen); n++) {
         if (due_key_decode(key, &deadline_ms, &at) && deadline_ms > now.ms) break;
         more = kv->next(s->reader, &key, &value);

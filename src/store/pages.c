@@ -93,6 +93,7 @@ static NOT_INLINED struct bytes page_find(struct store *s, struct tree_id id,
     if (n != NULL) return node_value(n);
     page_key(key, id, number);
     const uint64_t place = place_of_page(s, id, number);
+    fetch_page_or_return(s, place, (struct bytes){key, sizeof key});
     if (!engine_find_item(s, place, (struct bytes){key, sizeof key}, &item))
         read_fails(s, place, (struct bytes){key, sizeof key});
     return item.value;

@@ -12,6 +12,7 @@
 #include "base/check.h"
 #include "base/temporary.h"
 #include "data/multi/crdt_collection.h"
+#include "store/lost_ranges.h"
 #include "store/orphan_pages.h"
 
 /* With more entries than this, the store halts. Lookups search the list linearly. */
@@ -39,6 +40,8 @@ struct quarantine {
     uint32_t n_active; /* The number of entries that are not replaced. */
     bool is_unsaved, is_halt_logged, lacks_records, is_lack_logged;
     struct buf encoded; /* The list that the running checkpoint job writes. */
+    struct buf lost;    /* The stored list of lost ranges (lost_ranges.h). */
+    bool is_loss_logged;
 };
 
 static struct bytes name_bytes(const struct entry_name *name)
@@ -66,7 +69,7 @@ static struct quarantine *list_of(struct store *s)
 {
     if (s->quarantine == NULL) {
         s->quarantine = mem_zero(s->config.mem, sizeof *s->quarantine);
-        s->quarantine->encoded = buf_new(s->config.mem);
+        s->quarantine->encoded = s->quarantine->lost = buf_new(s->config.mem);
     }
     return s->quarantine;
 }
@@ -78,6 +81,7 @@ void quarantine_free(struct store *s)
     s->is_halted = false;
     if (q == NULL) return;
     buf_free(&q->encoded);
+    buf_free(&q->lost);
     mem_free(s->config.mem, q->at, q->cap * sizeof *q->at);
     mem_free(s->config.mem, q, sizeof *q);
     s->quarantine = NULL;
@@ -86,7 +90,8 @@ void quarantine_free(struct store *s)
 struct store_corruption store_corruption(const struct store *s)
 {
     if (LIKELY(s->quarantine == NULL)) return (struct store_corruption){0};
-    return (struct store_corruption){s->quarantine->n_active,
+    const uint32_t n_lost = (uint32_t)(s->quarantine->lost.len / LOST_RANGE_BYTES);
+    return (struct store_corruption){s->quarantine->n_active + n_lost,
                                      s->quarantine->lacks_records, s->is_halted};
 }
 
@@ -135,6 +140,16 @@ void quarantine_clear_missing(struct store *s)
 {
     if (s->quarantine != NULL)
         s->quarantine->lacks_records = s->quarantine->is_lack_logged = false;
+}
+
+void quarantine_note_lost(struct store *s, struct bytes list)
+{
+    buf_put(&list_of(s)->lost, list.at, list.len);
+}
+
+struct bytes quarantine_lost_ranges(const struct store *s)
+{
+    return buf_bytes(&s->quarantine->lost);
 }
 
 /* ---- entries ---- */
@@ -233,7 +248,7 @@ void store_accept_orphan_pages(struct store *s)
     q->is_unsaved = true;
 }
 
-static void count_failure(struct store *s)
+void quarantine_count_failure(struct store *s)
 {
     s->failures++;
     if (s->owner != NULL) store_halt(s);
@@ -242,7 +257,7 @@ static void count_failure(struct store *s)
 void quarantine_fail(struct store *s, const struct data_key *at)
 {
     quarantine_add(s, at);
-    count_failure(s);
+    quarantine_count_failure(s);
 }
 
 bool quarantine_has_record(const struct store *s, const struct data_key *at)
@@ -286,7 +301,7 @@ bool quarantine_has_collection(struct store *s, struct bytes key, const struct i
         if (!e->has_owner) e->is_logged = false;
         e->has_owner = true;
         name_set(&e->owner, key);
-        count_failure(s);
+        quarantine_count_failure(s);
         return true;
     }
     return false;
@@ -318,6 +333,7 @@ void quarantine_commit(struct store *s, const struct node *n)
     if (n->what == NODE_WIPE) {
         for (uint32_t i = 0; i < q->n; i++)
             replace(q, &q->at[i], node_change(n));
+        q->is_unsaved |= q->lost.len > 0;
         return;
     }
     if (q->n_active == 0 || kind_of(n->place) == PLACE_PAGE) return;
@@ -355,7 +371,6 @@ static bool is_still_corrupt(const struct store *s, struct bytes ekey)
     struct bytes value;
     struct record r;
 
-    if (reader == NULL) return true;
     const bool is_corrupt = kv.ops->get(reader, ekey, &value) &&
                             (ekey.at[0] == 'D' ? !record_decode(value, &r)
                                                : kv_is_corrupt(value));
@@ -396,6 +411,11 @@ bool store_next_finding(struct store *s, struct store_finding *out)
         if (kind == PLACE_PAGE && !e->has_owner) out->kind = FOUND_COLLECTION;
         return true;
     }
+    if (q->lost.len > 0 && !q->is_loss_logged) {
+        q->is_loss_logged = true;
+        *out = (struct store_finding){.kind = FOUND_LOSS};
+        return true;
+    }
     if (q->lacks_records && !q->is_lack_logged) {
         q->is_lack_logged = true;
         *out = (struct store_finding){.kind = FOUND_MISSING};
@@ -416,7 +436,8 @@ bool store_quarantine_is_unsaved(const struct store *s)
 
 bool store_checkpoint_is_tainted(const struct store *s)
 {
-    return s->quarantine != NULL && (s->quarantine->n > 0 || s->is_halted);
+    return s->quarantine != NULL &&
+           (s->quarantine->n > 0 || s->quarantine->lost.len > 0 || s->is_halted);
 }
 
 void quarantine_load(struct store *s)
@@ -483,4 +504,5 @@ void quarantine_end_save(struct store *s, bool is_new_generation)
         q->at[kept++] = q->at[i];
     }
     q->n = kept;
+    if (is_new_generation) buf_free(&q->lost);
 }

@@ -17,6 +17,12 @@ _Noreturn void read_fails(struct store *s, uint64_t place, struct bytes key);
 void quarantine_add(struct store *s, const struct data_key *at);
 /* Notes that a reader of the checkpoint has not found all records. */
 void quarantine_note_missing(struct store *s);
+/* Counts a failed read, and puts nothing into quarantine. */
+void quarantine_count_failure(struct store *s);
+/* Keeps a copy of the generation's list of lost ranges (lost_ranges.h). */
+void quarantine_note_lost(struct store *s, struct bytes list);
+/* Returns that list. Requires that s->quarantine is not NULL. */
+struct bytes quarantine_lost_ranges(const struct store *s);
 /* Notes that no records are missing. */
 void quarantine_clear_missing(struct store *s);
 /* Returns true if the item's record in the storage engine is in quarantine. */

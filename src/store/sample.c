@@ -58,8 +58,8 @@ static void layers_open(struct layers *l, struct store *s, uint64_t from)
     if (is_wiped || s->root.gen == 0) return;
     ekey_data(&first, s->root.gen, from, (struct bytes){NULL, 0});
     l->at[ENGINE].place.v = from;
-    const bool exists = s->config.kv.ops->seek(s->reader, ekey_bytes(&first), &key,
-                                               &l->record);
+    const bool exists = s->config.kv.ops->seek_in(s->reader, ekey_bytes(&first),
+                                                  GEN_PREFIX_BYTES, &key, &l->record);
     set_engine_key(s, l, exists, key);
 }
 

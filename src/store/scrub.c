@@ -66,7 +66,7 @@ struct kv_job *store_scrub_job(struct store *s)
 
     if (!store_is_scrubbing(s) || store_busy(s)) return NULL;
     const bool rewrites = scrub->step.rewrites.len > 0;
-    if (!rewrites && !scrub_step_open(&scrub->step, s->config.kv)) return NULL;
+    if (!rewrites) scrub_step_open(&scrub->step, s->config.kv);
     if (!rewrites && (scrub->must_restart || scrub->gen != s->root.gen)) {
         scrub->must_restart = false;
         scrub->gen = s->root.gen;

@@ -9,6 +9,7 @@
 #include "base/temporary.h"
 #include "data/multi/crdt_collection.h"
 #include "store/last_place.h"
+#include "store/lost_ranges.h"
 #include "store/memory/page_probe.h"
 #include "store/memory/page_undo.h"
 #include "store/quarantine.h"
@@ -34,6 +35,7 @@ static void read_root(struct store *s)
         !root_decode(value, s->config.mem, &s->root))
         store_halt(s);
     quarantine_load(s);
+    lost_ranges_load(s);
 }
 
 struct store *store_open(const struct store_config *config, bool *found)
@@ -43,9 +45,6 @@ struct store *store_open(const struct store_config *config, bool *found)
 
     s->config = *config;
     s->reader = config->kv.ops->reader_open(config->kv.engine);
-    /* This cannot fail: each shard's store opens one read transaction, and the storage
-     * engine allows more of them than there can be shards. */
-    check(s->reader != NULL);
     s->grave.mem = mem;
     s->grave_small.mem = mem;
     s->staging = (struct arena){.grave = &s->grave_small, .passing = true};
@@ -223,8 +222,14 @@ void store_free_buffers(struct store *s)
     grave_on_iteration(s);
 }
 
+void store_release(struct store *s)
+{
+    s->config.kv.ops->release(s->reader, NULL, 0);
+}
+
 void store_renew(struct store *s)
 {
+    store_release(s);
     grave_on_iteration(s);
     if (s->first_staged == NULL) {
         page_undo_free(s);
@@ -280,7 +285,11 @@ bool engine_find(struct store *s, uint64_t place, struct bytes key, struct recor
     if (s->root.gen == 0) return false;
     const struct data_key item = {place, suffix_of(key, room)};
     ekey_data(&at, s->root.gen, place, item.suffix);
-    if (!s->config.kv.ops->get(s->reader, ekey_bytes(&at), &value)) return false;
+    if (!s->config.kv.ops->get(s->reader, ekey_bytes(&at), &value)) {
+        if (UNLIKELY(s->quarantine != NULL)) (void)lost_ranges_fail(s, place, place);
+        return false;
+    }
+    s->coldness = COLDNESS_MAX;
     if (UNLIKELY(!record_decode(value, out)) ||
         (UNLIKELY(s->quarantine != NULL) && quarantine_has_record(s, &item))) {
         quarantine_fail(s, &item);
@@ -680,8 +689,7 @@ static bool stage_elements(struct store *s, struct log_index index,
     return e->kind != EFFECT_CLEAR;
 }
 
-/* Returns true if the result of the effect `e` depends on stored data. */
-static bool reads_data(const struct effect *e)
+bool effect_reads_data(const struct effect *e)
 {
     return is_of_elements(e) || e->kind == EFFECT_DEADLINE;
 }
@@ -709,9 +717,10 @@ static void stage_effect(struct store *s, struct log_index index, const struct e
 {
     const struct staging a = {s, index, e, is_final};
 
+    s->allows_page_fetch = false;
     grave_on_iteration(s);
     /* A corrupt page ends only this effect, unless the caller wants to be cut short too. */
-    if (s->unwind.innermost == NULL && reads_data(e))
+    if (s->unwind.innermost == NULL && effect_reads_data(e))
         (void)store_try(s, run_staging, &a);
     else
         run_staging(&a);
@@ -880,7 +889,7 @@ void store_apply(struct store *s, struct log_index index, const struct effect *e
 {
     check(s->first_staged == NULL);
 
-    if (UNLIKELY(reads_data(e))) {
+    if (UNLIKELY(effect_reads_data(e))) {
         store_stage_final(s, index, e);
         store_commit(s, index);
         return;

@@ -6,7 +6,7 @@
  *                       that a follower shows before they commit
  *      memtable         committed changes since the last checkpoint
  *      frozen memtable  the memtable that a checkpoint is writing
- *      storage engine   the state as of the last checkpoint (disk/kv.h; LMDB)
+ *      storage engine   the state as of the last checkpoint (disk/kv.h)
  *
  * store_stage() puts an effect (a logged state change) into the overlay under a log
  * index. store_commit() moves staged changes to the memtable. store_drop_staged()
@@ -33,7 +33,7 @@
  *  wipe         The removal of all user keys, as by FLUSHALL. System items remain.
  *  generation   A number that prefixes all of a shard's data in the storage engine and
  *               is never reused. A wipe, a snapshot install or a drop only switches
- *               the generation. Later jobs delete ("sweep") the old data in batches.
+ *               the generation. A later job deletes ("sweeps") the old data.
  *  piece        1 MB of a larger value. The engine stores each piece separately.
  *  deadline     The expiry time of a key. The store never expires a key itself;
  *               store_due() tells the leader which keys have expired.
@@ -57,8 +57,8 @@
  * The caller limits the overlay (through Raft's limit on uncommitted bytes) and the
  * memtable (by starting a checkpoint according to store_memtable_bytes()). The store
  * copies its arguments, except that it keeps a reference to a large value in a block.
- * Results of lookups and walks are valid until the next store_renew() or change to the
- * store. For a value that the engine stores in pieces, a result has only the length; read
+ * Results of lookups and walks are valid until the next store_release(), store_renew() or
+ * change to the store. For a value that the engine stores in pieces, a result has only the length; read
  * the bytes with store_read().
  *
  * The invariants S1 to S13 are in store_state.h. */
@@ -77,10 +77,10 @@ struct store_read_cache {
     uint64_t changed; /* Bytes of committed data that is not yet in the storage engine. */
 };
 
-/* Deliberate bugs in the handling of collections, which the simulator enables to prove
- * that its checks catch them (context/mutant.def). All are false in the server. */
+/* Deliberate bugs, mostly in the handling of collections, which the simulator enables to
+ * prove that its checks catch them (context/mutant.def). All are false in the server. */
 struct tree_bugs {
-    bool early, born, unburied, edit_kept;
+    bool early, born, unburied, edit_kept, ignores_lost_ranges;
 };
 
 struct store_config {
@@ -94,6 +94,7 @@ struct store_config {
     /* Deliberate bugs for the simulator; false in the server. */
     bool bug_part_is_whole, bug_flags_trusted;
     struct tree_bugs bugs;
+    struct store_shared *shared; /* See fetch.h. If NULL, the store starts no fetches. */
 };
 
 /* The log position whose state a checkpoint or snapshot contains. `extra` is opaque to
@@ -128,8 +129,10 @@ struct store *store_open(const struct store_config *config, bool *found);
 /* Frees the store without writing anything. No background job of this store may be
  * running. If a job is still queued, the caller must ensure that it never runs. */
 void store_free(struct store *s);
+/* Frees the records that lookups and walks have read from the storage engine. */
+void store_release(struct store *s);
 /* Restarts the store's read transaction on the storage engine, so that the engine can
- * reuse the pages of older commits. Call this about once per second. store_job_done() and
+ * reclaim the space of older commits. Call this about once per second. store_job_done() and
  * store_sweep() call this function too. */
 void store_renew(struct store *s);
 /* Frees some unused memory, and evicts some of the read cache if the cache is over its
@@ -223,9 +226,8 @@ void store_read_page(struct store *s, struct tree_id id, uint64_t number,
 
 /* Starts loading a large value from the storage engine incrementally. Returns a reference
  * to a block (a reference-counted buffer) that later store_fill() calls fill with the
- * value as it is now. Returns NULL if no read transaction can be opened, or if a
- * checkpoint has just replaced this version of the value. The caller must then use
- * store_read().
+ * value as it is now. Returns NULL if a checkpoint has just replaced this version of the
+ * value. The caller must then use store_read().
  *
  * Unless `needs_verification` is NULL, a value that cannot be loaded immediately is not loaded
  * at all: the function sets that flag and returns NULL (disk/verification.h). */
@@ -286,8 +288,10 @@ uint64_t store_count_due(struct store *s, struct wall now, uint64_t most);
 /* Returns the size of the memtable plus the frozen memtable, without the read cache. */
 uint64_t store_memtable_bytes(const struct store *s);
 /* Estimates the memory that the storage engine needs to write the memtable that is not
- * frozen. The estimate omits the part that several transactions can limit. */
+ * frozen. */
 uint64_t store_checkpoint_bytes(const struct store *s);
+/* Returns whether a checkpoint would probably delete records from the storage engine. */
+bool store_has_unwritten_deletions(const struct store *s);
 /* Returns the bytes of the memtable that are not worth caching after a checkpoint: list
  * and stream elements, large elements of any collection, and deletion markers. */
 uint64_t store_evict_first_bytes(const struct store *s);
@@ -302,8 +306,8 @@ bool store_is_frozen(const struct store *s);
  * remains valid until the new one is complete. After an error, the next call retries the
  * same frozen memtable.
  *
- * A large memtable is written in parts, with one call and one job per part. In a single
- * transaction the engine would copy most of its pages, in memory and on disk. Between two
+ * A large memtable is written in parts, with one call and one job per part, because the
+ * engine holds a copy of a transaction's records in memory. Between two
  * parts the engine is "mixed": some keys already have their values as of `base`, and
  * others do not. A running store hides this, because lookups find those keys in the
  * frozen memtable. A store that is opened after a crash stays mixed until the entries up
@@ -317,11 +321,13 @@ bool store_wants_parts(const struct store *s);
  * committed, returns the checkpoint's log index and sets *term to its term. Otherwise
  * returns 0. */
 struct log_index store_mixed(const struct store *s, struct term *term);
-/* Returns a background job that deletes a batch of obsolete data from the storage engine.
+/* Returns a background job that deletes obsolete data from the storage engine.
  * FLUSHALL, snapshot installs and dropped shards leave such data, and it may belong to
  * any shard. Returns NULL if there is nothing to delete or the store already has a
  * job. */
 struct kv_job *store_sweep(struct store *s);
+/* Returns false if store_sweep() is known to find nothing. */
+bool store_may_sweep(const struct store *s);
 /* Reports that the store's background job has finished. `error` is 0 or an errno. */
 void store_job_done(struct store *s, struct kv_job *job, int error);
 /* Returns true if the store has a background job, such as a checkpoint, for which
@@ -330,9 +336,8 @@ bool store_busy(const struct store *s);
 
 /* ---- sending a snapshot of the last checkpoint ---- */
 struct store_snapshot;
-/* Opens a snapshot of the last checkpoint. Returns NULL if there is no checkpoint, a
- * checkpoint is partly written, or the storage engine has too many open read
- * transactions. */
+/* Opens a snapshot of the last checkpoint. Returns NULL if there is no checkpoint, or if a
+ * checkpoint is partly written. */
 struct store_snapshot *store_snapshot_open(struct store *s);
 /* Returns the log position of the snapshot. */
 struct store_base store_snapshot_base(const struct store_snapshot *snap);
@@ -407,8 +412,8 @@ struct digest {
     uint64_t hash, keys;
 };
 /* Returns a read-only background job that computes the digest (a hash of the last
- * checkpoint). Returns NULL if the store already has a job, a checkpoint is partly
- * written, or no read transaction can be opened. For MODE multi, pass the CRDT decoder
+ * checkpoint). Returns NULL if the store already has a job, or a checkpoint is partly
+ * written. For MODE multi, pass the CRDT decoder
  * `cells`, which must stay valid until the job is done. For MODE paxos, set `agreed` to
  * true. */
 struct kv_job *store_digest(struct store *s, struct cells *cells, bool agreed);

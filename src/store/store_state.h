@@ -256,6 +256,8 @@ struct at_hand {
 /* The number of hash buckets of store.old_index that one step frees. */
 enum { OLD_INDEX_SETS_A_CALL = 8192 };
 
+enum { COLDNESS_MAX = 256 };
+
 /* A value of store.dead_max that no number of sweeps brings down to 0. */
 #define DEAD_UNKNOWN (UINT64_C(1) << 63)
 
@@ -394,6 +396,13 @@ struct store {
     struct store *owner; /* See store_set_owner(). */
     struct unwind unwind;
     struct store_scrub *scrub; /* The scrub that store_scrub_start() began, or NULL. */
+
+    /* The state of fetch.h. A lookup in the storage engine sets `coldness` to COLDNESS_MAX. */
+    bool allows_page_fetch;
+    uint64_t page_fetch;
+    uint32_t coldness;
+    /* The store_shared.garbage_epoch at which store_sweep() has found nothing, plus 1. */
+    uint64_t swept_epoch;
 };
 
 /* ---- functions shared within src/store ---- */
@@ -507,6 +516,14 @@ void elements_rename(struct store *s, struct log_index index, const struct effec
  * log entry `index`. `dead` is the key of the internal record (system item) that lists
  * the collection as deleted. */
 void elements_sweep(struct store *s, struct log_index index, struct bytes dead);
+
+/* Returns true if the result of the effect `e` depends on stored data. */
+bool effect_reads_data(const struct effect *e);
+/* If store_allow_page_fetch() permits it and the page is not cached, starts a fetch and leaves
+ * through store_try(). */
+void fetch_page_or_return(struct store *s, uint64_t place, struct bytes key);
+/* Reports that a generation may have become obsolete. */
+void garbage_note(struct store *s);
 
 /* Reads a key's record from the storage engine. Returns false if there is none. */
 bool engine_find(struct store *s, uint64_t place, struct bytes key, struct record *out);
@@ -662,7 +679,9 @@ struct batch {
     /* Nothing is stored under the generation (key prefix) `gen` yet, so there are no old
      * records to replace. */
     bool fresh;
-    struct totals *written; /* Updated by batch_write_node(). */
+    /* These two are updated by batch_write_node(). */
+    struct totals *written;
+    int64_t *freed_bytes;
 };
 /* Allocates a new generation: a number that prefixes all of a shard's keys in the storage
  * engine. */

@@ -128,7 +128,8 @@ static void count_entry(const struct kv_ops *ops, struct ttl_scan *scan, struct 
 static void scan_some(const struct kv_ops *ops, struct ttl_scan *scan, uint32_t entries)
 {
     struct bytes key, value;
-    bool more = ops->seek(scan->reader, ekey_bytes(&scan->next), &key, &value);
+    bool more = ops->seek_in(scan->reader, ekey_bytes(&scan->next), GEN_PREFIX_BYTES,
+                             &key, &value);
 
     scan->found = (struct ttl_sum){0};
     for (; more && ekey_is_of(key, 'T', scan->gen); entries--) {
@@ -137,6 +138,7 @@ static void scan_some(const struct kv_ops *ops, struct ttl_scan *scan, uint32_t 
             return;
         }
         count_entry(ops, scan, key);
+        ops->release(scan->reader, NULL, 0);
         more = ops->next(scan->reader, &key, &value);
     }
     scan->is_done = true;
@@ -183,9 +185,7 @@ void ttl_count_begin(struct store *s)
     scan_some(kv.ops, &scan, FIRST_ENTRIES);
     add_found(s, &scan);
     if (scan.is_done) return;
-    /* The storage engine allows more than two read transactions per shard. */
     scan.reader = kv.ops->reader_open(kv.engine);
-    check(scan.reader != NULL);
     s->ttl_scan = mem_alloc(s->config.mem, sizeof scan);
     *s->ttl_scan = scan;
 }

@@ -4,6 +4,7 @@
  * and the storage engine. Keys are ordered by hash slot, then by key hash, and then by
  * their bytes. If several layers contain a key, the newest layer wins. */
 #include "base/check.h"
+#include "store/lost_ranges.h"
 #include "store/memory/page_undo.h"
 #include "store/quarantine.h"
 #include "store/scan.h"
@@ -36,6 +37,7 @@ struct merge {
     /* For a scan: prefetching iterators for the two memtables. Otherwise NULL. */
     struct memtable_march *marches;
     uint32_t layers;
+    bool has_engine;
     /* One iterator for each source of keys, newest first: uncommitted changes, memtable,
      * frozen memtable, storage engine. */
     struct layer layer[LAYERS_MAX];
@@ -121,11 +123,12 @@ static void add_engine(struct merge *m, uint64_t from)
 
     if (m->s->root.gen == 0) return;
     ekey_data(&at, m->s->root.gen, from, (struct bytes){NULL, 0});
-    const bool any = m->s->config.kv.ops->seek(m->s->reader, ekey_bytes(&at), &key,
-                                               &record);
+    const bool any = m->s->config.kv.ops->seek_in(m->s->reader, ekey_bytes(&at),
+                                                  GEN_PREFIX_BYTES, &key, &record);
     l->node = NULL;
     show_record(m, l, any, key, record);
     m->layers++;
+    m->has_engine = true;
 }
 
 static void merge_from(struct merge *m, struct store *s, uint64_t from, bool staged)
@@ -137,6 +140,7 @@ static void merge_from(struct merge *m, struct store *s, uint64_t from, bool sta
 
     m->s = s;
     m->layers = 0;
+    m->has_engine = false;
     if (staged) add_overlay(m, from);
     if (s->wipes > 0 && !system) return;
     memtable_order(s->memtable);
@@ -226,6 +230,16 @@ static bool give(struct store *s, const struct layer *l, bool marks, struct byte
     return LIKELY(s->quarantine == NULL) || !quarantine_has_collection(s, *key, out);
 }
 
+/* Counts a failure if a walk over the user keys from `from` to `to` may have missed a key. Lost
+ * system items halt the store, and lost pages need not be swept. */
+static void check_lost_ranges(const struct merge *m, uint64_t from, uint64_t to)
+{
+    const uint64_t last_key = (UINT64_C(1) << KEY_PLACE_BITS) - 1;
+
+    if (UNLIKELY(m->s->quarantine != NULL) && m->has_engine && from <= last_key)
+        (void)lost_ranges_fail(m->s, from, to < last_key ? to : last_key);
+}
+
 static bool walk(struct store *s, struct key_place from, uint32_t skip, bool marks,
                  struct key_place *place, struct bytes *key, struct item *out)
 {
@@ -240,7 +254,7 @@ static bool walk(struct store *s, struct key_place from, uint32_t skip, bool mar
             /* User keys, internal records (system items) and B+tree pages occupy separate
              * ranges of the sort order. An iteration stays in the range where it
              * started. */
-            return false;
+            break;
         struct bytes name;
         struct item item;
         if (!give(s, l, marks, &name, &item)) continue;
@@ -253,8 +267,10 @@ static bool walk(struct store *s, struct key_place from, uint32_t skip, bool mar
         place->v = l->place;
         *key = name;
         *out = item;
+        check_lost_ranges(&m, from.v, l->place);
         return true;
     }
+    check_lost_ranges(&m, from.v, UINT64_MAX);
     return false;
 }
 
@@ -290,6 +306,7 @@ static bool scan_item(struct store *s, struct store_scan *scan, const struct lay
 bool store_scan(struct store *s, struct store_scan *scan)
 {
     const enum place_kind kind = key_place_kind(scan->from);
+    const uint64_t from = scan->from.v;
     bool goes_on = true;
     struct memtable_march marches[2];
     struct merge m;
@@ -300,8 +317,12 @@ bool store_scan(struct store *s, struct store_scan *scan)
         if (key_place_kind((struct key_place){l->place}) != kind) break;
         const bool is_next_place = l->place != scan->from.v;
         scan->from.v = l->place;
-        if (!goes_on && is_next_place) return true;
+        if (!goes_on && is_next_place) {
+            check_lost_ranges(&m, from, l->place);
+            return true;
+        }
         goes_on &= scan_item(s, scan, l);
     }
+    check_lost_ranges(&m, from, UINT64_MAX);
     return false;
 }

@@ -18,6 +18,7 @@ enum {
     EFFECT_BYTES = 4096, /* An effect may change a page. */
     FLUSH_KEYS = 4096,
     PLACE_SLOT_SHIFT = 48,
+    ENGINE_MEMORY_BYTES = 128 << 20,
 };
 
 static const struct term any_term = {1};
@@ -25,25 +26,22 @@ static const struct term any_term = {1};
 bool replay_open(struct replay *r, struct backup_dir *dir,
                  const struct manifest_shard *shards, uint32_t n)
 {
-    static const struct log log = {STDERR_FILENO, LOG_WARNING};
-    const struct kv_lmdb_config config = {
-        .dir = dir->path, .readers = n + 8, .log = &log};
-    struct kv_lmdb_error error;
+    const struct kv_rocksdb_config config = {
+        .dir = dir->path, .mode = ROCKSDB_CREATE, .memory_bytes = ENGINE_MEMORY_BYTES};
+    struct kv_rocksdb_error error;
     bool found;
 
-    *r = (struct replay){dir->mem, dir, kv_lmdb_open(&config, &error), .index = 1,
+    *r = (struct replay){dir->mem, dir, kv_rocksdb_open(&config, &error), .index = 1,
                          .prng = prng_seed(entropy_u64())};
-    unlinkat(dir->fd, "data.mdb", 0);
-    unlinkat(dir->fd, "lock.mdb", 0);
     if (r->engine == NULL) {
-        problem("%s", error.text);
+        problem("cannot create a store in %s: %s", dir->path, error.text);
         return false;
     }
     r->stores = mem_alloc(r->mem, n * sizeof(struct store *));
     for (; r->n_stores < n; r->n_stores++)
         r->stores[r->n_stores] = store_open(
             &(struct store_config){.group = {shards[r->n_stores].shard},
-                                   .kv = kv_lmdb_kv(r->engine),
+                                   .kv = kv_rocksdb_kv(r->engine),
                                    .mem = r->mem},
             &found);
     return true;
@@ -54,7 +52,9 @@ void replay_close(struct replay *r)
     for (uint32_t i = 0; i < r->n_stores; i++)
         store_free(r->stores[i]);
     mem_free(r->mem, r->stores, r->n_stores * sizeof(struct store *));
-    if (r->engine != NULL) kv_lmdb_close(r->engine);
+    if (r->engine == NULL) return;
+    kv_rocksdb_close(r->engine);
+    kv_rocksdb_destroy(r->dir->path);
 }
 
 static bool fail(const struct replay *r, const char *error)
@@ -72,7 +72,7 @@ static bool checkpoint_all(struct replay *r)
 
     for (uint32_t i = 0; i < r->n_stores; i++) {
         struct kv_job *job = store_checkpoint(r->stores[i], &base);
-        const int error = kv_lmdb_run(r->engine, job);
+        const int error = kv_rocksdb_run(r->engine, job);
         store_job_done(r->stores[i], job, error);
         if (error != 0) return fail(r, strerror(error));
     }
@@ -89,6 +89,8 @@ static bool limit_memory(struct replay *r)
     uint64_t bytes = 0;
 
     if (r->unchecked_bytes < CHECK_BYTES) return true;
+    for (uint32_t i = 0; i < r->n_stores; i++)
+        store_release(r->stores[i]);
     r->unchecked_bytes = 0;
     for (uint32_t i = 0; i < r->n_stores; i++)
         bytes += store_memtable_bytes(r->stores[i]);
@@ -238,7 +240,7 @@ static bool export_shard(struct replay *r, struct manifest_shard *shard)
     const int fd = shard_file_create(r->dir, shard->shard);
     if (fd < 0) return fail(r, r->dir->error);
 
-    struct store_export *x = store_export_open(r->mem, kv_lmdb_kv(r->engine),
+    struct store_export *x = store_export_open(r->mem, kv_rocksdb_kv(r->engine),
                                                (struct group_id){shard->shard});
     struct backup_reader reader = {0};
     struct buf out = buf_new(r->mem);

@@ -13,12 +13,12 @@
 
 #include "base/prng.h"
 #include "cli/backup/backup_dir.h"
-#include "host/disk/kv_lmdb.h"
+#include "host/engine/kv_rocksdb.h"
 
 struct replay {
     struct mem *mem;
     struct backup_dir *dir;
-    struct kv_lmdb *engine;
+    struct kv_rocksdb *engine;
     struct store **stores;
     uint32_t n_stores;
     uint64_t index;           /* The number of entries applied so far. */
@@ -27,8 +27,8 @@ struct replay {
     struct prng prng;
 };
 
-/* Creates an empty store for each of the `n` shard ids. The engine's file is in `dir`, but has
- * no name. Call replay_close() in either case. */
+/* Creates an empty store for each of the `n` shard ids. The engine's files are in `dir`.
+ * Call replay_close() in either case. */
 MUST_USE bool replay_open(struct replay *r, struct backup_dir *dir,
                           const struct manifest_shard *shards, uint32_t n);
 /* Frees the stores and the engine's disk space. */

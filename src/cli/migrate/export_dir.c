@@ -21,8 +21,11 @@ static struct export_dir *volatile in_use;
 
 static bool is_ours(const char *name)
 {
-    static const char *const patterns[] = {"shard-*.copy", "manifest", "manifest.partial",
-                                           RDB_NAME, SPARE_NAME};
+    static const char *const patterns[] = {
+        "shard-*.copy", "manifest", "manifest.partial", RDB_NAME, SPARE_NAME,
+        /* The storage engine of a point-in-time restore (cli/archive/replay.h). */
+        "[0-9]*.sst", "[0-9]*.log", "[0-9]*.dbtmp", "MANIFEST-*", "OPTIONS-*", "CURRENT",
+        "IDENTITY", "LOCK", "LOG", "LOG.old.*", "incoming", "probe"};
 
     for (size_t i = 0; i < sizeof patterns / sizeof *patterns; i++)
         if (glob_match(bytes_of_str(patterns[i]), bytes_of_str(name))) return true;

@@ -122,14 +122,9 @@ static void count_some(struct server *s, struct status_space *count)
 /* Turns a request into its reply. */
 static void measure(struct server *s, struct status_space *space)
 {
-    uint64_t unused_bytes = 0;
-
     space->is_known = host_number(s, "disk_free_bytes", &space->free_bytes) &&
-                      host_number(s, "store_unused_bytes", &unused_bytes) &&
                       host_number(s, "store_used_bytes", &space->stored_bytes);
-    /* The storage engine reuses the unused pages of its file. The newest data is not in
-     * that file yet. */
-    space->free_bytes += unused_bytes;
+    /* The newest data is not in the storage engine yet. */
     for (uint32_t i = 0; i < s->n_slots; i++)
         if (s->all_groups[i]->shard != NULL)
             space->stored_bytes += store_memtable_bytes(

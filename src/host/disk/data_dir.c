@@ -16,8 +16,7 @@
 
 #include "host/os/allocation.h"
 
-PRINTF_LIKE(3, 4)
-static bool refuse(struct data_dir_error *why, int exit_code, const char *format, ...)
+bool data_dir_refuse(struct data_dir_error *why, int exit_code, const char *format, ...)
 {
     va_list args;
 
@@ -44,9 +43,11 @@ static bool make_dir(const char *path, struct data_dir_error *why)
 
     if (mkdir(path, 0700) == 0) return true;
     if (errno != EEXIST)
-        return refuse(why, 1, "cannot create directory %s: %s", path, strerror(errno));
+        return data_dir_refuse(why, 1, "cannot create directory %s: %s", path,
+                               strerror(errno));
     if (stat(path, &st) == 0 && S_ISDIR(st.st_mode)) return true;
-    return refuse(why, 2, "%s is not a directory; choose another path with --data", path);
+    return data_dir_refuse(
+        why, 2, "%s is not a directory; choose another path with --data", path);
 }
 
 static bool make_top(const char *path, struct data_dir_error *why)
@@ -63,13 +64,14 @@ static bool make_top(const char *path, struct data_dir_error *why)
     else
         slash[slash == parent] = 0;
     if (access(parent, F_OK) != 0 && (errno == ENOENT || errno == ENOTDIR))
-        return refuse(why, 2,
-                      "--data %s: the parent directory does not exist; create it first",
-                      path);
+        return data_dir_refuse(
+            why, 2, "--data %s: the parent directory does not exist; create it first",
+            path);
     if (!make_dir(path, why)) return false;
     if (access(path, R_OK | W_OK | X_OK) == 0) return true;
-    return refuse(why, 1, "--data %s: %s; this user must be able to read and write it",
-                  path, strerror(errno));
+    return data_dir_refuse(why, 1,
+                           "--data %s: %s; this user must be able to read and write it",
+                           path, strerror(errno));
 }
 
 static bool lock(struct data_dir *d, const char *path, struct data_dir_error *why)
@@ -79,17 +81,18 @@ static bool lock(struct data_dir *d, const char *path, struct data_dir_error *wh
     snprintf(name, sizeof name, "%s/LOCK", path);
     d->lock_fd = open(name, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
     if (d->lock_fd < 0)
-        return refuse(why, 1, "cannot open %s: %s", name, strerror(errno));
+        return data_dir_refuse(why, 1, "cannot open %s: %s", name, strerror(errno));
     if (flock(d->lock_fd, LOCK_EX | LOCK_NB) != 0) {
         const int error = errno;
         const ssize_t got = pread(d->lock_fd, pid, sizeof pid - 1, 0);
         pid[got > 0 ? strcspn(pid, "\n") : 0] = 0;
         if (error != EWOULDBLOCK)
-            return refuse(why, 1, "cannot lock %s: %s", name, strerror(error));
-        return refuse(why, 1,
-                      "--data %s is in use by another sennit server (process %s); stop "
-                      "that server, or choose another directory",
-                      path, pid[0] != 0 ? pid : "unknown");
+            return data_dir_refuse(why, 1, "cannot lock %s: %s", name, strerror(error));
+        return data_dir_refuse(
+            why, 1,
+            "--data %s is in use by another sennit server (process %s); stop "
+            "that server, or choose another directory",
+            path, pid[0] != 0 ? pid : "unknown");
     }
     const int len = snprintf(pid, sizeof pid, "%ld\n", (long)getpid());
     /* Write the process id to the LOCK file, where the id is only informational. Write
@@ -100,23 +103,30 @@ static bool lock(struct data_dir *d, const char *path, struct data_dir_error *wh
 
 /* Writes the FORMAT file, which holds the version of the directory layout. For atomicity,
  * the text goes to a temporary file, which is synced and then renamed. */
-static bool write_format(const char *path, const char *name, struct data_dir_error *why)
+static int write_format(const char *path, unsigned format)
 {
-    char aside[DATA_DIR_PATH_MAX + 16], text[32];
-    const int len = snprintf(text, sizeof text, "sennit %d\n", DATA_DIR_FORMAT);
+    char name[DATA_DIR_PATH_MAX + 16], aside[DATA_DIR_PATH_MAX + 16], text[32];
+    const int len = snprintf(text, sizeof text, "sennit %u\n", format);
     int error = 0;
 
+    snprintf(name, sizeof name, "%s/FORMAT", path);
     snprintf(aside, sizeof aside, "%s/FORMAT.new", path);
     const int fd = open(aside, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    if (fd < 0) return refuse(why, 1, "cannot create %s: %s", aside, strerror(errno));
+    if (fd < 0) return errno;
     /* A short write() does not set errno, so preset ENOSPC as the error to report in that
      * case. */
     errno = ENOSPC;
     if (write(fd, text, (size_t)len) != len || fsync(fd) != 0) error = errno;
     close(fd);
-    if (error == 0 && rename(aside, name) != 0) error = errno;
-    if (error == 0) return true;
-    return refuse(why, 1, "cannot write %s: %s", name, strerror(error));
+    return error == 0 && rename(aside, name) != 0 ? errno : error;
+}
+
+int data_dir_set_format(struct data_dir *d, unsigned format)
+{
+    const int error = d->format == format ? 0 : write_format(d->path, format);
+
+    if (error == 0) d->format = format;
+    return error;
 }
 
 /* Writes a .gitignore, so that a data directory inside a repository is not committed by
@@ -158,32 +168,41 @@ static bool check_format(struct data_dir *d, const char *path, struct data_dir_e
     if (fd < 0 && errno == ENOENT) {
         DIR *dir = opendir(path);
         if (dir == NULL)
-            return refuse(why, 1, "cannot list %s: %s", path, strerror(errno));
+            return data_dir_refuse(why, 1, "cannot list %s: %s", path, strerror(errno));
         d->is_new = is_fresh(dir);
         closedir(dir);
         if (d->is_new) {
             hide_from_git(path);
-            return write_format(path, name, why);
+            d->format = DATA_DIR_FORMAT;
+            const int error = write_format(path, d->format);
+            return error == 0 ||
+                   data_dir_refuse(why, 1, "cannot write %s: %s", name, strerror(error));
         }
-        return refuse(why, 2,
-                      "--data %s is not a sennit data directory: it has files but no "
-                      "FORMAT file; choose an empty or new directory",
-                      path);
+        return data_dir_refuse(
+            why, 2,
+            "--data %s is not a sennit data directory: it has files but no "
+            "FORMAT file; choose an empty or new directory",
+            path);
     }
-    if (fd < 0) return refuse(why, 1, "cannot open %s: %s", name, strerror(errno));
+    if (fd < 0)
+        return data_dir_refuse(why, 1, "cannot open %s: %s", name, strerror(errno));
     const ssize_t got = read(fd, text, sizeof text - 1);
     close(fd);
-    if (got < 0) return refuse(why, 1, "cannot read %s: %s", name, strerror(errno));
+    if (got < 0)
+        return data_dir_refuse(why, 1, "cannot read %s: %s", name, strerror(errno));
     if (sscanf(text, "sennit %9u%c", &version, &rest) != 2 || rest != '\n')
-        return refuse(why, 2,
-                      "%s does not contain \"sennit <version>\": the file is corrupt, or "
-                      "this is not a sennit data directory",
-                      name);
+        return data_dir_refuse(
+            why, 2,
+            "%s does not contain \"sennit <version>\": the file is corrupt, or "
+            "this is not a sennit data directory",
+            name);
     if (version > DATA_DIR_FORMAT)
-        return refuse(why, 2,
-                      "--data %s has format %u, but this version supports at most format "
-                      "%d; run the newer sennit that wrote the directory",
-                      path, version, DATA_DIR_FORMAT);
+        return data_dir_refuse(
+            why, 2,
+            "--data %s has format %u, but this version supports at most format "
+            "%d; run the newer sennit that wrote the directory",
+            path, version, DATA_DIR_FORMAT);
+    d->format = version;
     return true;
 }
 
@@ -200,7 +219,8 @@ static bool wal_name(const char *name, uint32_t *file)
 static bool list_wal(struct data_dir *d, struct data_dir_error *why)
 {
     DIR *dir = opendir(d->wal);
-    if (dir == NULL) return refuse(why, 1, "cannot list %s: %s", d->wal, strerror(errno));
+    if (dir == NULL)
+        return data_dir_refuse(why, 1, "cannot list %s: %s", d->wal, strerror(errno));
 
     bool good = true;
     uint32_t cap = 0;
@@ -210,8 +230,8 @@ static bool list_wal(struct data_dir *d, struct data_dir_error *why)
 
         if (!wal_name(e->d_name, &file)) continue;
         if (fstatat(dirfd(dir), e->d_name, &st, 0) != 0) {
-            good = refuse(why, 1, "cannot stat %s/%s: %s", d->wal, e->d_name,
-                          strerror(errno));
+            good = data_dir_refuse(why, 1, "cannot stat %s/%s: %s", d->wal, e->d_name,
+                                   strerror(errno));
             break;
         }
         if (d->n_wal_files == cap) {
@@ -229,7 +249,7 @@ bool data_dir_open(struct data_dir *d, const char *path, struct data_dir_error *
 {
     *d = (struct data_dir){.lock_fd = -1};
     if (strlen(path) > DATA_DIR_PATH_MAX - 64)
-        return refuse(why, 2, "--data: the path is too long");
+        return data_dir_refuse(why, 2, "--data: the path is too long");
     snprintf(d->wal, sizeof d->wal, "%s/wal", path);
     snprintf(d->store, sizeof d->store, "%s/store", path);
     snprintf(d->rollback, sizeof d->rollback, "%s/rollback", path);
@@ -243,6 +263,17 @@ bool data_dir_open(struct data_dir *d, const char *path, struct data_dir_error *
     }
     data_dir_close(d);
     return false;
+}
+
+bool data_dir_open_existing(struct data_dir *d, const char *path,
+                            struct data_dir_error *why)
+{
+    char format[DATA_DIR_PATH_MAX + 16];
+
+    snprintf(format, sizeof format, "%.*s/FORMAT", DATA_DIR_PATH_MAX, path);
+    if (access(format, F_OK) != 0 && (errno == ENOENT || errno == ENOTDIR))
+        return data_dir_refuse(why, 2, "%s is not a sennit data directory", path);
+    return data_dir_open(d, path, why);
 }
 
 /* Syncs all ancestor directories of the data directory, because they may have just been
@@ -272,7 +303,8 @@ bool data_dir_sync(const struct data_dir *d, struct data_dir_error *why)
     if (error == 0) error = sync_path(d->path);
     if (error == 0 && d->n_wal_files == 0) error = sync_above(d->path);
     if (error == 0) return true;
-    return refuse(why, 1, "cannot sync directory %s: %s", d->path, strerror(error));
+    return data_dir_refuse(why, 1, "cannot sync directory %s: %s", d->path,
+                           strerror(error));
 }
 
 void data_dir_close(struct data_dir *d)

@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Creates, locks and checks the data directory, which holds all files of a server.
  *
- *      DIR/FORMAT       "sennit 1\n", the version of this layout
+ *      DIR/FORMAT       "sennit 2\n", the version of this layout
  *      DIR/LOCK         locked (flock) by the server, and contains its process id
  *      DIR/.gitignore   makes git ignore the whole directory
  *      DIR/admin.sock   the admin socket, while the server runs (net/admin_socket.c)
  *      DIR/wal/         WAL segments (wal-%08x) and the reserve file (wal_file.h)
- *      DIR/store/       the files of the storage engine
+ *      DIR/IDENTITY     what the server needs if its store is lost (engine/identity_file.h)
+ *      DIR/store/       the files of the storage engine (engine/store_dir.h)
  *      DIR/rollback/    writes discarded after a change of leader; created on demand
  *
  * An error comes with a message and an exit code. The code is 2 if the operator named an
@@ -16,13 +17,16 @@
 #include "base/check.h"
 #include "wal/wal.h"
 
-enum { DATA_DIR_FORMAT = 1, DATA_DIR_ERROR_MAX = 5000, DATA_DIR_PATH_MAX = 4200 };
+/* The formats differ only in the storage engine: LMDB or RocksDB. */
+enum { DATA_DIR_FORMAT_LMDB = 1, DATA_DIR_FORMAT = 2 };
+enum { DATA_DIR_ERROR_MAX = 5000, DATA_DIR_PATH_MAX = 4200 };
 
 struct data_dir {
     char path[DATA_DIR_PATH_MAX]; /* Absolute path of the directory. */
     char wal[DATA_DIR_PATH_MAX], store[DATA_DIR_PATH_MAX], rollback[DATA_DIR_PATH_MAX];
     char admin_socket[DATA_DIR_PATH_MAX];
     int lock_fd;
+    unsigned format;
     /* The directory was just created or was empty, so it has no earlier server state. */
     bool is_new;
     struct wal_file *wal_files; /* The WAL segments found in the directory, unsorted. */
@@ -38,6 +42,14 @@ struct data_dir_error {
  * segments. On failure, returns false and fills in `why`. */
 MUST_USE bool data_dir_open(struct data_dir *d, const char *path,
                             struct data_dir_error *why);
+/* Like data_dir_open(), but fails if `path` is not a data directory yet. */
+MUST_USE bool data_dir_open_existing(struct data_dir *d, const char *path,
+                                     struct data_dir_error *why);
+/* Replaces the FORMAT file, unless it has that format. Returns 0 or an errno. */
+int data_dir_set_format(struct data_dir *d, unsigned format);
+/* Fills in `why`, and returns false. */
+bool data_dir_refuse(struct data_dir_error *why, int exit_code, const char *format, ...)
+    PRINTF_LIKE(3, 4);
 /* Syncs the directories, so that their entries survive a power failure. Call this after
  * the storage engine has created its files. On failure, returns false and fills in
  * `why`. */

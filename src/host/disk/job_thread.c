@@ -6,12 +6,9 @@
 #include <errno.h>
 #include <pthread.h>
 #include <stdlib.h>
-#include <time.h>
 
 #include "host/os/allocation.h"
 #include "host/os/priority.h"
-
-enum { REST_AFTER_S = 2 };
 
 /* A FIFO queue of jobs. Removal shifts the array. That is cheap, because each shard's
  * store has at most one job, so the queue is short. */
@@ -52,30 +49,6 @@ static bool queue_take(struct queue *q, struct job_done *v)
     return true;
 }
 
-static bool is_idle(const struct job_thread *t)
-{
-    return t->todo.len == 0 && !t->stopping;
-}
-
-/* Waits for a job or a stop request, and calls engine.rest() after REST_AFTER_S without
- * work. The caller holds the lock, which is released during the wait. */
-static void wait_for_work(struct job_thread *t)
-{
-    struct timespec until;
-    int error = 0;
-
-    check(clock_gettime(CLOCK_MONOTONIC, &until) == 0);
-    until.tv_sec += REST_AFTER_S;
-    while (is_idle(t) && error == 0)
-        error = pthread_cond_clockwait(&t->work, &t->lock, CLOCK_MONOTONIC, &until);
-    if (!is_idle(t)) return;
-    check(pthread_mutex_unlock(&t->lock) == 0);
-    t->engine.rest(t->engine.ctx);
-    check(pthread_mutex_lock(&t->lock) == 0);
-    while (is_idle(t))
-        check(pthread_cond_wait(&t->work, &t->lock) == 0);
-}
-
 static void *work(void *arg)
 {
     struct job_thread *t = arg;
@@ -84,7 +57,8 @@ static void *work(void *arg)
     priority_lower();
     for (;;) {
         check(pthread_mutex_lock(&t->lock) == 0);
-        wait_for_work(t);
+        while (t->todo.len == 0 && !t->stopping)
+            check(pthread_cond_wait(&t->work, &t->lock) == 0);
         const bool found = queue_take(&t->todo, &next);
         check(pthread_mutex_unlock(&t->lock) == 0);
         if (!found) return NULL;

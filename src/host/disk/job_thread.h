@@ -19,12 +19,10 @@ struct job_done {
 
 struct job_engine {
     int (*run)(void *ctx, struct kv_job *job);
-    /* Called once when the thread has had no job for a few seconds. */
-    void (*rest)(void *ctx);
     void *ctx;
 };
 
-/* Starts the thread. The thread calls the functions of `engine`, and calls `notify` after
+/* Starts the thread. The thread calls engine.run(), and calls `notify` after
  * each job. Returns NULL and sets errno if the thread cannot be created. */
 struct job_thread *job_thread_start(struct job_engine engine, void (*notify)(void *ctx),
                                     void *ctx);

@@ -3,6 +3,7 @@
 #include "host/os/usage.h"
 
 #include <dirent.h>
+#include <errno.h>
 #include <fcntl.h>
 #include <pthread.h>
 #include <stdatomic.h>
@@ -73,7 +74,21 @@ static int64_t wal_bytes(void)
 
 static int64_t store_bytes(void)
 {
-    return directory_bytes(store_dir);
+    int64_t bytes = directory_bytes(store_dir);
+
+    if (bytes < 0) return -1;
+    rewinddir(store_dir);
+    for (const struct dirent *e; (e = readdir(store_dir)) != NULL;) {
+        if (e->d_name[0] == '.') continue;
+        const int fd = openat(dirfd(store_dir), e->d_name,
+                              O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+        if (fd < 0 && errno != ENOTDIR && errno != ENOENT) return -1;
+        DIR *inner = fd < 0 ? NULL : fdopendir(fd);
+        if (inner == NULL) continue;
+        bytes += directory_bytes(inner);
+        closedir(inner);
+    }
+    return bytes;
 }
 
 static int64_t open_fds(void)

@@ -17,6 +17,7 @@
  * A crash before step 4 leaves nothing of the entry on disk. Code that cannot wait for
  * step 4 calls site_finish_entry(). */
 #include "shard/corruption.h"
+#include "shard/fetch.h"
 #include "shard/multi/site.h"
 
 enum {
@@ -168,7 +169,7 @@ static bool may_take(const struct shard *s)
     const struct site *site = s->site;
 
     return site_may_log(s) && site_budget_has_room(s) && !site->remote.has_ended &&
-           !(site->store_waits && site_is_ahead(s));
+           !fetch_delays_entries(s) && !(site->store_waits && site_is_ahead(s));
 }
 
 static bool decline(struct shard *s)
@@ -189,6 +190,8 @@ bool site_take(void *ctx, const struct causal_entry *e)
     if (r->checked_block != NULL) {
         if (r->checked != e->payload.at) return decline(s);
         r->is_offered = true;
+    } else if (fetch_delays_remote_entry(s, e->payload)) {
+        return decline(s);
     }
     switch (validate(s, e)) {
     case VERDICT_SOUND: break;

@@ -3,6 +3,7 @@
 #include "sim/checkers/checks.h"
 #include "sim/checkers/sites.h"
 #include "sim/faults/bootstrap.h"
+#include "sim/faults/corrupt_file.h"
 #include "sim/faults/disaster.h"
 #include "sim/faults/flipped_byte.h"
 #include "sim/faults/lost_disk.h"
@@ -484,6 +485,8 @@ static bool begin_fault(struct world *w, uint64_t number, struct machine *m)
     case FAULT_ENGINE_ERROR: m->engine_error_next = m->process != NULL; return false;
     case FAULT_FLIP_LIVE: flip(w, m, f, false); return false;
     case FAULT_FLIP_STORED: flipped_byte_inject(w, m, (uint32_t)f->n); return false;
+    case FAULT_CORRUPT_FILE: corrupt_file_inject(w, m); return false;
+    case FAULT_LOST_STORE: corrupt_file_lose_store(w, m); return false;
     case FAULT_CLOCK_RATE: change_clock(w, m, f); return true;
     case FAULT_WALL_JUMP: change_clock(w, m, f); return false;
     case FAULT_PAUSE: pause_machine(w, m); return true;
@@ -566,6 +569,8 @@ static void end_fault(struct world *w, uint64_t number, struct machine *m)
     case FAULT_ENGINE_ERROR:
     case FAULT_FLIP_LIVE:
     case FAULT_FLIP_STORED:
+    case FAULT_CORRUPT_FILE:
+    case FAULT_LOST_STORE:
     case FAULT_WALL_JUMP:
     case FAULT_STOP:
     case FAULT_FAILOVER:

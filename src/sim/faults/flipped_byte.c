@@ -21,7 +21,10 @@ struct census {
 bool flipped_byte_is_planned(const struct plan *plan)
 {
     for (uint32_t i = 0; i < PLAN_FAULTS_MAX; i++)
-        if (plan->faults[i].kind == FAULT_FLIP_STORED) return true;
+        if (plan->faults[i].kind == FAULT_FLIP_STORED ||
+            plan->faults[i].kind == FAULT_CORRUPT_FILE ||
+            plan->faults[i].kind == FAULT_LOST_STORE)
+            return true;
     return false;
 }
 
@@ -57,7 +60,8 @@ static bool is_repaired(const struct machine *m)
 {
     struct shard *s;
 
-    if (m->process == NULL || !m->process->ready) return false;
+    if (m->process == NULL || !m->process->ready || kv_memory_has_corrupt_range(m->kv))
+        return false;
     for (uint32_t at = 0; (s = server_shard(m->process->server, &at)) != NULL;)
         if (shard_is_corrupt(s)) return false;
     return count_records(m, 0).changed == 0;
@@ -73,6 +77,12 @@ static void on_look(void *ctx, uint64_t unused, uint64_t unused_too)
     m->has_flipped_byte = !is_repaired(m);
     if (m->has_flipped_byte)
         timeline_at(time, time->now_ns + LOOK_MS * MS_NS, on_look, m, 0, 0);
+}
+
+void flipped_byte_await_repair(struct machine *m)
+{
+    m->world->report.marks[MARK_flips]++;
+    if (!m->has_flipped_byte) on_look(m, 0, 0);
 }
 
 void flipped_byte_inject(struct world *w, struct machine *m, uint32_t n)

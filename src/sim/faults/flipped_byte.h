@@ -12,11 +12,13 @@
 
 #include "sim/world/world.h"
 
-/* Returns whether the plan has FAULT_FLIP_STORED. Its servers then scrub often, and its
+/* Returns whether the plan corrupts the storage engine. Its servers then scrub often, and its
  * clients may get the error CORRUPT. */
 bool flipped_byte_is_planned(const struct plan *plan);
 /* Returns whether the error `text` of BACKUP reports a record that the plan may have changed. */
 bool flipped_byte_explains(const struct world *w, struct bytes text);
+/* Marks the machine as corrupt until its replicas are repaired. */
+void flipped_byte_await_repair(struct machine *m);
 /* Changes one byte in each of `n` random records of the machine. */
 void flipped_byte_inject(struct world *w, struct machine *m, uint32_t n);
 /* Replaces the server that reports a stranded replica, and returns whether there is one.

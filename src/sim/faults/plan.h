@@ -116,8 +116,10 @@ enum fault_kind {
     FAULT_OUTCAST,
     /* Runs servers with empty disks. The fault's parameter n is an enum empty_disk. */
     FAULT_EMPTY_DISK,
-    FAULT_REGION,      /* Hits the machine's whole region. See region_outage.h. */
-    FAULT_FLIP_STORED, /* Changes a byte in n stored records. See flipped_byte.h. */
+    FAULT_REGION,       /* Hits the machine's whole region. See region_outage.h. */
+    FAULT_FLIP_STORED,  /* Changes a byte in n stored records. See flipped_byte.h. */
+    FAULT_CORRUPT_FILE, /* Makes a range of records unreadable. See corrupt_file.h. */
+    FAULT_LOST_STORE,   /* Destroys the storage engine, but not the log. */
     /* Waits until a resharding reaches the step `b` (enum reshard_step), and then performs
      * the action n (enum reshard_action). See reshard_faults.h. */
     FAULT_RESHARD,

@@ -24,6 +24,15 @@
         {FAULT_POWER, 0, 1, 10, 800, 0, 0}, {FAULT_CUT_BOTH, 0, 2, 100, 2500, 0, 0},     \
     },                                                                                   \
     .marks = {MARK_flips}, .n_marks = 1
+#define ENGINE_FAULT(kind, most, more_traits)                                            \
+    .machines = 3, .shards = 1, .faults_ms = 8000,                                       \
+    .traits = PLAN_ANY_POLICY | PLAN_ONE_VICTIM | (more_traits),                         \
+    .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,    \
+    .faults = {                                                                          \
+        {kind, 1, most, 0, 0, 0, 0}, {FAULT_KILL, 0, 2, 10, 800, 0, 0},                  \
+        {FAULT_POWER, 0, 1, 10, 800, 0, 0}, {FAULT_CUT_BOTH, 0, 2, 100, 2500, 0, 0},     \
+    },                                                                                   \
+    .marks = {MARK_flips}, .n_marks = 1
 #define WAL_FLIPS(more_traits)                                                           \
     .machines = 3, .shards = 1, .faults_ms = 10000,                                      \
     .traits = PLAN_ANY_POLICY | PLAN_ONE_VICTIM | (more_traits),                         \
@@ -144,6 +153,36 @@ static const struct plan plans[] = {
         .name = "flips-multi",
         .about = "random stored bytes change in MODE multi",
         FLIPS(PLAN_SITES | PLAN_SNAPSHOTS), .crdt_clients = true,
+        .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
+    },
+    {
+        .name = "corrupt-file",
+        .about = "a range of the storage engine becomes unreadable",
+        ENGINE_FAULT(FAULT_CORRUPT_FILE, 4, PLAN_TRANSACTIONS),
+        .policies = {"MODE raft", "MODE primary ACK 1 READ lease", "MODE paxos"},
+    },
+    {
+        .name = "corrupt-file-trees",
+        .about = "a range of the storage engine becomes unreadable, with collections",
+        ENGINE_FAULT(FAULT_CORRUPT_FILE, 4, 0), .collection_clients = true,
+        .policies = {"MODE raft", "MODE primary ACK 1 READ lease", "MODE paxos"},
+    },
+    {
+        .name = "corrupt-file-multi",
+        .about = "a range of the storage engine becomes unreadable in MODE multi",
+        ENGINE_FAULT(FAULT_CORRUPT_FILE, 4, PLAN_SITES), .crdt_clients = true,
+        .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
+    },
+    {
+        .name = "lost-store",
+        .about = "a server loses its storage engine, but keeps its log",
+        ENGINE_FAULT(FAULT_LOST_STORE, 2, PLAN_TRANSACTIONS),
+        .policies = {"MODE raft", "MODE primary ACK 1 READ lease", "MODE paxos"},
+    },
+    {
+        .name = "lost-store-multi",
+        .about = "a server loses its storage engine in MODE multi",
+        ENGINE_FAULT(FAULT_LOST_STORE, 2, PLAN_SITES), .crdt_clients = true,
         .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
     },
     {

@@ -66,6 +66,8 @@ static struct fault draw_fault(const struct plan *plan, const struct plan_fault 
     case FAULT_FLIP:
     case FAULT_FLIP_LIVE:
     case FAULT_FLIP_STORED:
+    case FAULT_CORRUPT_FILE:
+    case FAULT_LOST_STORE:
     case FAULT_SHORTEN:
     case FAULT_SPOIL:
     case FAULT_SPOIL_LIVE:
@@ -219,6 +221,8 @@ static const char *fault_name(enum fault_kind kind)
     case FAULT_KILL_INSTALLED: return "kill after installing a snapshot";
     case FAULT_KILL_HALVED: return "kill during a checkpoint";
     case FAULT_FLIP_STORED: return "bytes changed in the storage engine";
+    case FAULT_CORRUPT_FILE: return "corrupt file in the storage engine";
+    case FAULT_LOST_STORE: return "storage engine lost";
     case FAULT_SHORTEN: return "WAL file truncated, killed";
     case FAULT_SPOIL: return "sectors unreadable, killed";
     case FAULT_SPOIL_LIVE: return "sectors unreadable while running";

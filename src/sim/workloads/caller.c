@@ -85,6 +85,7 @@ void caller_stream(struct caller *c, struct net_stream *s, enum input_kind kind)
         break;
     case INPUT_WRITABLE: break;
     case INPUT_WAL_DONE:
+    case INPUT_FETCH_DONE:
     case INPUT_JOB_DONE:
     case INPUT_ROLLBACK_DONE: check(false); break;
     }

@@ -180,6 +180,7 @@ void clients_stream(struct world *w, struct net_stream *s, enum input_kind kind)
         client_give_up(c);
         break;
     case INPUT_WAL_DONE:
+    case INPUT_FETCH_DONE:
     case INPUT_JOB_DONE:
     case INPUT_ROLLBACK_DONE: check(false); break;
     }

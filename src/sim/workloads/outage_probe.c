@@ -371,6 +371,7 @@ void outage_probes_stream(struct world *w, struct net_stream *s, enum input_kind
     case INPUT_DIAL_FAILED: give_up(o); break;
     case INPUT_WRITABLE: break;
     case INPUT_WAL_DONE:
+    case INPUT_FETCH_DONE:
     case INPUT_JOB_DONE:
     case INPUT_ROLLBACK_DONE: check(false); break;
     }

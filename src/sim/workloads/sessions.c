@@ -636,6 +636,7 @@ void session_clients_stream(struct world *w, struct net_stream *s, enum input_ki
         give_up(r);
         break;
     case INPUT_WAL_DONE:
+    case INPUT_FETCH_DONE:
     case INPUT_JOB_DONE:
     case INPUT_ROLLBACK_DONE: check(false); break;
     }

@@ -162,6 +162,7 @@ static void hand_in_stream(struct machine *m, const struct input *in)
         break;
     case INPUT_WAL_DONE:
     case INPUT_JOB_DONE:
+    case INPUT_FETCH_DONE:
     case INPUT_ROLLBACK_DONE: break;
     }
 }
@@ -177,6 +178,7 @@ static void hand_in(struct machine *m, const struct input *in)
         server_job_done(l->server, in->job, in->error);
         sites_after_job(m->world, m->index);
         break;
+    case INPUT_FETCH_DONE: server_fetch_done(l->server, in->a); break;
     case INPUT_ROLLBACK_DONE:
         server_rollback_done(l->server, (struct group_id){(uint32_t)in->a});
         break;
@@ -373,6 +375,7 @@ static void perform(struct machine *m, const struct server_action *a, const char
         if (!m->recovering) dial(m, a->conn, text);
         break;
     case SERVER_WAL: machine_queue_wal_op(m, &a->wal_op); break;
+    case SERVER_FETCH: machine_start_fetches(m, a->bytes); break;
     case SERVER_JOB: machine_queue_job(m, a->job); break;
     case SERVER_ROLLBACK: machine_queue_rollback(m, a, text); break;
     case SERVER_LOG:

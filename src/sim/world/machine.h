@@ -50,3 +50,9 @@ void machine_queue_rollback(struct machine *m, const struct server_action *a,
 /* Ends a process that has asked to exit. Fails the run if neither a fault nor a stop
  * request explains the exit. */
 void machine_handle_exit(struct machine *m, int code, const char *why);
+
+/* ---- fetches.c ---- */
+/* Decides whether the storage engine of a starting server reports records as not cached. */
+void machine_choose_misses(struct machine *m);
+/* Performs a SERVER_FETCH action. */
+void machine_start_fetches(struct machine *m, struct bytes fetches);

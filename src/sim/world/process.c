@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Starts, stops and kills the server process of a machine, and checks that each exit of a
  * process has a valid reason. */
+#include "sim/faults/corrupt_file.h"
 #include "sim/world/machine.h"
 
 #include <inttypes.h>
@@ -87,6 +88,8 @@ void world_start(struct world *w, uint32_t index)
     struct process *l = process_new(m);
 
     if (m->started) w->report.marks[MARK_restarts]++;
+    corrupt_file_salvage(w, m);
+    machine_choose_misses(m);
     m->started = true;
     m->wanted = true;
     m->anchor_ns = w->time.now_ns;
@@ -213,6 +216,8 @@ static bool explain_error_exit(struct machine *m, const char *why)
         m->feature = world_first_feature(m->world) + 1;
         return true;
     }
+    if (strstr(why, "has a corrupt file") != NULL)
+        return kv_memory_has_corrupt_range(m->kv);
     return m->process->exit_text != NULL && strstr(why, m->process->exit_text) != NULL;
 }
 

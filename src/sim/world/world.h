@@ -93,6 +93,7 @@ enum input_kind {
     INPUT_WAL_DONE,
     INPUT_JOB_DONE,
     INPUT_ROLLBACK_DONE,
+    INPUT_FETCH_DONE, /* `a` is the tag. */
 };
 
 /* Maximum number of queued background WAL operations (wal_op.beside). A server needs at

@@ -87,6 +87,7 @@ static struct old read_old(const struct batch *b, const struct ekey *key,
         return (struct old){.there = true, .pieces = count_pieces(b, at)};
     }
     recount_add_write(b->written, &r, n);
+    *b->freed_bytes += (int64_t)(key->len + RECORD_HEAD + r.length);
     return (struct old){
         .there = true,
         .deadline_ms = record_due_ms(&r),
@@ -144,6 +145,7 @@ int batch_write_node(const struct batch *b, const struct node *n)
     ekey_data(&key, b->gen, at.place, at.suffix);
     const struct old old = read_old(b, &key, &at, n);
     if (gone && !old.there) return 0;
+    if (!gone) *b->freed_bytes -= (int64_t)(key.len + RECORD_HEAD + value.len);
 
     int rc = gone ? b->ops->remove(b->txn, ekey_bytes(&key))
                   : b->ops->put(b->txn, ekey_bytes(&key), node_record(n));
@@ -159,7 +161,6 @@ int batch_copy_system(const struct batch *b, uint32_t gen_from)
 {
     struct ekey from, to;
     struct bytes key, value;
-    uint8_t record[RECORD_HEAD + SYSTEM_META_MAX + SYSTEM_VALUE_MAX];
     int rc = 0;
 
     ekey_data(&from, gen_from, system_kind_place(0).v, (struct bytes){NULL, 0});
@@ -167,20 +168,16 @@ int batch_copy_system(const struct batch *b, uint32_t gen_from)
            ekey_is_of(key, 'D', gen_from)) {
         struct data_key at;
 
-        /* Copy the key and value before the put, which may move the engine's pages. */
         if (!data_key_decode(key, &at) || at.suffix.len > SUFFIX_MAX ||
             !key_place_is_system((struct key_place){at.place}))
             break;
-        const bool is_valid = !kv_is_corrupt(value) && value.len <= sizeof record;
-        if (is_valid) memcpy(record, value.at, value.len);
         ekey_data(&to, b->gen, at.place, at.suffix);
         memcpy(from.at, key.at, key.len);
         /* Appending a 0 byte gives the next possible key, so the next seek starts after
          * this one. */
         from.at[key.len] = 0;
         from.len = (uint32_t)key.len + 1;
-        if (is_valid)
-            rc = b->ops->put(b->txn, ekey_bytes(&to), (struct bytes){record, value.len});
+        if (!kv_is_corrupt(value)) rc = b->ops->put(b->txn, ekey_bytes(&to), value);
     }
     return rc;
 }

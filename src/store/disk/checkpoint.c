@@ -3,23 +3,16 @@
  * storage engine, drop a shard and replace one store with another. store/store.h defines
  * the terms. */
 #include "base/check.h"
+#include "store/fetch.h"
 #include "store/memory/page_undo.h"
 #include "store/quarantine.h"
 #include "store/recount.h"
 
-/* Maximum number of obsolete storage engine keys that one background cleanup (sweep) job
- * deletes. Deleting this many keys takes a few milliseconds. */
-enum { SWEEP_STEPS = 4096 };
-/* A transaction keeps a copy of each engine page that it changes, and every key may be on
- * another page. The engine keeps at most ENGINE_PAGES_MAX copies. */
-enum { ENGINE_PAGE_BYTES = 4096, ENGINE_PAGES_MAX = 1 << 17 };
-/* The page copies of one part of a checkpoint take at most 1/PART_MEMORY_PART of the
- * memory limit, but a part has at least PART_KEYS_LEAST keys. */
-enum { PART_MEMORY_PART = 8, PART_KEYS_LEAST = 256 };
-/* A checkpoint is "sparse" if it changes less than 1/SPARSE_PART of the keys. Nearly every
- * key then changes another page. Syncs of the write-ahead log wait for the disk while those
- * pages are synced, so the parts of a sparse checkpoint are SPARSE_TIMES smaller. */
-enum { SPARSE_PART = 8, SPARSE_TIMES = 8 };
+/* The maximum number of generations that one sweep job deletes. */
+enum { SWEEP_GENS_MAX = 256 };
+/* The records of one part of a checkpoint take about 1/PART_MEMORY_PART of the memory limit,
+ * and at most about PART_BYTES_MAX. A part has at least PART_KEYS_LEAST keys. */
+enum { PART_MEMORY_PART = 4, PART_BYTES_MAX = 96 << 20, PART_KEYS_LEAST = 256 };
 
 bool store_busy(const struct store *s)
 {
@@ -62,8 +55,11 @@ void job_free(struct store *s)
 
 static struct batch batch_of(struct job *job, struct kv_txn *txn)
 {
-    return (struct batch){
-        .txn = txn, .ops = job->kv.ops, .gen = job->gen_new, .written = &job->written};
+    return (struct batch){.txn = txn,
+                          .ops = job->kv.ops,
+                          .gen = job->gen_new,
+                          .written = &job->written,
+                          .freed_bytes = &job->kv.freed_bytes};
 }
 
 /* ---- checkpoint ---- */
@@ -155,22 +151,23 @@ void store_freeze(struct store *s, const struct store_base *base)
 
 uint64_t store_checkpoint_bytes(const struct store *s)
 {
-    const uint64_t pages = s->memtable->n_late;
+    return memtable_bytes(s->memtable);
+}
 
-    return memtable_bytes(s->memtable) +
-           (pages < ENGINE_PAGES_MAX ? pages : ENGINE_PAGES_MAX) * ENGINE_PAGE_BYTES;
+bool store_has_unwritten_deletions(const struct store *s)
+{
+    return s->root.gen != 0 && (s->memtable->wiped || s->memtable->gone > 0);
 }
 
 /* Returns how many keys one transaction of a checkpoint writes, or 0 for all. */
 static uint32_t part_keys(const struct store *s)
 {
-    uint64_t fit = s->config.mem->limit / PART_MEMORY_PART / ENGINE_PAGE_BYTES;
-    uint32_t most = s->config.part_keys;
+    const uint64_t key_bytes = 1 + memtable_bytes(s->frozen) / (s->frozen->n + 1);
+    const uint64_t share = s->config.mem->limit / PART_MEMORY_PART;
+    uint64_t fit = (share != 0 && share < PART_BYTES_MAX ? share : PART_BYTES_MAX) /
+                   key_bytes;
+    const uint32_t most = s->config.part_keys;
 
-    if (s->frozen->n < s->root.keys / SPARSE_PART &&
-        most / SPARSE_TIMES >= PART_KEYS_LEAST)
-        most /= SPARSE_TIMES;
-    if (s->config.mem->limit == 0) return most;
     if (fit < PART_KEYS_LEAST) fit = PART_KEYS_LEAST;
     return fit < most ? (uint32_t)fit : most;
 }
@@ -181,8 +178,8 @@ bool store_is_frozen(const struct store *s)
 }
 
 /* The first checkpoint of a shard, and the first after FLUSHALL, always use a single
- * transaction. They write under a new key prefix (generation), so the storage engine need
- * not copy existing pages, which is the cost that several transactions would limit. */
+ * transaction. They write under a new key prefix (generation), which only the root record of
+ * the last part would name. */
 bool store_wants_parts(const struct store *s)
 {
     return s->frozen != NULL && s->config.part_keys > 0 && s->root.gen != 0 &&
@@ -229,21 +226,18 @@ static bool may_sweep(const struct job *job, uint32_t gen, struct bytes value)
     return state == GEN_DEAD || group.v == job->group.v;
 }
 
-/* Deletes the storage engine keys that start with the letter `kind` and the generation
- * number `gen`. Decrements *left for each key and stops at 0. */
-static int sweep_kind(const struct batch *b, char kind, uint32_t gen, uint32_t *left)
+/* Deletes the records of the generation `gen`, and its entry in the list of generations to
+ * delete. */
+static int sweep_generation(const struct batch *b, uint32_t gen)
 {
-    struct ekey from;
-    struct bytes key, value;
+    struct ekey key;
     int rc = 0;
 
-    ekey_kind(&from, kind, gen);
-    while (rc == 0 && *left > 0 &&
-           b->ops->txn_seek(b->txn, ekey_bytes(&from), &key, &value)) {
-        if (!ekey_is_of(key, kind, gen)) return 0;
-        ekey_set(&from, key);
-        rc = b->ops->remove(b->txn, ekey_bytes(&from));
-        --*left;
+    for (const char *kind = "DPTGQU"; rc == 0 && *kind != '\0'; kind++) {
+        ekey_kind(&key, *kind, gen);
+        rc = kv_is_control_key(ekey_bytes(&key))
+                 ? b->ops->remove(b->txn, ekey_bytes(&key))
+                 : b->ops->remove_prefix(b->txn, ekey_bytes(&key));
     }
     return rc;
 }
@@ -252,27 +246,32 @@ static int sweep_run(struct kv_job *kv, struct kv_txn *txn)
 {
     struct job *job = (struct job *)kv;
     const struct batch b = batch_of(job, txn);
-    uint32_t left = SWEEP_STEPS;
+    uint32_t left = SWEEP_GENS_MAX;
     uint32_t gen = 0;
     struct ekey at;
     struct bytes key, value;
     int rc = 0;
 
     for (ekey_dead_gen(&at, gen);
-         left > 0 && b.ops->txn_seek(txn, ekey_bytes(&at), &key, &value);
+         rc == 0 && left > 0 && b.ops->txn_seek(txn, ekey_bytes(&at), &key, &value);
          ekey_dead_gen(&at, gen + 1)) {
         if (key.len != 5 || key.at[0] != 'G') break;
         gen = load_u32be(key.at + 1);
         if (!may_sweep(job, gen, value)) continue;
-        for (const char *kind = "DPQT"; rc == 0 && *kind != '\0'; kind++)
-            rc = sweep_kind(&b, *kind, gen, &left);
-        if (rc != 0) return rc;
-        if (left == 0) break;
-        ekey_dead_gen(&at, gen);
-        rc = b.ops->remove(txn, ekey_bytes(&at));
-        if (rc != 0) return rc;
+        rc = sweep_generation(&b, gen);
+        left--;
     }
-    return 0;
+    return rc;
+}
+
+void garbage_note(struct store *s)
+{
+    if (s->config.shared != NULL) s->config.shared->garbage_epoch++;
+}
+
+bool store_may_sweep(const struct store *s)
+{
+    return s->config.shared == NULL || s->swept_epoch <= s->config.shared->garbage_epoch;
 }
 
 struct kv_job *store_sweep(struct store *s)
@@ -280,21 +279,20 @@ struct kv_job *store_sweep(struct store *s)
     if (store_busy(s)) return NULL;
 
     /* Restart the store's read transaction, so that it sees the obsolete data that other
-     * shards have listed for deletion, and does not keep the engine from reusing freed
-     * pages. */
+     * shards have listed for deletion. */
     store_renew(s);
+    if (!store_may_sweep(s)) return NULL;
     const struct job as = {.group = s->config.group, .gen_spared = install_gen(s)};
-    uint32_t gen = 0;
     struct ekey at;
     struct bytes key, value;
 
-    for (ekey_dead_gen(&at, gen);
-         s->config.kv.ops->seek(s->reader, ekey_bytes(&at), &key, &value);
-         ekey_dead_gen(&at, gen + 1)) {
-        if (key.len != 5 || key.at[0] != 'G') break;
-        gen = load_u32be(key.at + 1);
-        if (may_sweep(&as, gen, value)) return job_begin(s, JOB_SWEEP, sweep_run);
-    }
+    ekey_dead_gen(&at, 0);
+    for (bool more =
+             s->config.kv.ops->seek_in(s->reader, ekey_bytes(&at), 1, &key, &value);
+         more && key.len == 5; more = s->config.kv.ops->next(s->reader, &key, &value))
+        if (may_sweep(&as, load_u32be(key.at + 1), value))
+            return job_begin(s, JOB_SWEEP, sweep_run);
+    if (s->config.shared != NULL) s->swept_epoch = s->config.shared->garbage_epoch + 1;
     return NULL;
 }
 
@@ -403,6 +401,9 @@ void store_job_done(struct store *s, struct kv_job *kv, int error)
 
     const enum job_kind kind = s->job->kind;
     s->job->kind = JOB_NONE;
+    if (kind == JOB_INSTALL || kind == JOB_DROP || kind == JOB_TAKE_PLACE ||
+        (s->job->gen != 0 && s->job->gen_new != s->job->gen))
+        garbage_note(s);
     store_renew(s);
     switch (kind) {
     case JOB_CHECKPOINT: checkpoint_done(s, error); break;

@@ -2,6 +2,12 @@
 /* Reads a checkpoint's records and fails at a corrupt one. See checkpoint_reader.h. */
 #include "store/disk/checkpoint_reader.h"
 
+void pinned_records_add_path(struct pinned_records *pinned, const struct tree_walk *walk)
+{
+    for (uint32_t i = 0; i <= walk->depth && i < TREE_LEVELS_MAX; i++)
+        pinned->at[pinned->n++] = walk->step[i].page.body;
+}
+
 void checkpoint_fail_missing(struct checkpoint_reader *from)
 {
     ekey_kind(&from->corrupt, 'D', from->gen);

@@ -6,6 +6,7 @@
 
 #include "base/unwind.h"
 #include "store/disk/record.h"
+#include "tree/tree.h"
 
 struct checkpoint_reader {
     const struct kv_ops *ops;
@@ -14,6 +15,14 @@ struct checkpoint_reader {
     struct unwind unwind;
     struct ekey corrupt; /* The key of the record that could not be read, or empty. */
 };
+
+/* The records that kv_ops.release() must keep for up to five walks over one collection. */
+struct pinned_records {
+    const void *at[2 + 5 * (TREE_LEVELS_MAX + 1)];
+    uint32_t n;
+};
+/* Adds the pages from the root of a tree to the position of `walk`. */
+void pinned_records_add_path(struct pinned_records *pinned, const struct tree_walk *walk);
 
 /* Decodes the item record that an iteration has returned as `key` and `value`. */
 void checkpoint_decode(struct checkpoint_reader *from, struct bytes key,

@@ -20,15 +20,9 @@ static struct bytes value_of(struct bytes copy)
                           copy.len - CHECKSUM_HEADER_BYTES};
 }
 
-/* Returns false for the three kinds of key that hold the shards' data (store/store.h). */
-static bool is_control_record(struct bytes key)
-{
-    return key.at[0] != 'D' && key.at[0] != 'P' && key.at[0] != 'T';
-}
-
 size_t checksum_stored_bytes(struct bytes key, size_t len)
 {
-    return (CHECKSUM_HEADER_BYTES + len) * (is_control_record(key) ? 2 : 1);
+    return (CHECKSUM_HEADER_BYTES + len) * (kv_is_control_key(key) ? 2 : 1);
 }
 
 void checksum_encode(struct bytes key, struct bytes value, uint8_t *out)
@@ -37,9 +31,9 @@ void checksum_encode(struct bytes key, struct bytes value, uint8_t *out)
 
     out[0] = MARKER;
     store_u32le(out + KEY_SUM_AT, sum_of(key));
-    store_u32le(out + VALUE_SUM_AT, sum_of(value));
+    store_u32le(out + VALUE_SUM_AT, sum_of(value) + kv_is_corrupt(value));
     if (value.len > 0) memcpy(out + CHECKSUM_HEADER_BYTES, value.at, value.len);
-    if (is_control_record(key)) memcpy(out + copy_bytes, out, copy_bytes);
+    if (kv_is_control_key(key)) memcpy(out + copy_bytes, out, copy_bytes);
 }
 
 /* Verifies one header and the value after it. */
@@ -71,7 +65,7 @@ static NOT_INLINED enum kv_check decode_control(struct bytes key, struct bytes s
 
 enum kv_check checksum_decode(struct bytes key, struct bytes stored, struct bytes *value)
 {
-    if (UNLIKELY(is_control_record(key))) return decode_control(key, stored, value);
+    if (UNLIKELY(kv_is_control_key(key))) return decode_control(key, stored, value);
 
     const enum kv_check result = check_copy(key, stored);
     if (LIKELY(result != KV_CORRUPT)) {

@@ -12,9 +12,9 @@
  * key, the header or the value makes only one field wrong, so the record is recognized as
  * corrupt and never as a record of an earlier release.
  *
- * The separate checksum of the key has two uses. A lookup that misses can cheaply test the
- * keys of the two neighbouring records. And if one byte of a key has changed, trying all
- * values of each byte finds the original key.
+ * The separate checksum of the key serves the conversion of an LMDB store, whose keys have no
+ * other protection. If one byte of a key has changed, trying all values of each byte finds the
+ * original key.
  *
  * A server cannot start without its few control records, such as its identity and the
  * shards' root records. Header and value of a control record are stored twice in a row, and
@@ -27,7 +27,8 @@ enum { CHECKSUM_HEADER_BYTES = 1 + 4 + 4 };
 
 /* Returns the size of a value of `len` bytes when it is stored with checksums. */
 size_t checksum_stored_bytes(struct bytes key, size_t len);
-/* Writes `value` with its checksums to `out`, which has checksum_stored_bytes() bytes. */
+/* Writes `value` with its checksums to `out`, which has checksum_stored_bytes() bytes.
+ * KV_CORRUPT_VALUE gets a wrong checksum. */
 void checksum_encode(struct bytes key, struct bytes value, uint8_t *out);
 /* Verifies the record that has this key and the bytes `stored`. Sets *value to the value
  * without checksums, or to KV_CORRUPT_VALUE if the result is KV_CORRUPT. */

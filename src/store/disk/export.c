@@ -79,8 +79,6 @@ struct store_export *store_export_open(struct mem *mem, struct kv kv,
                                        struct group_id group)
 {
     struct kv_reader *reader = kv.ops->reader_open(kv.engine);
-    if (reader == NULL) return NULL;
-
     struct ekey key;
     struct bytes value;
     ekey_root(&key, group);
@@ -101,6 +99,8 @@ struct store_export *store_export_open(struct mem *mem, struct kv kv,
         .ops = kv.ops, .reader = reader, .gen = x->root.gen};
     /* A key in quarantine may be outdated although its checksum is right. */
     ekey_kind(&key, 'Q', x->root.gen);
+    if (kv.ops->get(reader, ekey_bytes(&key), &value)) x->from.corrupt = key;
+    ekey_kind(&key, 'U', x->root.gen);
     if (kv.ops->get(reader, ekey_bytes(&key), &value)) x->from.corrupt = key;
     if (has_root && x->root.towards.v == 0) return x;
     store_export_close(x);
@@ -158,6 +158,7 @@ static bool next_key(struct store_export *x, struct bytes *key, struct bytes *va
     const struct kv_ops *ops = x->kv.ops;
     struct data_key at;
 
+    ops->release(x->reader, NULL, 0);
     if (x->key.len > 0) {
         if (!ops->next(x->reader, key, value)) return false;
     } else {
@@ -407,6 +408,7 @@ static void put_records(const void *arg)
     struct buf *out = r->out;
 
     while (x->at != AT_DONE && out->len + BACKUP_RECORD_MAX <= r->len_max) {
+        if (x->dumps || x->chunks) dump_out_release(&x->dump);
         switch (x->at) {
         case AT_HEAD:
             backup_put_head(&x->writer, out, x->group, x->root.term, x->root.index);
@@ -466,7 +468,7 @@ static void put_effects(const void *arg)
     const struct chunk_reading *r = arg;
     struct store_export *x = r->x;
 
-    key_effects_verify(x->effects);
+    key_effects_release(x->effects);
     while (*r->budget > 0 && x->at != AT_DONE && !is_chunk_full(r)) {
         const size_t before = r->chunk->len;
         if (!key_effects_next(x->effects, r->chunk) && !open_next_key(x)) x->at = AT_DONE;

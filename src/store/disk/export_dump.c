@@ -60,6 +60,22 @@ void dump_out_close(struct dump_out *d)
     buf_free(&d->run);
 }
 
+void dump_out_release(struct dump_out *d)
+{
+    const struct stream_walk *walks[] = {&d->stream.entries, &d->stream.groups,
+                                         &d->stream.consumers, &d->stream.owned};
+    struct pinned_records pinned = {{d->c.tree.root.at, d->large.at}, 2};
+
+    /* A walk over a small hash or set points into all of its pages. */
+    if (d->walk.next < d->walk.n_sorted) return;
+    pinned_records_add_path(&pinned, &d->walk.tree);
+    for (size_t i = 0; i < sizeof walks / sizeof walks[0]; i++) {
+        pinned_records_add_path(&pinned, &walks[i]->walk);
+        pinned.at[pinned.n++] = walks[i]->element.value.at;
+    }
+    d->from->ops->release(d->from->reader, pinned.at, pinned.n);
+}
+
 /* Chooses the collection's elements for the next DUMP payload (part), writes that
  * payload's header, and returns the elements' encoded size. This extra pass is needed
  * because a backup stores the length before the data. */

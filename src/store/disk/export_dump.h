@@ -49,6 +49,8 @@ void dump_out_open(struct dump_out *d, struct checkpoint_reader *from, struct me
 /* Frees the encoder's buffers. Does not close the reader that was passed to
  * dump_out_open(). */
 void dump_out_close(struct dump_out *d);
+/* Releases the records of the reader that the encoder no longer needs. */
+void dump_out_release(struct dump_out *d);
 /* Starts the next part of the collection and sets *length to the part's size in bytes.
  * Each part is a complete DUMP payload. Returns false after the last part. */
 bool dump_out_part(struct dump_out *d, uint64_t *length);

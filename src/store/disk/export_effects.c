@@ -23,10 +23,6 @@ struct key_effects {
     struct tree_pages pages;
     struct collection c;
     struct ordered_walk walk;
-    /* The numbers of the pages that were read when the walk began. A walk in insertion order
-     * points into all of them. */
-    struct buf first_pages;
-    bool is_opening;
     struct buf field, value;
     /* A value that the storage engine holds in pieces. `page` is 0 for a string. */
     struct {
@@ -37,9 +33,8 @@ struct key_effects {
 
 static struct bytes find_page(void *ctx, uint64_t number)
 {
-    struct key_effects *k = ctx;
+    const struct key_effects *k = ctx;
 
-    if (k->is_opening) buf_put_u64(&k->first_pages, number);
     return checkpoint_page(k->from, k->c.id, number);
 }
 
@@ -49,7 +44,7 @@ struct key_effects *key_effects_new(struct checkpoint_reader *from, struct mem *
 
     k->from = from;
     k->pages = (struct tree_pages){.find = find_page, .ctx = k};
-    k->first_pages = k->field = k->value = buf_new(temporary);
+    k->field = k->value = buf_new(temporary);
     return k;
 }
 
@@ -68,26 +63,19 @@ void key_effects_open(struct key_effects *k, const struct data_key *at,
     if (k->next == NEXT_STRING) return;
     collection_open(&k->c, r->value, &k->pages, k->field.mem);
     if (r->type == ITEM_HASH && hash_is_ordered(&k->c)) k->put.flags |= EFFECT_ORDERED;
-    k->first_pages.len = 0;
-    k->is_opening = true;
     ordered_walk_begin(&k->walk, &k->c, r->type == ITEM_HASH ? ITEM_HASH : ITEM_NONE, 0);
-    k->is_opening = false;
 }
 
-void key_effects_verify(struct key_effects *k)
+void key_effects_release(struct key_effects *k)
 {
-    const struct tree_walk *path = &k->walk.tree;
-    struct cursor first_pages = cursor_of(buf_bytes(&k->first_pages));
-    struct record record;
-    uint64_t number;
+    struct pinned_records pinned = {{k->record.value.at, k->record.key.at}, 2};
 
-    if (k->next == NEXT_NOTHING) return;
-    checkpoint_item(k->from, &k->at, &record);
-    if (k->next != NEXT_ELEMENT) return;
-    while (k->walk.next < k->walk.n_sorted && get_u64(&first_pages, &number))
-        (void)find_page(k, number);
-    for (uint32_t i = 1; i <= path->depth; i++)
-        (void)find_page(k, path->step[i].number);
+    if (k->next == NEXT_ELEMENT) {
+        /* A walk in insertion order points into all pages. */
+        if (k->walk.next < k->walk.n_sorted) return;
+        pinned_records_add_path(&pinned, &k->walk.tree);
+    }
+    k->from->ops->release(k->from->reader, pinned.at, pinned.n);
 }
 
 /* ---- Values ---- */

@@ -22,9 +22,8 @@ struct key_effects *key_effects_new(struct checkpoint_reader *from,
  * until key_effects_next() returns false. */
 void key_effects_open(struct key_effects *k, const struct data_key *at,
                       const struct record *r);
-/* Verifies the checksums of the records that the reader still points into. Call this after a
- * pause, in which the storage engine may have read those records from disk again. */
-void key_effects_verify(struct key_effects *k);
+/* Releases the records of the reader that the current key no longer needs. */
+void key_effects_release(struct key_effects *k);
 /* Appends at most one effect, or the next 1 MB of a large value. Returns false if the key is
  * complete. */
 bool key_effects_next(struct key_effects *k, struct buf *out);

@@ -74,8 +74,6 @@ struct block *store_share(struct store *s, struct bytes key, const struct item *
                           bool *needs_verification)
 {
     struct kv_reader *reader = s->config.kv.ops->reader_open(s->config.kv.engine);
-    if (reader == NULL) return NULL;
-
     const bool is_immediate = fits_iteration(s, item->value.len);
     struct fill *f = mem_zero(s->config.mem, sizeof *f);
     uint8_t room[SUFFIX_MAX];

@@ -20,6 +20,7 @@ static void clear(struct store *s)
 {
     struct install *in = s->install;
 
+    s->swept_epoch = 0; /* An abandoned snapshot is obsolete. */
     if (in != NULL) {
         buf_free(&in->in);
         buf_free(&in->last);

@@ -36,7 +36,6 @@ struct item_reader *item_reader_open(struct store *s)
 
     if (store_checkpoint_is_tainted(s)) return NULL;
     struct kv_reader *reader = kv.ops->reader_open(kv.engine);
-    if (reader == NULL) return NULL;
 
     struct item_reader *r = mem_zero(s->config.mem, sizeof *r);
     r->store = s;
@@ -114,6 +113,7 @@ enum item_read item_reader_next(struct item_reader *r, struct stored_item *out)
 {
     struct bytes key, value;
 
+    r->ops->release(r->reader, NULL, 0);
     if (advance(r, &key, &value) && ekey_is_of(key, 'D', r->root.gen) && !is_page(key)) {
         ekey_set(&r->item, key);
         const enum item_read result = decode(r, key, value, out);
@@ -134,6 +134,7 @@ enum item_read item_reader_next_page(struct item_reader *r, struct tree_id id,
     struct data_key at;
     bool found;
 
+    r->ops->release(r->reader, NULL, 0);
     page_key(name, id, 0);
     const uint64_t first = page_place_of((struct bytes){name, sizeof name}).v;
     if (r->page.len == 0) {

@@ -30,8 +30,8 @@ struct stored_item {
     struct bytes value;
 };
 
-/* Opens the last checkpoint. Returns NULL if there is none, if it is partly written or has
- * data in quarantine, or if the storage engine has too many open read transactions. */
+/* Opens the last checkpoint. Returns NULL if there is none, or if it is partly written or
+ * has data in quarantine. */
 struct item_reader *item_reader_open(struct store *s);
 /* Closes the reader. Accepts NULL. */
 void item_reader_close(struct item_reader *r);

@@ -2,31 +2,35 @@
 /* The interface to the storage engine: an ordered, transactional key-value store that all
  * shards of a server share.
  *
- * There are two implementations: LMDB (src/host/disk/kv_lmdb.h) and an in-memory engine
- * for the simulator and tests (kv_memory.h). Both have the same semantics. A reader is a
- * read transaction: it sees one commit, until reader_renew() moves it to the latest
- * commit. A write transaction is atomic, even across a crash.
+ * There are two implementations: RocksDB (src/host/engine/kv_rocksdb.h) and an in-memory
+ * engine for the simulator and tests (kv_memory.h). Both have the same semantics. A reader is
+ * a read transaction: it sees one commit, until reader_renew() moves it to the latest commit.
+ * A write transaction is atomic, even across a crash.
  *
  *       struct kv_reader *r = kv.ops->reader_open(kv.engine);
  *       if (kv.ops->get(r, key, &value)) ...
  *       kv.ops->reader_close(kv.engine, r);
  *
- * The event loop reads directly and never waits for a writer. Keys and values from a
- * reader are valid until reader_renew() or reader_close() is called on that reader. Those
- * from `next` are valid only until the next call on the same cursor.
+ * A reader holds a copy of each record that it has returned, until the reader is released,
+ * renewed or closed. A caller that reads many records must therefore call release() regularly.
+ *
+ * A read never waits for a writer, but may wait for the disk. store/fetch.h describes how the
+ * event loop avoids that.
  *
  * Writes happen only inside a job (struct kv_job). The host runs jobs on a background
  * thread, one at a time and in order, and reports each result to the event loop. A job's
  * run() may access only the job's own memory, frozen memtables and the transaction, and
  * may allocate only from its own struct mem.
  *
- * `put` and `remove` return 0 or an errno. If run() returns an error, the transaction is
+ * The functions that write return 0 or an errno. If run() returns an error, the transaction is
  * rolled back and the error is reported. A transient error (file_error_is_transient()) is
  * retried. Any other error means that the storage engine has failed.
  *
- * The engine verifies the checksums of every record that it returns (checksum.h). A corrupt
- * record is found like any other, but its value is KV_CORRUPT_VALUE, which no decoder
- * accepts. */
+ * There are two kinds of corruption. A *corrupt record* has failed its own checksum
+ * (checksum.h). The record is found like any other, but its value is KV_CORRUPT_VALUE, which no
+ * decoder accepts. A *corrupt file* makes a range of keys unreadable. A lookup in that range
+ * finds KV_CORRUPT_VALUE, whether or not the key exists. The engine then commits no further
+ * transaction, and must be copied into a new engine (engine_copy.h). */
 #pragma once
 
 #include "base/bytes.h"
@@ -44,8 +48,8 @@ enum kv_check {
     KV_UNCHECKED, /* The record was written without checksums. */
     KV_RECOVERED, /* Stored bytes have changed, but the returned key and value are right. */
     KV_CORRUPT,
-    /* The record is corrupt, and its key is unknown. The returned key is a substitute that
-     * has the right position in the iteration. */
+    /* The next records are unreadable, and their keys are unknown. The returned key is a
+     * substitute that has the right position in the iteration. The iteration may end here. */
     KV_KEY_LOST,
 };
 
@@ -57,32 +61,71 @@ static inline bool kv_is_corrupt(struct bytes value)
     return value.at == NULL;
 }
 
+/* Returns false for the three kinds of key that hold the shards' data (store/store.h). A server
+ * cannot start without the other records, so the engines store them redundantly. */
+static inline bool kv_is_control_key(struct bytes key)
+{
+    return key.at[0] != 'D' && key.at[0] != 'P' && key.at[0] != 'T';
+}
+
+struct kv_status {
+    bool has_corrupt_file;
+    /* A failed write has left the engine read-only, although the disk works again. */
+    bool must_reopen;
+    /* The disk has only the free space that the engine needs to reclaim deleted data. */
+    bool is_low_on_space;
+    uint64_t records; /* An estimate, for progress reports. */
+    uint64_t file_bytes, memory_bytes;
+};
+
 struct kv_ops {
-    /* Opens a read transaction on the latest commit. Returns NULL if too many are
-     * open. */
+    /* Opens a read transaction on the latest commit. */
     struct kv_reader *(*reader_open)(void *engine);
     void (*reader_renew)(void *engine, struct kv_reader *reader);
     void (*reader_close)(void *engine, struct kv_reader *reader);
+    /* Frees the records that the reader holds, except those into which one of the `n` addresses
+     * in `keep` points. The cursor keeps its position. */
+    void (*release)(struct kv_reader *reader, const void *const *keep, uint32_t n);
     bool (*get)(struct kv_reader *reader, struct bytes key, struct bytes *value);
+    /* Like get(), but the next call of this function frees the value. */
+    bool (*get_transient)(struct kv_reader *reader, struct bytes key,
+                          struct bytes *value);
+    /* Returns whether get() can look up `key` without waiting for the disk. */
+    bool (*is_cached)(struct kv_reader *reader, struct bytes key);
     /* Moves the cursor to the first key >= `from`. Returns false if there is none. */
     bool (*seek)(struct kv_reader *reader, struct bytes from, struct bytes *key,
                  struct bytes *value);
+    /* Like seek(), but the iteration covers only the keys that start with the first `prefix_len`
+     * bytes of `from`. It therefore never has to skip other shards' deleted records. */
+    bool (*seek_in)(struct kv_reader *reader, struct bytes from, uint32_t prefix_len,
+                    struct bytes *key, struct bytes *value);
     bool (*next)(struct kv_reader *reader, struct bytes *key, struct bytes *value);
-    /* Returns the state of the record that `seek` or `next` returned last. */
+    /* Returns the state of the record that the cursor has returned last. */
     enum kv_check (*last_check)(const struct kv_reader *reader);
-    /* Returns the number of records in the engine, for progress reports. */
-    uint64_t (*count)(struct kv_reader *reader);
 
+    /* Writes a record. KV_CORRUPT_VALUE writes a corrupt record, and requires checksums. */
     int (*put)(struct kv_txn *txn, struct bytes key, struct bytes value);
     /* Deletes a key. Also returns 0 if the key did not exist. */
     int (*remove)(struct kv_txn *txn, struct bytes key);
-    /* Reads inside a transaction. These functions see the transaction's own writes. */
+    /* Deletes all keys that start with `prefix`. The transaction must not read or write such a
+     * key, before or afterwards. */
+    int (*remove_prefix)(struct kv_txn *txn, struct bytes prefix);
+    /* Looks up a key, and sees the transaction's own writes. The result of this function and of
+     * txn_seek() is valid until the next call of either, or the next write of that key. */
     bool (*txn_get)(struct kv_txn *txn, struct bytes key, struct bytes *value);
+    /* Finds the first key >= `from`, as of the start of the transaction. */
     bool (*txn_seek)(struct kv_txn *txn, struct bytes from, struct bytes *key,
                      struct bytes *value);
     /* Makes all later writes include checksums. Call this inside a job, or while no job is
      * queued. Releases below feature level 4 cannot read such records. */
     void (*enable_checksums)(void *engine);
+
+    /* Returns the state of the engine, without reading the disk. */
+    struct kv_status (*status)(void *engine);
+    /* Sets whether the cluster has other servers, which could rebuild a lost store. */
+    void (*set_has_peers)(void *engine, bool has_peers);
+    /* Allows the engine to delete the corrupt files that an earlier repair has set aside. */
+    void (*discard_corrupt_files)(void *engine);
 };
 
 struct kv {
@@ -100,4 +143,7 @@ struct kv_job {
     bool is_checkpoint; /* The job counts in the statistics of checkpoints. */
     const struct kv_ops *ops;
     uint64_t id; /* Assigned by the server, and reported back when the job is done. */
+    /* May be set by run(): the size of the records that the job has deleted or replaced, minus
+     * that of the new records. The engine uses this figure to schedule compactions. */
+    int64_t freed_bytes;
 };

@@ -1,11 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "store/disk/kv_memory.h"
 
+#include <errno.h>
 #include <string.h>
 
 #include "base/check.h"
+#include "base/hash.h"
 #include "base/prng.h"
 #include "store/disk/checksum.h"
+#include "store/disk/held_records.h"
+#include "store/disk/record.h"
 
 /* The in-memory storage engine is a skip list of keys. Each key has a list of versions,
  * newest first, and each version has the number of the commit that wrote it. A reader
@@ -16,7 +20,7 @@
  *      version numbered commit + 1 exists only while a transaction runs.
  *  M2  Keys with versions that may become unnecessary are in the queue `stale`. Every
  *      other key has exactly one version, which is not a deletion. */
-enum { LEVELS = 12 };
+enum { LEVELS = 12, CACHE_SLOTS = 64 };
 
 struct version {
     struct version *older;
@@ -46,12 +50,15 @@ struct kv_reader {
     uint64_t commit;
     /* The cursor: reader_next() returns the first key >= these bytes. */
     uint8_t at[KV_KEY_MAX + 1];
-    size_t at_len;
+    size_t at_len; /* 0 if the iteration has ended. */
+    uint32_t prefix_len;
     enum kv_check last_check;
+    struct held_records held;
 };
 
 struct kv_txn {
     struct kv_memory *m;
+    int error;
 };
 
 struct kv_memory {
@@ -65,6 +72,14 @@ struct kv_memory {
     uint64_t bytes;
     struct kv_txn txn;
     bool has_checksums, bug_unverified;
+    /* The data keys from `corrupt_from` to `corrupt_to` are unreadable, if those are not empty. */
+    struct ekey corrupt_from, corrupt_to;
+    bool has_corrupt_file; /* A read has met that range. */
+    /* The simulated cache: the hashes of recently fetched keys, and the chance that another key
+     * is not cached. */
+    uint64_t fetched[CACHE_SLOTS];
+    uint32_t misses_per_mille;
+    struct prng misses;
 };
 
 static struct bytes entry_key(const struct entry *e)
@@ -143,22 +158,18 @@ static struct version *seen_by(const struct entry *e, uint64_t commit)
     return v == NULL || v->gone ? NULL : v;
 }
 
-static enum kv_check decode(const struct kv_memory *m, struct bytes key,
-                            const struct version *v, struct bytes *value)
+static struct bytes stored_bytes(const struct version *v)
 {
-    const enum kv_check result = checksum_decode(key, (struct bytes){v->at, v->len},
-                                                 value);
-
-    if (result == KV_CORRUPT && m->bug_unverified)
-        *value = (struct bytes){v->at + CHECKSUM_HEADER_BYTES,
-                                v->len - CHECKSUM_HEADER_BYTES};
-    return result;
+    return (struct bytes){v->at, v->len};
 }
 
-static const struct version *show_from(struct entry *e, uint64_t commit,
-                                       struct bytes *key)
+/* Returns the version of the first key >= `from` that exists at `commit`, or NULL. */
+static const struct version *seek_at(struct kv_memory *m, uint64_t commit,
+                                     struct bytes from, struct bytes *key)
 {
-    for (; e != NULL; e = e->next[0]) {
+    struct entry **links[LEVELS];
+
+    for (const struct entry *e = find_links(m, from, links); e != NULL; e = e->next[0]) {
         const struct version *v = seen_by(e, commit);
         if (v == NULL) continue;
         *key = entry_key(e);
@@ -167,16 +178,23 @@ static const struct version *show_from(struct entry *e, uint64_t commit,
     return NULL;
 }
 
-static bool get_at(struct kv_memory *m, uint64_t commit, struct bytes key,
-                   struct bytes *value)
+static struct version *get_at(struct kv_memory *m, uint64_t commit, struct bytes key)
 {
     struct entry **links[LEVELS];
-    struct entry *e = find_links(m, key, links);
-    if (e == NULL || !bytes_equal(entry_key(e), key)) return false;
+    const struct entry *e = find_links(m, key, links);
 
-    const struct version *v = seen_by(e, commit);
-    if (v == NULL) return false;
-    (void)decode(m, key, v, value);
+    return e != NULL && bytes_equal(entry_key(e), key) ? seen_by(e, commit) : NULL;
+}
+
+/* Returns whether a read of the keys from `from` to `to` meets the corrupt range. */
+static bool meets_corruption(struct kv_memory *m, struct bytes from, struct bytes to)
+{
+    if (LIKELY(m->corrupt_to.len == 0) ||
+        bytes_compare(from, ekey_bytes(&m->corrupt_to)) > 0 ||
+        bytes_compare(to, ekey_bytes(&m->corrupt_from)) < 0)
+        return false;
+    if (from.len > 0 && to.at[0] == from.at[0] && kv_is_control_key(from)) return false;
+    m->has_corrupt_file = true;
     return true;
 }
 
@@ -247,6 +265,7 @@ static struct kv_reader *reader_open(void *engine)
 
     r->m = m;
     r->commit = m->commit;
+    r->held = held_records_new(m->mem, true);
     r->next = m->readers;
     m->readers = r;
     return r;
@@ -257,6 +276,7 @@ static void reader_renew(void *engine, struct kv_reader *r)
     struct kv_memory *m = engine;
     const uint64_t before = r->commit;
 
+    held_records_release(&r->held, NULL, 0);
     r->at_len = 0;
     if (before == m->commit) return;
     r->commit = m->commit;
@@ -275,13 +295,57 @@ static void reader_close(void *engine, struct kv_reader *r)
     while (*link != r)
         link = &(*link)->next;
     *link = r->next;
+    held_records_release(&r->held, NULL, 0);
     mem_free(m->mem, r, sizeof *r);
     prune_all(m);
 }
 
+static void reader_release(struct kv_reader *r, const void *const *keep, uint32_t n)
+{
+    held_records_release(&r->held, keep, n);
+}
+
+static struct bytes value_of(const struct kv_reader *r, const struct held_record *held)
+{
+    const size_t head = held->key.len + CHECKSUM_HEADER_BYTES;
+
+    if (held->check != KV_CORRUPT || !r->m->bug_unverified) return held->value;
+    return (struct bytes){held->bytes + head, held->size - sizeof *held - head - 1};
+}
+
+static bool get(struct kv_reader *r, struct bytes key, struct bytes *value,
+                bool is_transient)
+{
+    if (meets_corruption(r->m, key, key)) {
+        *value = KV_CORRUPT_VALUE;
+        return true;
+    }
+    const struct version *v = get_at(r->m, r->commit, key);
+    if (v == NULL) return false;
+    *value = value_of(r, (is_transient ? held_records_add_transient : held_records_add)(
+                             &r->held, key, stored_bytes(v)));
+    return true;
+}
+
 static bool reader_get(struct kv_reader *r, struct bytes key, struct bytes *value)
 {
-    return get_at(r->m, r->commit, key, value);
+    return get(r, key, value, false);
+}
+
+static bool reader_get_transient(struct kv_reader *r, struct bytes key,
+                                 struct bytes *value)
+{
+    return get(r, key, value, true);
+}
+
+static bool reader_is_cached(struct kv_reader *r, struct bytes key)
+{
+    struct kv_memory *m = r->m;
+
+    if (m->misses_per_mille == 0 || held_records_find(&r->held, key) != NULL) return true;
+    const uint64_t hash = hash64(key);
+    return m->fetched[hash % CACHE_SLOTS] == hash ||
+           !prng_chance(&m->misses, m->misses_per_mille);
 }
 
 /* Positions the cursor after `key`. The cursor stores a key instead of a pointer, because
@@ -295,37 +359,54 @@ static void set_cursor(struct kv_reader *r, struct bytes key)
     r->at_len = key.len + 1;
 }
 
+static bool reader_seek_in(struct kv_reader *r, struct bytes from, uint32_t prefix_len,
+                           struct bytes *key, struct bytes *value)
+{
+    const struct version *v = seek_at(r->m, r->commit, from, key);
+    const struct held_record *held;
+    uint8_t end[KV_KEY_MAX];
+
+    if (v != NULL && prefix_len > 0 &&
+        (key->len < prefix_len || memcmp(key->at, from.at, prefix_len) != 0))
+        v = NULL;
+    if (v == NULL) {
+        if (prefix_len > 0) memcpy(end, from.at, prefix_len);
+        memset(end + prefix_len, UINT8_MAX, sizeof end - prefix_len);
+        *key = (struct bytes){end, sizeof end};
+    }
+    r->prefix_len = prefix_len;
+    if (meets_corruption(r->m, from, *key)) {
+        held = held_records_add_lost(&r->held, from);
+        r->at_len = 0;
+    } else if (v != NULL) {
+        held = held_records_add(&r->held, *key, stored_bytes(v));
+        set_cursor(r, *key);
+    } else {
+        *key = (struct bytes){NULL, 0};
+        r->at_len = 0;
+        return false;
+    }
+    r->last_check = held->check;
+    *key = held->key;
+    *value = value_of(r, held);
+    return true;
+}
+
 static bool reader_seek(struct kv_reader *r, struct bytes from, struct bytes *key,
                         struct bytes *value)
 {
-    struct entry **links[LEVELS];
-
-    const struct version *v = show_from(find_links(r->m, from, links), r->commit, key);
-    if (v == NULL) return false;
-    r->last_check = decode(r->m, *key, v, value);
-    set_cursor(r, *key);
-    return true;
+    return reader_seek_in(r, from, 0, key, value);
 }
 
 static bool reader_next(struct kv_reader *r, struct bytes *key, struct bytes *value)
 {
-    check(r->at_len > 0);
-
-    return reader_seek(r, (struct bytes){r->at, r->at_len}, key, value);
+    return r->at_len > 0 &&
+           reader_seek_in(r, (struct bytes){r->at, r->at_len}, r->prefix_len, key, value);
 }
 
 static enum kv_check reader_last_check(const struct kv_reader *r)
 {
     return r->last_check;
-}
-
-static uint64_t reader_count(struct kv_reader *r)
-{
-    uint64_t n = 0;
-
-    for (const struct entry *e = r->m->head[0]; e != NULL; e = e->next[0])
-        n += seen_by(e, r->commit) != NULL;
-    return n;
 }
 
 /* ---- writing ---- */
@@ -368,27 +449,59 @@ static int txn_put(struct kv_txn *txn, struct bytes key, struct bytes value)
 
 static bool txn_get(struct kv_txn *txn, struct bytes key, struct bytes *value)
 {
-    return get_at(txn->m, txn->m->commit + 1, key, value);
+    const struct version *v = get_at(txn->m, txn->m->commit + 1, key);
+
+    if (meets_corruption(txn->m, key, key)) txn->error = EILSEQ;
+    if (v != NULL) (void)checksum_decode(key, stored_bytes(v), value);
+    return v != NULL;
 }
 
 static int txn_remove(struct kv_txn *txn, struct bytes key)
 {
-    struct bytes value;
-
-    if (txn_get(txn, key, &value))
+    if (get_at(txn->m, txn->m->commit + 1, key) != NULL)
         write_version(txn->m, key, true, (struct bytes){NULL, 0});
+    return 0;
+}
+
+static int txn_remove_prefix(struct kv_txn *txn, struct bytes prefix)
+{
+    struct entry **links[LEVELS];
+
+    for (const struct entry *e = find_links(txn->m, prefix, links);
+         e != NULL && e->key_len >= prefix.len &&
+         memcmp(entry_key(e).at, prefix.at, prefix.len) == 0;
+         e = e->next[0])
+        (void)txn_remove(txn, entry_key(e));
     return 0;
 }
 
 static bool txn_seek(struct kv_txn *txn, struct bytes from, struct bytes *key,
                      struct bytes *value)
 {
-    struct entry **links[LEVELS];
+    const struct version *v = seek_at(txn->m, txn->m->commit, from, key);
 
-    const struct version *v = show_from(find_links(txn->m, from, links),
-                                        txn->m->commit + 1, key);
-    if (v != NULL) (void)decode(txn->m, *key, v, value);
-    return v != NULL;
+    if (v == NULL) return false;
+    if (meets_corruption(txn->m, from, *key)) txn->error = EILSEQ;
+    (void)checksum_decode(*key, stored_bytes(v), value);
+    return true;
+}
+
+static struct kv_status status(void *engine)
+{
+    const struct kv_memory *m = engine;
+
+    return (struct kv_status){.has_corrupt_file = m->has_corrupt_file};
+}
+
+static void set_has_peers(void *engine, bool has_peers)
+{
+    (void)engine;
+    (void)has_peers;
+}
+
+static void discard_corrupt_files(void *engine)
+{
+    (void)engine;
 }
 
 static void enable_checksums(void *engine)
@@ -419,8 +532,9 @@ int kv_memory_run(struct kv_memory *m, struct kv_job *job, int fail)
 {
     check(m->touched == NULL);
 
+    m->txn.error = m->has_corrupt_file && job->writes ? EILSEQ : 0;
     const int rc = job->run(job, job->writes ? &m->txn : NULL);
-    const int error = rc != 0 ? rc : fail;
+    const int error = m->txn.error != 0 ? m->txn.error : rc != 0 ? rc : fail;
     if (job->writes) end_txn(m, error == 0);
     return error;
 }
@@ -461,16 +575,23 @@ struct kv kv_memory_kv(struct kv_memory *m)
         .reader_open = reader_open,
         .reader_renew = reader_renew,
         .reader_close = reader_close,
+        .release = reader_release,
         .get = reader_get,
+        .get_transient = reader_get_transient,
+        .is_cached = reader_is_cached,
         .seek = reader_seek,
+        .seek_in = reader_seek_in,
         .next = reader_next,
         .last_check = reader_last_check,
-        .count = reader_count,
         .put = txn_put,
         .remove = txn_remove,
+        .remove_prefix = txn_remove_prefix,
         .txn_get = txn_get,
         .txn_seek = txn_seek,
         .enable_checksums = enable_checksums,
+        .status = status,
+        .set_has_peers = set_has_peers,
+        .discard_corrupt_files = discard_corrupt_files,
     };
     return (struct kv){&ops, m};
 }
@@ -482,14 +603,33 @@ uint64_t kv_memory_bytes(const struct kv_memory *m)
 
 uint8_t *kv_memory_stored(struct kv_memory *m, struct bytes key, size_t *len)
 {
-    struct entry **links[LEVELS];
-    const struct entry *e = find_links(m, key, links);
-    if (e == NULL || !bytes_equal(entry_key(e), key)) return NULL;
+    struct version *v = get_at(m, m->commit, key);
 
-    struct version *v = seen_by(e, m->commit);
     if (v == NULL) return NULL;
     *len = v->len;
     return v->at;
+}
+
+void kv_memory_corrupt_range(struct kv_memory *m, struct bytes from, struct bytes to)
+{
+    ekey_set(&m->corrupt_from, from);
+    ekey_set(&m->corrupt_to, to);
+}
+
+bool kv_memory_has_corrupt_range(const struct kv_memory *m)
+{
+    return m->corrupt_to.len > 0;
+}
+
+void kv_memory_set_misses(struct kv_memory *m, uint32_t per_mille, uint64_t seed)
+{
+    m->misses_per_mille = per_mille;
+    m->misses = prng_seed(seed);
+}
+
+void kv_memory_fetch(struct kv_memory *m, struct bytes key)
+{
+    m->fetched[hash64(key) % CACHE_SLOTS] = hash64(key);
 }
 
 void kv_memory_skip_verification(struct kv_memory *m)

@@ -23,5 +23,14 @@ uint64_t kv_memory_bytes(const struct kv_memory *m);
 /* Returns the stored bytes of a record, including its checksums, so that a test can change
  * them. Sets *len to their number. Returns NULL if the record does not exist. */
 uint8_t *kv_memory_stored(struct kv_memory *m, struct bytes key, size_t *len);
+/* Makes the keys from `from` to `to` unreadable, as a corrupt file would. Control records stay
+ * readable, because the real engine has a second copy of them. */
+void kv_memory_corrupt_range(struct kv_memory *m, struct bytes from, struct bytes to);
+/* Returns whether kv_memory_corrupt_range() has been called. */
+bool kv_memory_has_corrupt_range(const struct kv_memory *m);
+/* Makes is_cached() deny this share of the keys that were not fetched recently. */
+void kv_memory_set_misses(struct kv_memory *m, uint32_t per_mille, uint64_t seed);
+/* Completes a fetch of `key` (store/fetch.h). */
+void kv_memory_fetch(struct kv_memory *m, struct bytes key);
 /* Enables a deliberate bug for the simulator: reads return the values of corrupt records. */
 void kv_memory_skip_verification(struct kv_memory *m);

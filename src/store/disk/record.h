@@ -36,6 +36,7 @@ enum {
     EXTRA_MAX = 65536,
     ROOT_MAX = 1 + 8 + 8 + 4 + 8 + 8 + 3 + EXTRA_MAX + 8 + 8,
     RECORD_HEAD = 18,
+    GEN_PREFIX_BYTES = 1 + 4, /* The length of the result of ekey_kind(). */
     DATA_HEAD = 1 + 4 + 8,
     DUE_HEAD = 1 + 4 + 8 + 8,
 };
@@ -142,11 +143,11 @@ static inline size_t piece_len(uint64_t length, uint32_t n)
 }
 
 /* Reads the piece with the storage engine key `key`, which must have `len` bytes. Returns
- * false if the piece is corrupt or missing. */
+ * false if the piece is corrupt or missing. The next call frees the piece. */
 static inline bool piece_read(const struct kv_ops *ops, struct kv_reader *reader,
                               const struct ekey *key, size_t len, struct bytes *out)
 {
-    return ops->get(reader, ekey_bytes(key), out) && out->len == len;
+    return ops->get_transient(reader, ekey_bytes(key), out) && out->len == len;
 }
 
 /* A shard's root record, which describes the shard's last complete checkpoint. */

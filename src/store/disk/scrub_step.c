@@ -22,10 +22,9 @@ void scrub_step_free(struct scrub_step *step, struct kv kv)
     buf_free(&step->rewrites);
 }
 
-bool scrub_step_open(struct scrub_step *step, struct kv kv)
+void scrub_step_open(struct scrub_step *step, struct kv kv)
 {
     step->reader = kv.ops->reader_open(kv.engine);
-    return step->reader != NULL;
 }
 
 void scrub_step_close(struct scrub_step *step, struct kv kv)
@@ -85,6 +84,7 @@ void scrub_step_verify(struct scrub_step *step, const struct kv_ops *ops)
         note_record(step, step->bug_skips && step->records % 2 == 1 ? KV_VALID : result,
                     key, value);
         bytes += value.len;
+        ops->release(step->reader, NULL, 0);
     }
     step->is_last = true;
 }
@@ -99,7 +99,7 @@ int scrub_step_rewrite(struct scrub_step *step, const struct kv_ops *ops,
     for (struct cursor in = cursor_of(buf_bytes(&step->rewrites));
          rc == 0 && get_blob(&in, &key);) {
         if (!ops->txn_get(txn, key, &value) || kv_is_corrupt(value)) continue;
-        /* The put may move the engine's page that holds the value. */
+        /* The put ends the validity of `value`. */
         copy.len = 0;
         memcpy(buf_extend(&copy, value.len), value.at, value.len);
         rc = ops->put(txn, key, buf_bytes(&copy));

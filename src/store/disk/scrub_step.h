@@ -38,8 +38,8 @@ struct scrub_step {
 void scrub_step_init(struct scrub_step *step, const struct mem *mem);
 /* Frees the step. Its job must not be running. */
 void scrub_step_free(struct scrub_step *step, struct kv kv);
-/* Opens the step's read transaction. Returns false if too many are open. */
-MUST_USE bool scrub_step_open(struct scrub_step *step, struct kv kv);
+/* Opens the step's read transaction. */
+void scrub_step_open(struct scrub_step *step, struct kv kv);
 /* Verifies the next records, and sets the results. */
 void scrub_step_verify(struct scrub_step *step, const struct kv_ops *ops);
 /* Ends the step's read transaction, if one is open. */

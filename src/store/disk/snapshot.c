@@ -44,7 +44,6 @@ struct store_snapshot *store_snapshot_open_old(struct store *s)
 {
     const struct kv kv = s->config.kv;
     struct kv_reader *reader = kv.ops->reader_open(kv.engine);
-    if (reader == NULL) return NULL;
 
     struct ekey key;
     struct bytes value;
@@ -210,6 +209,7 @@ static void put_head(struct store_snapshot *snap)
 
 static void put_record(struct store_snapshot *snap)
 {
+    snap->kv.ops->release(snap->reader, NULL, 0);
     switch (snap->at) {
     case AT_HEAD: put_head(snap); break;
     case AT_ITEM: put_next_item(snap); break;

@@ -150,7 +150,6 @@ void memtable_put(struct memtable *t, struct node *n)
         t->piece[piece] = mem_alloc(t->mem, piece_size(piece));
     }
     n->number = t->n++;
-    t->n_late += n->late;
     *place_of(t, n->number) = n;
     if (n->number % 8 == 0) *deleted_bits_of(t, n->number) = 0;
     if (n->what == NODE_GONE) flip_deleted(t, n->number);

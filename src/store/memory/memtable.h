@@ -42,8 +42,7 @@ struct memtable {
     /* Bytes of the key versions that are not worth caching after a checkpoint
      * (node.evict_first). */
     uint64_t evict_first;
-    uint64_t gone;   /* Bytes of the deletion markers (NODE_GONE). */
-    uint32_t n_late; /* Number of keys that were added with the `late` flag. */
+    uint64_t gone; /* Bytes of the deletion markers (NODE_GONE). */
 
     struct arena_mem hints;
     /* Maps an expiry time to the list of keys (struct hint) that were written with that

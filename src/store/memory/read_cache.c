@@ -106,7 +106,11 @@ void read_cache_remember(struct store *s, uint64_t place, struct bytes key,
 {
     const struct store_read_cache *all = s->config.kept;
 
-    if (all == NULL || all->bytes + r->length >= all->bytes_max) return;
+    /* The cache may exceed its limit a little, so that eviction makes space for hot keys. */
+    if (all == NULL ||
+        all->bytes + r->length >=
+            all->bytes_max + all->bytes_max / (2 * (uint64_t)PATIENCE_PART))
+        return;
     if ((r->flags & RECORD_PIECES) != 0 || r->change.v > s->root.index.v) return;
     struct node *n = node_new(&s->kept.nodes, 0,
                               &(struct node_content){.what = NODE_RECORD,

@@ -7,6 +7,8 @@
 #include "base/temporary.h"
 #include "data/multi/crdt_mass.h"
 
+enum { RELEASE_CELLS = 1024 };
+
 struct cells *cells_new(struct mem *mem, bool lww, const struct writers *writers)
 {
     struct cells *c = mem_zero(mem, sizeof *c);
@@ -98,6 +100,12 @@ uint64_t cells_digest(struct cells *c, struct checkpoint_reader *from,
     open_crdt_collection(&b, c, from, r);
     for (uint64_t rank = 0; crdt_collection_at(&b, rank, &c->whole, &name, &bytes);
          rank++) {
+        /* The cell's bytes are in the last page that was read, or in c->whole. */
+        if (rank % RELEASE_CELLS == 0)
+            from->ops->release(from->reader,
+                               (const void *[]){r->value.at, name.field.at, bytes.meta.at,
+                                                bytes.value.at},
+                               4);
         if (!crdt_collection_has_type(name.type) ||
             crdt_collection_count(&b, name.type) == 0)
             continue;

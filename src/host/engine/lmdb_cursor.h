@@ -11,7 +11,6 @@
 
 #include <lmdb.h>
 
-#include "host/disk/lmdb_readahead.h"
 #include "store/disk/kv.h"
 
 struct lmdb_cursor {
@@ -20,25 +19,19 @@ struct lmdb_cursor {
      * changed. */
     struct bytes key, value;
     enum kv_check check;
-    struct lmdb_readahead readahead;
     uint8_t room[KV_KEY_MAX];
 };
+
+static inline MDB_val lmdb_val(struct bytes b)
+{
+    return (MDB_val){.mv_size = b.len, .mv_data = (void *)(uintptr_t)b.at};
+}
 
 /* Returns whether an LMDB read found its key. Any other error ends the process. Defined in
  * kv_lmdb.c. */
 bool lmdb_found(int rc);
 
-/* Looks up `key`. Afterwards the cursor's position is undefined unless the record is
- * valid. */
-bool lmdb_cursor_get(struct lmdb_cursor *c, struct bytes key);
 /* Moves to the first key >= `from`. Returns false if there is none. */
 bool lmdb_cursor_seek(struct lmdb_cursor *c, struct bytes from);
 /* Moves to the next record. Returns false if there is none. */
 bool lmdb_cursor_next(struct lmdb_cursor *c);
-
-/* Moves the cursor of a write transaction to the first key >= `from`, and sets *any to false
- * if there is none. Records whose changed keys mislead the search are first stored under
- * their original keys again, so that no write lands at a wrong position. With `exact`, only
- * the key `from` itself counts. Returns 0 or an LMDB error. */
-int lmdb_cursor_seek_to_write(struct lmdb_cursor *c, struct bytes from, bool exact,
-                              bool *any);

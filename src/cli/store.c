@@ -1,0 +1,123 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements `sennit store`, which changes the store of a stopped server. */
+#include <errno.h>
+#include <stdio.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "base/file_error.h"
+#include "base/text.h"
+#include "cli/cli.h"
+#include "host/engine/store_dir.h"
+#include "host/os/memory.h"
+#include "store/lost_ranges.h"
+
+enum { MEMORY_BYTES = 256 << 20 };
+
+static const char help[] =
+    "usage: sennit store downgrade [--data DIR]\n"
+    "       sennit store accept-loss --shard N --yes [--data DIR]\n"
+    "\n"
+    "  Changes the store of a stopped server.\n"
+    "\n"
+    "  downgrade converts the store to the format of sennit 0.3 and earlier. This\n"
+    "  undoes an upgrade, and works until the cluster has reached feature level 5.\n"
+    "\n"
+    "  accept-loss declares the records that a corrupt file has destroyed to be\n"
+    "  deleted. Use it only if the shard has no healthy replica and no backup.\n"
+    "\n"
+    "  --data DIR               data directory of the server (default ./sennit-data)\n"
+    "  --shard N                the shard that the log and `sennit status` name\n"
+    "  --yes                    confirm that the lost keys may count as absent\n"
+    "\n"
+    "example: go back to the previous release\n"
+    "  sennit store downgrade --data ./a\n";
+
+static int fail(const struct data_dir_error *why)
+{
+    fprintf(stderr, "sennit: %s\n", why->text);
+    return why->exit_code;
+}
+
+static int downgrade(const struct store_dir_config *config)
+{
+    struct data_dir_error why;
+
+    if (!store_dir_downgrade(config, &why)) return fail(&why);
+    puts("converted the store; start this server with the earlier release");
+    return 0;
+}
+
+static int accept_loss(const struct store_dir_config *config, uint32_t shard)
+{
+    struct mem mem = memory_of_malloc();
+    struct data_dir_error why;
+    struct kv_rocksdb *engine = store_dir_open(config, &why);
+
+    if (engine == NULL) return fail(&why);
+    struct accept_loss_job j = accept_loss_job(kv_rocksdb_kv(engine), &mem,
+                                               (struct group_id){shard});
+    const int error = kv_rocksdb_run(engine, &j.job);
+    kv_rocksdb_close(engine);
+    if (error == ENOENT)
+        fprintf(stderr, "sennit: the store has no data of shard %u\n", shard);
+    else if (error != 0)
+        fprintf(stderr, "sennit: cannot change the store: %s; %s\n",
+                file_error_text(error), file_error_remedy(error));
+    else if (j.had_loss)
+        printf("the lost records of shard %u now count as deleted\n", shard);
+    else
+        printf("shard %u has no lost records; nothing was changed\n", shard);
+    return error != 0;
+}
+
+/* Runs accept-loss for `shard`, or downgrade if `shard` is 0. */
+static int run_in(const char *data, uint32_t shard)
+{
+    const struct log log = {.fd = STDERR_FILENO, .level = LOG_INFO};
+    struct data_dir_error why;
+    struct data_dir dir;
+
+    if (!data_dir_open_existing(&dir, data, &why)) return fail(&why);
+    const struct store_dir_config config = {
+        .dir = &dir, .log = &log, .memory_bytes = MEMORY_BYTES};
+    const int code = shard == 0 ? downgrade(&config) : accept_loss(&config, shard);
+    data_dir_close(&dir);
+    return code;
+}
+
+int command_store(int n, const char *const *args)
+{
+    const char *data = "./sennit-data", *shard = NULL;
+    bool yes = false;
+    const struct option options[] = {
+        {"--data", .value = &data, .wants = "a value: the data directory"},
+        {"--shard", .value = &shard, .wants = "a value: the number of a shard"},
+        {"--yes", .set = &yes}};
+    const struct grammar grammar = {"store", options, 3, NULL};
+    struct words words;
+    int64_t number;
+
+    if (wants_help(n, args)) {
+        fputs(help, stdout);
+        return 0;
+    }
+    const int wrong = read_words(&grammar, n, args, &words);
+    if (wrong != 0) return wrong;
+    if (words.n == 1 && strcmp(words.all[0], "downgrade") == 0)
+        return shard == NULL ? run_in(data, 0)
+                             : usage_error("store downgrade: --shard does not apply");
+    if (words.n != 1 || strcmp(words.all[0], "accept-loss") != 0)
+        return usage_error("store: expected downgrade or accept-loss");
+    /* Acting on incomplete cluster metadata could delete replicas, or admit clients without a
+     * password. */
+    if (shard == NULL || !parse_i64(bytes_of_str(shard), &number) || number < 1 ||
+        number > INT32_MAX)
+        return usage_error(
+            "store accept-loss: --shard needs a number from 1; if the cluster "
+            "metadata is lost, restore a backup");
+    if (!yes)
+        return usage_error(
+            "store accept-loss: the lost keys will count as absent; add --yes");
+    return run_in(data, (uint32_t)number);
+}

@@ -1,0 +1,194 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the pool of threads that read records. See fetch_threads.h. */
+#include "host/engine/fetch_threads.h"
+
+#include <errno.h>
+#include <pthread.h>
+#include <stdlib.h>
+
+#include "base/check.h"
+#include "host/os/allocation.h"
+#include "host/os/clock.h"
+#include "host/os/memory.h"
+#include "host/os/priority.h"
+#include "store/disk/record.h"
+
+enum {
+    THREADS_MAX = 32,
+    STACK_BYTES = 512 << 10,
+    /* A read that takes this long has waited for the disk. The reads count as slow until
+     * SLOW_READS further reads have been fast. */
+    SLOW_NS = 60000,
+    SLOW_READS = 4,
+    /* While the reads are fast, this many justify a further thread or a notification. */
+    BATCH = 64,
+};
+
+struct fetch_threads {
+    struct fetch_config config;
+    struct mem mem;
+    struct buf taken; /* Belongs to the caller of fetch_threads_take(). */
+
+    pthread_mutex_t lock; /* Protects all following fields, and `mem`. */
+    pthread_cond_t work;
+    struct buf queue, done;
+    size_t queue_at;
+    uint64_t n_queued, n_started, n_started_at_push;
+    uint32_t n_threads, n_sleeping, n_waking, slowness;
+    bool is_notified, is_stopping;
+    pthread_t threads[THREADS_MAX];
+};
+
+static void *work(void *arg);
+
+static int add_thread(struct fetch_threads *t)
+{
+    pthread_attr_t attributes;
+
+    check(pthread_attr_init(&attributes) == 0);
+    (void)pthread_attr_setstacksize(&attributes, STACK_BYTES);
+    const int error = pthread_create(&t->threads[t->n_threads], &attributes, work, t);
+    check(pthread_attr_destroy(&attributes) == 0);
+    t->n_threads += error == 0;
+    t->n_waking += error == 0;
+    return error;
+}
+
+/* Wakes or starts one more thread if the queue needs it. That thread does the same. */
+static void wake_if_needed(struct fetch_threads *t, bool is_stalled)
+{
+    const uint32_t awake = t->n_threads - t->n_sleeping;
+
+    if (t->n_queued == 0 || t->n_waking > 0 || t->is_stopping) return;
+    if (t->slowness == 0 && !is_stalled && t->n_queued <= (uint64_t)awake * BATCH) return;
+    if (t->n_sleeping > 0) {
+        t->n_waking++;
+        check(pthread_cond_signal(&t->work) == 0);
+    } else if (t->n_threads < THREADS_MAX) {
+        (void)add_thread(t);
+    }
+}
+
+static uint64_t take_next(struct fetch_threads *t, struct ekey *key)
+{
+    struct cursor in = cursor_of(
+        (struct bytes){t->queue.at + t->queue_at, t->queue.len - t->queue_at});
+    struct bytes bytes;
+    uint64_t tag;
+
+    check(get_u64(&in, &tag) && get_blob(&in, &bytes));
+    ekey_set(key, bytes);
+    t->queue_at = t->queue.len - cursor_left(&in);
+    if (t->queue_at >= t->queue.len / 2) {
+        buf_cut_front(&t->queue, t->queue_at);
+        t->queue_at = 0;
+    }
+    t->n_queued--;
+    t->n_started++;
+    return tag;
+}
+
+/* Runs the next fetch. The caller holds the lock, which is released meanwhile. */
+static void fetch_next(struct fetch_threads *t)
+{
+    struct ekey key;
+    const uint64_t tag = take_next(t, &key);
+
+    wake_if_needed(t, false);
+    check(pthread_mutex_unlock(&t->lock) == 0);
+    const uint64_t start_ns = clock_monotonic_ns();
+    t->config.fetch(t->config.engine, ekey_bytes(&key));
+    const bool is_slow = clock_monotonic_ns() - start_ns >= SLOW_NS;
+    check(pthread_mutex_lock(&t->lock) == 0);
+    t->slowness = is_slow ? SLOW_READS : t->slowness - (t->slowness > 0);
+    buf_put_u64(&t->done, tag);
+    if (t->is_notified ||
+        (t->slowness == 0 && t->n_queued > 0 && t->done.len < BATCH * sizeof tag))
+        return;
+    t->is_notified = true;
+    check(pthread_mutex_unlock(&t->lock) == 0);
+    t->config.notify(t->config.ctx);
+    check(pthread_mutex_lock(&t->lock) == 0);
+}
+
+static void *work(void *arg)
+{
+    struct fetch_threads *t = arg;
+
+    priority_avoid_preempting();
+    check(pthread_mutex_lock(&t->lock) == 0);
+    while (!t->is_stopping) {
+        if (t->n_waking > 0) t->n_waking--;
+        while (t->n_queued > 0 && !t->is_stopping)
+            fetch_next(t);
+        t->n_sleeping++;
+        if (!t->is_stopping) check(pthread_cond_wait(&t->work, &t->lock) == 0);
+        t->n_sleeping--;
+    }
+    check(pthread_mutex_unlock(&t->lock) == 0);
+    return NULL;
+}
+
+struct fetch_threads *fetch_threads_start(struct fetch_config config)
+{
+    struct fetch_threads *t = malloc(sizeof *t);
+
+    exit_unless_allocated(t);
+    *t = (struct fetch_threads){.config = config, .mem = memory_of_malloc()};
+    t->queue = t->done = t->taken = buf_new(&t->mem);
+    check(pthread_mutex_init(&t->lock, NULL) == 0);
+    check(pthread_cond_init(&t->work, NULL) == 0);
+    check(pthread_mutex_lock(&t->lock) == 0);
+    const int error = add_thread(t);
+    check(pthread_mutex_unlock(&t->lock) == 0);
+    if (error == 0) return t;
+    fetch_threads_stop(t);
+    errno = error;
+    return NULL;
+}
+
+void fetch_threads_push(struct fetch_threads *t, struct bytes fetches)
+{
+    struct bytes key;
+    uint64_t tag, n = 0;
+
+    for (struct cursor in = cursor_of(fetches);
+         get_u64(&in, &tag) && get_blob(&in, &key);)
+        n++;
+    check(pthread_mutex_lock(&t->lock) == 0);
+    /* No fetch has started since the last push, so the running ones may hang. */
+    const bool is_stalled = t->n_started == t->n_started_at_push;
+    t->n_started_at_push = t->n_started;
+    buf_put(&t->queue, fetches.at, fetches.len);
+    t->n_queued += n;
+    wake_if_needed(t, is_stalled);
+    check(pthread_mutex_unlock(&t->lock) == 0);
+}
+
+struct bytes fetch_threads_take(struct fetch_threads *t)
+{
+    const struct buf empty = {t->taken.at, 0, t->taken.cap, &t->mem};
+
+    check(pthread_mutex_lock(&t->lock) == 0);
+    t->taken = t->done;
+    t->done = empty;
+    t->is_notified = false;
+    check(pthread_mutex_unlock(&t->lock) == 0);
+    return buf_bytes(&t->taken);
+}
+
+void fetch_threads_stop(struct fetch_threads *t)
+{
+    check(pthread_mutex_lock(&t->lock) == 0);
+    t->is_stopping = true;
+    check(pthread_cond_broadcast(&t->work) == 0);
+    check(pthread_mutex_unlock(&t->lock) == 0);
+    for (uint32_t i = 0; i < t->n_threads; i++)
+        check(pthread_join(t->threads[i], NULL) == 0);
+    check(pthread_cond_destroy(&t->work) == 0);
+    check(pthread_mutex_destroy(&t->lock) == 0);
+    buf_free(&t->queue);
+    buf_free(&t->done);
+    buf_free(&t->taken);
+    free(t);
+}

@@ -1,0 +1,414 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Configures, opens and closes RocksDB, and translates its errors. See kv_rocksdb.h. */
+#include <errno.h>
+#include <fcntl.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "base/check.h"
+#include "host/engine/rocksdb_state.h"
+#include "host/os/allocation.h"
+#include "host/os/priority.h"
+#include "store/disk/checksum.h"
+
+enum {
+    /* The parts of the memory limit for the block cache and for each of two write buffers. */
+    CACHE_PART = 8,
+    WRITE_BUFFER_PART = 64,
+    /* The cache has 4 shards, and a shard must be able to hold a record of 1 MB. */
+    CACHE_SHARD_BITS = 2,
+    CACHE_LEAST_BYTES = 8 << 20,
+    WRITE_BUFFER_LEAST_BYTES = 2 << 20,
+    WRITE_BUFFER_MOST_BYTES = 32 << 20,
+    FILTER_BITS_PER_KEY = 10,
+    /* The newest format that RocksDB 7.8, which Debian 12 has, can read. */
+    TABLE_FORMAT = 5,
+    CHECKSUM_XXH3 = 4,
+    CORES_PER_COMPACTION = 4,
+    COMPACTIONS_MAX = 8,
+    ERRNO_MAX = 133,
+};
+#define CACHE_MOST_BYTES (UINT64_C(8) << 30)
+
+static const char fixed_options[] =
+    "compression=kLZ4Compression;"
+    "level_compaction_dynamic_level_bytes=true;"
+    "target_file_size_base=33554432;"
+    "max_compaction_bytes=402653184;"
+    "level0_file_num_compaction_trigger=8;"
+    /* RocksDB would block a write for as long as the disk is too full for a compaction.
+     * rocksdb_write.c delays writes instead. */
+    "level0_slowdown_writes_trigger=1000000;"
+    "level0_stop_writes_trigger=1000000;"
+    "soft_pending_compaction_bytes_limit=0;"
+    "hard_pending_compaction_bytes_limit=0;"
+    /* A server must start on an almost full disk. */
+    "avoid_flush_during_recovery=true;"
+    "allow_fallocate=false;"
+    "max_manifest_file_size=4194304;"
+    "info_log_level=WARN_LEVEL;"
+    "max_log_file_size=1048576;"
+    "keep_log_file_num=2;"
+    "stats_dump_period_sec=0;"
+    "stats_persist_period_sec=0;"
+    /* The event loop must not delete files, or wait behind the sync of a whole file. */
+    "avoid_unnecessary_blocking_io=true;"
+    "bytes_per_sync=1048576;"
+    "compaction_readahead_size=1048576;"
+    "max_file_opening_threads=1;"
+    "table_cache_numshardbits=2;"
+    "memtable_prefix_bloom_size_ratio=0.02;"
+    "memtable_whole_key_filtering=true";
+
+#ifdef __SANITIZE_THREAD__
+/* ThreadSanitizer cannot see the atomic operations of an uninstrumented library. */
+__attribute__((visibility("default"))) const char *__tsan_default_suppressions(void);
+const char *__tsan_default_suppressions(void)
+{
+    return "called_from_lib:librocksdb.so\nrace:librocksdb.so\n";
+}
+#endif
+
+/* ---- errors ---- */
+
+/* The C API reports an error only as text, which for a system call ends with strerror(). */
+static int errno_of(const char *text)
+{
+    const size_t len = strlen(text);
+
+    if (strncmp(text, "IO error", strlen("IO error")) != 0) return EILSEQ;
+    for (int error = 1; error <= ERRNO_MAX; error++) {
+        const char *end = strerror(error);
+        if (len < strlen(end) || strcmp(text + len - strlen(end), end) != 0) continue;
+        const bool is_read = strstr(text, "While pread") != NULL ||
+                             strstr(text, "reading") != NULL;
+        const bool is_lost = error == EIO || error == EBADMSG || error == EUCLEAN ||
+                             error == EINVAL;
+        return error == ENOENT || (is_read && is_lost) ? EILSEQ : error;
+    }
+    return strstr(text, "No space left") != NULL ? ENOSPC : EIO;
+}
+
+int rocks_take_error(char *text)
+{
+    const int error = text == NULL ? 0 : errno_of(text);
+
+    rocksdb_free(text);
+    return error;
+}
+
+uint64_t rocks_property(const struct kv_rocksdb *e, const char *name)
+{
+    uint64_t value;
+
+    return rocksdb_property_int(e->db, name, &value) == 0 ? value : 0;
+}
+
+/* ---- the identity file ---- */
+
+int rocks_save_identity(struct kv_rocksdb *e, uint64_t commit, const struct bytes *record)
+{
+    struct identity_file *f = &e->identity;
+
+    if (e->identity_fd < 0) return 0;
+    check(pthread_mutex_lock(&e->identity_lock) == 0);
+    const bool has_peers = e->has_peers, has_corrupt_file = e->has_corrupt_file;
+    const bool needs_sync = record != NULL || f->has_peers != has_peers;
+    int error = 0;
+    if (needs_sync || commit != 0 || f->has_corrupt_file != has_corrupt_file) {
+        if (commit != 0) f->commit = commit;
+        f->has_peers = has_peers;
+        f->has_corrupt_file = has_corrupt_file;
+        if (record != NULL) {
+            struct bytes value;
+            f->has_checksums = checksum_decode(BYTES_OF("I"), *record, &value) !=
+                               KV_UNCHECKED;
+            f->record_len = value.len <= sizeof f->record ? value.len : 0;
+            if (f->record_len > 0) memcpy(f->record, value.at, value.len);
+        }
+        error = identity_file_write(e->identity_fd, f);
+    }
+    check(pthread_mutex_unlock(&e->identity_lock) == 0);
+    return error == 0 && needs_sync && fdatasync(e->identity_fd) != 0 ? errno : error;
+}
+
+void rocks_note_corruption(struct kv_rocksdb *e)
+{
+    if (!atomic_exchange(&e->has_corrupt_file, true))
+        (void)rocks_save_identity(e, 0, NULL);
+}
+
+static int open_identity_file(struct kv_rocksdb *e, const char *path)
+{
+    e->identity = identity_file_read(path);
+    e->has_peers = e->identity.has_peers;
+    e->identity_fd = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+    return e->identity_fd < 0 ? errno : 0;
+}
+
+/* ---- options ---- */
+
+static uint64_t clamp(uint64_t value, uint64_t least, uint64_t most)
+{
+    return value < least ? least : value > most ? most : value;
+}
+
+/* The indexes and filters are partitioned and in the cache, so that their memory does not grow
+ * with the data. */
+static void set_table_options(struct kv_rocksdb *e, uint64_t memory_bytes)
+{
+    rocksdb_block_based_table_options_t *t = rocksdb_block_based_options_create();
+    rocksdb_lru_cache_options_t *cache = rocksdb_lru_cache_options_create();
+
+    rocksdb_lru_cache_options_set_capacity(
+        cache, clamp(memory_bytes / CACHE_PART, CACHE_LEAST_BYTES, CACHE_MOST_BYTES));
+    rocksdb_lru_cache_options_set_num_shard_bits(cache, CACHE_SHARD_BITS);
+    e->cache = rocksdb_cache_create_lru_opts(cache);
+    rocksdb_lru_cache_options_destroy(cache);
+    rocksdb_block_based_options_set_block_cache(t, e->cache);
+    rocksdb_block_based_options_set_format_version(t, TABLE_FORMAT);
+    rocksdb_block_based_options_set_checksum(t, CHECKSUM_XXH3);
+    rocksdb_block_based_options_set_filter_policy(
+        t, rocksdb_filterpolicy_create_bloom_full(FILTER_BITS_PER_KEY));
+    rocksdb_block_based_options_set_index_type(
+        t, rocksdb_block_based_table_index_type_two_level_index_search);
+    rocksdb_block_based_options_set_partition_filters(t, true);
+    rocksdb_block_based_options_set_cache_index_and_filter_blocks(t, true);
+    rocksdb_block_based_options_set_pin_top_level_index_and_filter(t, true);
+    rocksdb_options_set_block_based_table_factory(e->options, t);
+    rocksdb_block_based_options_destroy(t);
+}
+
+static int n_compactions(void)
+{
+    return (int)clamp((uint64_t)sysconf(_SC_NPROCESSORS_ONLN) / CORES_PER_COMPACTION, 1,
+                      COMPACTIONS_MAX);
+}
+
+static void set_options(struct kv_rocksdb *e, const struct kv_rocksdb_config *c)
+{
+    rocksdb_options_t *defaults = rocksdb_options_create(), *o = rocksdb_options_create();
+    const uint64_t memory_bytes = c->memory_bytes;
+    const bool is_source = c->mode == ROCKSDB_INSPECT || c->mode == ROCKSDB_DRAIN;
+    char *text = NULL;
+
+    rocksdb_get_options_from_string(defaults, fixed_options, o, &text);
+    check(text == NULL);
+    rocksdb_options_destroy(defaults);
+    e->options = o;
+    set_table_options(e, memory_bytes);
+    rocksdb_options_set_uint64add_merge_operator(o);
+    rocksdb_options_set_write_buffer_size(o, clamp(memory_bytes / WRITE_BUFFER_PART,
+                                                   WRITE_BUFFER_LEAST_BYTES,
+                                                   WRITE_BUFFER_MOST_BYTES));
+    rocksdb_options_set_max_open_files(
+        o, (int)clamp(c->files_max, KV_ROCKSDB_FILES_LEAST, INT32_MAX));
+    rocksdb_options_set_max_background_flushes(o, 1);
+    rocksdb_options_set_max_background_compactions(o, n_compactions());
+    rocksdb_options_set_create_if_missing(o, c->mode == ROCKSDB_CREATE ||
+                                                 c->mode == ROCKSDB_FILL);
+    rocksdb_options_set_paranoid_checks(o, !is_source);
+    rocksdb_options_set_disable_auto_compactions(o, is_source);
+}
+
+/* RocksDB's threads inherit the priority of the thread that starts them. */
+static void *start_pools(void *unused)
+{
+    rocksdb_env_t *env = rocksdb_create_default_env();
+
+    priority_lower();
+    rocksdb_env_set_background_threads(env, n_compactions());
+    rocksdb_env_set_high_priority_background_threads(env, 1);
+    rocksdb_env_destroy(env);
+    return unused;
+}
+
+/* ---- opening ---- */
+
+static bool read_numbers(struct kv_rocksdb *e, struct bytes key, uint64_t *first,
+                         uint64_t *second)
+{
+    bool is_corrupt = false;
+    rocksdb_pinnableslice_t *slice = rocks_get(e, e->latest, key, &is_corrupt);
+
+    if (slice == NULL) return false;
+    struct cursor in = cursor_of(rocks_bytes(slice));
+    const bool is_valid = get_u64(&in, first) && (second == NULL || get_u64(&in, second));
+    rocksdb_pinnableslice_destroy(slice);
+    return is_valid;
+}
+
+static void load_state(struct kv_rocksdb *e)
+{
+    struct bytes value;
+    uint64_t count;
+    bool is_corrupt;
+
+    if (!read_numbers(e, LAST_COMMIT_KEY, &e->commit, &e->garbage_bytes) ||
+        !read_numbers(e, COMMIT_COUNT_KEY, &count, NULL) || count != e->commit)
+        e->commit = 0;
+    rocksdb_pinnableslice_t *identity = rocks_get(e, e->latest, BYTES_OF("I"),
+                                                  &is_corrupt);
+    if (identity == NULL) return;
+    const struct bytes record = rocks_bytes(identity);
+    e->has_checksums = checksum_decode(BYTES_OF("I"), record, &value) != KV_UNCHECKED;
+    /* A failure is ignored, because a server must start on a full disk. */
+    (void)rocks_save_identity(e, e->commit, &record);
+    rocksdb_pinnableslice_destroy(identity);
+}
+
+static char *open_database(struct kv_rocksdb *e)
+{
+    const char *const names[] = {"default"};
+    const rocksdb_options_t *const options[] = {e->options};
+    char *text = NULL;
+
+    if (e->mode == ROCKSDB_INSPECT)
+        e->db = rocksdb_open_for_read_only_column_families(
+            e->options, e->dir, 1, names, options, &e->family, false, &text);
+    else
+        e->db = rocksdb_open_column_families(e->options, e->dir, 1, names, options,
+                                             &e->family, &text);
+    return text;
+}
+
+static void *fail(struct kv_rocksdb *e, int code, struct kv_rocksdb_error *error)
+{
+    if (error->text[0] == 0)
+        snprintf(error->text, sizeof error->text, "%s", strerror(code));
+    error->code = code;
+    kv_rocksdb_close(e);
+    return NULL;
+}
+
+struct kv_rocksdb *kv_rocksdb_open(const struct kv_rocksdb_config *config,
+                                   struct kv_rocksdb_error *error)
+{
+    struct kv_rocksdb *e = calloc(1, sizeof *e);
+    pthread_t starter;
+
+    exit_unless_allocated(e);
+    *error = (struct kv_rocksdb_error){0};
+    /* Exceeding the file size limit must return EFBIG instead of killing the process. */
+    signal(SIGXFSZ, SIG_IGN);
+    e->mode = config->mode;
+    e->identity_fd = -1;
+    snprintf(e->dir, sizeof e->dir, "%s", config->dir);
+    if (config->reserve_path != NULL)
+        snprintf(e->reserve_path, sizeof e->reserve_path, "%s", config->reserve_path);
+    if (config->corrupt_prefix != NULL)
+        snprintf(e->corrupt_prefix, sizeof e->corrupt_prefix, "%s",
+                 config->corrupt_prefix);
+    check(pthread_mutex_init(&e->lock, NULL) == 0);
+    check(pthread_mutex_init(&e->identity_lock, NULL) == 0);
+    check(pthread_cond_init(&e->wake, NULL) == 0);
+    e->latest = rocksdb_readoptions_create();
+    set_options(e, config);
+    int rc = pthread_create(&starter, NULL, start_pools, NULL);
+    if (rc != 0) return fail(e, rc, error);
+    check(pthread_join(starter, NULL) == 0);
+
+    (void)rocks_make_space(e, 0);
+    char *text = open_database(e);
+    if (text != NULL) {
+        snprintf(error->text, sizeof error->text, "%s", text);
+        return fail(e, rocks_take_error(text), error);
+    }
+    if (config->identity_path != NULL) rc = open_identity_file(e, config->identity_path);
+    load_state(e);
+    rocks_publish_snapshot(e);
+    rocks_measure(e);
+    if (rc == 0 && e->mode <= ROCKSDB_CREATE) rc = rocks_start_maintenance(e);
+    return rc == 0 ? e : fail(e, rc, error);
+}
+
+void kv_rocksdb_close(struct kv_rocksdb *e)
+{
+    if (e->db != NULL) {
+        rocks_stop_maintenance(e);
+        (void)rocks_save_identity(e, 0, NULL);
+        rocks_free_snapshots(e);
+        rocksdb_column_family_handle_destroy(e->family);
+        rocksdb_close(e->db);
+    }
+    rocksdb_readoptions_destroy(e->latest);
+    rocksdb_options_destroy(e->options);
+    rocksdb_cache_destroy(e->cache);
+    if (e->identity_fd >= 0) close(e->identity_fd);
+    check(pthread_cond_destroy(&e->wake) == 0);
+    check(pthread_mutex_destroy(&e->identity_lock) == 0);
+    check(pthread_mutex_destroy(&e->lock) == 0);
+    free(e);
+}
+
+void kv_rocksdb_destroy(const char *dir)
+{
+    rocksdb_options_t *options = rocksdb_options_create();
+    char *text = NULL;
+
+    rocksdb_destroy_db(options, dir, &text);
+    rocksdb_options_destroy(options);
+    rocksdb_free(text);
+}
+
+/* ---- the interface ---- */
+
+uint64_t kv_rocksdb_commit(const struct kv_rocksdb *e)
+{
+    return e->commit;
+}
+
+struct kv_rocksdb_stats kv_rocksdb_stats(struct kv_rocksdb *e)
+{
+    check(pthread_mutex_lock(&e->lock) == 0);
+    const struct kv_rocksdb_stats stats = e->stats;
+    check(pthread_mutex_unlock(&e->lock) == 0);
+    return stats;
+}
+
+static struct kv_status status(void *engine)
+{
+    struct kv_rocksdb *e = engine;
+    const struct kv_rocksdb_stats stats = kv_rocksdb_stats(e);
+
+    return (struct kv_status){.has_corrupt_file = e->has_corrupt_file,
+                              .must_reopen = e->must_reopen,
+                              .is_low_on_space = e->is_low_on_space,
+                              .records = stats.records,
+                              .file_bytes = stats.file_bytes,
+                              .memory_bytes = stats.memory_bytes};
+}
+
+static void set_has_peers(void *engine, bool has_peers)
+{
+    struct kv_rocksdb *e = engine;
+
+    if (atomic_exchange(&e->has_peers, has_peers) != has_peers)
+        check(pthread_cond_signal(&e->wake) == 0);
+}
+
+static void discard_corrupt_files(void *engine)
+{
+    ((struct kv_rocksdb *)engine)->may_discard = true;
+}
+
+static struct kv_ops ops = {.status = status,
+                            .set_has_peers = set_has_peers,
+                            .discard_corrupt_files = discard_corrupt_files};
+
+static void complete_ops(void)
+{
+    rocks_set_read_ops(&ops);
+    rocks_set_write_ops(&ops);
+}
+
+struct kv kv_rocksdb_kv(struct kv_rocksdb *e)
+{
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+
+    check(pthread_once(&once, complete_ops) == 0);
+    return (struct kv){&ops, e};
+}

@@ -1,0 +1,77 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the storage engine interface (store/disk/kv.h) with RocksDB. All shards of a
+ * server share one database. README.md in this directory explains the design.
+ *
+ * One thread at a time may use a reader, and one thread at a time may run jobs. Any thread may
+ * call kv_rocksdb_fetch() and kv_rocksdb_stats(). */
+#pragma once
+
+#include "host/engine/identity_file.h"
+#include "store/disk/kv.h"
+
+struct kv_rocksdb;
+
+enum { KV_ROCKSDB_PATH_MAX = 4300, KV_ROCKSDB_FILES_LEAST = 64 };
+
+enum kv_rocksdb_mode {
+    ROCKSDB_SERVE = 0, /* For a server. The database must exist. */
+    ROCKSDB_CREATE,    /* Like ROCKSDB_SERVE, but creates a missing database. */
+    /* Creates or opens the destination of a copy (store/disk/engine_copy.h), which ends with
+     * kv_rocksdb_seal(). */
+    ROCKSDB_FILL,
+    ROCKSDB_INSPECT, /* Changes no file, and opens even if some files are corrupt. */
+    ROCKSDB_DRAIN,   /* Like ROCKSDB_INSPECT, but allows kv_rocksdb_discard_before(). */
+};
+
+struct kv_rocksdb_config {
+    const char *dir;
+    enum kv_rocksdb_mode mode;
+    uint64_t
+        memory_bytes; /* The server's memory limit, which determines the caches' sizes. */
+    uint32_t files_max; /* Open files. A value below KV_ROCKSDB_FILES_LEAST is raised. */
+    const char *identity_path; /* The identity_file.h to maintain, or NULL. */
+    const char
+        *reserve_path; /* A file that reserves disk space for a full disk, or NULL. */
+    /* The start of the paths that kv_ops.discard_corrupt_files() deletes, or NULL. */
+    const char *corrupt_prefix;
+};
+
+struct kv_rocksdb_error {
+    int code; /* An errno. EILSEQ means that the database is corrupt. */
+    char text[512];
+};
+
+/* Opens the engine. On failure, returns NULL and sets *error. */
+struct kv_rocksdb *kv_rocksdb_open(const struct kv_rocksdb_config *config,
+                                   struct kv_rocksdb_error *error);
+/* Closes the engine. All readers must be closed, and no job may be running. */
+void kv_rocksdb_close(struct kv_rocksdb *e);
+/* Deletes the files of the closed database in `dir`. */
+void kv_rocksdb_destroy(const char *dir);
+/* Returns the engine as a struct kv. */
+struct kv kv_rocksdb_kv(struct kv_rocksdb *e);
+
+/* Runs a job on the calling thread. `engine` is a struct kv_rocksdb. Returns 0 once the job's
+ * transaction is durable, or an errno after the transaction was rolled back. */
+int kv_rocksdb_run(void *engine, struct kv_job *job);
+/* Reads the record with this key into the engine's cache. `engine` is a struct kv_rocksdb. */
+void kv_rocksdb_fetch(void *engine, struct bytes key);
+
+/* Returns the number of the last commit, or 0 if there is none or if an earlier commit is
+ * missing. Each copy of a store starts a new range of KV_ROCKSDB_COPY_COMMITS numbers. */
+uint64_t kv_rocksdb_commit(const struct kv_rocksdb *e);
+#define KV_ROCKSDB_COPY_COMMITS (UINT64_C(1) << 40)
+/* Completes an engine in the mode ROCKSDB_FILL, which replaces a store whose last commit was
+ * `commit`. Returns 0 or an errno. */
+int kv_rocksdb_seal(struct kv_rocksdb *e, uint64_t commit);
+/* Deletes the files that hold only data keys before `key`. Older readers become invalid. */
+void kv_rocksdb_discard_before(struct kv_rocksdb *e, struct bytes key);
+
+struct kv_rocksdb_stats {
+    uint64_t files, file_bytes;
+    uint64_t unmerged_files; /* The files in level 0. A lookup may have to search each. */
+    uint64_t backlog_bytes;  /* What compactions have yet to rewrite. */
+    uint64_t records, memory_bytes;
+};
+/* Returns figures that are at most a few seconds old. */
+struct kv_rocksdb_stats kv_rocksdb_stats(struct kv_rocksdb *e);

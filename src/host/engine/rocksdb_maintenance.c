@@ -1,0 +1,300 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The RocksDB engine's maintenance thread, which returns disk space and watches for failures.
+ *
+ * RocksDB compacts only when enough new data has arrived, so deleted data could stay forever.
+ * This thread compacts the whole database in two cases. Each requires changes that are a fixed
+ * part of the database, which limits the additional writes:
+ *
+ *  - Deleted records take more than 1/GARBAGE_PART of the size of the files.
+ *  - The writes have paused, and the upper levels have more than 1/UPPER_PART of that size. The
+ *    records in those levels may have replaced others.
+ *
+ * A compaction writes its output before it deletes its input. The server therefore refuses
+ * growing writes while the disk still has space for one compaction (kv_status.is_low_on_space). */
+#include <errno.h>
+#include <fcntl.h>
+#include <malloc.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+#include <unistd.h>
+
+#include "base/check.h"
+#include "base/file_error.h"
+#include "host/engine/directory.h"
+#include "host/engine/rocksdb_state.h"
+#include "host/os/priority.h"
+
+enum {
+    GARBAGE_PART = 8,
+    UPPER_PART = 6,
+    COMPACTION_LEAST_BYTES = 1 << 20,
+    /* The writes have paused if QUIET_TICKS seconds in a row have had fewer bytes each. */
+    QUIET_BYTES = 64 << 10,
+    QUIET_TICKS = 10,
+    TICKS_BETWEEN_COMPACTIONS = 5,
+    COMPACTION_MOST_BYTES = 512 << 20,
+    /* RocksDB needs this much for its manifest and its other small files. */
+    SPARE_BYTES = 256 << 10,
+    RESERVE_BYTES = 4 << 20,
+    /* RocksDB itself recovers from ENOSPC, at one of its attempts 5 seconds apart. */
+    RECOVERY_TICKS = 12,
+    LEVELS = 7,
+};
+
+/* The thread's own state. */
+struct maintenance {
+    struct kv_rocksdb *e;
+    uint64_t written_bytes;
+    uint32_t quiet_ticks, rest_ticks, stuck_ticks;
+};
+
+/* ---- disk space ---- */
+
+bool rocks_make_space(struct kv_rocksdb *e, uint64_t bytes)
+{
+    if (directory_free_bytes(e->dir) >= bytes + SPARE_BYTES) return true;
+    return unlink(e->reserve_path) == 0 &&
+           directory_free_bytes(e->dir) >= bytes + SPARE_BYTES;
+}
+
+static void restore_reserve(const struct kv_rocksdb *e)
+{
+    if (e->reserve_path[0] == 0 || access(e->reserve_path, F_OK) == 0 ||
+        e->is_low_on_space || directory_free_bytes(e->dir) < 4 * (uint64_t)RESERVE_BYTES)
+        return;
+    const int fd = open(e->reserve_path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+    if (fd < 0) return;
+    if (posix_fallocate(fd, 0, RESERVE_BYTES) != 0) (void)unlink(e->reserve_path);
+    close(fd);
+}
+
+static uint64_t last_level_bytes(const struct kv_rocksdb *e)
+{
+    rocksdb_column_family_metadata_t *all = rocksdb_get_column_family_metadata(e->db);
+    rocksdb_level_metadata_t *level = rocksdb_column_family_metadata_get_level_metadata(
+        all, LEVELS - 1);
+    const uint64_t bytes = rocksdb_level_metadata_get_size(level);
+
+    rocksdb_level_metadata_destroy(level);
+    rocksdb_column_family_metadata_destroy(all);
+    return bytes;
+}
+
+static uint64_t count_files(const struct kv_rocksdb *e, unsigned level)
+{
+    char name[64];
+    unsigned long long n = 0;
+
+    snprintf(name, sizeof name, "rocksdb.num-files-at-level%u", level);
+    char *text = rocksdb_property_value(e->db, name);
+    if (text != NULL) n = strtoull(text, NULL, 10);
+    rocksdb_free(text);
+    return n;
+}
+
+void rocks_measure(struct kv_rocksdb *e)
+{
+    struct kv_rocksdb_stats stats = {
+        .file_bytes = rocks_property(e, "rocksdb.live-sst-files-size"),
+        .unmerged_files = count_files(e, 0),
+        .backlog_bytes = rocks_property(e, "rocksdb.estimate-pending-compaction-bytes"),
+        .records = rocks_property(e, "rocksdb.estimate-num-keys"),
+        .memory_bytes = rocksdb_cache_get_usage(e->cache) +
+                        rocks_property(e, "rocksdb.cur-size-all-mem-tables"),
+    };
+
+    for (unsigned level = 0; level < LEVELS; level++)
+        stats.files += count_files(e, level);
+    /* A running compaction has already taken some of the space that it needs. */
+    if (e->is_low_on_space || rocks_property(e, "rocksdb.num-running-compactions") == 0 ||
+        directory_free_bytes(e->dir) < RESERVE_BYTES)
+        e->is_low_on_space = directory_free_bytes(e->dir) <
+                             (stats.file_bytes < COMPACTION_MOST_BYTES
+                                  ? stats.file_bytes
+                                  : COMPACTION_MOST_BYTES);
+    check(pthread_mutex_lock(&e->lock) == 0);
+    e->stats = stats;
+    check(pthread_mutex_unlock(&e->lock) == 0);
+}
+
+/* ---- compactions ---- */
+
+static void delete_files(struct kv_rocksdb *e, struct bytes from, struct bytes to)
+{
+    char *text = NULL;
+
+    rocksdb_delete_file_in_range(e->db, chars(from), from.len, chars(to), to.len, &text);
+    rocksdb_free(text);
+}
+
+void kv_rocksdb_discard_before(struct kv_rocksdb *e, struct bytes key)
+{
+    /* The end of RocksDB's range is inclusive, so it must be before `key`. */
+    if (key.len > 1) delete_files(e, BYTES_OF("D"), (struct bytes){key.at, key.len - 1});
+}
+
+/* Returns whether the compaction has probably succeeded. The C API reports no result. */
+static bool compact_all(struct kv_rocksdb *e)
+{
+    rocksdb_compactoptions_t *options = rocksdb_compactoptions_create();
+    const uint64_t errors = rocks_property(e, "rocksdb.background-errors");
+
+    rocksdb_compactoptions_set_exclusive_manual_compaction(options, false);
+    rocksdb_compact_range_opt(e->db, options, NULL, 0, NULL, 0);
+    rocksdb_compactoptions_destroy(options);
+    return rocks_property(e, "rocksdb.background-errors") == errors;
+}
+
+static bool has_large_upper_levels(const struct kv_rocksdb *e, uint64_t file_bytes)
+{
+    const uint64_t upper_bytes = file_bytes - last_level_bytes(e);
+
+    return upper_bytes <= file_bytes && upper_bytes > file_bytes / UPPER_PART &&
+           upper_bytes > 8 * (uint64_t)COMPACTION_LEAST_BYTES;
+}
+
+static void reclaim_space(struct maintenance *m)
+{
+    struct kv_rocksdb *e = m->e;
+    struct prefix removed[REMOVED_PREFIXES_MAX];
+
+    check(pthread_mutex_lock(&e->lock) == 0);
+    /* An older reader still needs the deleted records. Deleting files would even take them away
+     * from that reader. */
+    const bool is_needed = e->oldest->serial < e->garbage_serial;
+    const uint64_t garbage_bytes = e->garbage_bytes, file_bytes = e->stats.file_bytes;
+    const uint32_t n_removed = is_needed ? 0 : e->n_removed;
+    memcpy(removed, e->removed, sizeof removed);
+    e->n_removed -= n_removed;
+    m->quiet_ticks = e->written_bytes - m->written_bytes < QUIET_BYTES
+                         ? m->quiet_ticks + 1
+                         : 0;
+    m->written_bytes = e->written_bytes;
+    check(pthread_mutex_unlock(&e->lock) == 0);
+
+    for (uint32_t i = 0; i < n_removed; i++) {
+        const struct bytes from = {removed[i].at, removed[i].len};
+        const struct prefix end = rocks_prefix_end(from);
+        delete_files(e, from, (struct bytes){end.at, end.len});
+    }
+    if (m->quiet_ticks == 2) (void)malloc_trim(0);
+    if (m->rest_ticks > 0) m->rest_ticks--;
+    if (is_needed || m->rest_ticks > 0) return;
+    if ((garbage_bytes < COMPACTION_LEAST_BYTES ||
+         garbage_bytes < file_bytes / GARBAGE_PART) &&
+        (m->quiet_ticks != QUIET_TICKS || !has_large_upper_levels(e, file_bytes)))
+        return;
+    m->rest_ticks = TICKS_BETWEEN_COMPACTIONS;
+    if (!compact_all(e)) return;
+    (void)malloc_trim(0);
+    check(pthread_mutex_lock(&e->lock) == 0);
+    e->garbage_bytes -= garbage_bytes;
+    check(pthread_mutex_unlock(&e->lock) == 0);
+}
+
+/* ---- failures ---- */
+
+/* Returns the errno of a failure that has made the database read-only, or 0. Only a write
+ * reveals that failure. */
+static int background_error(const struct kv_rocksdb *e)
+{
+    rocksdb_writebatch_t *empty = rocksdb_writebatch_create();
+    rocksdb_writeoptions_t *options = rocksdb_writeoptions_create();
+    char *text = NULL;
+
+    rocksdb_writeoptions_disable_WAL(options, true);
+    rocksdb_write(e->db, options, empty, &text);
+    rocksdb_writeoptions_destroy(options);
+    rocksdb_writebatch_destroy(empty);
+    return rocks_take_error(text);
+}
+
+static bool disk_accepts_writes(const struct kv_rocksdb *e)
+{
+    char path[KV_ROCKSDB_PATH_MAX + 16];
+
+    snprintf(path, sizeof path, "%s/probe", e->dir);
+    const int fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
+    if (fd < 0) return false;
+    const bool accepts = posix_fallocate(fd, 0, RESERVE_BYTES) == 0 &&
+                         write(fd, "", 1) == 1 && fdatasync(fd) == 0;
+    close(fd);
+    (void)unlink(path);
+    return accepts;
+}
+
+/* A permanent error is left to the next job, which reports it to the server. */
+static void check_for_failure(struct maintenance *m)
+{
+    struct kv_rocksdb *e = m->e;
+    const int error = background_error(e);
+
+    if (error == EILSEQ) rocks_note_corruption(e);
+    if (error == ENOSPC) (void)unlink(e->reserve_path);
+    if (error == 0) restore_reserve(e);
+    m->stuck_ticks = file_error_is_transient(error) && disk_accepts_writes(e)
+                         ? m->stuck_ticks + 1
+                         : 0;
+    if (m->stuck_ticks > (error == ENOSPC ? RECOVERY_TICKS : 0)) e->must_reopen = true;
+}
+
+/* ---- the thread ---- */
+
+static bool wait_for_tick(struct kv_rocksdb *e)
+{
+    struct timespec until;
+
+    check(clock_gettime(CLOCK_MONOTONIC, &until) == 0);
+    until.tv_sec++;
+    check(pthread_mutex_lock(&e->lock) == 0);
+    if (!e->is_closing)
+        (void)pthread_cond_clockwait(&e->wake, &e->lock, CLOCK_MONOTONIC, &until);
+    const bool goes_on = !e->is_closing;
+    check(pthread_mutex_unlock(&e->lock) == 0);
+    return goes_on;
+}
+
+static void *maintain(void *engine)
+{
+    struct maintenance m = {.e = engine};
+
+    priority_lower();
+    do {
+        (void)rocks_save_identity(m.e, 0, NULL);
+        if (atomic_exchange(&m.e->may_discard, false) && m.e->corrupt_prefix[0] != 0)
+            directory_remove_all(m.e->corrupt_prefix);
+        rocks_measure(m.e);
+        check_for_failure(&m);
+        if (!m.e->has_corrupt_file) reclaim_space(&m);
+    } while (wait_for_tick(m.e));
+    return NULL;
+}
+
+int rocks_start_maintenance(struct kv_rocksdb *e)
+{
+    const int error = pthread_create(&e->maintenance, NULL, maintain, e);
+
+    e->has_maintenance = error == 0;
+    return error;
+}
+
+/* The final flush moves the newest commits from RocksDB's log into a table file. A changed byte
+ * there destroys one block, but in the log it would destroy the whole store. */
+void rocks_stop_maintenance(struct kv_rocksdb *e)
+{
+    char *text = NULL;
+
+    if (!e->has_maintenance) return;
+    check(pthread_mutex_lock(&e->lock) == 0);
+    e->is_closing = true;
+    check(pthread_cond_signal(&e->wake) == 0);
+    check(pthread_mutex_unlock(&e->lock) == 0);
+    rocksdb_disable_manual_compaction(e->db);
+    check(pthread_join(e->maintenance, NULL) == 0);
+    rocksdb_flushoptions_t *options = rocksdb_flushoptions_create();
+    rocksdb_flush(e->db, options, &text);
+    rocksdb_flushoptions_destroy(options);
+    rocksdb_free(text);
+}

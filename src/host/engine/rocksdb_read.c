@@ -1,0 +1,423 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the readers of the RocksDB engine. A read that fails never looks like a missing
+ * key: the result is corrupt, or the process ends. */
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "base/check.h"
+#include "base/file_error.h"
+#include "host/engine/rocksdb_state.h"
+#include "host/os/allocation.h"
+#include "host/os/memory.h"
+#include "store/disk/held_records.h"
+#include "store/disk/record.h"
+
+enum { BLOCK_CACHE_TIER = 1 };
+
+struct iteration {
+    rocksdb_iterator_t *it;
+    rocksdb_readoptions_t *options;
+    struct prefix end; /* The iterator's upper limit. RocksDB points to these bytes. */
+    bool is_mirror;    /* The iterator reads mirrors, whose first byte is not returned. */
+    bool is_valid;     /* The iterator is on the record that was returned last. */
+    /* No record exists from `from` up to the iterator's position. */
+    struct ekey from;
+};
+
+struct kv_reader {
+    struct kv_rocksdb *e;
+    struct snapshot *snapshot;
+    struct iteration *iteration; /* NULL until the first seek. */
+    enum kv_check last_check;
+    struct mem mem;
+    struct held_records held;
+    struct ekey *absent; /* The last key that is_cached() has not found, or NULL. */
+};
+
+/* ---- snapshots ---- */
+
+static void snapshot_free(struct kv_rocksdb *e, struct snapshot *s)
+{
+    rocksdb_readoptions_destroy(s->blocking);
+    rocksdb_readoptions_destroy(s->cached_only);
+    rocksdb_release_snapshot(e->db, s->handle);
+    free(s);
+}
+
+static void snapshot_unref(struct kv_rocksdb *e, struct snapshot *s)
+{
+    check(pthread_mutex_lock(&e->lock) == 0);
+    const bool is_unused = --s->refs == 0;
+    if (is_unused) {
+        *(s->older != NULL ? &s->older->newer : &e->oldest) = s->newer;
+        if (s->newer != NULL) s->newer->older = s->older;
+    }
+    check(pthread_mutex_unlock(&e->lock) == 0);
+    if (is_unused) snapshot_free(e, s);
+}
+
+static struct snapshot *snapshot_ref_newest(struct kv_rocksdb *e)
+{
+    check(pthread_mutex_lock(&e->lock) == 0);
+    struct snapshot *s = e->newest;
+    s->refs++;
+    check(pthread_mutex_unlock(&e->lock) == 0);
+    return s;
+}
+
+void rocks_publish_snapshot(struct kv_rocksdb *e)
+{
+    struct snapshot *s = malloc(sizeof *s), *previous = e->newest;
+
+    exit_unless_allocated(s);
+    *s = (struct snapshot){.older = previous,
+                           .handle = rocksdb_create_snapshot(e->db),
+                           .blocking = rocksdb_readoptions_create(),
+                           .cached_only = rocksdb_readoptions_create(),
+                           .serial = previous != NULL ? previous->serial + 1 : 1,
+                           .refs = 1};
+    rocksdb_readoptions_set_snapshot(s->blocking, s->handle);
+    rocksdb_readoptions_set_snapshot(s->cached_only, s->handle);
+    rocksdb_readoptions_set_read_tier(s->cached_only, BLOCK_CACHE_TIER);
+    check(pthread_mutex_lock(&e->lock) == 0);
+    *(previous != NULL ? &previous->newer : &e->oldest) = s;
+    e->newest = s;
+    check(pthread_mutex_unlock(&e->lock) == 0);
+    if (previous != NULL) snapshot_unref(e, previous);
+}
+
+void rocks_free_snapshots(struct kv_rocksdb *e)
+{
+    snapshot_unref(e, e->newest);
+    check(e->oldest == NULL);
+}
+
+/* ---- lookups ---- */
+
+/* Handles the error text of a read, which may be NULL. Returns whether the read has failed. An
+ * error such as a lack of memory says nothing about the data, so the process ends instead of
+ * starting a repair. */
+static bool has_failed(struct kv_rocksdb *e, char *text)
+{
+    if (LIKELY(text == NULL)) return false;
+    const int error = rocks_take_error(text);
+    if (error != EILSEQ) {
+        fprintf(stderr, "fatal: the store cannot be read: %s\n%s\n",
+                file_error_text(error), file_error_remedy(error));
+        _exit(1);
+    }
+    rocks_note_corruption(e);
+    return true;
+}
+
+static struct bytes mirror_of(struct bytes key, uint8_t out[KV_KEY_MAX + 1])
+{
+    out[0] = MIRROR_BYTE;
+    memcpy(out + 1, key.at, key.len);
+    return (struct bytes){out, key.len + 1};
+}
+
+rocksdb_pinnableslice_t *rocks_get(struct kv_rocksdb *e,
+                                   const rocksdb_readoptions_t *options, struct bytes key,
+                                   bool *is_corrupt)
+{
+    uint8_t mirror[KV_KEY_MAX + 1];
+
+    for (bool has_mirror = kv_is_control_key(key);; has_mirror = false) {
+        char *text = NULL;
+        rocksdb_pinnableslice_t *slice = rocksdb_get_pinned(e->db, options, chars(key),
+                                                            key.len, &text);
+        *is_corrupt = has_failed(e, text);
+        if (!*is_corrupt || !has_mirror) return slice;
+        key = mirror_of(key, mirror);
+    }
+}
+
+struct bytes rocks_bytes(const rocksdb_pinnableslice_t *slice)
+{
+    struct bytes b;
+
+    b.at = (const uint8_t *)rocksdb_pinnableslice_value(slice, &b.len);
+    return b;
+}
+
+static bool is_known_absent(const struct kv_reader *r, struct bytes key)
+{
+    return r->absent != NULL && bytes_equal(ekey_bytes(r->absent), key);
+}
+
+static bool get(struct kv_reader *r, struct bytes key, struct bytes *value,
+                bool is_transient)
+{
+    const struct held_record *held = held_records_find(&r->held, key);
+    bool is_corrupt;
+
+    if (held == NULL) {
+        if (is_known_absent(r, key)) return false;
+        rocksdb_pinnableslice_t *slice = rocks_get(r->e, r->snapshot->blocking, key,
+                                                   &is_corrupt);
+        *value = KV_CORRUPT_VALUE;
+        if (slice == NULL) return is_corrupt;
+        held = (is_transient ? held_records_add_transient
+                             : held_records_add)(&r->held, key, rocks_bytes(slice));
+        rocksdb_pinnableslice_destroy(slice);
+    }
+    *value = held->value;
+    return true;
+}
+
+static bool reader_get(struct kv_reader *r, struct bytes key, struct bytes *value)
+{
+    return get(r, key, value, false);
+}
+
+static bool reader_get_transient(struct kv_reader *r, struct bytes key,
+                                 struct bytes *value)
+{
+    return get(r, key, value, true);
+}
+
+/* The result is kept for the get() that follows. For a block that is not cached, RocksDB returns
+ * either an error or an empty value. */
+static bool reader_is_cached(struct kv_reader *r, struct bytes key)
+{
+    char *text = NULL;
+
+    if (is_known_absent(r, key) || held_records_find(&r->held, key) != NULL) return true;
+    rocksdb_pinnableslice_t *slice = rocksdb_get_pinned(
+        r->e->db, r->snapshot->cached_only, chars(key), key.len, &text);
+    if (text != NULL) {
+        rocksdb_free(text);
+        return false;
+    }
+    if (slice == NULL) {
+        if (r->absent == NULL) r->absent = mem_alloc(&r->mem, sizeof *r->absent);
+        ekey_set(r->absent, key);
+        return true;
+    }
+    const struct bytes stored = rocks_bytes(slice);
+    if (stored.len > 0) (void)held_records_add(&r->held, key, stored);
+    rocksdb_pinnableslice_destroy(slice);
+    return stored.len > 0;
+}
+
+void kv_rocksdb_fetch(void *engine, struct bytes key)
+{
+    struct kv_rocksdb *e = engine;
+    bool is_corrupt;
+    rocksdb_pinnableslice_t *slice = rocks_get(e, e->latest, key, &is_corrupt);
+
+    if (slice != NULL) rocksdb_pinnableslice_destroy(slice);
+}
+
+/* ---- iterations ---- */
+
+struct prefix rocks_prefix_end(struct bytes prefix)
+{
+    struct prefix end = {.len = prefix.len};
+
+    check(prefix.len <= PREFIX_MAX);
+    memcpy(end.at, prefix.at, prefix.len);
+    while (end.len > 0 && ++end.at[end.len - 1] == 0)
+        end.len--;
+    return end;
+}
+
+static void iteration_end(struct kv_reader *r)
+{
+    if (r->iteration == NULL) return;
+    rocksdb_iter_destroy(r->iteration->it);
+    rocksdb_readoptions_destroy(r->iteration->options);
+    mem_free(&r->mem, r->iteration, sizeof *r->iteration);
+    r->iteration = NULL;
+}
+
+/* An iteration without a prefix reads much data once, and therefore bypasses the cache. */
+static struct iteration *iteration_for(struct kv_reader *r, struct bytes prefix)
+{
+    const struct prefix end = prefix.len > 0 ? rocks_prefix_end(prefix)
+                                             : (struct prefix){{OWN_BYTE}, 1};
+    struct iteration *i = r->iteration;
+
+    if (i != NULL && i->end.len == end.len && memcmp(i->end.at, end.at, end.len) == 0)
+        return i;
+    iteration_end(r);
+    i = r->iteration = mem_zero(&r->mem, sizeof *i);
+    i->end = end;
+    i->options = rocksdb_readoptions_create();
+    rocksdb_readoptions_set_snapshot(i->options, r->snapshot->handle);
+    rocksdb_readoptions_set_iterate_upper_bound(i->options, (const char *)i->end.at,
+                                                end.len);
+    rocksdb_readoptions_set_fill_cache(i->options, prefix.len > 0);
+    i->it = rocksdb_create_iterator(r->e->db, i->options);
+    return i;
+}
+
+static struct bytes current_key(const struct iteration *i)
+{
+    struct bytes key;
+
+    key.at = (const uint8_t *)rocksdb_iter_key(i->it, &key.len) + i->is_mirror;
+    key.len -= i->is_mirror;
+    return key;
+}
+
+enum step { STEP_RECORD, STEP_END, STEP_FAILED };
+
+static enum step result_of_step(struct kv_reader *r)
+{
+    char *text = NULL;
+
+    r->iteration->is_valid = rocksdb_iter_valid(r->iteration->it);
+    if (r->iteration->is_valid) return STEP_RECORD;
+    rocksdb_iter_get_error(r->iteration->it, &text);
+    return has_failed(r->e, text) ? STEP_FAILED : STEP_END;
+}
+
+/* Continues an iteration over one kind of control record among the mirrors. */
+static enum step seek_mirror(struct kv_reader *r)
+{
+    const struct ekey from = r->iteration->from;
+    uint8_t room[KV_KEY_MAX + 1];
+    const struct bytes mirror = mirror_of(ekey_bytes(&from), room);
+    struct iteration *i = iteration_for(r, (struct bytes){mirror.at, 2});
+
+    i->is_mirror = true;
+    i->from = from;
+    rocksdb_iter_seek(i->it, chars(mirror), mirror.len);
+    return result_of_step(r);
+}
+
+static bool give(struct kv_reader *r, enum step step, struct bytes *key,
+                 struct bytes *value)
+{
+    const struct held_record *held;
+    struct bytes stored;
+
+    if (step == STEP_FAILED && r->iteration->end.len == 1 &&
+        r->iteration->end.at[0] != OWN_BYTE &&
+        kv_is_control_key(ekey_bytes(&r->iteration->from)))
+        step = seek_mirror(r);
+    if (step == STEP_END) return false;
+    if (step == STEP_FAILED) {
+        held = held_records_add_lost(&r->held, ekey_bytes(&r->iteration->from));
+        /* An iterator that has failed once may skip records later. */
+        iteration_end(r);
+    } else {
+        stored.at = (const uint8_t *)rocksdb_iter_value(r->iteration->it, &stored.len);
+        held = held_records_add(&r->held, current_key(r->iteration), stored);
+    }
+    r->last_check = held->check;
+    *key = held->key;
+    *value = held->value;
+    return true;
+}
+
+static enum step step_forward(struct kv_reader *r)
+{
+    struct iteration *i = r->iteration;
+
+    ekey_set(&i->from, current_key(i));
+    if (i->from.len < KV_KEY_MAX) i->from.at[i->from.len++] = 0;
+    rocksdb_iter_next(i->it);
+    return result_of_step(r);
+}
+
+/* A seek searches every level of the database. Walks often seek to the current or the next
+ * record, so those two are tried first. */
+static bool reader_seek_in(struct kv_reader *r, struct bytes from, uint32_t prefix_len,
+                           struct bytes *key, struct bytes *value)
+{
+    if (from.len == 0 || from.at[0] <= MIRROR_BYTE) from = BYTES_OF("\x02");
+    struct iteration *i = iteration_for(r, (struct bytes){from.at, prefix_len});
+
+    if (i->is_valid && bytes_compare(ekey_bytes(&i->from), from) <= 0) {
+        const enum step step = bytes_compare(current_key(i), from) >= 0 ? STEP_RECORD
+                                                                        : step_forward(r);
+        if (step == STEP_END ||
+            (step == STEP_RECORD && bytes_compare(current_key(i), from) >= 0))
+            return give(r, step, key, value);
+        if (step == STEP_FAILED) iteration_end(r);
+        i = iteration_for(r, (struct bytes){from.at, prefix_len});
+    }
+    ekey_set(&i->from, from);
+    rocksdb_iter_seek(i->it, chars(from), from.len);
+    return give(r, result_of_step(r), key, value);
+}
+
+static bool reader_seek(struct kv_reader *r, struct bytes from, struct bytes *key,
+                        struct bytes *value)
+{
+    return reader_seek_in(r, from, 0, key, value);
+}
+
+static bool reader_next(struct kv_reader *r, struct bytes *key, struct bytes *value)
+{
+    return r->iteration != NULL && r->iteration->is_valid &&
+           give(r, step_forward(r), key, value);
+}
+
+static enum kv_check reader_last_check(const struct kv_reader *r)
+{
+    return r->last_check;
+}
+
+/* ---- readers ---- */
+
+static struct kv_reader *reader_open(void *engine)
+{
+    struct kv_reader *r = malloc(sizeof *r);
+
+    exit_unless_allocated(r);
+    *r = (struct kv_reader){
+        .e = engine, .snapshot = snapshot_ref_newest(engine), .mem = memory_of_malloc()};
+    r->held = held_records_new(&r->mem, false);
+    return r;
+}
+
+static void reader_release(struct kv_reader *r, const void *const *keep, uint32_t n)
+{
+    held_records_release(&r->held, keep, n);
+}
+
+/* An iterator keeps RocksDB from deleting the files that compactions have replaced. */
+static void forget_results(struct kv_reader *r)
+{
+    reader_release(r, NULL, 0);
+    iteration_end(r);
+    if (r->absent != NULL) mem_free(&r->mem, r->absent, sizeof *r->absent);
+    r->absent = NULL;
+}
+
+static void reader_renew(void *engine, struct kv_reader *r)
+{
+    forget_results(r);
+    if (r->snapshot == r->e->newest) return;
+    snapshot_unref(engine, r->snapshot);
+    r->snapshot = snapshot_ref_newest(engine);
+}
+
+static void reader_close(void *engine, struct kv_reader *r)
+{
+    forget_results(r);
+    snapshot_unref(engine, r->snapshot);
+    free(r);
+}
+
+void rocks_set_read_ops(struct kv_ops *ops)
+{
+    ops->reader_open = reader_open;
+    ops->reader_renew = reader_renew;
+    ops->reader_close = reader_close;
+    ops->release = reader_release;
+    ops->get = reader_get;
+    ops->get_transient = reader_get_transient;
+    ops->is_cached = reader_is_cached;
+    ops->seek = reader_seek;
+    ops->seek_in = reader_seek_in;
+    ops->next = reader_next;
+    ops->last_check = reader_last_check;
+}

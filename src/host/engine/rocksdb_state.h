@@ -1,0 +1,124 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The private state of the RocksDB engine (kv_rocksdb.h).
+ *
+ * RocksDB holds the keys of kv.h, and these keys of the engine itself:
+ *
+ *      0x01 key     the *mirror* of a control record or of the next two records
+ *      0xff 'n'     u64 number of the last commit, u64 `garbage_bytes`
+ *      0xff '+'     u64 number of commits, to which each commit adds 1 (a merge operand)
+ *
+ * A mirror is far from the original in key order, so one corrupt block rarely holds both. The
+ * two numbers differ if RocksDB has skipped a corrupt commit in its log. */
+#pragma once
+
+#include <pthread.h>
+#include <rocksdb/c.h>
+#include <stdatomic.h>
+
+#include "host/engine/kv_rocksdb.h"
+
+enum { MIRROR_BYTE = 0x01, OWN_BYTE = 0xff, REMOVED_PREFIXES_MAX = 64, PREFIX_MAX = 8 };
+#define LAST_COMMIT_KEY BYTES_OF("\xffn")
+#define COMMIT_COUNT_KEY BYTES_OF("\xff+")
+
+/* A view of the database after one commit, which the readers of that commit share. */
+struct snapshot {
+    struct snapshot *older, *newer;
+    const rocksdb_snapshot_t *handle;
+    rocksdb_readoptions_t *blocking, *cached_only;
+    uint64_t serial; /* Counts the snapshots since the engine was opened. */
+    uint32_t refs;
+};
+
+struct prefix {
+    uint8_t at[PREFIX_MAX];
+    size_t len;
+};
+
+struct kv_rocksdb {
+    rocksdb_t *db;
+    rocksdb_options_t *options;
+    rocksdb_cache_t *cache;
+    rocksdb_column_family_handle_t *family;
+    rocksdb_readoptions_t *latest;
+    enum kv_rocksdb_mode mode;
+    char dir[KV_ROCKSDB_PATH_MAX], reserve_path[KV_ROCKSDB_PATH_MAX];
+    char corrupt_prefix[KV_ROCKSDB_PATH_MAX];
+
+    /* Only the thread that runs the jobs accesses these fields. */
+    bool has_checksums;
+    uint64_t commit;
+
+    atomic_bool has_corrupt_file, must_reopen, is_low_on_space, has_peers, may_discard;
+    _Atomic(struct snapshot *) newest; /* Changes only under `lock`. */
+
+    pthread_mutex_t
+        lock; /* Protects the snapshots and the next fields. Never held for I/O. */
+    pthread_cond_t wake;
+    struct snapshot *oldest;
+    struct kv_rocksdb_stats stats;
+    /* About the size of the deleted records that no compaction has removed yet, and the first
+     * snapshot that lacks them all. */
+    uint64_t garbage_bytes, garbage_serial;
+    struct prefix removed[REMOVED_PREFIXES_MAX]; /* Large ranges among those records. */
+    uint32_t n_removed;
+    uint64_t written_bytes;
+    bool is_closing;
+
+    pthread_mutex_t identity_lock;
+    struct identity_file identity;
+    int identity_fd; /* -1 if the engine maintains no such file. */
+
+    pthread_t maintenance;
+    bool has_maintenance;
+};
+
+static inline const char *chars(struct bytes b)
+{
+    return (const char *)b.at;
+}
+
+/* ---- kv_rocksdb.c ---- */
+/* Frees an error text of RocksDB and returns its errno. Returns 0 for NULL, and EILSEQ if a file
+ * is corrupt or unreadable. */
+int rocks_take_error(char *text);
+/* Returns an integer property of the database, or 0. */
+uint64_t rocks_property(const struct kv_rocksdb *e, const char *name);
+/* Sets has_corrupt_file, also in the identity file. */
+void rocks_note_corruption(struct kv_rocksdb *e);
+/* Updates the identity file. `commit` is 0 and `record` NULL if they have not changed. Returns
+ * 0 or an errno. */
+int rocks_save_identity(struct kv_rocksdb *e, uint64_t commit,
+                        const struct bytes *record);
+
+/* ---- rocksdb_read.c ---- */
+/* Sets the functions for readers. */
+void rocks_set_read_ops(struct kv_ops *ops);
+/* Makes the database's current state the one that new readers see. */
+void rocks_publish_snapshot(struct kv_rocksdb *e);
+/* Frees the last snapshot. All readers must be closed. */
+void rocks_free_snapshots(struct kv_rocksdb *e);
+/* Looks up `key`, or its mirror if `key` is unreadable. Returns NULL if the key does not exist,
+ * and also sets *is_corrupt if both are unreadable. The caller must destroy the result. */
+rocksdb_pinnableslice_t *rocks_get(struct kv_rocksdb *e,
+                                   const rocksdb_readoptions_t *options, struct bytes key,
+                                   bool *is_corrupt);
+/* Returns the bytes of a result of rocks_get(). */
+struct bytes rocks_bytes(const rocksdb_pinnableslice_t *slice);
+/* Returns the first key after all keys that start with `prefix`. */
+struct prefix rocks_prefix_end(struct bytes prefix);
+
+/* ---- rocksdb_write.c ---- */
+/* Sets the functions for transactions. */
+void rocks_set_write_ops(struct kv_ops *ops);
+
+/* ---- rocksdb_maintenance.c ---- */
+/* Starts the maintenance thread. Returns 0 or an errno. */
+int rocks_start_maintenance(struct kv_rocksdb *e);
+/* Ends the maintenance thread, if there is one. */
+void rocks_stop_maintenance(struct kv_rocksdb *e);
+/* Updates e->stats and is_low_on_space. */
+void rocks_measure(struct kv_rocksdb *e);
+/* Returns whether the disk has space for `bytes` and for RocksDB's own needs. Deletes the
+ * reserve file if that is necessary. */
+bool rocks_make_space(struct kv_rocksdb *e, uint64_t bytes);

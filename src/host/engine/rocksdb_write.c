@@ -1,0 +1,493 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the write transactions of the RocksDB engine.
+ *
+ * A transaction collects its writes in memory. A small one is committed through RocksDB's log,
+ * with one sync. A large one is sorted, written as a table file and ingested, so that its records
+ * are written only once and need no write buffer. */
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "base/buf.h"
+#include "base/check.h"
+#include "base/hash.h"
+#include "base/hmap.h"
+#include "host/engine/rocksdb_state.h"
+#include "host/os/memory.h"
+#include "store/disk/checksum.h"
+
+enum {
+    CHUNK_BYTES = 4 << 20,
+    FIRST_CHUNK_BYTES = 16 << 10,
+    INGEST_LEAST_BYTES = 2 << 20,
+    /* While compactions lag this far behind, each large commit is delayed. The server's write
+     * throttle passes the delay on to the clients. */
+    UNMERGED_FILES_MAX = 24,
+    DELAY_STEPS = 50,
+    DELAY_STEP_US = 20000,
+    /* A smaller range has few files of its own, so a compaction deletes it just as fast. */
+    REMOVED_PREFIX_LEAST_BYTES = 64 << 20,
+};
+#define BACKLOG_BYTES_MAX (UINT64_C(16) << 30)
+
+enum write_kind { WRITE_PUT, WRITE_DELETE, WRITE_MERGE, WRITE_REPLACED };
+
+struct write {
+    struct write *same_hash;
+    uint32_t value_len;
+    uint16_t key_len;
+    uint8_t kind;
+    uint8_t bytes[]; /* The key, followed by the stored value. */
+};
+
+struct chunk {
+    struct chunk *previous;
+    size_t size;
+};
+
+struct kv_txn {
+    struct kv_rocksdb *e;
+    struct mem mem;
+    struct chunk *chunk;
+    size_t chunk_used;
+    struct buf writes; /* Pointers to each struct write, in the order of writing. */
+    struct hmap by_hash;
+    struct buf prefixes; /* The struct prefix to remove. */
+    uint64_t bytes;
+    rocksdb_pinnableslice_t *found; /* The result of the last txn_get(). */
+    struct kv_reader *reader;       /* For txn_seek(), or NULL. */
+};
+
+static struct bytes key_of(const struct write *w)
+{
+    return (struct bytes){w->bytes, w->key_len};
+}
+
+static struct bytes value_of(const struct write *w)
+{
+    return (struct bytes){w->bytes + w->key_len, w->value_len};
+}
+
+static struct write **writes_of(const struct kv_txn *txn, size_t *n)
+{
+    *n = txn->writes.len / sizeof(struct write *);
+    return (struct write **)(void *)txn->writes.at;
+}
+
+/* ---- collecting writes ---- */
+
+static void *allocate(struct kv_txn *txn, size_t size)
+{
+    size = (size + sizeof(void *) - 1) / sizeof(void *) * sizeof(void *);
+    if (txn->chunk == NULL || txn->chunk->size - txn->chunk_used < size) {
+        const size_t usual = txn->bytes < FIRST_CHUNK_BYTES ? FIRST_CHUNK_BYTES
+                                                            : CHUNK_BYTES;
+        const size_t chunk_bytes = sizeof(struct chunk) +
+                                   (size > usual / 8 ? size : usual);
+        struct chunk *chunk = mem_alloc(&txn->mem, chunk_bytes);
+        *chunk = (struct chunk){txn->chunk, chunk_bytes};
+        txn->chunk = chunk;
+        txn->chunk_used = sizeof *chunk;
+    }
+    txn->chunk_used += size;
+    txn->bytes += size;
+    return (uint8_t *)txn->chunk + txn->chunk_used - size;
+}
+
+static struct write *find_in(struct write *chain, struct bytes key)
+{
+    while (chain != NULL && !bytes_equal(key_of(chain), key))
+        chain = chain->same_hash;
+    return chain;
+}
+
+/* Adds a write, and returns the place for its `value_len` bytes. */
+static uint8_t *add_write(struct kv_txn *txn, enum write_kind kind, struct bytes key,
+                          size_t value_len)
+{
+    struct write *w = allocate(txn, offsetof(struct write, bytes) + key.len + value_len);
+
+    w->same_hash = hmap_put(&txn->by_hash, hash64(key), w);
+    w->value_len = (uint32_t)value_len;
+    w->key_len = (uint16_t)key.len;
+    w->kind = (uint8_t)kind;
+    memcpy(w->bytes, key.at, key.len);
+    struct write *old = find_in(w->same_hash, key);
+    if (old != NULL) old->kind = WRITE_REPLACED;
+    buf_put(&txn->writes, &w, sizeof(struct write *));
+    return w->bytes + key.len;
+}
+
+static void add_mirror(struct kv_txn *txn, enum write_kind kind, struct bytes key,
+                       struct bytes stored)
+{
+    uint8_t mirror[KV_KEY_MAX + 1] = {MIRROR_BYTE};
+
+    if (!kv_is_control_key(key)) return;
+    memcpy(mirror + 1, key.at, key.len);
+    memcpy(add_write(txn, kind, (struct bytes){mirror, key.len + 1}, stored.len),
+           stored.at, stored.len);
+}
+
+static void add_raw(struct kv_txn *txn, enum write_kind kind, struct bytes key,
+                    struct bytes stored)
+{
+    uint8_t *copy = add_write(txn, kind, key, stored.len);
+
+    if (stored.len > 0) memcpy(copy, stored.at, stored.len);
+    add_mirror(txn, kind, key, (struct bytes){copy, stored.len});
+}
+
+static int txn_put(struct kv_txn *txn, struct bytes key, struct bytes value)
+{
+    check(key.len > 0 && key.len <= KV_KEY_MAX && key.at[0] > MIRROR_BYTE);
+
+    if (!txn->e->has_checksums) {
+        add_raw(txn, WRITE_PUT, key, value);
+        return 0;
+    }
+    const size_t len = checksum_stored_bytes(key, value.len);
+    uint8_t *stored = add_write(txn, WRITE_PUT, key, len);
+    checksum_encode(key, value, stored);
+    add_mirror(txn, WRITE_PUT, key, (struct bytes){stored, len});
+    return 0;
+}
+
+static int txn_remove(struct kv_txn *txn, struct bytes key)
+{
+    add_raw(txn, WRITE_DELETE, key, BYTES_OF(""));
+    return 0;
+}
+
+static bool txn_get(struct kv_txn *txn, struct bytes key, struct bytes *value)
+{
+    const struct write *own = find_in(hmap_find(&txn->by_hash, hash64(key)), key);
+    bool is_corrupt;
+
+    if (own != NULL) {
+        (void)checksum_decode(key, value_of(own), value);
+        return own->kind == WRITE_PUT;
+    }
+    if (txn->found != NULL) rocksdb_pinnableslice_destroy(txn->found);
+    /* A failed read fails the commit, through has_corrupt_file. */
+    txn->found = rocks_get(txn->e, txn->e->latest, key, &is_corrupt);
+    if (txn->found != NULL) (void)checksum_decode(key, rocks_bytes(txn->found), value);
+    return txn->found != NULL;
+}
+
+static bool seek_in(struct kv_txn *txn, struct bytes from, uint32_t prefix_len,
+                    struct bytes *key, struct bytes *value)
+{
+    const struct kv_ops *ops = kv_rocksdb_kv(txn->e).ops;
+
+    if (txn->reader == NULL) txn->reader = ops->reader_open(txn->e);
+    ops->release(txn->reader, NULL, 0);
+    return ops->seek_in(txn->reader, from, prefix_len, key, value) &&
+           ops->last_check(txn->reader) != KV_KEY_LOST;
+}
+
+static bool txn_seek(struct kv_txn *txn, struct bytes from, struct bytes *key,
+                     struct bytes *value)
+{
+    return seek_in(txn, from, 0, key, value);
+}
+
+/* Each range deletion slows all reads down until it is compacted, so empty ranges get none. */
+static int txn_remove_prefix(struct kv_txn *txn, struct bytes prefix)
+{
+    struct prefix p = {.len = prefix.len};
+    struct bytes key, value;
+
+    check(prefix.len <= PREFIX_MAX && !kv_is_control_key(prefix));
+    memcpy(p.at, prefix.at, prefix.len);
+    if (seek_in(txn, prefix, (uint32_t)prefix.len, &key, &value))
+        buf_put(&txn->prefixes, &p, sizeof p);
+    return 0;
+}
+
+static void enable_checksums(void *engine)
+{
+    ((struct kv_rocksdb *)engine)->has_checksums = true;
+}
+
+void rocks_set_write_ops(struct kv_ops *ops)
+{
+    ops->put = txn_put;
+    ops->remove = txn_remove;
+    ops->remove_prefix = txn_remove_prefix;
+    ops->txn_get = txn_get;
+    ops->txn_seek = txn_seek;
+    ops->enable_checksums = enable_checksums;
+}
+
+/* ---- committing through the log ---- */
+
+static int commit_batch(struct kv_txn *txn)
+{
+    if (!rocks_make_space(txn->e, txn->bytes)) return ENOSPC;
+
+    rocksdb_writebatch_t *batch = rocksdb_writebatch_create();
+    rocksdb_writeoptions_t *options = rocksdb_writeoptions_create();
+    const struct prefix *prefixes = (const void *)txn->prefixes.at;
+    char *text = NULL;
+    size_t n;
+
+    for (size_t i = 0; i < txn->prefixes.len / sizeof *prefixes; i++) {
+        const struct bytes from = {prefixes[i].at, prefixes[i].len};
+        const struct prefix end = rocks_prefix_end(from);
+        rocksdb_writebatch_delete_range(batch, chars(from), from.len,
+                                        (const char *)end.at, end.len);
+    }
+    for (struct write **w = writes_of(txn, &n); n > 0; n--, w++) {
+        const struct bytes key = key_of(*w), value = value_of(*w);
+        if ((*w)->kind == WRITE_PUT)
+            rocksdb_writebatch_put(batch, chars(key), key.len, chars(value), value.len);
+        else if ((*w)->kind == WRITE_MERGE)
+            rocksdb_writebatch_merge(batch, chars(key), key.len, chars(value), value.len);
+        else if ((*w)->kind == WRITE_DELETE)
+            rocksdb_writebatch_delete(batch, chars(key), key.len);
+    }
+    rocksdb_writeoptions_set_sync(options, true);
+    rocksdb_write(txn->e->db, options, batch, &text);
+    rocksdb_writeoptions_destroy(options);
+    rocksdb_writebatch_destroy(batch);
+    return rocks_take_error(text);
+}
+
+/* ---- committing a table file ---- */
+
+static int compare_writes(const void *a, const void *b)
+{
+    return bytes_compare(key_of(*(struct write *const *)a),
+                         key_of(*(struct write *const *)b));
+}
+
+static bool is_sorted(struct write *const *writes, size_t n)
+{
+    for (size_t i = 1; i < n; i++)
+        if (compare_writes(&writes[i - 1], &writes[i]) > 0) return false;
+    return true;
+}
+
+/* Groups the writes by the first byte of the key. The largest group is usually in order
+ * already. */
+static void sort_writes(struct kv_txn *txn)
+{
+    size_t n, starts[UINT8_MAX + 2] = {0}, next[UINT8_MAX + 1];
+    struct write **writes = writes_of(txn, &n);
+    struct write **sorted = mem_alloc(&txn->mem, txn->writes.len);
+
+    for (size_t i = 0; i < n; i++)
+        starts[writes[i]->bytes[0] + 1]++;
+    for (size_t byte = 0; byte <= UINT8_MAX; byte++)
+        starts[byte + 1] += next[byte] = starts[byte];
+    for (size_t i = 0; i < n; i++)
+        sorted[next[writes[i]->bytes[0]]++] = writes[i];
+    for (size_t byte = 0; byte <= UINT8_MAX; byte++)
+        if (!is_sorted(sorted + starts[byte], starts[byte + 1] - starts[byte]))
+            qsort(sorted + starts[byte], starts[byte + 1] - starts[byte],
+                  sizeof(struct write *), compare_writes);
+    memcpy(writes, sorted, txn->writes.len);
+    mem_free(&txn->mem, sorted, txn->writes.len);
+}
+
+static int write_table(struct kv_txn *txn, const char *path)
+{
+    rocksdb_envoptions_t *env = rocksdb_envoptions_create();
+    rocksdb_sstfilewriter_t *file = rocksdb_sstfilewriter_create(env, txn->e->options);
+    char *text = NULL;
+    size_t n;
+
+    sort_writes(txn);
+    rocksdb_sstfilewriter_open(file, path, &text);
+    for (struct write **w = writes_of(txn, &n); n > 0 && text == NULL; n--, w++) {
+        const struct bytes key = key_of(*w), value = value_of(*w);
+        if ((*w)->kind == WRITE_PUT)
+            rocksdb_sstfilewriter_put(file, chars(key), key.len, chars(value), value.len,
+                                      &text);
+        else if ((*w)->kind == WRITE_MERGE)
+            rocksdb_sstfilewriter_merge(file, chars(key), key.len, chars(value),
+                                        value.len, &text);
+        else if ((*w)->kind == WRITE_DELETE)
+            rocksdb_sstfilewriter_delete(file, chars(key), key.len, &text);
+    }
+    if (text == NULL) rocksdb_sstfilewriter_finish(file, &text);
+    rocksdb_sstfilewriter_destroy(file);
+    rocksdb_envoptions_destroy(env);
+    return rocks_take_error(text);
+}
+
+static void wait_for_compactions(struct kv_rocksdb *e)
+{
+    for (uint32_t i = 0; i < DELAY_STEPS; i++) {
+        const struct kv_rocksdb_stats stats = kv_rocksdb_stats(e);
+        if (stats.unmerged_files <= UNMERGED_FILES_MAX &&
+            stats.backlog_bytes <= BACKLOG_BYTES_MAX + stats.file_bytes)
+            return;
+        usleep(DELAY_STEP_US);
+        rocks_measure(e);
+    }
+}
+
+static int commit_table(struct kv_txn *txn)
+{
+    struct kv_rocksdb *e = txn->e;
+    char path[KV_ROCKSDB_PATH_MAX + 16], *text = NULL;
+
+    hmap_free(&txn->by_hash);
+    txn->by_hash = hmap_new(&txn->mem);
+    wait_for_compactions(e);
+    snprintf(path, sizeof path, "%s/incoming", e->dir);
+    /* After a crash, this name may be a second link to a file of the database. */
+    (void)unlink(path);
+    int error = write_table(txn, path);
+    if (error == ENOSPC) (void)rocks_make_space(e, UINT32_MAX);
+    if (error == 0 && !rocks_make_space(e, 0)) error = ENOSPC;
+    if (error == 0) {
+        rocksdb_ingestexternalfileoptions_t *options =
+            rocksdb_ingestexternalfileoptions_create();
+        rocksdb_ingestexternalfileoptions_set_move_files(options, true);
+        rocksdb_ingest_external_file(e->db, &(const char *){path}, 1, options, &text);
+        rocksdb_ingestexternalfileoptions_destroy(options);
+        error = rocks_take_error(text);
+    }
+    (void)unlink(path);
+    return error;
+}
+
+/* ---- jobs ---- */
+
+/* Returns the size of the files' records that the transaction removes by prefix. Keeps only the
+ * large prefixes in txn->prefixes if `filters` is set. */
+static uint64_t measure_prefixes(struct kv_txn *txn, bool filters)
+{
+    struct prefix *prefixes = (void *)txn->prefixes.at;
+    uint64_t sum = 0;
+    size_t kept = 0;
+
+    for (size_t i = 0; i < txn->prefixes.len / sizeof *prefixes; i++) {
+        const struct prefix end = rocks_prefix_end(
+            (struct bytes){prefixes[i].at, prefixes[i].len});
+        char *text = NULL;
+        uint64_t bytes = 0;
+        rocksdb_approximate_sizes(txn->e->db, 1,
+                                  &(const char *){(const char *)prefixes[i].at},
+                                  &prefixes[i].len, &(const char *){(const char *)end.at},
+                                  &end.len, &bytes, &text);
+        rocksdb_free(text);
+        sum += bytes;
+        if (!filters || bytes >= REMOVED_PREFIX_LEAST_BYTES)
+            prefixes[kept++] = prefixes[i];
+    }
+    txn->prefixes.len = kept * sizeof *prefixes;
+    return sum;
+}
+
+/* Adds the records that number the commit (rocksdb_state.h). */
+static void add_commit_records(struct kv_txn *txn, enum write_kind count_kind,
+                               uint64_t count, uint64_t commit, uint64_t freed_bytes)
+{
+    struct kv_rocksdb *e = txn->e;
+    uint8_t value[2 * sizeof(uint64_t)];
+
+    store_u64le(value, count);
+    add_raw(txn, count_kind, COMMIT_COUNT_KEY, (struct bytes){value, sizeof count});
+    store_u64le(value, commit);
+    check(pthread_mutex_lock(&e->lock) == 0);
+    store_u64le(value + sizeof commit, e->garbage_bytes + freed_bytes);
+    check(pthread_mutex_unlock(&e->lock) == 0);
+    add_raw(txn, WRITE_PUT, LAST_COMMIT_KEY, (struct bytes){value, sizeof value});
+}
+
+static void note_garbage(struct kv_txn *txn, uint64_t freed_bytes)
+{
+    struct kv_rocksdb *e = txn->e;
+
+    (void)measure_prefixes(txn, true);
+    const struct prefix *prefixes = (const void *)txn->prefixes.at;
+    check(pthread_mutex_lock(&e->lock) == 0);
+    e->written_bytes += txn->bytes;
+    e->garbage_bytes += freed_bytes;
+    if (freed_bytes > 0) e->garbage_serial = e->newest->serial;
+    for (size_t i = 0;
+         i < txn->prefixes.len / sizeof *prefixes && e->n_removed < REMOVED_PREFIXES_MAX;
+         i++)
+        e->removed[e->n_removed++] = prefixes[i];
+    check(pthread_mutex_unlock(&e->lock) == 0);
+}
+
+static int commit(struct kv_txn *txn, const struct kv_job *job)
+{
+    struct kv_rocksdb *e = txn->e;
+    const struct write *identity = find_in(
+        hmap_find(&txn->by_hash, hash64(BYTES_OF("I"))), BYTES_OF("I"));
+    const uint64_t freed_bytes = (job->freed_bytes > 0 ? (uint64_t)job->freed_bytes : 0) +
+                                 measure_prefixes(txn, false);
+    const bool is_numbered = e->mode != ROCKSDB_FILL;
+
+    /* These records also make each table file overlap the write buffer. RocksDB then flushes
+     * that buffer first. Otherwise versions before 7.10 can misorder the files of level 0. */
+    if (is_numbered) add_commit_records(txn, WRITE_MERGE, 1, e->commit + 1, freed_bytes);
+    const int error = txn->bytes >= INGEST_LEAST_BYTES && txn->prefixes.len == 0
+                          ? commit_table(txn)
+                          : commit_batch(txn);
+    if (error == EILSEQ) rocks_note_corruption(e);
+    if (error != 0) return error;
+    e->commit += is_numbered;
+    rocks_publish_snapshot(e);
+    note_garbage(txn, freed_bytes);
+    const struct bytes record = identity != NULL ? value_of(identity) : BYTES_OF("");
+    (void)rocks_save_identity(e, e->commit, identity != NULL ? &record : NULL);
+    if (txn->bytes >= FIRST_CHUNK_BYTES) rocks_measure(e);
+    return 0;
+}
+
+static void txn_begin(struct kv_txn *txn, struct kv_rocksdb *e)
+{
+    *txn = (struct kv_txn){.e = e, .mem = memory_of_malloc()};
+    txn->writes = txn->prefixes = buf_new(&txn->mem);
+    txn->by_hash = hmap_new(&txn->mem);
+}
+
+static void txn_free(struct kv_txn *txn)
+{
+    if (txn->found != NULL) rocksdb_pinnableslice_destroy(txn->found);
+    if (txn->reader != NULL) kv_rocksdb_kv(txn->e).ops->reader_close(txn->e, txn->reader);
+    while (txn->chunk != NULL) {
+        struct chunk *chunk = txn->chunk;
+        txn->chunk = chunk->previous;
+        mem_free(&txn->mem, chunk, chunk->size);
+    }
+    buf_free(&txn->writes);
+    buf_free(&txn->prefixes);
+    hmap_free(&txn->by_hash);
+}
+
+int kv_rocksdb_run(void *engine, struct kv_job *job)
+{
+    struct kv_rocksdb *e = engine;
+    struct kv_txn txn;
+
+    if (!job->writes) return job->run(job, NULL);
+    txn_begin(&txn, e);
+    int error = e->has_corrupt_file ? EILSEQ : job->run(job, &txn);
+    if (e->has_corrupt_file) error = EILSEQ;
+    if (error == 0 && txn.writes.len + txn.prefixes.len > 0) error = commit(&txn, job);
+    txn_free(&txn);
+    return error;
+}
+
+int kv_rocksdb_seal(struct kv_rocksdb *e, uint64_t commit)
+{
+    const uint64_t first = (commit / KV_ROCKSDB_COPY_COMMITS + 1) *
+                           KV_ROCKSDB_COPY_COMMITS;
+    struct kv_txn txn;
+
+    txn_begin(&txn, e);
+    add_commit_records(&txn, WRITE_PUT, first, first, 0);
+    const int error = commit_batch(&txn);
+    txn_free(&txn);
+    return error;
+}

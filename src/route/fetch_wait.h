@@ -1,0 +1,20 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Makes a request wait while its records are read from the disk (store/fetch.h).
+ *
+ * The requests that are queued after a waiting request start their fetches too, so a pipeline
+ * reads its keys concurrently. A request that has waited for half of its timeout, or for
+ * FETCH_ROUNDS_MAX fetches, is evaluated with blocking reads instead of failing. */
+#pragma once
+
+#include "route/request.h"
+#include "store/fetch.h"
+
+/* Returns whether `r` must keep waiting for its fetch. */
+bool fetch_wait_continues(const struct server *s, const struct request *r);
+/* Returns the value of shard_request.fetch for an evaluation of `r`. */
+uint64_t *fetch_wait_target(const struct server *s, struct request *r);
+/* Records that the shard has refused `r` with SHARD_FETCHING. */
+void fetch_wait_begin(struct server *s, struct group_state *gs, struct request *r);
+/* Starts the fetches of `r`, which has begun to wait for something else, if the local replica
+ * will probably have to read the disk for `r`. */
+void fetch_wait_look_ahead(struct server *s, struct group_state *gs, struct request *r);

@@ -1,0 +1,129 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Fetches the records of requests and log entries. See fetch.h. */
+#include "shard/fetch.h"
+
+#include "shard/corruption.h"
+#include "shard/shard_internal.h"
+
+enum {
+    /* One round fetches at most this many records for a request, and examines at most this
+     * many effects of log entries. */
+    ROUND_RECORDS_MAX = 1024,
+};
+
+/* ---- requests ---- */
+
+static void fetch_key(struct shard *s, struct bytes key, uint64_t *last, uint32_t *n)
+{
+    const uint64_t tag = key.len <= KEY_MAX ? store_fetch_key(s->store, key) : 0;
+
+    if (tag == 0) return;
+    *last = tag;
+    ++*n;
+}
+
+uint64_t shard_fetch_keys(struct shard *s, const struct shard_request *q)
+{
+    uint64_t last = 0;
+    uint32_t n = 0;
+
+    for (uint32_t i = 0; i < q->n_watches && n < ROUND_RECORDS_MAX; i++)
+        fetch_key(s, q->watches[i].key, &last, &n);
+    for (uint32_t i = 0; i < q->n_commands; i++)
+        for (uint32_t at = 0;
+             n < ROUND_RECORDS_MAX &&
+             (at = command_next_key(q->commands[i], at, q->args[i], q->n_args[i])) != 0;)
+            fetch_key(s, q->args[i][at], &last, &n);
+    return last;
+}
+
+bool fetch_delays_request(struct shard *s, const struct shard_request *q)
+{
+    store_release(s->store);
+    if (q->fetch == NULL || !store_has_keys_on_disk(s->store)) return false;
+    *q->fetch = shard_fetch_keys(s, q);
+    return *q->fetch != 0;
+}
+
+void fetch_begin_pages(struct shard *s, const struct shard_request *q)
+{
+    store_allow_page_fetch(s->store, q->fetch != NULL && q->n_commands == 1 && !q->exec &&
+                                         !q->claims &&
+                                         !command_is_script(q->commands[0]));
+}
+
+bool fetch_end_pages(struct shard *s, const struct shard_request *q)
+{
+    const uint64_t tag = store_take_page_fetch(s->store);
+
+    store_allow_page_fetch(s->store, false);
+    if (tag != 0) *q->fetch = tag;
+    return tag != 0;
+}
+
+/* ---- log entries ---- */
+
+bool fetch_delays_entries(const struct shard *s)
+{
+    return UNLIKELY(s->fetch != 0) && store_fetch_is_running(s->config.shared, s->fetch);
+}
+
+/* Starts the fetches for an entry, and returns the last tag or 0. Decrements *left for each
+ * effect, and stops at 0. */
+static uint64_t fetch_entry(struct shard *s, struct bytes payload, uint32_t *left)
+{
+    struct effect e;
+    uint64_t last = 0;
+
+    for (struct cursor in = entry_effects(payload, NULL);
+         *left > 0 && effect_decode(&in, &e) == EFFECT_OK; --*left) {
+        const uint64_t tag = store_fetch_effect(s->store, &e, s->site != NULL);
+        if (tag != 0) last = tag;
+    }
+    return last;
+}
+
+/* Makes the replica wait for the fetch `tag`. Returns false if there is none, or if the same
+ * entry has waited too often. */
+static bool await(struct shard *s, uint64_t tag)
+{
+    const bool waits = tag != 0 && s->fetch_rounds < FETCH_ROUNDS_MAX;
+
+    s->fetch = waits ? tag : 0;
+    s->fetch_rounds = waits ? s->fetch_rounds + 1 : 0;
+    return waits;
+}
+
+struct log_index fetch_apply_limit(struct shard *s, struct log_index commit)
+{
+    struct log_index limit = s->applied;
+    uint32_t left = ROUND_RECORDS_MAX;
+    struct raft_entry e;
+    uint64_t tag = 0;
+
+    /* A leader's own entries are staged, so applying them reads nothing. */
+    if (s->lead_term.v != 0 || shard_is_site(s) || s->applied.v >= commit.v ||
+        shard_is_applying(s) || shard_is_halted(s) || s->install.active)
+        return commit;
+    if (fetch_delays_entries(s)) return s->applied;
+    if (s->fetch == 0 && !store_is_cold(s->store)) return commit;
+    for (struct log_index i = {s->applied.v + 1};
+         left > 0 && i.v <= commit.v && raft_entry_at(s->raft, i, &e); i.v++) {
+        const uint64_t its = e.kind == RAFT_COMMAND && !received_is_staged(s, &e)
+                                 ? fetch_entry(s, e.payload, &left)
+                                 : 0;
+        if (tag == 0) tag = its;
+        if (tag == 0) limit = i;
+    }
+    if (limit.v > s->applied.v) s->fetch_rounds = 0;
+    if (!await(s, tag) && limit.v == s->applied.v) limit.v++;
+    return limit;
+}
+
+bool fetch_delays_remote_entry(struct shard *s, struct bytes payload)
+{
+    uint32_t left = ROUND_RECORDS_MAX;
+
+    store_release(s->store);
+    return store_has_keys_on_disk(s->store) && await(s, fetch_entry(s, payload, &left));
+}

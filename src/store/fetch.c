@@ -1,0 +1,130 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Starts fetches for the records that requests and effects will read. See fetch.h. */
+#include "store/fetch.h"
+
+#include "base/hash.h"
+#include "data/collection/collection.h"
+#include "data/multi/crdt_collection.h"
+#include "store/quarantine.h"
+
+enum { RUNNING_MAX = 1 << 16 };
+
+struct group_id store_fetch_done(struct store_shared *shared, uint64_t tag)
+{
+    return (struct group_id){
+        (uint32_t)((uintptr_t)hmap_remove(&shared->fetching, tag) - 1)};
+}
+
+static uint64_t fetch_record(struct store *s, uint64_t place, struct bytes key)
+{
+    struct store_shared *shared = s->config.shared;
+    uint8_t suffix[SUFFIX_MAX];
+    struct ekey at;
+
+    if (shared == NULL || s->root.gen == 0) return 0;
+    ekey_data(&at, s->root.gen, place, suffix_of(key, suffix));
+    const uint64_t tag = hash64(ekey_bytes(&at)) | 1;
+    if (store_fetch_is_running(shared, tag)) return tag;
+    if (shared->fetching.count >= RUNNING_MAX ||
+        s->config.kv.ops->is_cached(s->reader, ekey_bytes(&at)))
+        return 0;
+    (void)hmap_put(&shared->fetching, tag, (void *)((uintptr_t)s->config.group.v + 1));
+    buf_put_u64(&shared->new_fetches, tag);
+    buf_put_blob(&shared->new_fetches, ekey_bytes(&at));
+    shared->n_fetches++;
+    return tag;
+}
+
+bool store_has_keys_on_disk(const struct store *s)
+{
+    return !s->kept.whole;
+}
+
+uint64_t store_fetch_key(struct store *s, struct bytes key)
+{
+    const uint64_t place = key_place_of(key).v;
+    bool is_in_memory;
+
+    (void)newest_find(s, place, key, &is_in_memory);
+    return is_in_memory ? 0 : fetch_record(s, place, key);
+}
+
+/* ---- pages ---- */
+
+void store_allow_page_fetch(struct store *s, bool is_allowed)
+{
+    s->allows_page_fetch = is_allowed;
+}
+
+uint64_t store_take_page_fetch(struct store *s)
+{
+    const uint64_t tag = s->page_fetch;
+
+    s->page_fetch = 0;
+    return tag;
+}
+
+void fetch_page_or_return(struct store *s, uint64_t place, struct bytes key)
+{
+    const uint64_t tag = s->allows_page_fetch ? fetch_record(s, place, key) : 0;
+
+    if (tag == 0) return;
+    s->page_fetch = tag;
+    s->failures++;
+    store_unwind(s);
+}
+
+/* ---- effects ---- */
+
+struct element_search {
+    struct store *s;
+    const struct effect *e;
+    struct tree_id id;
+};
+
+static struct bytes find_page(void *ctx, uint64_t number)
+{
+    const struct element_search *search = ctx;
+
+    return store_page(search->s, search->id, number);
+}
+
+static void search_element(const void *arg)
+{
+    struct element_search search = *(const struct element_search *)arg;
+    const struct tree_pages pages = {.find = find_page, .ctx = &search};
+    struct collection c;
+    struct element element;
+    struct item item;
+
+    if (!store_find(search.s, search.e->key, &item) || !item_has_fields(item.type) ||
+        meta_is_crdt_collection(item.meta))
+        return;
+    collection_open(&c, item.value, &pages, mem_temporary(search.s->config.mem));
+    search.id = c.id;
+    (void)tree_find(&c.tree, search.e->field, &element);
+    collection_close(&c);
+}
+
+uint64_t store_fetch_effect(struct store *s, const struct effect *e, bool merges)
+{
+    if ((e->flags & EFFECT_SYSTEM) != 0 || e->type >= ITEM_PAGE ||
+        e->kind == EFFECT_WIPE || e->kind == EFFECT_SWEEP || e->kind == EFFECT_RENAME)
+        return 0;
+    if (!merges && !effect_reads_data(e) && !ttl_count_is_active(s)) return 0;
+    const uint64_t tag = store_fetch_key(s, e->key), failures = s->failures;
+    if (tag != 0 || merges || e->field.len == 0) return tag;
+
+    s->allows_page_fetch = true;
+    (void)store_try(s, search_element, &(struct element_search){s, e, {0}});
+    s->allows_page_fetch = false;
+    s->failures = failures;
+    return store_take_page_fetch(s);
+}
+
+bool store_is_cold(struct store *s)
+{
+    if (s->coldness == 0) return false;
+    s->coldness--;
+    return true;
+}

@@ -1,0 +1,53 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Keeps the event loop from waiting for the disk.
+ *
+ * A *fetch* makes the host read one record on another thread. The result is not passed back.
+ * The record is afterwards in the storage engine's cache, where the next lookup finds it. Work
+ * that needs a record which is not in memory starts a fetch, waits for its end, and begins
+ * again. A lookup without a fetch, or after the cache has dropped the record, reads the disk
+ * itself. No result therefore depends on a fetch.
+ *
+ * A fetch is named by a nonzero *tag*, the hash of the record's key. */
+#pragma once
+
+#include "base/hmap.h"
+#include "store/store.h"
+
+/* The state that all stores of a server share, apart from the read cache. */
+struct store_shared {
+    struct hmap fetching; /* Maps the tag of each running fetch to its group id plus 1. */
+    /* The fetches that the host has yet to start, each as a u64 tag and a blob with the key. */
+    struct buf new_fetches;
+    uint64_t n_fetches;
+    /* Increases whenever a generation may have become obsolete (store_sweep()). */
+    uint64_t garbage_epoch;
+};
+
+/* Work that has waited for this many fetches, one after another, reads the disk itself. */
+enum { FETCH_ROUNDS_MAX = 16 };
+
+/* Returns whether the fetch `tag` has started and not ended. `tag` may be 0. */
+static inline bool store_fetch_is_running(const struct store_shared *shared, uint64_t tag)
+{
+    return tag != 0 && hmap_find(&shared->fetching, tag) != NULL;
+}
+/* Ends the fetch `tag`, and returns the group that has started it. */
+struct group_id store_fetch_done(struct store_shared *shared, uint64_t tag);
+
+/* Returns whether the store has user keys that are not in memory. */
+bool store_has_keys_on_disk(const struct store *s);
+/* Starts to fetch the record of `key`, and returns the tag. Returns 0 if a lookup would not
+ * wait for the disk, or if too many fetches are running. */
+uint64_t store_fetch_key(struct store *s, struct bytes key);
+/* Like store_fetch_key(), for the next record that applying `e` needs. `merges` means that
+ * even an effect which replaces the key reads the old version, as in MODE multi. */
+uint64_t store_fetch_effect(struct store *s, const struct effect *e, bool merges);
+/* Returns whether recent lookups have read from the storage engine. Each call makes those
+ * lookups less recent. store_fetch_effect() is too slow to call for data in memory. */
+bool store_is_cold(struct store *s);
+
+/* Sets whether a read of a collection's page may start a fetch instead of waiting. Such a read
+ * fails like that of a corrupt page (corruption.h), but puts nothing into quarantine. */
+void store_allow_page_fetch(struct store *s, bool is_allowed);
+/* Returns the tag of the fetch that has made a read fail, or 0, and resets that tag. */
+uint64_t store_take_page_fetch(struct store *s);

@@ -1,0 +1,130 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Stores and applies the lists of lost ranges. See lost_ranges.h. */
+#include "store/lost_ranges.h"
+
+#include <errno.h>
+
+#include "store/quarantine.h"
+
+static bool overlaps(struct bytes list, uint64_t first, uint64_t last)
+{
+    struct lost_range r;
+
+    for (struct cursor in = cursor_of(list);
+         get_u64(&in, &r.first) && get_u64(&in, &r.last);)
+        if (r.first <= r.last && r.first <= last && first <= r.last) return true;
+    return false;
+}
+
+int lost_ranges_add(const struct kv_ops *ops, struct kv_txn *txn, uint32_t gen,
+                    struct lost_range range)
+{
+    uint8_t list[LOST_RANGES_MAX * LOST_RANGE_BYTES];
+    struct bytes old = BYTES_OF("");
+    struct ekey key;
+
+    ekey_kind(&key, 'U', gen);
+    if (ops->txn_get(txn, ekey_bytes(&key), &old) &&
+        (kv_is_corrupt(old) || old.len + LOST_RANGE_BYTES > sizeof list)) {
+        range = (struct lost_range){0, UINT64_MAX};
+        old = BYTES_OF("");
+    }
+    memcpy(list, old.at, old.len);
+    store_u64le(list + old.len, range.first);
+    store_u64le(list + old.len + sizeof range.first, range.last);
+    return ops->put(txn, ekey_bytes(&key),
+                    (struct bytes){list, old.len + LOST_RANGE_BYTES});
+}
+
+bool lost_ranges_exist(struct kv kv)
+{
+    struct kv_reader *reader = kv.ops->reader_open(kv.engine);
+    struct bytes key, value;
+    const bool exist = kv.ops->seek_in(reader, BYTES_OF("U"), 1, &key, &value);
+
+    kv.ops->reader_close(kv.engine, reader);
+    return exist;
+}
+
+/* ---- a running store ---- */
+
+void lost_ranges_load(struct store *s)
+{
+    const uint64_t system = (uint64_t)PLACE_SYSTEM << KEY_PLACE_BITS;
+    struct bytes list;
+    struct ekey key;
+
+    ekey_kind(&key, 'U', s->root.gen);
+    if (s->root.gen == 0 || !s->config.kv.ops->get(s->reader, ekey_bytes(&key), &list))
+        return;
+    quarantine_note_lost(s, list);
+    if (kv_is_corrupt(list) ||
+        overlaps(list, system, system + (UINT64_C(1) << KEY_PLACE_BITS) - 1))
+        store_halt(s);
+}
+
+bool lost_ranges_fail(struct store *s, uint64_t first, uint64_t last)
+{
+    if (s->config.bugs.ignores_lost_ranges ||
+        !overlaps(quarantine_lost_ranges(s), first, last))
+        return false;
+    quarantine_count_failure(s);
+    return true;
+}
+
+/* ---- accepting the loss ---- */
+
+static void count_records(struct kv kv, struct root *root)
+{
+    struct kv_reader *reader = kv.ops->reader_open(kv.engine);
+    struct counts counts = {0};
+    struct bytes key, value;
+    struct data_key at;
+    struct record r;
+    struct ekey from;
+
+    ekey_kind(&from, 'D', root->gen);
+    for (bool more = kv.ops->seek_in(reader, ekey_bytes(&from), from.len, &key, &value);
+         more; more = kv.ops->next(reader, &key, &value)) {
+        if (data_key_decode(key, &at))
+            counts_record(&counts, at.place,
+                          record_decode(value, &r) ? r.type : ITEM_STRING);
+        kv.ops->release(reader, NULL, 0);
+    }
+    kv.ops->reader_close(kv.engine, reader);
+    root->keys = counts.keys;
+    root->system = counts.system;
+}
+
+static int accept_loss(struct kv_job *job, struct kv_txn *txn)
+{
+    struct accept_loss_job *j = (struct accept_loss_job *)(void *)job;
+    const struct batch b = {.txn = txn, .ops = job->ops};
+    struct root root = {0};
+    struct bytes value;
+    struct ekey key;
+
+    ekey_root(&key, j->group);
+    if (!b.ops->txn_get(txn, ekey_bytes(&key), &value)) return ENOENT;
+    if (!root_decode(value, j->mem, &root)) return EILSEQ;
+    ekey_kind(&key, 'U', root.gen);
+    j->had_loss = b.ops->txn_get(txn, ekey_bytes(&key), &value);
+    int rc = 0;
+    if (j->had_loss) {
+        count_records(j->kv, &root);
+        rc = b.ops->remove(txn, ekey_bytes(&key));
+        if (rc == 0) rc = batch_put_root(&b, j->group, &root);
+    }
+    root_free(&root, j->mem);
+    return rc;
+}
+
+struct accept_loss_job accept_loss_job(struct kv kv, struct mem *mem,
+                                       struct group_id group)
+{
+    return (struct accept_loss_job){
+        .job = {.run = accept_loss, .writes = true, .ops = kv.ops},
+        .kv = kv,
+        .mem = mem,
+        .group = group};
+}

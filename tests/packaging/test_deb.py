@@ -120,7 +120,7 @@ def test_install_run_upgrade_and_purge(boot, deb, work):
     eventually(m.sh, "redis-cli SET greeting hello | grep -x OK")
     pid = m.show("sennit", "MainPID")
     assert m.show("sennit", "StatusText") == "serving clients"
-    assert "memfd:lock.mdb" in m.sh(f"cat /proc/{pid}/maps")
+    eventually(m.sh, "cd /var/lib/sennit; ls IDENTITY store/db/CURRENT store/reserve")
     assert "boot id unavailable" not in m.sh("journalctl --unit=sennit")
     if pathlib.Path("/proc/sys/kernel/io_uring_disabled").exists():
         disabled = m.sh("cat /proc/sys/kernel/io_uring_disabled") != "0"

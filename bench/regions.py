@@ -16,6 +16,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 
 import redis
@@ -292,12 +293,16 @@ def measure_catch_up(run: Run) -> None:
 
 def flip_byte(server: Server, value: bytes) -> None:
     """Changes one byte of each copy of `value` in the storage engine of a stopped server."""
-    with open(os.path.join(server.files(), "data.mdb"), "r+b") as f:
-        content = f.read(64 << 20)
-        if value not in content:
-            fail(f"{server.name} has not stored the value")
-        f.seek(0)
-        f.write(content.replace(value, value[:50] + b"!" + value[51:]))
+    changed = False
+    for path in Path(server.files(), "db").glob("*.sst"):
+        content = path.read_bytes()
+        # Compression may have replaced a few bytes of the value, so any piece of it will do.
+        pieces = (value[at:at + 20] for at in range(0, len(value), 20))
+        if piece := next((piece for piece in pieces if piece in content), None):
+            path.write_bytes(content.replace(piece, b"!" + piece[1:]))
+            changed = True
+    if not changed:
+        fail(f"{server.name} has not stored the value")
 
 
 def measure_repair(run: Run) -> None:

@@ -28,6 +28,8 @@ class Row:
 
     def ratio(self) -> float | None:
         """How many times better sennit is, whichever way is better."""
+        if "sennit" not in self.runs or len(self.runs) == 1:
+            return None
         ours, theirs = self.median("sennit"), self.median(self.other())
         over, under = (ours, theirs) if self.better == MORE else (theirs, ours)
         return over / under if under else None

@@ -6,6 +6,7 @@ The systems take turns, so that whatever else the machine does hits all of them.
 medians over the turns, and their ratio.  See docs/performance.md.
 """
 import argparse
+import dataclasses
 import json
 import multiprocessing
 import os
@@ -33,12 +34,13 @@ import security
 from loads import fill, percentile
 from parts import Part, Run
 from report import tell
-from systems import Cluster, Etcd, Redis, Sennit, Server, fail, say
+from systems import Cluster, Etcd, Redis, Sennit, Server, fail, say, start_with
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 PARTS = (parts.PARTS + security.PARTS + regions.PARTS + migration.PARTS + eviction.PARTS
          + scaling.PARTS + feed.PARTS + mirror.PARTS)
 HEADLINE = ("raft", "alone", "primary", "primary-many", "followers", "types")
+AGAINST = ("alone", "primary", "primary-few", "primary-many", "types", "types-followers")
 GROUPS = {"security": security.PARTS, "regions": regions.PARTS, "scaling": scaling.PARTS,
           "headline": tuple(part for part in PARTS if part.name in HEADLINE)}
 
@@ -147,11 +149,23 @@ def parse_args() -> argparse.Namespace:
     p.add_argument("--sennit", metavar="PROGRAM", default=os.path.join(ROOT, "build", "sennit"),
                    help="another build than build/sennit")
     p.add_argument("--baseline", metavar="PROGRAM", help="an earlier sennit for acl and feed")
+    p.add_argument("--against", metavar="PROGRAM",
+                   help="an earlier sennit that replaces Redis and Valkey in " + ", ".join(AGAINST))
     return p.parse_args()
 
 
+def against_earlier(part: Part, program: str | None) -> Part:
+    """Returns the part with an earlier sennit as its other system, if --against applies to it."""
+    if program is None or part.name not in AGAINST:
+        return part
+    start = part.systems["sennit"]
+    return dataclasses.replace(
+        part, title=part.title.partition(";")[0] + "; an earlier sennit",
+        systems={"sennit": start, "earlier": lambda d: start_with(program, start, d)})
+
+
 def chosen_parts(args: argparse.Namespace) -> list[Part]:
-    return [part for part in PARTS
+    return [against_earlier(part, args.against) for part in PARTS
             if part.keys[0 if args.quick else 1] > 0
             and (not args.only or part.name in args.only
                  or any(part in GROUPS.get(name, ()) for name in args.only))]

@@ -167,10 +167,10 @@ class Server:
 class SennitServer(Server):
     def __init__(self, name: str, directory: str, join: Server | None, flags: Iterable[str]):
         super().__init__(name, directory)
-        self.join, self.flags = join, list(flags)
+        self.join, self.flags, self.program = join, list(flags), Sennit.program
 
     def command(self) -> list[str]:
-        words = [Sennit.program, "server", "--name", self.name, "--data", self.data,
+        words = [self.program, "server", "--name", self.name, "--data", self.data,
                  "--client", f"127.0.0.1:{self.port}", "--http", "off"] + self.flags
         if self.join is not None:
             words += ["--join", f"127.0.0.1:{self.join.port + 10000}"]
@@ -433,6 +433,15 @@ class Sennit(Cluster):
     def hand_over(self, target: Server) -> None:
         with redis_client(self.wait_leader()) as c:
             c.execute_command("FAILOVER", "default", "TO", target.name)
+
+
+def start_with(program: str, start: Callable[[str], Cluster], directory: str) -> Cluster:
+    """Starts a cluster whose servers run another build of sennit, also after a restart."""
+    current, Sennit.program = Sennit.program, program
+    try:
+        return start(directory)
+    finally:
+        Sennit.program = current
 
 
 class Redis(Cluster):

@@ -16,7 +16,7 @@ from terminal import on_a_terminal
 from wire import Conn
 
 SUBCOMMANDS = ["server", "up", "status", "keyspace", "cluster", "recover", "backup", "restore",
-               "import", "probe", "bench", "cert", "feed", "mirror"]
+               "import", "probe", "bench", "cert", "feed", "mirror", "store"]
 
 
 def test_version_and_help():

@@ -65,7 +65,7 @@ def test_the_man_pages_cover_every_command_option_and_setting(files):
     assert "cluster" in commands
     for command in commands:
         text = run(command, "--help").stdout
-        subcommands = re.findall(rf"^(?:usage:| {{6}}) sennit ({command} [a-z]+)", text, re.M)
+        subcommands = re.findall(rf"^(?:usage:| {{6}}) sennit ({command} [a-z][a-z-]*)", text, re.M)
         for name in [command, *subcommands]:
             assert f"\n   sennit {name}\n" in page
         for flag in re.findall(r"^  (--[a-z-]+)", text, re.M):

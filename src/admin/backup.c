@@ -13,7 +13,7 @@
  * only committed data, so it stays valid if this server loses leadership.
  *
  * At most BACKUPS_MAX backups run at a time. An open export prevents the storage engine
- * from reusing old pages. A backup is therefore aborted if its client is idle for
+ * from reclaiming space. A backup is therefore aborted if its client is idle for
  * BACKUP_IDLE_MS, or reads less than BACKUP_RATE_BYTES_S on average after the first BACKUP_GRACE_MS. The next
  * NEXT then returns an error. */
 #include <stdio.h>
@@ -165,8 +165,8 @@ void backup_reply_no_export(struct shard *shard, struct reply *r)
         reply_error(r, "TRYAGAIN a resharding has replaced the shard; back up the shards "
                        "that SHARD LIST shows now");
     else
-        reply_error(r, "ERR cannot start the backup: too many storage engine readers are "
-                       "open; try again later");
+        reply_error(r, "ERR cannot start the backup: the shard has no complete "
+                       "checkpoint; try again later");
 }
 
 static void open_part(struct server *s, struct begin *w, struct backup_part *p)

@@ -18,6 +18,7 @@ import redis
 
 import exits
 from certs import Authority
+from corrupt import allow_flips
 from distance import DistantNetwork
 from partition import Network
 from retries import WrongData
@@ -323,16 +324,19 @@ class Cluster:
 
     With `regions`, server i is in regions[i], and the links between regions have a round trip of
     `rtt_ms` and a rate of `mbit` (distance.py).
+
+    With flips=True, a test can corrupt single records (corrupt.py).
     """
 
     def __init__(self, n=1, zones=None, args=(), partitions=False, directory=None,
                  password=None, network=None, binary=SENNIT, http=False, tls=False,
-                 regions=None, rtt_ms=0, mbit=0):
+                 regions=None, rtt_ms=0, mbit=0, flips=False):
         self.own_directory = directory is None
         self.directory = directory or tempfile.mkdtemp(prefix="sennit-test-")
         self.args = list(args)
         self.password = password
         self.http = http
+        self.flips = flips
         self.binary = binary
         if regions is not None and network is None:
             network = DistantNetwork(rtt_ms, mbit)
@@ -392,6 +396,8 @@ class Cluster:
                    self.args if args is None else args, self.network, self.binary,
                    self.http)
         s.region = region
+        if self.flips:
+            allow_flips(s)
         if isinstance(self.network, DistantNetwork):
             self.network.region_of[s.name] = region
         if self.authority is not None:

@@ -1,22 +1,23 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A byte that changes in data.mdb is never served, and the other keys keep working."""
+"""A record with a changed byte is never served, and the other keys keep working."""
 import os
+import re
 
 import pytest
 
 from cluster import SENNIT, Cluster, run, wait_until
-from corrupt import flip_stored_byte
-from releases import level_3
+from corrupt import find_records, flip_record_byte, flip_stored_byte
+from releases import level_3, level_4
 from wire import Error
 
-# Without a read cache, every read of a checkpointed key reaches the file.
+# Without a read cache, every read of a checkpointed key reaches the storage engine.
 NO_CACHE = ("--read-cache-bytes-max", "0")
 MODES = ("raft", "multi", "paxos")
 
 
 @pytest.fixture(scope="module")
 def single():
-    with Cluster(1, args=NO_CACHE, http=True) as c:
+    with Cluster(1, args=NO_CACHE, http=True, flips=True) as c:
         for mode in MODES:
             assert c[0].ask("KEYSPACE", "CREATE", mode, "MODE", mode) == "OK"
             c.wait_writes(key=f"{mode}:other")
@@ -32,7 +33,7 @@ def number(server, field):
 
 
 def checkpoint(cluster, keyspace):
-    """Returns once the keyspace's data is in data.mdb and no longer in memory."""
+    """Returns once the keyspace's data is in the storage engine and no longer in memory."""
     cluster.wait_equal_digests(keyspace)
 
 
@@ -147,16 +148,17 @@ def test_a_corrupt_large_value_is_not_sent_or_backed_up(single, tmp_path):
     assert run(*backup, str(tmp_path / "good")).returncode == 0
 
 
-def test_a_changed_key_is_recovered_and_the_scrub_finds_unread_damage(single):
+def test_an_expiry_entry_is_recovered_and_the_scrub_finds_unread_damage(single):
     server, name, value = single[0], b"raft:" + unique(), unique()
     assert server.ask("SET", name, "intact", "EX", 1000) == "OK"
     assert server.ask("SET", "raft:unread", value) == "OK"
     checkpoint(single, "raft")
-    flip_stored_byte(server, name, offset=-8, mask=0x20)  # The key's sort position.
+    entry, = [stored for key, stored in find_records(server, name).items() if key[:1] == b"T"]
+    flip_record_byte(server, entry, -1)
     flip_stored_byte(server, value)
     assert server.ask("GET", name) == b"intact"
     scrub(server)
-    assert number(server, "scrub_recovered_records") == 2  # The record and its expiry entry.
+    assert number(server, "scrub_recovered_records") == 1
     metrics = server.http_get("/metrics").text
     for line in ("sennit_corrupt_records 1", "sennit_records_without_checksum 0"):
         assert f"\n{line}\n" in metrics
@@ -187,7 +189,7 @@ def test_a_restart_replays_the_log_over_corrupt_records(single):
     # The keys have missed a write, so they stay unreadable even if the bytes return.
     assert server.terminate() == 0
     for value in values + [small]:
-        flip_stored_byte(server, bytes([value[0] ^ 1]) + value[1:])
+        flip_stored_byte(server, value)
     single.restart(server)
     for key in keys + ["raft:small"]:
         single.wait_writes(key=key + ":other")
@@ -197,7 +199,7 @@ def test_a_restart_replays_the_log_over_corrupt_records(single):
 
 @pytest.mark.long
 def test_a_follower_never_returns_a_changed_value(make_cluster):
-    cluster, value = make_cluster(3), unique()
+    cluster, value = make_cluster(3, flips=True), unique()
     assert cluster[0].ask("KEYSPACE", "CREATE", "r", "MODE", "raft", "READ", "any") == "OK"
     cluster.wait_writes(key="r:other")
     assert cluster[0].ask("SET", "r:k", value) == "OK"
@@ -212,7 +214,7 @@ def test_a_follower_never_returns_a_changed_value(make_cluster):
 
 
 def test_records_of_an_earlier_release_get_checksums(make_cluster):
-    cluster, value = make_cluster(1, binary=level_3()), unique()
+    cluster, value = make_cluster(1, binary=level_3(), flips=True), unique()
     server = cluster[0]
     cluster.wait_writes()
     assert server.ask("SET", "string", value, "EX", 1000) == "OK"
@@ -234,6 +236,29 @@ def test_records_of_an_earlier_release_get_checksums(make_cluster):
     assert server.ask("GET", "large") == b"\0" * (1100 << 10)
     assert server.ask("HGET", "hash", 500) == field
     flip_stored_byte(server, value)
+    scrub(server)
+    assert number(server, "corrupt_records") == 1
+
+
+def test_the_conversion_recovers_a_changed_key_and_keeps_a_changed_value_corrupt(make_cluster):
+    cluster, name, value = make_cluster(1, binary=level_4()), unique(), unique()
+    server = cluster[0]
+    cluster.wait_writes()
+    assert server.ask("SET", name, "intact", "EX", 1000) == "OK"
+    assert server.ask("SET", "changed", value) == "OK"
+    cluster.wait_equal_digests()
+    assert server.terminate() == 0
+    with open(os.path.join(server.data, "store", "data.mdb"), "r+b") as f:
+        data = f.read()
+        for needle, offset in (name, -8), (value, 0):  # A key's sort position precedes its name.
+            assert needle in data
+            for at in (match.start() + offset for match in re.finditer(needle, data)):
+                os.pwrite(f.fileno(), bytes([data[at] ^ 0x20]), at)
+    server.binary = SENNIT
+    cluster.restart(server)
+    cluster.wait_writes()
+    assert server.ask("GET", name) == b"intact"
+    assert is_corrupt(server.ask("GET", "changed"))
     scrub(server)
     assert number(server, "corrupt_records") == 1
 

@@ -13,14 +13,14 @@ from wire import table
 
 MODES = ("raft", "primary", "multi", "paxos")
 LEADER_MODES = ("raft", "primary")
-# Without a read cache, every read of a checkpointed key reaches the file. The timeout keeps a
+# Without a read cache, every read of a checkpointed key reaches the engine. The timeout keeps a
 # slow machine from cutting short the verification for a forwarded request.
 ARGS = ("--read-cache-bytes-max", "0", "--request-timeout", "60s")
 
 
 @pytest.fixture(scope="module")
 def cluster():
-    with Cluster(3, args=ARGS) as c:
+    with Cluster(3, args=ARGS, flips=True) as c:
         yield c
 
 
@@ -145,7 +145,7 @@ def test_a_follower_verifies_an_intact_large_value_without_the_leader(make_clust
 
 @pytest.mark.long
 def test_a_nearby_replica_verifies_a_large_value(make_cluster):
-    cluster = make_cluster(3, args=ARGS, regions=["eu", "us", "us"])
+    cluster = make_cluster(3, args=ARGS, regions=["eu", "us", "us"], flips=True)
     mark = os.urandom(16).hex().encode()
     value = b"x" * LARGE + mark
     assert cluster[0].ask("KEYSPACE", "CREATE", "k", "MODE", "raft", "READ", "any",

@@ -215,7 +215,7 @@ def test_a_store_that_cannot_be_read_ends_the_process_and_says_so(make_cluster):
     cluster = make_cluster(1)
     s = cluster[0]
     s.kill9()
-    os.truncate(os.path.join(s.data, "store", "data.mdb"), 8192)  # its two heads alone
+    os.truncate(os.path.join(s.data, "store", "db", "CURRENT"), 4)
     s.start()
     assert s.process.wait(15) == 1
     assert "the store cannot be read" in s.log_text()

@@ -10,6 +10,7 @@ import random
 
 import pytest
 
+import store_files
 from cluster import SENNIT, run, wait_until
 from corrupt import flip_stored_byte
 from releases import level_3
@@ -337,24 +338,24 @@ def test_a_mirror_evicts_nothing(one, make_cache):
 
 
 def disk_bytes(directory):
-    return sum(os.stat(os.path.join(at, name)).st_blocks * 512
-               for at, _, names in os.walk(directory) for name in names if name.endswith(".mdb"))
+    return sum(store_files.files(directory).values())
 
 
 @pytest.mark.long_except("500")
 @pytest.mark.parametrize("capacity", [500, 10000])
 def test_writing_20_times_the_limit_causes_no_oom_and_no_growth(make_cluster, make_cache,
                                                                 capacity):
-    cluster = make_cluster(1, args=["--memtable-bytes-max", "1mb"])
+    cluster = make_cluster(1, args=["--memtable-bytes-max", "1mb", "--memory", "128mb"])
     cache = make_cache(cluster, 10 * capacity, f"{FAST} EVICT lru")
-    value = cache.value + "v" * (9 * KEY_BYTES)
-    sizes = []
+    value_bytes = len(cache.value) + 9 * KEY_BYTES
     for first in range(0, 20 * capacity, capacity):
-        cache.run(("SET", cache.key(n), value) for n in range(first, first + capacity))
+        cache.run(("SET", cache.key(n), os.urandom(value_bytes))  # Compression must not help.
+                  for n in range(first, first + capacity))
         assert isinstance(cache.c("KEYSPACE", "DIGEST", cache.name), list)
-        sizes.append(disk_bytes(cluster[0].data))
     cache.wait_count(capacity)
-    assert 0 < sizes[-1] <= 1.5 * sizes[9], sizes
+    # With this --memory, RocksDB's log has up to 2 MB. Up to 8 MB of table files stay unmerged.
+    limit = 1.5 * capacity * 10 * KEY_BYTES + (12 << 20)
+    wait_until(lambda: 0 < disk_bytes(cluster[0].data) <= limit, 120, f"at most {limit} bytes")
 
 
 # ---- OOM ----
@@ -507,7 +508,7 @@ def test_the_size_survives_failover_catch_up_and_restart(make_cluster, make_cach
 @pytest.mark.parametrize("servers", [1, 3])
 def test_the_size_is_exact_after_a_corrupt_record(make_cluster, make_cache, servers):
     """A single server loses the record, and counts again. Three servers repair the leader."""
-    cluster = make_cluster(servers, args=["--read-cache-bytes-max", "0"])
+    cluster = make_cluster(servers, args=["--read-cache-bytes-max", "0"], flips=True)
     cache = make_cache(cluster, 100, "MODE raft EVICT lru")
     key, value = cache.key(1000), os.urandom(500).hex().encode()
     cache.write(range(50))

@@ -17,8 +17,8 @@ MODES = {"raft": "MODE raft READ any", "primary": "MODE primary ACK all FAILOVER
 
 @pytest.fixture(scope="module")
 def cluster():
-    # Without a read cache, every read of a checkpointed key reaches the file.
-    with Cluster(3, args=("--read-cache-bytes-max", "0")) as c:
+    # Without a read cache, every read of a checkpointed key reaches the storage engine.
+    with Cluster(3, args=("--read-cache-bytes-max", "0"), flips=True) as c:
         yield c
 
 
@@ -145,7 +145,7 @@ def test_without_a_healthy_replica_nothing_changes(cluster, mode):
 @pytest.mark.long
 def test_a_replica_that_cannot_send_its_writes_waits_for_the_operator(make_cluster):
     cluster = make_cluster(3, args=("--read-cache-bytes-max", "0", "--wal-keep", "0"),
-                           partitions=True)
+                           partitions=True, flips=True)
     healthy, victim = cluster[0], cluster[2]
     (key, value), = store(cluster, "far", MODES["multi"]).items()
     cluster.isolate(victim)

@@ -10,13 +10,13 @@ from preload import build_preload
 from wire import table
 
 MODES = ("raft", "primary", "multi", "paxos")
-# Without a read cache, every read of a checkpointed key reaches the file.
+# Without a read cache, every read of a checkpointed key reaches the storage engine.
 ARGS = ("--read-cache-bytes-max", "0")
 
 
 @pytest.fixture(scope="module")
 def cluster():
-    with Cluster(3, args=ARGS, regions=["eu", "us", "ap"]) as c:
+    with Cluster(3, args=ARGS, regions=["eu", "us", "ap"], flips=True) as c:
         yield c
 
 
@@ -81,7 +81,7 @@ def test_removing_regions_keeps_a_good_value(cluster, mode):
 
 @pytest.mark.long
 def test_a_shrinking_drain_keeps_good_values(make_cluster):
-    cluster = make_cluster(2, args=ARGS)
+    cluster = make_cluster(2, args=ARGS, flips=True)
     kept, drained = cluster
     # The second replica of a MODE paxos shard would be a learner without data.
     values = {mode: create(cluster, mode, "MODE", mode, "REPLICAS", 2) for mode in MODES[:3]}
@@ -119,7 +119,8 @@ def health(cluster, name):
 @pytest.mark.parametrize("change", ["move", "grow"])
 @pytest.mark.parametrize("mode", ["multi", "paxos"])
 def test_a_change_is_postponed_until_the_only_replica_is_repaired(make_cluster, mode, change):
-    cluster = make_cluster(3, args=(*ARGS, "--wal-keep", "0"), regions=["eu", "us", "ap"])
+    cluster = make_cluster(3, args=(*ARGS, "--wal-keep", "0"), regions=["eu", "us", "ap"],
+                           flips=True)
     only = cluster[0]
     value = create(cluster, "only", "MODE", mode, "REGIONS", "eu:1")
     cluster.wait_equal_digests("only", replicas=1)
@@ -153,7 +154,7 @@ def test_status_says_that_two_paxos_replicas_hold_one_copy(cluster):
 @pytest.mark.parametrize("kept_index", [0, 1])
 @pytest.mark.parametrize("command", ["drain", "remove"])
 def test_a_shrinking_cluster_keeps_good_metadata(make_cluster, command, kept_index):
-    cluster, mark = make_cluster(2, args=ARGS), os.urandom(16).hex().encode()
+    cluster, mark = make_cluster(2, args=ARGS, flips=True), os.urandom(16).hex().encode()
     kept, leaving = cluster[kept_index], cluster[1 - kept_index]
     address = f"127.0.0.1:{kept.port}"
     code = b"#!lua name=lib\nredis.register_function('mark', function() return '%s' end)" % mark
@@ -176,7 +177,7 @@ def test_status_shows_why_a_removal_waits(make_cluster, tmp_path_factory, tmp_pa
     cluster = make_cluster(1, regions=["eu"])
     survivor, blocked = cluster.new_server(region="us"), tmp_path / "blocked"
     survivor.env.update(LD_PRELOAD=build_preload(tmp_path_factory, "slow_disk"),
-                        SLOW_DISK_FILE=str(blocked), SLOW_DISK_ONLY="data.mdb")
+                        SLOW_DISK_FILE=str(blocked), SLOW_DISK_ONLY="store/db/")
     survivor.start(join=cluster[0].advertised)
     cluster.wait_ready()
     value = create(cluster, "k", "MODE", mode, "REGIONS", "eu:1,us:1")

@@ -38,9 +38,17 @@ def spoken_by(cluster, server):
     return next(r.get("level", 1) for r in rows if r["name"] == server.name)
 
 
+def switch_binary(server, binary):
+    """Gives a stopped server another program. An earlier release needs its own store format."""
+    if server.binary == SENNIT and binary != SENNIT:
+        done = run("store", "downgrade", "--data", server.data)
+        assert done.returncode == 0, done
+    server.binary = binary
+
+
 def replace(cluster, server, binary):
     assert server.terminate() == 0, server.log_text()[-2000:]
-    server.binary = binary
+    switch_binary(server, binary)
     cluster.restart(server)
     cluster.wait_ready()
 
@@ -120,10 +128,12 @@ def test_P32_upgraded_one_by_one_under_load_nothing_is_lost(upgrading, old):
 def is_refused(cluster, server, old):
     """The older build says why it does not start; nothing of it is harmed."""
     assert server.terminate() == 0
+    refused = run("store", "downgrade", "--data", server.data)
+    assert refused.returncode == 1 and "feature level 5" in refused.stderr, refused
     server.binary = old
     server.start()
-    assert server.process.wait(10) == 1
-    assert "newer version" in server.log_text().splitlines()[-1]
+    assert server.process.wait(10) == 2
+    assert "has format 2" in server.log_text().splitlines()[-1]
     server.binary = SENNIT
     cluster.restart(server)
     cluster.wait_ready()

@@ -11,7 +11,7 @@ from cluster import SENNIT, run, wait_until
 from load import Load
 from releases import level_3
 from test_multi_operations import Work
-from test_upgrade import AT_A_RESTART, is_refused, level_of
+from test_upgrade import AT_A_RESTART, is_refused, level_of, switch_binary
 from wire import Error
 
 POLICIES = {"raft": "MODE raft SHARDS 3", "primary": "MODE primary ACK 1",
@@ -80,7 +80,7 @@ def replace_under_load(collections, server, binary):
         work = stack.enter_context(Work(cluster.servers, f"multi:{len(collections.added)}",
                                         pause_s=0.01))
         assert server.terminate() == 0
-        server.binary = binary
+        switch_binary(server, binary)
         server.start()
         wait_until_safe(server)
         for load in loads:

@@ -367,7 +367,7 @@ def test_a_server_without_users_is_no_way_around_them(make_cluster):
         server.binary = SENNIT
         cluster.restart(server)
 
-    def assert_locked_out(server, join=None):
+    def assert_locked_out(server, join=None, code=1, reason="version"):
         """The old program exits, and until then reads and forwards nothing."""
         server.binary = old
         server.start(join).process.expect_exit()
@@ -384,8 +384,8 @@ def test_a_server_without_users_is_no_way_around_them(make_cluster):
             return False
         served = []
         wait_until(has_exited, 30)
-        assert not served and server.process.returncode == 1
-        assert "version" in server.log_text().splitlines()[-1]
+        assert not served and server.process.returncode == code
+        assert reason in server.log_text().splitlines()[-1]
 
     upgrade(first)
     for command in (("ACL", "SETUSER", "app"), ("ACL", "DELUSER", "app"),
@@ -402,7 +402,7 @@ def test_a_server_without_users_is_no_way_around_them(make_cluster):
     assert last.ask("GET", "private").code == "NOAUTH"
 
     last.kill9()
-    assert_locked_out(last)  # With the directory that knows the users.
+    assert_locked_out(last, code=2, reason="format")  # With the directory that knows the users.
     shutil.rmtree(last.data)
     os.rename(last.data + ".level-3", last.data)
     assert_locked_out(last)  # With the directory from before the upgrade.

@@ -32,7 +32,7 @@ class ExpectedFailure(Exception):
 
 @contextlib.contextmanager
 def new_testbed(mode, seed):
-    with Cluster(0, args=SERVER_ARGS) as cluster:
+    with Cluster(0, args=SERVER_ARGS, flips=True) as cluster:
         first = add_server(cluster)
         for _ in range(3):
             add_server(cluster, first)

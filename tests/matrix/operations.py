@@ -9,6 +9,7 @@ import collections
 import json
 
 import state
+import store_damage
 from corrupt import flip_stored_byte
 from state import fields
 from testbed import MODE_OPTIONS, MODES, SECRET, add_server, eventually, sample_writes
@@ -374,18 +375,14 @@ def replace(testbed, keyspace):
 
 @operation()
 def repair(testbed, keyspace):
-    """Changes a byte of a value on one server's disk, and runs `sennit keyspace check`."""
+    """Changes a byte of a value in one server's store, and runs `sennit keyspace check`."""
     key, value = f"{keyspace.name}:public-repaired", testbed.rng.randbytes(16).hex().encode()
     testbed.execute("SET", key, value)
 
     def corrupt():
         testbed.ask("KEYSPACE", "DIGEST", keyspace.name)  # Each replica writes a checkpoint.
         victim = choose_holder(testbed, keyspace)
-        victim.pause()  # Otherwise the page could be reused between the search and the write.
-        try:
-            flip_stored_byte(victim, value)
-        finally:
-            victim.resume()
+        flip_stored_byte(victim, value)
         return victim
     log_sizes = {s: len(s.log_text()) for s in testbed.members}
     victim = eventually(corrupt)
@@ -398,3 +395,12 @@ def repair(testbed, keyspace):
     eventually(check)
     for server in testbed.running_members():
         assert testbed.ask("GET", key, server=server) == value
+
+
+@operation(is_planned=False)
+def damage_store(testbed, keyspace):
+    """Corrupts a file of one server's store in each state of that server."""
+    victim = choose_holder(testbed, keyspace)
+    for server_state in store_damage.SERVER_STATES:
+        with store_damage.corrupt_file(testbed, victim, testbed.rng, server_state):
+            pass

@@ -69,6 +69,7 @@ class Testbed:
         observers   the observers that catch_up_observers() calls
         executed    the writes and administrative commands of the operations, as Executed
         faults      the number of calls of note_fault()
+        damaged     the servers in whose store a file was corrupted
         bulk_changes  prefixes of qualified keys that changed without keyspace events
     """
     __test__ = False
@@ -79,7 +80,7 @@ class Testbed:
         self.keyspaces = {mode: Keyspace(mode, mode) for mode in modes}
         self.scratch, self.observers, self.executed = [], [], []
         self.faults = 0
-        self.bulk_changes = set()
+        self.damaged, self.bulk_changes = set(), set()
         self.numbers = itertools.count(1)
         self.directory = os.path.join(cluster.directory, "testbed")
         os.makedirs(self.directory, exist_ok=True)

@@ -6,6 +6,7 @@ import subprocess
 from dataclasses import dataclass
 
 from cluster import ROOT, Cluster, uses_address_sanitizer, uses_thread_sanitizer
+from corrupt import allow_flips
 from observers import OBSERVERS
 from test_errnos import Refusals
 from testbed import Testbed, add_server
@@ -93,6 +94,7 @@ class SoakCluster(Cluster):
         server = super().new_server(*args, **kwargs)
         if self.disk_library is not None:
             self.disks[server] = Refusals(self.disk_library, server)
+        allow_flips(server)
         return server
 
 

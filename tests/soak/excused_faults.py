@@ -4,9 +4,6 @@
 When a fault is fixed, delete its row, and the condition in the code that names the row.
 """
 KNOWN_FAULTS = {
-    "store-structure":
-        "The pages of the storage engine have no checksums. A changed byte outside a record can "
-        "hide a key or stop the server, so the run changes only values and the write-ahead log.",
     "mirror-transactions":
         "A mirror applies each shard by itself, so it can have a part of a cross-shard "
         "transaction. The run compares the mirror only after the mirror has caught up.",

@@ -8,9 +8,9 @@ import collections
 import contextlib
 import errno
 import itertools
-import os
 
 import state
+import store_damage
 import walfile
 from corrupt import flip_stored_byte
 from testbed import PATIENCE_S, eventually
@@ -78,7 +78,7 @@ def cut_link(run, victim, rng):
 
 @fault(weight=3)
 def full_disk(run, victim, rng):
-    files = rng.choice(("wal/wal-", "store/data.mdb", f"/{victim.name}/"))
+    files = rng.choice(("wal/wal-", "store/db/", f"/{victim.name}/"))
     run.log(f"writes of {victim.name} to *{files}* fail with ENOSPC")
     run.cluster.disks[victim].order(errno.ENOSPC, files, "write")
     with contextlib.ExitStack() as stack:
@@ -151,12 +151,10 @@ def change_stored_byte(run, victim, rng):
     wait_values(testbed, values)
     for name in testbed.keyspaces:
         testbed.ask("KEYSPACE", "DIGEST", name)  # Each replica writes a checkpoint.
-    victim.pause()  # Otherwise a page could be reused between the search and the write.
     for key, value in values.items():
         with contextlib.suppress(AssertionError):  # The victim has no replica of the key.
             flip_stored_byte(victim, value, rng.randrange(len(value)))
             run.log(f"changed a byte of {key} on {victim.name}")
-    victim.resume()
     for key, value in values.items():
         assert testbed.ask("GET", key, server=victim) == value, key
     yield
@@ -165,13 +163,9 @@ def change_stored_byte(run, victim, rng):
 
 
 @fault(weight=4, can_overlap=False)
-def change_store_page(run, victim, rng):
-    """Changes any byte in the storage engine of a killed server. See excused_faults.py."""
+def corrupt_store_file(run, victim, rng):
+    """Changes, zeroes or truncates bytes anywhere in the victim's storage engine."""
     run.check_processes()
-    victim.kill9()
-    path = os.path.join(victim.data, "store", "data.mdb")
-    offset = rng.randrange(os.path.getsize(path) // 4096) * 4096 + rng.randrange(64)
-    run.log(f"changing byte {offset} of {path}")
-    walfile.flip(path, offset, 1 << rng.randrange(8))
-    yield
-    run.cluster.restart(victim, PATIENCE_S)
+    with store_damage.corrupt_file(run.testbed, victim, rng,
+                                   rng.choice(store_damage.SERVER_STATES)):
+        yield

@@ -26,7 +26,7 @@ def restart(testbed, _keyspace):
 RESTART = Operation("restart", restart, True, MODES, {}, {})
 # These operations stop servers or corrupt data themselves. Another fault could exceed what three
 # replicas tolerate.
-RUN_ALONE = ("restart", "force_failover", "repair")
+RUN_ALONE = ("restart", "force_failover", "repair", "damage_store")
 # These operations move data or leadership under the clients, so they are chosen more often.
 FREQUENT = ("restart", "reshard", "failover", "drain", "replace", "alter")
 

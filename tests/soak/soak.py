@@ -105,9 +105,8 @@ class Run:
         comparisons.compare_running_mirror(self)
 
     def choose_fault(self, rng, faults):
-        left_out = {"change_store_page": "store-structure" not in self.exposed,
-                    "full_disk": self.cluster.disk_library is None}
-        faults = [fault for fault in faults if not left_out.get(fault.name)]
+        if self.cluster.disk_library is None:
+            faults = [fault for fault in faults if fault.name != "full_disk"]
         return rng.choices(faults, [fault.weight for fault in faults])[0]
 
     def operate(self, operation, keyspace):
@@ -163,6 +162,13 @@ class Run:
         while self.cluster.stalls:
             self.log(f"the busy machine stalled all links for {self.cluster.stalls.pop():.1f} s")
             self.counts["stalls"] += 1
+            self.testbed.note_fault()
+            allowed = FAULT_ERRORS
+        # A corrupt block without live records may be found only by a compaction in a later step.
+        restarts = sum(server.log_text().count("restarting to repair the store")
+                       for server in self.testbed.damaged)
+        if restarts > self.counts["restarts for a repair"]:
+            self.counts["restarts for a repair"] = restarts
             self.testbed.note_fault()
             allowed = FAULT_ERRORS
         if errors:

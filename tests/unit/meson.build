@@ -149,11 +149,15 @@ unit_tests = [
     ['sim/checkers/oracle', ['../../src/sim/checkers/oracle.c', 'sim/checkers/oracle_test.c']],
     ['store/memory/arena', ['store/memory/arena_test.c']],
     ['store/memory/index', ['store/memory/index_test.c']],
+    ['store/disk/engine_copy', ['store/disk/sample_records.c', 'store/disk/engine_copy_test.c']],
     ['store/disk/export_effects', ['store/disk/export_effects_test.c']],
+    ['store/disk/held_records', ['store/disk/held_records_test.c']],
     ['store/disk/record', ['store/disk/record_test.c']],
     ['store/memory/runs', ['store/memory/runs_test.c']],
     ['store/memory/spare', ['store/memory/spare_test.c']],
     ['store/corruption', ['store/corruption_test.c']],
+    ['store/fetch', ['store/fetch_test.c']],
+    ['store/lost_ranges', ['store/lost_ranges_test.c']],
     ['store/pages', ['store/pages_test.c']],
     ['store/store', ['store/store_suite.c', 'store/store_test.c']],
     ['store/ttl_count', ['store/ttl_count_test.c']],
@@ -217,6 +221,10 @@ endforeach
 # under test (relative to src/host), and the libraries to link.
 config_parser = ['config/config.c', 'config/config_hint.c', 'config/config_parse.c',
     'config/config_problems.c', 'config/redis_directive.c', 'config/text_file.c']
+engine = ['engine/directory.c', 'engine/identity_file.c', 'engine/kv_rocksdb.c', 'engine/rocksdb_maintenance.c',
+    'engine/rocksdb_read.c', 'engine/rocksdb_write.c', 'os/memory.c', 'os/priority.c']
+engine_support = ['host/engine/files.c', 'store/disk/sample_records.c']
+engine_libraries = [rocksdb, threads]
 host_unit_tests = [
     ['cli/client', ['cli/client_test.c'],
         ['../cli/transport.c', '../cli/client.c', 'tls/certificate.c'] + config_parser, [libssl, libcrypto]],
@@ -233,14 +241,12 @@ host_unit_tests = [
     ['host/os/memory_size', ['host/os/memory_size_test.c'], ['os/memory_size.c'], []],
     ['host/disk/data_dir', ['host/disk/data_dir_test.c'], ['disk/data_dir.c'], []],
     ['host/os/entropy', ['host/os/entropy_test.c'], ['os/entropy.c'], []],
-    ['host/disk/kv_lmdb', ['store/store_suite.c', 'host/disk/kv_lmdb_test.c'],
-        ['os/clock.c', 'disk/kv_lmdb.c', 'disk/lmdb_cursor.c', 'disk/lmdb_file.c', 'disk/lmdb_lock.c',
-         'disk/lmdb_readahead.c',
-            'os/log.c'], [lmdb]],
-    ['host/disk/lmdb_cursor', ['host/disk/lmdb_cursor_test.c'],
-        ['os/clock.c', 'disk/kv_lmdb.c', 'disk/lmdb_cursor.c', 'disk/lmdb_file.c', 'disk/lmdb_lock.c',
-         'disk/lmdb_readahead.c',
-         'os/log.c'], [lmdb]],
+    ['host/engine/kv_rocksdb', engine_support + ['store/store_suite.c', 'host/engine/kv_rocksdb_test.c'],
+        engine, engine_libraries],
+    ['host/engine/lmdb_cursor', ['host/engine/lmdb_cursor_test.c'], ['engine/kv_lmdb.c', 'engine/lmdb_cursor.c'], [lmdb]],
+    ['host/engine/store_dir', engine_support + ['host/engine/store_dir_test.c'],
+        engine + ['disk/data_dir.c', 'engine/kv_lmdb.c', 'engine/lmdb_cursor.c', 'engine/store_dir.c', 'os/clock.c',
+            'os/log.c'], engine_libraries + [lmdb]],
     ['host/os/memory', ['host/os/memory_test.c'], ['os/memory.c', 'os/priority.c'], [threads]],
     ['host/config/text_file', ['host/config/text_file_test.c'], ['config/text_file.c'], []],
     ['host/tls/session', ['host/tls/session_test.c'], ['tls/errors.c', 'tls/session.c'], [libssl, libcrypto, threads]],

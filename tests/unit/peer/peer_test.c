@@ -104,6 +104,7 @@ static void obey(struct lone *l, const struct server_action *a)
     case SERVER_BUSY_NOTICE: l->has_notice[a->conn.v % CONNS_MAX] = true; break;
     case SERVER_ROLLBACK:
     case SERVER_DIAL: l->dialed = a->conn; break;
+    case SERVER_FETCH:
     case SERVER_PAUSE:
     case SERVER_RESUME: break;
     }

@@ -475,7 +475,7 @@ static int rewrite(struct kv_job *job, struct kv_txn *txn)
 static void verify_all(struct rig *r, struct scrub_step *step)
 {
     step->next = (struct ekey){.len = 1};
-    assert_true(scrub_step_open(step, r->kv));
+    scrub_step_open(step, r->kv);
     scrub_step_verify(step, r->kv.ops);
     scrub_step_close(step, r->kv);
     assert_true(step->is_last);

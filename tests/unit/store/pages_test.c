@@ -41,10 +41,12 @@ static struct store *open_store(struct world *w, uint32_t group)
 {
     bool found;
 
-    return store_open(
-        &(struct store_config){
-            {group}, kv_memory_kv(w->engine), &w->mem, &w->kept, 6, false, false, {0}},
-        &found);
+    return store_open(&(struct store_config){.group = {group},
+                                             .kv = kv_memory_kv(w->engine),
+                                             .mem = &w->mem,
+                                             .kept = &w->kept,
+                                             .part_keys = 6},
+                      &found);
 }
 
 /* ---- the callbacks through which a leader's commands access the store ---- */

@@ -211,8 +211,11 @@ struct world {
 
 static void open_store(struct world *w)
 {
-    const struct store_config config = {w->group,     w->engine.kv, &w->mem, &w->kept,
-                                        w->part_keys, false,        false,   {0}};
+    const struct store_config config = {.group = w->group,
+                                        .kv = w->engine.kv,
+                                        .mem = &w->mem,
+                                        .kept = &w->kept,
+                                        .part_keys = w->part_keys};
     bool found;
 
     w->store = store_open(&config, &found);
@@ -918,8 +921,8 @@ static const struct group_id copy_group = {4};
 
 static struct store *open_copy(struct world *w, bool expect)
 {
-    const struct store_config config = {copy_group, w->engine.kv, &w->mem, &w->kept,
-                                        0,          false,        false,   {0}};
+    const struct store_config config = {
+        .group = copy_group, .kv = w->engine.kv, .mem = &w->mem, .kept = &w->kept};
     bool found;
     struct store *s = store_open(&config, &found);
 
@@ -1346,7 +1349,7 @@ static struct bytes kv_key(uint32_t k, uint8_t room[KV_KEY_MAX])
     const size_t len = k % 7 == 0 ? KV_KEY_MAX : 2 + k % 3;
 
     memset(room, (int)k, len);
-    room[0] = (uint8_t)(k / 8); /* Make some keys prefixes of others. */
+    room[0] = (uint8_t)('A' + k / 8); /* Make some keys prefixes of others. */
     return (struct bytes){room, len};
 }
 
@@ -1366,6 +1369,7 @@ static size_t kv_len(uint32_t seed)
 static int kv_trial_run(struct kv_job *kv, struct kv_txn *txn)
 {
     struct kv_trial *t = (struct kv_trial *)kv;
+    const struct kv_state start = *t->now;
     uint8_t room[KV_KEY_MAX];
 
     for (uint32_t i = 0; i < 40; i++) {
@@ -1375,10 +1379,10 @@ static int kv_trial_run(struct kv_job *kv, struct kv_txn *txn)
 
         assert_int_equal(kv->ops->txn_get(txn, key, &value), t->now->seed[k] != 0);
         if (t->now->seed[k] != 0) assert_int_equal(value.len, kv_len(t->now->seed[k]));
-        if (t->now->seed[k] != 0) {
-            assert_true(kv->ops->txn_seek(txn, key, &at, &value));
-            assert_true(bytes_equal(at, key));
-        }
+        const bool found = kv->ops->txn_seek(txn, key, &at, &value) &&
+                           bytes_equal(at, key);
+        assert_int_equal(found, start.seed[k] != 0);
+        if (found) assert_int_equal(value.len, kv_len(start.seed[k]));
         t->now->seed[k] = prng_chance(t->rng, 400)
                               ? 0
                               : (uint32_t)prng_range(t->rng, 1, 1 << 20);

@@ -70,7 +70,7 @@ static void a_new_directory_is_made_whole(void **state)
     const int fd = open(path, O_RDONLY);
     assert_int_equal(read(fd, text, sizeof text - 1), 9);
     close(fd);
-    assert_string_equal(text, "sennit 1\n");
+    assert_string_equal(text, "sennit 2\n");
     assert_true(data_dir_open(&d, p->data, &why)); /* Reopen the existing directory. */
     assert_false(d.is_new);
     data_dir_close(&d);
@@ -130,7 +130,7 @@ static void a_second_process_is_told_who_has_it(void **state)
 
 static void a_newer_format_is_refused(void **state)
 {
-    static const char *const texts[] = {"sennit 2\n", "sennit\n", "", "sennit 1",
+    static const char *const texts[] = {"sennit 3\n", "sennit\n", "", "sennit 1",
                                         "redis 1\n"};
     const struct place *p = *state;
     struct data_dir d;
@@ -144,6 +144,26 @@ static void a_newer_format_is_refused(void **state)
         assert_int_equal(why.exit_code, 2);
         if (i == 0) assert_non_null(strstr(why.text, "newer"));
     }
+}
+
+static void the_format_changes_only_on_request(void **state)
+{
+    const struct place *p = *state;
+    struct data_dir d;
+    struct data_dir_error why;
+
+    assert_false(data_dir_open_existing(&d, p->data, &why));
+    assert_int_equal(why.exit_code, 2);
+    assert_true(data_dir_open(&d, p->data, &why));
+    data_dir_close(&d);
+    put_file(p, "FORMAT", "sennit 1\n");
+    assert_true(data_dir_open_existing(&d, p->data, &why));
+    assert_int_equal(d.format, DATA_DIR_FORMAT_LMDB);
+    assert_int_equal(data_dir_set_format(&d, DATA_DIR_FORMAT), 0);
+    data_dir_close(&d);
+    assert_true(data_dir_open(&d, p->data, &why));
+    assert_int_equal(d.format, DATA_DIR_FORMAT);
+    data_dir_close(&d);
 }
 
 static void a_directory_of_something_else_is_left_alone(void **state)
@@ -177,6 +197,7 @@ int main(void)
         TEST(only_log_files_are_listed),
         TEST(a_second_process_is_told_who_has_it),
         TEST(a_newer_format_is_refused),
+        TEST(the_format_changes_only_on_request),
         TEST(a_directory_of_something_else_is_left_alone),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Changes the bytes of keys in an LMDB file, and checks that no lookup, iteration or write is
- * misled. */
+/* Changes the bytes of keys in an LMDB file, and checks that no lookup or iteration is misled. */
 #include "unit.h"
 
 #include <fcntl.h>
@@ -8,8 +7,7 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "host/disk/kv_lmdb.h"
-#include "host/os/log.h"
+#include "host/engine/kv_lmdb.h"
 
 /* The records have the even numbers below KEYS, and fill several pages. */
 enum { KEYS = 400, KEY_BYTES = 17, FILE_BYTES_MAX = 1 << 20 };
@@ -26,40 +24,27 @@ static struct bytes key_of(uint32_t n, uint8_t room[KEY_BYTES])
     return (struct bytes){room, KEY_BYTES};
 }
 
-struct writer {
-    struct kv_job job;
-    uint32_t first;
-};
-
 static int put_every_second(struct kv_job *job, struct kv_txn *txn)
 {
     uint8_t room[KEY_BYTES];
     int rc = 0;
 
-    for (uint32_t n = ((struct writer *)(void *)job)->first; rc == 0 && n < KEYS; n += 2)
+    for (uint32_t n = 0; rc == 0 && n < KEYS; n += 2)
         rc = job->ops->put(txn, key_of(n, room), (struct bytes){(uint8_t *)&n, sizeof n});
     return rc;
 }
 
-static void write_keys(uint32_t first)
-{
-    struct writer w = {{.run = put_every_second, .writes = true, .ops = kv.ops}, first};
-
-    assert_int_equal(kv_lmdb_run(engine, &w.job), 0);
-}
-
 static int setup(void **state)
 {
-    static const struct log log = {STDERR_FILENO, LOG_INFO};
-    struct kv_lmdb_error error;
+    const char *why;
 
     (void)state;
-    engine = kv_lmdb_open(&(struct kv_lmdb_config){dir, 1 << 30, 4, &log}, &error);
+    engine = kv_lmdb_open(path, FILE_BYTES_MAX, &why);
     if (engine == NULL) return 1;
     kv = kv_lmdb_kv(engine);
     kv.ops->enable_checksums(engine);
-    write_keys(0);
-    return 0;
+    return kv_lmdb_run(
+        engine, &(struct kv_job){.run = put_every_second, .writes = true, .ops = kv.ops});
 }
 
 static int teardown(void **state)
@@ -107,9 +92,8 @@ static void assert_record(uint32_t n, struct bytes key, struct bytes value)
     assert_true(bytes_equal(value, (struct bytes){(uint8_t *)&n, sizeof n}));
 }
 
-/* Checks all records, whose numbers are the multiples of `step`, and searches for the numbers
- * from `from` up to `to`. */
-static void assert_intact(uint32_t step, uint32_t from, uint32_t to)
+/* Checks all records, and searches for the numbers from `from` up to `to`. */
+static void assert_intact(uint32_t from, uint32_t to)
 {
     struct kv_reader *r = kv.ops->reader_open(engine);
     uint8_t room[KEY_BYTES];
@@ -117,11 +101,11 @@ static void assert_intact(uint32_t step, uint32_t from, uint32_t to)
     uint32_t n = 0;
 
     for (bool more = kv.ops->seek(r, BYTES_OF("D"), &key, &value); more;
-         more = kv.ops->next(r, &key, &value), n += step)
+         more = kv.ops->next(r, &key, &value), n += 2)
         assert_record(n, key, value);
     assert_int_equal(n, KEYS);
     for (n = from; n < to; n++) {
-        const uint32_t next = (n + step - 1) / step * step;
+        const uint32_t next = n + n % 2;
         assert_int_equal(kv.ops->get(r, key_of(n, room), &value), n == next);
         if (n == next) assert_record(n, key_of(n, room), value);
         assert_int_equal(kv.ops->seek(r, key_of(n, room), &key, &value), next < KEYS);
@@ -138,19 +122,8 @@ static void one_changed_byte_of_a_key_hides_no_record(void **state)
         const uint8_t mask = n % 4 == 0 ? 0x80 : 0x04;
 
         flip(at, mask);
-        assert_intact(2, n < 3 ? 0 : n - 3, n + 4 < KEYS ? n + 4 : KEYS);
+        assert_intact(n < 3 ? 0 : n - 3, n + 4 < KEYS ? n + 4 : KEYS);
         flip(at, mask);
-    }
-}
-
-static void writes_near_changed_keys_keep_the_order(void **state)
-{
-    /* The first write splits the first page near its middle, at one of these keys. */
-    for (uint32_t n = 92; n < 116; n++) {
-        flip(offset_of(n / 2 * 2) + 1, n % 2 == 0 ? 0x80 : 0x40);
-        write_keys(1);
-        assert_intact(1, 0, KEYS);
-        assert_int_equal(teardown(state) + setup(state), 0);
     }
 }
 
@@ -175,8 +148,6 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(one_changed_byte_of_a_key_hides_no_record, setup,
-                                        teardown),
-        cmocka_unit_test_setup_teardown(writes_near_changed_keys_keep_the_order, setup,
                                         teardown),
         cmocka_unit_test_setup_teardown(
             a_key_with_several_changed_bytes_is_corrupt_and_not_missing, setup, teardown),

@@ -1,0 +1,484 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Runs the store test suite (store_suite.h) on the RocksDB engine, and tests what only this engine
+ * has: two ways to commit, a cache, mirrors of control records, and the identity file. */
+#include "host/engine/kv_rocksdb.h"
+
+#include "unit.h"
+
+#include <errno.h>
+#include <stdio.h>
+#include <sys/resource.h>
+
+#include "base/prng.h"
+#include "host/engine/files.h"
+#include "store/disk/sample_records.h"
+#include "store/store_suite.h"
+
+static struct kv_rocksdb *engine;
+static struct kv kv;
+
+static void open_engine(enum kv_rocksdb_mode mode)
+{
+    struct kv_rocksdb_error error;
+
+    engine = kv_rocksdb_open(&(struct kv_rocksdb_config){.dir = "db",
+                                                         .mode = mode,
+                                                         .identity_path = "IDENTITY"},
+                             &error);
+    if (engine == NULL) fail_msg("%s", error.text);
+    kv = kv_rocksdb_kv(engine);
+}
+
+static void reopen(void)
+{
+    kv_rocksdb_close(engine);
+    open_engine(ROCKSDB_SERVE);
+}
+
+static int set_up(void **state)
+{
+    (void)state;
+    files_remove("db");
+    files_remove("IDENTITY");
+    open_engine(ROCKSDB_CREATE);
+    return 0;
+}
+
+static int tear_down(void **state)
+{
+    (void)state;
+    kv_rocksdb_close(engine);
+    return 0;
+}
+
+/* ---- the store test suite ---- */
+
+static void suite_open(struct suite_engine *e)
+{
+    (void)set_up(NULL);
+    e->kv = kv;
+    e->impl = engine;
+}
+
+static void suite_reopen(struct suite_engine *e)
+{
+    reopen();
+    e->kv = kv;
+    e->impl = engine;
+}
+
+static void suite_close(struct suite_engine *e)
+{
+    kv_rocksdb_close(e->impl);
+}
+
+static int suite_run_job(struct suite_engine *e, struct kv_job *job)
+{
+    return kv_rocksdb_run(e->impl, job);
+}
+
+/* ---- commits ---- */
+
+static int run(int (*function)(struct kv_job *job, struct kv_txn *txn))
+{
+    return kv_rocksdb_run(
+        engine, &(struct kv_job){.run = function, .writes = true, .ops = kv.ops});
+}
+
+static void write_rounds(uint32_t first, uint32_t end)
+{
+    sample_write(kv, kv_rocksdb_run, first, end);
+}
+
+static bool has(struct kv_reader *reader, const char *key)
+{
+    struct bytes value;
+
+    return kv.ops->get(reader, bytes_of_str(key), &value);
+}
+
+static void expect_record(struct kv_reader *reader, const char *key, const char *wanted)
+{
+    struct bytes value;
+
+    assert_true(kv.ops->get(reader, bytes_of_str(key), &value));
+    assert_true(bytes_equal(value, bytes_of_str(wanted)));
+}
+
+static void put(const struct kv_job *job, struct kv_txn *txn, const char *key,
+                const char *value)
+{
+    assert_int_equal(job->ops->put(txn, bytes_of_str(key), bytes_of_str(value)), 0);
+}
+
+static int put_small(struct kv_job *job, struct kv_txn *txn)
+{
+    put(job, txn, "Da1", "one");
+    put(job, txn, "Db1", "two");
+    put(job, txn, "Db2", "three");
+    put(job, txn, "Dc1", "");
+    return 0;
+}
+
+/* Changes the records of put_small(), some twice and not in key order, among 3 MB of others. */
+static int put_large(struct kv_job *job, struct kv_txn *txn)
+{
+    static uint8_t filler[3 << 20];
+    struct prng prng = prng_seed(1);
+
+    for (size_t i = 0; i < sizeof filler; i += sizeof(uint64_t))
+        store_u64le(filler + i, prng_next(&prng));
+    put(job, txn, "Db2", "replaced");
+    put(job, txn, "Db1", "deleted");
+    assert_int_equal(job->ops->remove(txn, BYTES_OF("Da1")), 0);
+    put(job, txn, "Db2", "large");
+    put(job, txn, "Da1", "again");
+    assert_int_equal(job->ops->remove(txn, BYTES_OF("Db1")), 0);
+    return job->ops->put(txn, BYTES_OF("P"), (struct bytes){filler, sizeof filler});
+}
+
+static void expect_small(struct kv_reader *reader)
+{
+    expect_record(reader, "Da1", "one");
+    expect_record(reader, "Db1", "two");
+    expect_record(reader, "Db2", "three");
+    expect_record(reader, "Dc1", "");
+}
+
+static void expect_large(struct kv_reader *reader)
+{
+    expect_record(reader, "Da1", "again");
+    assert_false(has(reader, "Db1"));
+    expect_record(reader, "Db2", "large");
+    assert_true(has(reader, "P"));
+}
+
+static void expect_now(void (*expect)(struct kv_reader *reader))
+{
+    struct kv_reader *reader = kv.ops->reader_open(engine);
+
+    expect(reader);
+    kv.ops->reader_close(engine, reader);
+}
+
+static void readers_are_isolated_from_both_kinds_of_commit(void **state)
+{
+    (void)state;
+    struct kv_reader *empty = kv.ops->reader_open(engine);
+    struct bytes key, value;
+
+    assert_int_equal(run(put_small), 0);
+    assert_int_equal(files_list("db/*.sst").n, 0);
+    struct kv_reader *small = kv.ops->reader_open(engine);
+    assert_int_equal(run(put_large), 0);
+    assert_true(kv_rocksdb_stats(engine).file_bytes > 3 << 20);
+    struct kv_reader *large = kv.ops->reader_open(engine);
+    assert_int_equal(run(put_small), 0);
+
+    assert_false(kv.ops->seek(empty, BYTES_OF(""), &key, &value));
+    expect_small(small);
+    assert_false(has(small, "P"));
+    expect_large(large);
+    kv.ops->reader_renew(engine, large);
+    expect_small(large);
+    kv.ops->reader_close(engine, small);
+    kv.ops->reader_close(engine, empty);
+    kv.ops->reader_close(engine, large);
+}
+
+static void commits_keep_their_order_and_number_after_a_crash(void **state)
+{
+    (void)state;
+    for (uint64_t commit = 1; commit <= 5; commit++) {
+        assert_int_equal(run(commit % 2 == 0 ? put_large : put_small), 0);
+        files_copy_open("db", "crashed", "db/MANIFEST-*");
+        kv_rocksdb_close(engine);
+        files_copy("crashed", "db");
+        assert_int_equal(identity_file_read("IDENTITY").commit, commit);
+        open_engine(ROCKSDB_SERVE);
+        assert_int_equal(kv_rocksdb_commit(engine), commit);
+        expect_now(commit % 2 == 0 ? expect_large : expect_small);
+    }
+}
+
+static int put_large_and_fail(struct kv_job *job, struct kv_txn *txn)
+{
+    assert_int_equal(put_large(job, txn), 0);
+    assert_int_equal(job->ops->remove_prefix(txn, BYTES_OF("Dc")), 0);
+    return ECANCELED;
+}
+
+static void a_failed_job_changes_nothing(void **state)
+{
+    (void)state;
+    assert_int_equal(run(put_small), 0);
+    assert_int_equal(run(put_large_and_fail), ECANCELED);
+    expect_now(expect_small);
+    reopen();
+    expect_now(expect_small);
+    assert_int_equal(kv_rocksdb_commit(engine), 1);
+}
+
+static void a_failed_write_reports_its_cause_and_can_be_repeated(void **state)
+{
+    (void)state;
+    struct rlimit before;
+
+    assert_int_equal(run(put_small), 0);
+    assert_int_equal(getrlimit(RLIMIT_FSIZE, &before), 0);
+    assert_int_equal(setrlimit(RLIMIT_FSIZE, &(struct rlimit){1 << 20, before.rlim_max}),
+                     0);
+    const int error = run(put_large);
+    assert_int_equal(setrlimit(RLIMIT_FSIZE, &before), 0);
+    assert_int_equal(error, EFBIG);
+    expect_now(expect_small);
+    assert_int_equal(run(put_large), 0);
+    expect_now(expect_large);
+}
+
+static int remove_prefix(struct kv_job *job, struct kv_txn *txn)
+{
+    return job->ops->remove_prefix(txn, BYTES_OF("Db"));
+}
+
+static void expect_no_prefix(struct kv_reader *reader)
+{
+    struct bytes key, value;
+
+    assert_false(has(reader, "Db1") || has(reader, "Db2"));
+    assert_false(kv.ops->seek_in(reader, BYTES_OF("Db"), 2, &key, &value));
+    assert_true(kv.ops->seek(reader, BYTES_OF("D"), &key, &value));
+    assert_true(bytes_equal(key, BYTES_OF("Da1")));
+    assert_true(kv.ops->next(reader, &key, &value));
+    assert_true(bytes_equal(key, BYTES_OF("Dc1")));
+    assert_false(kv.ops->next(reader, &key, &value));
+}
+
+static void removing_a_prefix_spares_its_neighbours_and_older_readers(void **state)
+{
+    (void)state;
+    assert_int_equal(run(put_small), 0);
+    reopen();
+    struct kv_reader *older = kv.ops->reader_open(engine);
+    assert_int_equal(run(remove_prefix), 0);
+    expect_small(older);
+    kv.ops->reader_close(engine, older);
+    expect_now(expect_no_prefix);
+    reopen();
+    expect_now(expect_no_prefix);
+}
+
+/* ---- readers ---- */
+
+static void a_seek_finds_the_same_key_from_any_cursor_position(void **state)
+{
+    (void)state;
+    static const struct {
+        const char *from, *found;
+        uint32_t prefix_len;
+    } seeks[] = {{"D", "Da1", 0},   {"Da1", "Da1", 0},  {"Da2", "Db1", 0},
+                 {"Db2", "Db2", 0}, {"Db3", "Dc1", 1},  {"Db3", NULL, 2},
+                 {"Db", "Db1", 2},  {"Db11", "Db2", 2}, {"Dc1", "Dc1", 0},
+                 {"Dc2", NULL, 0}};
+    const size_t n = sizeof seeks / sizeof seeks[0];
+    struct bytes key, value;
+
+    assert_int_equal(run(put_small), 0);
+    struct kv_reader *reader = kv.ops->reader_open(engine);
+    for (size_t step = 0; step < 2 * n * n; step++) {
+        const size_t i = step % 2 == 0 ? step / 2 / n : step / 2 % n;
+        const bool found = kv.ops->seek_in(reader, bytes_of_str(seeks[i].from),
+                                           seeks[i].prefix_len, &key, &value);
+        assert_int_equal(found, seeks[i].found != NULL);
+        if (seeks[i].found != NULL)
+            assert_true(bytes_equal(key, bytes_of_str(seeks[i].found)));
+    }
+    kv.ops->reader_close(engine, reader);
+}
+
+static void a_release_keeps_the_named_records_and_the_cursor(void **state)
+{
+    (void)state;
+    struct bytes key, first, second, again;
+
+    assert_int_equal(run(put_small), 0);
+    struct kv_reader *reader = kv.ops->reader_open(engine);
+    assert_true(kv.ops->seek(reader, BYTES_OF("D"), &key, &first));
+    assert_true(kv.ops->next(reader, &key, &second));
+    assert_int_equal(run(put_large), 0);
+    assert_true(bytes_equal(second, BYTES_OF("two")));
+    kv.ops->release(reader, &(const void *){first.at}, 1);
+    assert_true(kv.ops->next(reader, &key, &second));
+    assert_true(bytes_equal(second, BYTES_OF("three")));
+    assert_true(kv.ops->get_transient(reader, BYTES_OF("Db1"), &again));
+    assert_true(kv.ops->get(reader, BYTES_OF("Da1"), &again));
+    assert_ptr_equal(again.at, first.at);
+    assert_true(bytes_equal(first, BYTES_OF("one")));
+    kv.ops->reader_close(engine, reader);
+}
+
+static void a_fetch_brings_a_record_into_the_cache(void **state)
+{
+    (void)state;
+    kv.ops->enable_checksums(engine);
+    write_rounds(0, SAMPLE_ROUNDS);
+    reopen();
+    struct kv_reader *reader = kv.ops->reader_open(engine);
+    const struct ekey cold = sample_key(1000);
+    assert_false(kv.ops->is_cached(reader, ekey_bytes(&cold)));
+    for (uint32_t n = 0; n < SAMPLE_RECORDS; n++) {
+        const struct ekey key = sample_key(n);
+        kv_rocksdb_fetch(engine, ekey_bytes(&key));
+        assert_true(kv.ops->is_cached(reader, ekey_bytes(&key)));
+    }
+    kv.ops->reader_close(engine, reader);
+}
+
+/* get() uses the result of is_cached(), so an uncached newer block must not expose an older one. */
+static void asking_for_the_cache_changes_no_result(void **state)
+{
+    (void)state;
+    for (uint32_t round = 0; round < SAMPLE_ROUNDS; round++) {
+        write_rounds(round, round + 1);
+        reopen();
+    }
+    struct kv_reader *asking = kv.ops->reader_open(engine),
+                     *plain = kv.ops->reader_open(engine);
+    for (uint32_t i = 0; i < SAMPLE_RECORDS; i++) {
+        const struct ekey key = sample_key(i * 997 % SAMPLE_RECORDS);
+        struct bytes value = {0}, wanted = {0};
+        (void)kv.ops->is_cached(asking, ekey_bytes(&key));
+        const bool found = kv.ops->get(asking, ekey_bytes(&key), &value);
+        assert_int_equal(found, kv.ops->get(plain, ekey_bytes(&key), &wanted));
+        assert_true(!found || bytes_equal(value, wanted));
+    }
+    kv.ops->reader_close(engine, asking);
+    kv.ops->reader_close(engine, plain);
+    sample_expect_intact(kv, SAMPLE_ROUNDS);
+}
+
+/* ---- corrupt files ---- */
+
+/* Surrounds a control record with data that fills blocks of its own and does not compress. */
+static int put_control_record(struct kv_job *job, struct kv_txn *txn)
+{
+    uint8_t filler[8192];
+    struct prng prng = prng_seed(2);
+    int rc = 0;
+
+    for (size_t i = 0; i < sizeof filler; i++)
+        filler[i] = (uint8_t)prng_next(&prng);
+    put(job, txn, "R1", "first");
+    put(job, txn, "R2", "second");
+    for (const char *kind = "DPT"; rc == 0 && *kind != 0; kind++)
+        rc = job->ops->put(txn, (struct bytes){(const uint8_t *)kind, 1},
+                           (struct bytes){filler, sizeof filler});
+    return rc;
+}
+
+static void expect_control_records(struct kv_reader *reader)
+{
+    struct bytes key, value;
+
+    assert_true(kv.ops->seek_in(reader, BYTES_OF("R"), 1, &key, &value));
+    assert_true(bytes_equal(key, BYTES_OF("R1")) &&
+                bytes_equal(value, BYTES_OF("first")));
+    assert_true(kv.ops->next(reader, &key, &value));
+    assert_true(bytes_equal(key, BYTES_OF("R2")) &&
+                bytes_equal(value, BYTES_OF("second")));
+    assert_false(kv.ops->next(reader, &key, &value));
+    kv.ops->release(reader, NULL, 0);
+    expect_record(reader, "R2", "second");
+}
+
+static void a_mirror_replaces_a_corrupt_control_record(void **state)
+{
+    (void)state;
+    struct bytes key, value;
+
+    assert_int_equal(run(put_control_record), 0);
+    kv_rocksdb_close(engine);
+    const struct file table = files_list("db/*.sst").at[0];
+    /* The first occurrence is the mirror. The original is in the third block, with the key "T". */
+    const size_t mirror = files_find(table.path, "second", strlen("second"));
+    files_change(table.path, 5 * 4096, 1, UINT8_MAX, 1);
+    open_engine(ROCKSDB_SERVE);
+    expect_now(expect_control_records);
+    assert_true(kv.ops->status(engine).has_corrupt_file);
+    assert_true(identity_file_read("IDENTITY").has_corrupt_file);
+    assert_int_equal(run(put_small), EILSEQ);
+
+    kv_rocksdb_close(engine);
+    files_change(table.path, mirror, 1, UINT8_MAX, 1);
+    open_engine(ROCKSDB_INSPECT);
+    struct kv_reader *reader = kv.ops->reader_open(engine);
+    assert_true(kv.ops->get(reader, BYTES_OF("R2"), &value) && kv_is_corrupt(value));
+    assert_true(kv.ops->seek_in(reader, BYTES_OF("R"), 1, &key, &value));
+    assert_int_equal(kv.ops->last_check(reader), KV_KEY_LOST);
+    kv.ops->reader_close(engine, reader);
+}
+
+static int read_and_put(struct kv_job *job, struct kv_txn *txn)
+{
+    struct bytes value;
+
+    (void)job->ops->txn_get(txn, BYTES_OF("P"), &value);
+    return put_small(job, txn);
+}
+
+static void a_job_that_reads_a_corrupt_block_does_not_commit(void **state)
+{
+    (void)state;
+    assert_int_equal(run(put_large), 0);
+    kv_rocksdb_close(engine);
+    files_change(files_list("db/*.sst").at[0].path, 1 << 20, 1, UINT8_MAX, 1);
+    open_engine(ROCKSDB_SERVE);
+    assert_int_equal(run(read_and_put), EILSEQ);
+    reopen();
+    assert_int_equal(kv_rocksdb_commit(engine), 1);
+}
+
+static void only_some_modes_create_a_database(void **state)
+{
+    (void)state;
+    struct kv_rocksdb_error error;
+
+    assert_null(kv_rocksdb_open(&(struct kv_rocksdb_config){.dir = "absent"}, &error));
+    assert_non_null(strstr(error.text, "absent"));
+    assert_null(kv_rocksdb_open(
+        &(struct kv_rocksdb_config){.dir = "absent", .mode = ROCKSDB_INSPECT}, &error));
+    assert_int_equal(error.code, EILSEQ);
+}
+
+#define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
+
+int main(void)
+{
+    const struct suite_engine suite = {
+        .open = suite_open,
+        .reopen = suite_reopen,
+        .close = suite_close,
+        .run = suite_run_job,
+        .rounds = 300,
+    };
+    const struct CMUnitTest tests[] = {
+        TEST(readers_are_isolated_from_both_kinds_of_commit),
+        TEST(commits_keep_their_order_and_number_after_a_crash),
+        TEST(a_failed_job_changes_nothing),
+        TEST(a_failed_write_reports_its_cause_and_can_be_repeated),
+        TEST(removing_a_prefix_spares_its_neighbours_and_older_readers),
+        TEST(a_seek_finds_the_same_key_from_any_cursor_position),
+        TEST(a_release_keeps_the_named_records_and_the_cursor),
+        TEST(a_fetch_brings_a_record_into_the_cache),
+        TEST(asking_for_the_cache_changes_no_result),
+        TEST(a_mirror_replaces_a_corrupt_control_record),
+        TEST(a_job_that_reads_a_corrupt_block_does_not_commit),
+        cmocka_unit_test(only_some_modes_create_a_database),
+    };
+
+    files_enter_temporary();
+    const int failed = cmocka_run_group_tests_name("kv_rocksdb", tests, NULL, NULL) +
+                       suite_run(&suite, "store over RocksDB");
+    files_leave_temporary();
+    return failed;
+}

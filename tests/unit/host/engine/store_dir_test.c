@@ -1,0 +1,747 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the conversion, the downgrade and the repair of a data directory's store, also from each
+ * state that a crash can leave.
+ *
+ * STORE_DIR_SEEDS=N runs only the trials with corrupt files, with N seeds instead of 100, and
+ * prints each trial. STORE_DIR_SEED=N sets the first seed. STORE_DIR_TAIL=N runs only the test
+ * that changes the end of each table file, for its last N bytes. */
+#include "host/engine/store_dir.h"
+
+#include "unit.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "base/prng.h"
+#include "host/engine/files.h"
+#include "host/engine/kv_lmdb.h"
+#include "mem_test_alloc.h"
+#include "store/disk/engine_copy.h"
+#include "store/disk/sample_records.h"
+#include "store/lost_ranges.h"
+
+#define DB "data/store/db"
+#define NEW "data/store/new"
+#define CORRUPT "data/store/corrupt"
+#define LMDB "data/store/data.mdb"
+#define IDENTITY "data/IDENTITY"
+
+/* The conversion's sample keeps the obsolete generation, because the LMDB engine cannot delete a
+ * prefix. */
+enum { LMDB_ROUNDS = SAMPLE_ROUNDS - 1, FOOTER_BYTES = 53, TEMPLATES = 5 };
+
+/* Data directories with all rounds of the sample. A "running" one was copied while the store was
+ * open, so its last rounds are only in RocksDB's log. The "converted" one has a table file without
+ * control records, like most files of a large store. */
+static const char *const templates[TEMPLATES] = {"closed", "running", "closed-unchecked",
+                                                 "running-unchecked", "converted"};
+
+static struct log test_log = {.level = LOG_INFO};
+static struct data_dir dir = {.lock_fd = -1};
+static struct data_dir_error why;
+static const struct store_dir_config config = {.dir = &dir, .log = &test_log};
+static struct kv_rocksdb *engine;
+static struct kv kv;
+static char
+    trial[FILES_PATH_MAX + 100]; /* Describes the running trial, if there is one. */
+
+static uint64_t given(const char *name, uint64_t otherwise)
+{
+    const char *text = getenv(name);
+
+    return text != NULL ? strtoull(text, NULL, 10) : otherwise;
+}
+
+static void open_dir(void)
+{
+    if (!data_dir_open(&dir, "data", &why)) fail_msg("%s", why.text);
+}
+
+static bool try_start(void)
+{
+    open_dir();
+    engine = store_dir_open(&config, &why);
+    if (engine == NULL) data_dir_close(&dir);
+    kv = kv_rocksdb_kv(engine);
+    return engine != NULL;
+}
+
+static void start(void)
+{
+    if (!try_start()) fail_msg("%s", why.text);
+}
+
+static void stop(void)
+{
+    kv_rocksdb_close(engine);
+    data_dir_close(&dir);
+}
+
+static void restart(void)
+{
+    stop();
+    start();
+}
+
+static bool downgrade(void)
+{
+    open_dir();
+    const bool is_done = store_dir_downgrade(&config, &why);
+    data_dir_close(&dir);
+    return is_done;
+}
+
+static unsigned format(void)
+{
+    open_dir();
+    const unsigned result = dir.format;
+    data_dir_close(&dir);
+    return result;
+}
+
+static void set_format(unsigned to)
+{
+    open_dir();
+    assert_int_equal(data_dir_set_format(&dir, to), 0);
+    data_dir_close(&dir);
+}
+
+static bool has_checksums(struct kv in, struct bytes from)
+{
+    struct kv_reader *reader = in.ops->reader_open(in.engine);
+    struct bytes key, value;
+
+    assert_true(in.ops->seek(reader, from, &key, &value));
+    const bool has = in.ops->last_check(reader) != KV_UNCHECKED;
+    in.ops->reader_close(in.engine, reader);
+    return has;
+}
+
+static int put_probe(struct kv_job *job, struct kv_txn *txn)
+{
+    return job->ops->put(txn, BYTES_OF("X"), BYTES_OF("probe"));
+}
+
+static int run(int (*function)(struct kv_job *job, struct kv_txn *txn))
+{
+    return kv_rocksdb_run(
+        engine, &(struct kv_job){.run = function, .writes = true, .ops = kv.ops});
+}
+
+static void make_templates(const char *closed, const char *running, bool checksums)
+{
+    files_remove("data");
+    start();
+    kv.ops->set_has_peers(engine, true);
+    if (checksums) kv.ops->enable_checksums(engine);
+    sample_write(kv, kv_rocksdb_run, 0, SAMPLE_ROUNDS / 2);
+    restart();
+    sample_write(kv, kv_rocksdb_run, SAMPLE_ROUNDS / 2, SAMPLE_ROUNDS);
+    files_copy_open("data", running, DB "/MANIFEST-*");
+    stop();
+    files_copy("data", closed);
+}
+
+static int set_up_all(void **state)
+{
+    (void)state;
+    files_enter_temporary();
+    test_log.fd = open("log", O_WRONLY | O_CREAT, 0600);
+    make_templates(templates[0], templates[1], true);
+    make_templates(templates[2], templates[3], false);
+    assert_true(downgrade());
+    start();
+    kv.ops->set_has_peers(engine, true);
+    assert_int_equal(run(put_probe), 0);
+    stop();
+    files_copy("data", templates[4]);
+    return 0;
+}
+
+static int tear_down_all(void **state)
+{
+    (void)state;
+    close(test_log.fd);
+    files_leave_temporary();
+    return 0;
+}
+
+/* ---- interrupted copies ---- */
+
+static uint32_t jobs_left;
+
+static int run_until_crash(void *to, struct kv_job *job)
+{
+    return jobs_left-- == 0 ? ECANCELED : kv_rocksdb_run(to, job);
+}
+
+static struct kv_rocksdb *open_engine(const char *path, enum kv_rocksdb_mode mode)
+{
+    struct kv_rocksdb_error error;
+    struct kv_rocksdb *e = kv_rocksdb_open(
+        &(struct kv_rocksdb_config){.dir = path, .mode = mode}, &error);
+
+    if (e == NULL) fail_msg("%s", error.text);
+    return e;
+}
+
+/* Runs the first `jobs` jobs of a copy to store/new. Returns whether the copy is complete. */
+static bool copy_partly(struct kv from, uint32_t jobs)
+{
+    struct kv_rocksdb *to = open_engine(NEW, ROCKSDB_FILL);
+    struct mem mem = mem_for_test();
+
+    jobs_left = jobs;
+    const int rc = engine_copy_run(&(struct engine_copy){.from = from,
+                                                         .to = kv_rocksdb_kv(to),
+                                                         .run = run_until_crash,
+                                                         .mem = &mem,
+                                                         .step_bytes = 1 << 20});
+    kv_rocksdb_close(to);
+    assert_true(rc == 0 || rc == ECANCELED);
+    return rc == 0;
+}
+
+/* ---- conversion and downgrade ---- */
+
+static struct kv_lmdb *open_lmdb(uint64_t create_bytes)
+{
+    const char *text = NULL;
+    struct kv_lmdb *l = kv_lmdb_open(LMDB, create_bytes, &text);
+
+    if (l == NULL) fail_msg("%s", text);
+    return l;
+}
+
+static void make_lmdb_dir(bool checksums, uint32_t rounds)
+{
+    files_remove("data");
+    set_format(DATA_DIR_FORMAT_LMDB);
+    struct kv_lmdb *l = open_lmdb(64 << 20);
+    if (checksums) kv_lmdb_kv(l).ops->enable_checksums(l);
+    sample_write(kv_lmdb_kv(l), kv_lmdb_run, 0, rounds);
+    kv_lmdb_close(l);
+}
+
+/* Starts twice, and expects the whole sample and no remains of a conversion. */
+static void expect_converted(uint32_t rounds)
+{
+    for (int i = 0; i < 2; i++) {
+        start();
+        sample_expect_intact(kv, rounds);
+        assert_int_equal(run(put_probe), 0);
+        stop();
+        assert_int_equal(format(), DATA_DIR_FORMAT);
+        assert_false(files_exist(LMDB) || files_exist(NEW) || files_exist(CORRUPT));
+    }
+}
+
+static void a_conversion_keeps_the_records_and_their_format(void **state)
+{
+    (void)state;
+    for (int checksums = 0; checksums <= 1; checksums++) {
+        make_lmdb_dir(checksums, LMDB_ROUNDS);
+        expect_converted(LMDB_ROUNDS);
+        start();
+        assert_int_equal(has_checksums(kv, BYTES_OF("D")), checksums);
+        assert_int_equal(has_checksums(kv, BYTES_OF("X")), checksums);
+        stop();
+    }
+}
+
+static void a_conversion_keeps_a_corrupt_record_corrupt(void **state)
+{
+    (void)state;
+    const struct ekey key = sample_key(0);
+
+    make_lmdb_dir(true, 1);
+    const size_t at = files_find(LMDB, key.at, key.len);
+    files_change(LMDB, at + key.len + 100, 1, UINT8_MAX, 1);
+    start();
+    const struct sample_result result = sample_check(kv, 1);
+    stop();
+    assert_int_equal(result.corrupt, 1);
+    assert_int_equal(result.lost, 0);
+}
+
+static void a_conversion_restarts_after_a_crash_in_the_copy(void **state)
+{
+    (void)state;
+    bool is_complete = false;
+
+    make_lmdb_dir(true, LMDB_ROUNDS);
+    files_copy("data", "before");
+    for (uint32_t jobs = 0; !is_complete; jobs++) {
+        files_copy("before", "data");
+        struct kv_lmdb *l = open_lmdb(0);
+        is_complete = copy_partly(kv_lmdb_kv(l), jobs);
+        kv_lmdb_close(l);
+        expect_converted(LMDB_ROUNDS);
+    }
+}
+
+/* After such a crash, an earlier release may have run again and changed data.mdb. */
+static void a_conversion_restarts_while_the_old_file_exists(void **state)
+{
+    (void)state;
+    make_lmdb_dir(true, 1);
+    expect_converted(1);
+    files_copy(DB, "outdated");
+    for (unsigned f = DATA_DIR_FORMAT_LMDB; f <= DATA_DIR_FORMAT; f++) {
+        make_lmdb_dir(true, LMDB_ROUNDS);
+        files_copy("outdated", DB);
+        set_format(f);
+        expect_converted(LMDB_ROUNDS);
+    }
+    files_remove(IDENTITY); /* A crash directly after the deletion of data.mdb. */
+    expect_converted(LMDB_ROUNDS);
+}
+
+static void an_unreadable_old_file_is_refused_and_kept(void **state)
+{
+    (void)state;
+    make_lmdb_dir(true, 1);
+    files_change(LMDB, 0, 2 * (size_t)getpagesize(), 0, 'x');
+    assert_false(try_start());
+    assert_true(files_exist(LMDB));
+    assert_int_equal(format(), DATA_DIR_FORMAT_LMDB);
+}
+
+static void an_old_file_does_not_replace_a_store_in_use(void **state)
+{
+    (void)state;
+    make_lmdb_dir(true, 1);
+    files_copy(LMDB, "old.mdb");
+    files_copy("closed", "data");
+    files_copy("old.mdb", LMDB);
+    assert_false(try_start());
+    assert_non_null(strstr(why.text, "data.mdb"));
+    files_remove(LMDB);
+    expect_converted(SAMPLE_ROUNDS);
+}
+
+static void expect_downgraded(bool checksums)
+{
+    struct kv_lmdb *l = open_lmdb(0);
+
+    sample_expect_intact(kv_lmdb_kv(l), SAMPLE_ROUNDS);
+    assert_int_equal(has_checksums(kv_lmdb_kv(l), BYTES_OF("D")), checksums);
+    kv_lmdb_close(l);
+    assert_int_equal(format(), DATA_DIR_FORMAT_LMDB);
+    assert_false(files_exist(DB) || files_exist(IDENTITY) ||
+                 files_exist("data/store/data.new"));
+}
+
+static void a_downgraded_store_converts_again(void **state)
+{
+    (void)state;
+    for (uint32_t i = 0; i < TEMPLATES; i++) {
+        files_copy(templates[i], "data");
+        assert_true(downgrade());
+        expect_downgraded(i < 2);
+        assert_true(downgrade());
+        expect_downgraded(i < 2);
+        expect_converted(SAMPLE_ROUNDS);
+    }
+}
+
+static void a_crash_in_a_downgrade_allows_both_directions(void **state)
+{
+    (void)state;
+    files_copy("closed", "data");
+    assert_true(downgrade());
+    files_copy(LMDB, "written.mdb");
+    for (uint32_t step = 0; step < 4; step++) {
+        files_copy("closed", "data");
+        files_copy("written.mdb", step < 2 ? "data/store/data.new" : LMDB);
+        if (step >= 1) files_remove(IDENTITY);
+        if (step >= 3) set_format(DATA_DIR_FORMAT_LMDB);
+        files_copy("data", "crashed");
+        assert_true(downgrade());
+        expect_downgraded(true);
+        files_copy("crashed", "data");
+        expect_converted(SAMPLE_ROUNDS);
+    }
+}
+
+static int put_newer_identity(struct kv_job *job, struct kv_txn *txn)
+{
+    return job->ops->put(txn, BYTES_OF("I"), BYTES_OF("\x04 identity"));
+}
+
+static void a_downgrade_is_refused_at_a_newer_feature_level(void **state)
+{
+    (void)state;
+    files_copy("closed", "data");
+    start();
+    assert_int_equal(run(put_newer_identity), 0);
+    stop();
+    assert_false(downgrade());
+    assert_non_null(strstr(why.text, "feature level"));
+    assert_true(files_exist(DB) && !files_exist(LMDB));
+    assert_int_equal(format(), DATA_DIR_FORMAT);
+}
+
+/* ---- repair ---- */
+
+static struct file largest_table(void)
+{
+    const struct file_list tables = files_list(DB "/*.sst");
+    const struct file *largest = &tables.at[0];
+
+    for (uint32_t i = 1; i < tables.n; i++)
+        if (tables.at[i].size > largest->size) largest = &tables.at[i];
+    return *largest;
+}
+
+static void corrupt_one_block(void)
+{
+    const struct file table = largest_table();
+
+    files_change(table.path, table.size / 4, 1, UINT8_MAX, 1);
+}
+
+static uint32_t n_unreadable; /* The records that corrupt_one_block() destroys. */
+
+/* Prepares a store in which a read has found a corrupt block. */
+static void make_corrupt_dir(void)
+{
+    files_copy("closed", "data");
+    corrupt_one_block();
+    start();
+    n_unreadable = sample_check(kv, SAMPLE_ROUNDS).corrupt;
+    assert_in_range(n_unreadable, 1, SAMPLE_RECORDS / 50);
+    assert_true(kv.ops->status(engine).has_corrupt_file);
+    assert_int_equal(run(put_probe), EILSEQ);
+    stop();
+}
+
+/* Starts twice, and expects that only the records of about one block are lost. */
+static void expect_salvaged(void)
+{
+    for (int i = 0; i < 2; i++) {
+        start();
+        const struct sample_result result = sample_check(kv, SAMPLE_ROUNDS);
+        assert_false(result.was_replaced || kv.ops->status(engine).has_corrupt_file);
+        assert_int_equal(result.corrupt, 0);
+        assert_in_range(result.lost, 1, n_unreadable + 2);
+        assert_int_equal(run(put_probe), 0);
+        stop();
+        assert_true(files_exist(CORRUPT) && !files_exist(NEW));
+        assert_int_equal(files_list(CORRUPT "-*").n, 0);
+    }
+}
+
+static void a_corrupt_block_loses_only_its_records(void **state)
+{
+    (void)state;
+    make_corrupt_dir();
+    expect_salvaged();
+}
+
+static void a_store_with_lost_records_is_not_downgraded(void **state)
+{
+    (void)state;
+    make_corrupt_dir();
+    files_copy("closed", "data");
+    corrupt_one_block(); /* The downgrade itself finds this block. */
+    assert_false(downgrade());
+    assert_false(downgrade()); /* This attempt first salvages the store. */
+    assert_false(files_exist(LMDB));
+    expect_salvaged();
+}
+
+static void a_salvage_continues_after_a_crash_in_the_copy(void **state)
+{
+    (void)state;
+    bool is_complete = false;
+
+    make_corrupt_dir();
+    files_copy("data", "before");
+    assert_int_equal(mkdir(NEW, 0700), 0);
+    expect_salvaged();
+    for (uint32_t jobs = 0; !is_complete; jobs++) {
+        files_copy("before", "data");
+        struct kv_rocksdb *from = open_engine(DB, ROCKSDB_INSPECT);
+        is_complete = copy_partly(kv_rocksdb_kv(from), jobs);
+        kv_rocksdb_close(from);
+        expect_salvaged();
+    }
+}
+
+/* Repairs the store in "data", and then repeats the repair from each state in which store/new
+ * is complete. */
+static void crash_in_each_rename(void (*expect)(void))
+{
+    files_copy("data", "before");
+    start();
+    stop();
+    files_copy(DB, "repaired");
+    for (uint32_t renames = 0; renames <= 2; renames++) {
+        files_copy("before", "data");
+        files_copy("repaired", NEW);
+        if (renames >= 1) assert_int_equal(rename(DB, CORRUPT), 0);
+        if (renames >= 2) assert_int_equal(rename(NEW, DB), 0);
+        expect();
+    }
+}
+
+static void a_salvage_continues_after_a_crash_between_the_renames(void **state)
+{
+    (void)state;
+    make_corrupt_dir();
+    crash_in_each_rename(expect_salvaged);
+}
+
+static void a_second_salvage_keeps_the_earlier_loss_and_files(void **state)
+{
+    (void)state;
+    make_corrupt_dir();
+    start();
+    const uint32_t lost = sample_check(kv, SAMPLE_ROUNDS).lost;
+    stop();
+    corrupt_one_block();
+    start();
+    assert_true(sample_check(kv, SAMPLE_ROUNDS).corrupt > 0);
+    restart();
+    assert_true(sample_check(kv, SAMPLE_ROUNDS).lost > lost);
+    stop();
+    assert_int_equal(files_list(CORRUPT "*").n, 2);
+}
+
+/* That block has the mirrors, and every search for a kind of key before 'D' reads it. */
+static void a_corrupt_first_block_is_salvaged(void **state)
+{
+    (void)state;
+    files_copy("closed", "data");
+    files_change(largest_table().path, 0, 1, UINT8_MAX, 1);
+    start();
+    const struct sample_result result = sample_check(kv, SAMPLE_ROUNDS);
+    stop();
+    assert_false(result.was_replaced);
+    assert_in_range(result.lost, 1, SAMPLE_RECORDS / 50);
+}
+
+static void a_truncated_or_deleted_data_file_is_salvaged(void **state)
+{
+    (void)state;
+    for (int deletes = 0; deletes <= 1; deletes++) {
+        files_copy("converted", "data");
+        const struct file table = largest_table();
+        assert_int_equal(deletes ? unlink(table.path) : truncate(table.path, 1000), 0);
+        start();
+        (void)sample_check(kv, SAMPLE_ROUNDS);
+        restart();
+        const struct sample_result result = sample_check(kv, SAMPLE_ROUNDS);
+        stop();
+        assert_false(result.was_replaced);
+        assert_int_equal(result.corrupt, 0);
+        assert_in_range(result.lost, 1, SAMPLE_RECORDS * 3 / 4);
+    }
+}
+
+static void expect_replaced(void)
+{
+    for (int i = 0; i < 2; i++) {
+        start();
+        assert_true(sample_check(kv, SAMPLE_ROUNDS).was_replaced);
+        assert_true(has_checksums(kv, BYTES_OF("I")));
+        assert_int_equal(run(put_probe), 0);
+        stop();
+        assert_false(files_exist(NEW));
+    }
+}
+
+static void an_unopenable_store_is_replaced_also_after_a_crash(void **state)
+{
+    (void)state;
+    files_copy("closed", "data");
+    files_remove(DB "/CURRENT");
+    crash_in_each_rename(expect_replaced);
+    assert_true(files_list(CORRUPT "/*.sst").n > 0);
+    files_copy("closed", "data");
+    files_remove("data/store");
+    expect_replaced();
+}
+
+static void a_server_without_peers_keeps_an_unopenable_store(void **state)
+{
+    (void)state;
+    files_copy("closed", "data");
+    start();
+    kv.ops->set_has_peers(engine, false);
+    stop();
+    const struct file manifest = files_list(DB "/MANIFEST-*").at[0];
+    files_copy(manifest.path, "manifest");
+    assert_int_equal(truncate(manifest.path, (off_t)manifest.size / 2), 0);
+    assert_false(try_start());
+    assert_non_null(strstr(why.text, "cannot be read"));
+    files_copy("manifest", manifest.path);
+    expect_converted(SAMPLE_ROUNDS);
+}
+
+/* ---- trials with corrupt files ---- */
+
+struct outcomes {
+    uint32_t intact, salvaged, replaced;
+};
+
+/* Starts as a server would: reads all records, and restarts if a file is corrupt. */
+static void run_trial(struct outcomes *outcomes)
+{
+    if (getenv("STORE_DIR_SEEDS") != NULL || getenv("STORE_DIR_TAIL") != NULL)
+        fprintf(stderr, "%s\n", trial);
+    start();
+    struct sample_result result = sample_check(kv, SAMPLE_ROUNDS);
+    if (run(put_probe) != 0) {
+        assert_true(kv.ops->status(engine).has_corrupt_file);
+        restart();
+        result = sample_check(kv, SAMPLE_ROUNDS);
+        assert_int_equal(run(put_probe), 0);
+    }
+    assert_int_equal(result.corrupt, 0);
+    restart();
+    const struct sample_result again = sample_check(kv, SAMPLE_ROUNDS);
+    assert_false(kv.ops->status(engine).has_corrupt_file);
+    stop();
+    assert_int_equal(again.corrupt, 0);
+    assert_int_equal(again.lost, result.lost);
+    assert_int_equal(again.was_replaced, result.was_replaced);
+    if (result.was_replaced)
+        outcomes->replaced++;
+    else if (files_exist(CORRUPT))
+        outcomes->salvaged++;
+    else
+        outcomes->intact++;
+    trial[0] = 0;
+}
+
+static void print_outcomes(const struct outcomes *o)
+{
+    print_message("%u intact, %u salvaged, %u replaced\n", o->intact, o->salvaged,
+                  o->replaced);
+}
+
+/* Half of the offsets are near the end, where a table file has its index, filter, properties and
+ * footer. */
+static size_t random_offset(struct prng *prng, size_t size)
+{
+    const size_t tail = (size_t)64 << prng_below(prng, 9);
+
+    return size - 1 -
+           prng_below(prng, prng_chance(prng, 500) && tail < size ? tail : size);
+}
+
+static void corrupt_random_file(uint64_t seed)
+{
+    static const char *const names[] = {"flip", "overwrite", "zero", "truncate",
+                                        "delete"};
+    static const uint8_t kinds[] = {0, 0, 0, 0, 1, 1, 2, 2, 3, 3, 4};
+    struct prng prng = prng_seed(seed);
+    const char *template = templates[prng_below(&prng, TEMPLATES)];
+
+    files_copy(template, "data");
+    const struct file_list files = files_list(
+        prng_chance(&prng, 400)
+            ? DB "/*.sst"
+            : "{" DB "/{*.sst,*.log,MANIFEST-*,OPTIONS-*,CURRENT,IDENTITY}," IDENTITY
+              "}");
+    const struct file *file = &files.at[prng_below(&prng, files.n)];
+    const size_t at = random_offset(&prng, file->size);
+    const size_t len = prng_range(&prng, 1, (uint64_t)2 << prng_below(&prng, 14));
+    const uint8_t kind = kinds[prng_below(&prng, sizeof kinds)];
+
+    snprintf(trial, sizeof trial,
+             "seed %llu: %s %s of the %s store at %zu of %zu, length %zu",
+             (unsigned long long)seed, names[kind], file->path, template, at, file->size,
+             kind == 0 ? 1 : len);
+    switch (kind) {
+    case 0:
+        files_change(file->path, at, 1, UINT8_MAX, (uint8_t)(1 << prng_below(&prng, 8)));
+        break;
+    case 1: files_change(file->path, at, len, 0, (uint8_t)prng_next(&prng)); break;
+    case 2: files_change(file->path, at, len, 0, 0); break;
+    case 3: assert_int_equal(truncate(file->path, (off_t)at), 0); break;
+    default: files_remove(file->path); break;
+    }
+}
+
+static void trials_find_no_wrong_or_silently_missing_record(void **state)
+{
+    (void)state;
+    const uint64_t first = given("STORE_DIR_SEED", 1);
+    const uint64_t seeds = given("STORE_DIR_SEEDS", unit_seeds(100));
+    struct outcomes outcomes = {0};
+
+    for (uint64_t seed = first; seed < first + seeds; seed++) {
+        corrupt_random_file(seed);
+        run_trial(&outcomes);
+    }
+    print_outcomes(&outcomes);
+}
+
+/* The footer is the only part of a table file without a checksum. A default run changes one bit
+ * of each byte, and takes the table files in turn. */
+static void footers_may_have_any_changed_byte(void **state)
+{
+    (void)state;
+    const uint64_t tail = given("STORE_DIR_TAIL", 0);
+    struct outcomes outcomes = {0};
+
+    files_copy("converted", "data");
+    const struct file_list tables = files_list(DB "/*.sst");
+    const uint64_t n = tail > 0 ? tail * tables.n * 8 : unit_seeds(FOOTER_BYTES);
+    for (uint64_t i = 0; i < n; i++) {
+        const struct file *file = &tables.at[i % tables.n];
+        const size_t from_end = tail > 0 ? i / tables.n / 8 : FOOTER_BYTES - 1 - i;
+        const unsigned bit = i / tables.n % 8;
+        snprintf(trial, sizeof trial, "bit %u of byte %zu from the end of %s", bit,
+                 from_end, file->path);
+        files_copy("converted", "data");
+        files_change(file->path, file->size - 1 - from_end, 1, UINT8_MAX,
+                     (uint8_t)(1 << bit));
+        run_trial(&outcomes);
+    }
+    print_outcomes(&outcomes);
+}
+
+static int print_failed_trial(void **state)
+{
+    (void)state;
+    if (trial[0] != 0) print_error("failed trial: %s\n", trial);
+    return 0;
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_conversion_keeps_the_records_and_their_format),
+        cmocka_unit_test(a_conversion_keeps_a_corrupt_record_corrupt),
+        cmocka_unit_test(a_conversion_restarts_after_a_crash_in_the_copy),
+        cmocka_unit_test(a_conversion_restarts_while_the_old_file_exists),
+        cmocka_unit_test(an_unreadable_old_file_is_refused_and_kept),
+        cmocka_unit_test(an_old_file_does_not_replace_a_store_in_use),
+        cmocka_unit_test(a_downgraded_store_converts_again),
+        cmocka_unit_test(a_crash_in_a_downgrade_allows_both_directions),
+        cmocka_unit_test(a_downgrade_is_refused_at_a_newer_feature_level),
+        cmocka_unit_test(a_corrupt_block_loses_only_its_records),
+        cmocka_unit_test(a_store_with_lost_records_is_not_downgraded),
+        cmocka_unit_test(a_salvage_continues_after_a_crash_in_the_copy),
+        cmocka_unit_test(a_salvage_continues_after_a_crash_between_the_renames),
+        cmocka_unit_test(a_second_salvage_keeps_the_earlier_loss_and_files),
+        cmocka_unit_test(a_corrupt_first_block_is_salvaged),
+        cmocka_unit_test(a_truncated_or_deleted_data_file_is_salvaged),
+        cmocka_unit_test(an_unopenable_store_is_replaced_also_after_a_crash),
+        cmocka_unit_test(a_server_without_peers_keeps_an_unopenable_store),
+        cmocka_unit_test_teardown(trials_find_no_wrong_or_silently_missing_record,
+                                  print_failed_trial),
+        cmocka_unit_test_teardown(footers_may_have_any_changed_byte, print_failed_trial),
+    };
+
+    if (getenv("STORE_DIR_SEEDS") != NULL) cmocka_set_test_filter("trials*");
+    if (getenv("STORE_DIR_TAIL") != NULL) cmocka_set_test_filter("footers*");
+    return cmocka_run_group_tests_name("store_dir", tests, set_up_all, tear_down_all);
+}

@@ -1,0 +1,164 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Copies the sample records between in-memory engines, with unreadable ranges and failed jobs. */
+#include "store/disk/engine_copy.h"
+
+#include "unit.h"
+
+#include <errno.h>
+
+#include "base/prng.h"
+#include "mem_test_alloc.h"
+#include "store/disk/kv_memory.h"
+#include "store/disk/sample_records.h"
+
+/* The source still has the obsolete generation. */
+enum { ROUNDS = SAMPLE_ROUNDS - 1, STEP_BYTES = 500000 };
+
+static struct mem mem;
+static struct engine_copy copy;
+static uint32_t jobs, failing_job;
+
+static int run(void *engine, struct kv_job *job)
+{
+    return kv_memory_run(engine, job, ++jobs == failing_job ? ENOSPC : 0);
+}
+
+static int set_up(void **state)
+{
+    (void)state;
+    mem = mem_for_test();
+    copy = (struct engine_copy){.from = kv_memory_kv(kv_memory_new(&mem)),
+                                .to = kv_memory_kv(kv_memory_new(&mem)),
+                                .run = run,
+                                .mem = &mem,
+                                .step_bytes = STEP_BYTES};
+    failing_job = 0;
+    copy.from.ops->enable_checksums(copy.from.engine);
+    sample_write(copy.from, run, 0, ROUNDS);
+    jobs = 0;
+    return 0;
+}
+
+static int tear_down(void **state)
+{
+    (void)state;
+    kv_memory_free(copy.from.engine);
+    kv_memory_free(copy.to.engine);
+    assert_int_equal(mem.used, 0);
+    return 0;
+}
+
+static bool has_generation(struct kv kv, uint32_t gen)
+{
+    struct kv_reader *reader = kv.ops->reader_open(kv.engine);
+    struct bytes key, value;
+    struct ekey prefix;
+
+    ekey_kind(&prefix, 'D', gen);
+    const bool has = kv.ops->seek_in(reader, ekey_bytes(&prefix), prefix.len, &key,
+                                     &value);
+    kv.ops->reader_close(kv.engine, reader);
+    return has;
+}
+
+static void corrupt_range(uint32_t first, uint32_t last)
+{
+    const struct ekey from = sample_key(first), to = sample_key(last);
+
+    kv_memory_corrupt_range(copy.from.engine, ekey_bytes(&from), ekey_bytes(&to));
+}
+
+static void a_copy_omits_only_obsolete_generations(void **state)
+{
+    (void)state;
+    size_t len;
+
+    assert_int_equal(engine_copy_run(&copy), 0);
+    sample_expect_intact(copy.to, ROUNDS);
+    assert_true(has_generation(copy.from, SAMPLE_OBSOLETE_GEN));
+    assert_false(has_generation(copy.to, SAMPLE_OBSOLETE_GEN));
+    assert_false(engine_copy_is_unfinished(copy.to));
+    /* The counter of generations, whose second copy ends the record, passes the highest one. */
+    const uint8_t *counter = kv_memory_stored(copy.to.engine, BYTES_OF("G"), &len);
+    assert_int_equal(load_u32le(counter + len - sizeof(uint32_t)), 4);
+}
+
+static void a_corrupt_record_stays_corrupt(void **state)
+{
+    (void)state;
+    const struct ekey key = sample_key(0);
+    size_t len;
+
+    kv_memory_stored(copy.from.engine, ekey_bytes(&key), &len)[50] ^= 1;
+    assert_int_equal(engine_copy_run(&copy), 0);
+    assert_int_equal(sample_check(copy.to, ROUNDS).corrupt, 1);
+}
+
+static void a_copy_continues_after_any_failed_job(void **state)
+{
+    corrupt_range(800, 808);
+    assert_int_equal(engine_copy_run(&copy), 0);
+    const uint32_t n_jobs = jobs, lost = sample_check(copy.to, ROUNDS).lost;
+    assert_in_range(lost, 1, 9);
+    for (uint32_t job = 1; job <= n_jobs; job++) {
+        assert_int_equal(tear_down(state) + set_up(state), 0);
+        corrupt_range(800, 808);
+        failing_job = job;
+        assert_int_equal(engine_copy_run(&copy), ENOSPC);
+        assert_int_equal(engine_copy_is_unfinished(copy.to), job > 1);
+        assert_int_equal(engine_copy_run(&copy), 0);
+        assert_int_equal(sample_check(copy.to, ROUNDS).lost, lost);
+    }
+}
+
+/* A range may span generations and kinds of key. */
+static void records_outside_an_unreadable_range_are_copied(void **state)
+{
+    struct prng prng = prng_seed(1);
+
+    for (uint64_t i = 0; i < unit_seeds(30); i++) {
+        const uint32_t first = (uint32_t)prng_below(&prng, SAMPLE_RECORDS);
+        const uint32_t other = (uint32_t)prng_below(&prng, SAMPLE_RECORDS);
+        const struct ekey a = sample_key(first), b = sample_key(other);
+        const bool is_ascending = bytes_compare(ekey_bytes(&a), ekey_bytes(&b)) < 0;
+        assert_int_equal(tear_down(state) + set_up(state), 0);
+        corrupt_range(is_ascending ? first : other, is_ascending ? other : first);
+        assert_int_equal(engine_copy_run(&copy), 0);
+        assert_true(copy.n_lost_ranges > 0);
+        const struct sample_result after = sample_check(copy.to, ROUNDS);
+        assert_int_equal(after.corrupt, 0);
+        assert_in_range(after.lost, 1, sample_check(copy.from, ROUNDS).corrupt + 2);
+    }
+}
+
+static void change_destination(void *ctx, struct bytes next, uint64_t copied_bytes)
+{
+    const struct ekey key = sample_key(0);
+    size_t len;
+
+    (void)ctx, (void)next, (void)copied_bytes;
+    kv_memory_stored(copy.to.engine, ekey_bytes(&key), &len)[50] = 0;
+}
+
+static void a_changed_destination_fails_the_copy(void **state)
+{
+    (void)state;
+    copy.on_progress = change_destination;
+    assert_int_equal(engine_copy_run(&copy), EBADMSG);
+    assert_true(engine_copy_is_unfinished(copy.to));
+}
+
+#define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        TEST(a_copy_omits_only_obsolete_generations),
+        TEST(a_corrupt_record_stays_corrupt),
+        TEST(a_copy_continues_after_any_failed_job),
+        TEST(records_outside_an_unreadable_range_are_copied),
+        TEST(a_changed_destination_fails_the_copy),
+    };
+
+    return cmocka_run_group_tests_name("engine_copy", tests, NULL, NULL);
+}

@@ -1,0 +1,215 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Tests that a store never takes a key in a lost range for a missing key. */
+#include "store/lost_ranges.h"
+
+#include "unit.h"
+
+#include <errno.h>
+
+#include "mem_test_alloc.h"
+#include "store/corruption.h"
+#include "store/disk/kv_memory.h"
+
+#define GROUP ((struct group_id){1})
+#define LOST BYTES_OF("lost")
+#define KEPT BYTES_OF("kept")
+
+static struct mem mem;
+static struct kv kv;
+static struct store *store;
+static struct log_index last_index;
+
+static void reopen(void)
+{
+    bool found;
+
+    if (store != NULL) store_free(store);
+    store = store_open(&(struct store_config){.group = GROUP, .kv = kv, .mem = &mem},
+                       &found);
+}
+
+static void apply(struct effect e)
+{
+    last_index.v++;
+    store_apply(store, last_index, &e);
+}
+
+static void put(struct bytes key, uint8_t flags)
+{
+    apply((struct effect){.kind = EFFECT_PUT,
+                          .type = ITEM_STRING,
+                          .flags = flags,
+                          .key = key,
+                          .value = key});
+}
+
+static void checkpoint(void)
+{
+    struct kv_job *job = store_checkpoint(
+        store, &(struct store_base){.index = last_index, .term = {1}});
+
+    store_job_done(store, job, kv_memory_run(kv.engine, job, 0));
+}
+
+struct loss {
+    struct kv_job job;
+    struct lost_range range;
+    uint32_t times;
+};
+
+static int lose_record(struct kv_job *job, struct kv_txn *txn)
+{
+    const struct loss *loss = (struct loss *)(void *)job;
+    const uint64_t place = key_place_of(LOST).v;
+    struct ekey key;
+    int rc = 0;
+
+    ekey_data(&key, 1, place, LOST);
+    if (loss->range.first == place) rc = job->ops->remove(txn, ekey_bytes(&key));
+    for (uint32_t i = 0; rc == 0 && i < loss->times; i++)
+        rc = lost_ranges_add(job->ops, txn, 1, loss->range);
+    return rc;
+}
+
+static void lose(struct lost_range range, uint32_t times)
+{
+    struct loss loss = {
+        {.run = lose_record, .writes = true, .ops = kv.ops}, range, times};
+
+    assert_int_equal(kv_memory_run(kv.engine, &loss.job, 0), 0);
+    reopen();
+}
+
+static void lose_key(void)
+{
+    lose((struct lost_range){key_place_of(LOST).v, key_place_of(LOST).v}, 1);
+}
+
+static int set_up(void **state)
+{
+    (void)state;
+    mem = mem_for_test();
+    kv = kv_memory_kv(kv_memory_new(&mem));
+    store = NULL;
+    reopen();
+    put(LOST, EFFECT_CREATED);
+    put(KEPT, EFFECT_CREATED);
+    checkpoint();
+    return 0;
+}
+
+static int tear_down(void **state)
+{
+    (void)state;
+    store_free(store);
+    kv_memory_free(kv.engine);
+    assert_int_equal(mem.used, 0);
+    return 0;
+}
+
+static bool walk_fails(uint64_t from)
+{
+    const uint64_t before = store_failures(store);
+    struct key_place place = {from};
+    struct bytes key;
+    struct item item;
+
+    while (store_walk(store, place, 0, &place, &key, &item))
+        place.v++;
+    return store_failures(store) != before;
+}
+
+static void only_reads_that_meet_the_range_fail(void **state)
+{
+    (void)state;
+    assert_false(lost_ranges_exist(kv));
+    lose_key();
+    assert_true(lost_ranges_exist(kv));
+    assert_int_equal(store_corruption(store).count, 1);
+    assert_false(store_is_readable(store, LOST));
+    assert_true(store_is_readable(store, KEPT));
+    assert_true(store_is_readable(store, BYTES_OF("absent")));
+    assert_true(walk_fails(0) && walk_fails(key_place_of(LOST).v));
+    assert_false(walk_fails(key_place_of(LOST).v + 1));
+}
+
+static void a_replaced_key_is_readable_but_the_loss_remains(void **state)
+{
+    (void)state;
+    lose_key();
+    put(LOST, 0);
+    assert_true(store_is_readable(store, LOST));
+    checkpoint();
+    reopen();
+    assert_true(store_is_readable(store, LOST));
+    assert_true(store_checkpoint_is_tainted(store) && walk_fails(0));
+}
+
+static void a_wipe_ends_the_loss(void **state)
+{
+    (void)state;
+    lose_key();
+    apply((struct effect){.kind = EFFECT_WIPE});
+    assert_true(store_is_readable(store, LOST));
+    assert_false(walk_fails(0));
+    checkpoint();
+    assert_false(store_checkpoint_is_tainted(store));
+    struct kv_job *job = store_sweep(store);
+    assert_non_null(job);
+    store_job_done(store, job, kv_memory_run(kv.engine, job, 0));
+    assert_false(lost_ranges_exist(kv));
+}
+
+static void an_empty_range_needs_a_repair_but_fails_no_lookup(void **state)
+{
+    (void)state;
+    lose(LOST_RANGE_EMPTY, 1);
+    assert_true(store_checkpoint_is_tainted(store));
+    assert_true(store_is_readable(store, BYTES_OF("absent")));
+    assert_false(walk_fails(0));
+}
+
+static void too_many_ranges_become_one_that_halts_the_store(void **state)
+{
+    (void)state;
+    lose((struct lost_range){5, 6}, LOST_RANGES_MAX);
+    assert_int_equal(store_corruption(store).count, LOST_RANGES_MAX);
+    assert_false(store_corruption(store).halted);
+    lose((struct lost_range){5, 6}, 1);
+    assert_int_equal(store_corruption(store).count, 1);
+    assert_true(store_corruption(store).halted);
+}
+
+static void an_accepted_loss_deletes_the_missing_keys(void **state)
+{
+    (void)state;
+    struct accept_loss_job j = accept_loss_job(kv, &mem, (struct group_id){2});
+
+    lose_key();
+    assert_int_equal(kv_memory_run(kv.engine, &j.job, 0), ENOENT);
+    for (int i = 0; i < 2; i++) {
+        j = accept_loss_job(kv, &mem, GROUP);
+        assert_int_equal(kv_memory_run(kv.engine, &j.job, 0), 0);
+        assert_int_equal(j.had_loss, i == 0);
+    }
+    reopen();
+    assert_false(store_checkpoint_is_tainted(store));
+    assert_true(store_is_readable(store, LOST));
+    assert_int_equal(store_count(store), 1);
+}
+
+#define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        TEST(only_reads_that_meet_the_range_fail),
+        TEST(a_replaced_key_is_readable_but_the_loss_remains),
+        TEST(a_wipe_ends_the_loss),
+        TEST(an_empty_range_needs_a_repair_but_fails_no_lookup),
+        TEST(too_many_ranges_become_one_that_halts_the_store),
+        TEST(an_accepted_loss_deletes_the_missing_keys),
+    };
+
+    return cmocka_run_group_tests_name("lost_ranges", tests, NULL, NULL);
+}

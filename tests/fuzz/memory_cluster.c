@@ -231,6 +231,7 @@ static void perform(uint32_t server, const struct server_action *a)
     case SERVER_EXIT: perform_exit(m, a); break;
     case SERVER_LOG:
     case SERVER_READY:
+    case SERVER_FETCH:
     case SERVER_BUSY_NOTICE: break;
     }
 }

@@ -11,17 +11,17 @@
 /* One short effect can create a string of 512 MB, so the disk is full after this size. */
 enum { FILE_BYTES_MAX = 256 << 10 };
 
-struct kv_lmdb {
+struct kv_rocksdb {
     struct mem mem;
     struct kv_memory *engine;
 };
 
 static size_t file_bytes;
 
-struct kv_lmdb *kv_lmdb_open(const struct kv_lmdb_config *config,
-                             struct kv_lmdb_error *error)
+struct kv_rocksdb *kv_rocksdb_open(const struct kv_rocksdb_config *config,
+                                   struct kv_rocksdb_error *error)
 {
-    static struct kv_lmdb l;
+    static struct kv_rocksdb l;
 
     (void)config, (void)error;
     l.mem = mem_for_test();
@@ -29,19 +29,24 @@ struct kv_lmdb *kv_lmdb_open(const struct kv_lmdb_config *config,
     return &l;
 }
 
-void kv_lmdb_close(struct kv_lmdb *l)
+void kv_rocksdb_close(struct kv_rocksdb *l)
 {
     kv_memory_free(l->engine);
 }
 
-struct kv kv_lmdb_kv(struct kv_lmdb *l)
+struct kv kv_rocksdb_kv(struct kv_rocksdb *l)
 {
     return kv_memory_kv(l->engine);
 }
 
-int kv_lmdb_run(struct kv_lmdb *l, struct kv_job *job)
+void kv_rocksdb_destroy(const char *dir)
 {
-    return kv_memory_run(l->engine, job, 0);
+    (void)dir;
+}
+
+int kv_rocksdb_run(void *engine, struct kv_job *job)
+{
+    return kv_memory_run(((struct kv_rocksdb *)engine)->engine, job, 0);
 }
 
 int shard_file_create(struct backup_dir *d, uint32_t shard)

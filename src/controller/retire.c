@@ -209,6 +209,11 @@ static void tell_unknown(struct server *s, struct group_state *gs, uint64_t upto
 static void keep_unreplicated(struct server *s, struct group_state *gs)
 {
     if (!shard_may_have_unreplicated(gs->shard)) return;
+    if (shard_has_lost_checkpoint(gs->shard)) {
+        gs->controller->keep_from = wal_first_index(s->wal, gs->group);
+        gs->controller->keep_upto = wal_last_index(s->wal, gs->group);
+        return;
+    }
     const struct raft_entry *orphans;
     const uint32_t n_orphans = shard_end_recovery(gs->shard, &orphans);
     bool is_complete;

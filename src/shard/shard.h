@@ -206,8 +206,8 @@ struct shard_work {
 };
 
 /* Returns how many bytes of log may accumulate before a checkpoint: twice the data in
- * memory, clamped to between `least` and 8 times `least`. A checkpoint rewrites most pages
- * of the store even if few keys have changed, so a larger store waits for more changes. The
+ * memory, clamped to between `least` and 8 times `least`. Compactions rewrite the data
+ * of each checkpoint, so a larger store waits for more changes. The
  * upper limit keeps log replay after a restart short. */
 static inline uint64_t checkpoint_bound(uint64_t least, uint64_t data_bytes)
 {
@@ -822,8 +822,7 @@ void shard_want_digest(struct shard *s);
 /* Gets the hash of the shard's data that shard_want_digest() requested. Returns false if
  * the hash has not been computed yet. */
 bool shard_digest(const struct shard *s, struct digest *out);
-/* Opens the last checkpoint for a backup. Returns NULL if there is no checkpoint or too
- * many readers are open. */
+/* Opens the last checkpoint for a backup. Returns NULL if there is no checkpoint. */
 struct store_export *shard_export(struct shard *s);
 
 /* The outcome of a snapshot that this replica has received, for the log. */

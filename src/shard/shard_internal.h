@@ -379,8 +379,7 @@ enum shard_position_state site_position_state(const struct shard *s,
                                               const struct shard_position *p);
 /* Returns a storage job that hashes the data in this MODE multi replica's last
  * checkpoint, so that replicas can be compared. Returns NULL if the store already has a
- * job, the checkpoint is only partly written, or too many readers of the storage engine
- * are open. */
+ * job, or the checkpoint is only partly written. */
 struct kv_job *site_digest(struct shard *s);
 /* Frees the decoder for CRDT values that site_digest() created for its hashing job. */
 void site_digest_done(struct shard *s);

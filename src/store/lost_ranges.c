@@ -55,7 +55,8 @@ void lost_ranges_load(struct store *s)
     struct ekey key;
 
     ekey_kind(&key, 'U', s->root.gen);
-    if (s->root.gen == 0 || !s->config.kv.ops->get(s->reader, ekey_bytes(&key), &list))
+    if (s->root.gen == 0 || s->config.bugs.ignores_lost_ranges ||
+        !s->config.kv.ops->get(s->reader, ekey_bytes(&key), &list))
         return;
     quarantine_note_lost(s, list);
     if (kv_is_corrupt(list) ||
@@ -65,9 +66,7 @@ void lost_ranges_load(struct store *s)
 
 bool lost_ranges_fail(struct store *s, uint64_t first, uint64_t last)
 {
-    if (s->config.bugs.ignores_lost_ranges ||
-        !overlaps(quarantine_lost_ranges(s), first, last))
-        return false;
+    if (!overlaps(quarantine_lost_ranges(s), first, last)) return false;
     quarantine_count_failure(s);
     return true;
 }

@@ -373,6 +373,8 @@ void wal_read(struct wal *wal, uint64_t tag, struct group_id group, struct log_i
               struct log_index upto, uint64_t bytes_max);
 /* Returns the index of the group's oldest entry that wal_read() can find, or 0. */
 struct log_index wal_first_index(const struct wal *wal, struct group_id group);
+/* Returns the index of the group's newest entry, or 0. */
+struct log_index wal_last_index(const struct wal *wal, struct group_id group);
 /* Returns true if the group is known to have an entry at or after `lsn`. The index is sparse,
  * so the group's last few entries may be overlooked, but not its first in a segment. */
 bool wal_has_entry_after(const struct wal *wal, struct group_id group, struct lsn lsn);

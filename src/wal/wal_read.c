@@ -113,6 +113,13 @@ struct log_index wal_first_index(const struct wal *wal, struct group_id id)
     return (struct log_index){0};
 }
 
+struct log_index wal_last_index(const struct wal *wal, struct group_id id)
+{
+    const struct wal_group *group = wal_group_find(wal, id);
+
+    return (struct log_index){group != NULL ? group->last : 0};
+}
+
 bool wal_has_entry_after(const struct wal *wal, struct group_id id, struct lsn lsn)
 {
     const struct wal_group *group = wal_group_find(wal, id);

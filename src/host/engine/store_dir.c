@@ -257,8 +257,9 @@ bool store_dir_downgrade(const struct store_dir_config *config,
         if (e == NULL) return false;
         (void)read_identity(kv_rocksdb_kv(e), &allows);
         if (allows)
-            rc = lost_ranges_exist(kv_rocksdb_kv(e)) ? note(&s, EILSEQ)
-                                                     : write_lmdb(&s, e, partial);
+            rc = lost_ranges_exist(kv_rocksdb_kv(e)) || exists(s.corrupt)
+                     ? note(&s, EILSEQ)
+                     : write_lmdb(&s, e, partial);
         kv_rocksdb_close(e);
         if (!allows)
             return data_dir_refuse(
@@ -406,6 +407,7 @@ static int repair(struct store_dir *s, bool is_corrupt)
 
 static struct kv_rocksdb *try_open(struct store_dir *s)
 {
+    if (access(s->lmdb, F_OK) != 0 && errno != ENOENT && note(s, errno) != 0) return NULL;
     if (exists(s->lmdb) && convert(s) != 0) return NULL;
     if (note(s, data_dir_set_format(s->config->dir, DATA_DIR_FORMAT)) != 0) return NULL;
     /* A crash has interrupted switch_to_new(). */
@@ -439,7 +441,7 @@ struct kv_rocksdb *store_dir_open(const struct store_dir_config *config,
     struct store_dir s;
 
     store_init(&s, config, why);
-    if (exists(s.lmdb) && s.identity.record_len > 0) {
+    if (access(s.lmdb, F_OK) == 0 && s.identity.record_len > 0) {
         (void)data_dir_refuse(
             why, 1,
             "%s was not there when this server last ran; remove it, or restore "

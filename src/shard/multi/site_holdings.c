@@ -5,6 +5,7 @@
 #include "meta/meta.h"
 #include "shard/corruption.h"
 #include "shard/multi/site.h"
+#include "shard/multi/site_replicated.h"
 #include "shard/position.h"
 
 enum { MEMBER_BYTES = 5 };
@@ -142,7 +143,7 @@ bool shard_awaits_site_holdings(const struct shard *s)
     if (h == NULL) return true;
     if (site_holdings_of_all(s) == NULL)
         return s->applied.v < raft_last(s->raft).v || s->site->recovery != NULL ||
-               !vector_covers(&h->durable, own);
+               shard_has_lost_checkpoint(s) || !vector_covers(&h->durable, own);
     /* Wait for the writes of this site that a member is still syncing. */
     for (uint32_t i = 0; i < own->n; i++) {
         const uint64_t writer = own->at[i].writer, held = vector_of(&h->durable, writer);

@@ -4,6 +4,7 @@
 
 #include "base/hash.h"
 #include "meta/meta.h"
+#include "shard/corruption.h"
 #include "shard/multi/site.h"
 #include "shard/multi/site_holdings.h"
 #include "shard/multi/site_recovery.h"
@@ -47,11 +48,17 @@ bool shard_is_replicated(struct shard *s, const struct raft_entry *entry)
            vector_sees(replicated_vector(s), stamp_last(&stamp));
 }
 
+bool shard_has_lost_checkpoint(const struct shard *s)
+{
+    return shard_is_halted(s) && store_base(s->store).index.v == 0;
+}
+
 bool shard_may_have_unreplicated(struct shard *s)
 {
     /* In MODE paxos every acknowledged write is on a majority. */
     if (s->site == NULL) return false;
     return s->applied.v < raft_last(s->raft).v || site_has_orphans(s) ||
+           shard_has_lost_checkpoint(s) ||
            !vector_covers(replicated_vector(s), causal_vector(s->site->causal));
 }
 

@@ -12,6 +12,9 @@
 
 #include "shard/shard.h"
 
+/* Returns whether the replica has halted without a checkpoint, as it does after the loss of the
+ * store. The replica then knows nothing about the entries in its write-ahead log. */
+bool shard_has_lost_checkpoint(const struct shard *s);
 /* Returns whether `entry` of a MODE multi log has no write that the other replicas may lack.
  * Returns false in the other modes. */
 bool shard_is_replicated(struct shard *s, const struct raft_entry *entry);

@@ -141,8 +141,8 @@ void site_state_step_session(struct shard *s, struct catch_up *session);
 /* ---- site_state_sender.c ---- */
 
 /* Handles a request (STATE_WANT) for the next part of this replica's state. Only one
- * replica is served at a time, because each transfer keeps old pages allocated in the
- * storage engine. */
+ * replica is served at a time, because each transfer keeps the storage engine from
+ * reclaiming space. */
 void site_sender_on_want(struct shard *s, struct server_id from, uint64_t number,
                          uint64_t taken, bool all);
 /* Handles STATE_SUMMARIES. `listed` is 0, or 1 + the number of writer ids in `in`. Returns

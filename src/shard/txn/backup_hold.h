@@ -49,8 +49,7 @@ enum hold_state shard_held(const struct shard *s, uint64_t by);
  * more. */
 void shard_fix(struct shard *s, uint64_t by);
 /* Ends this shard's part in the backup, and returns a reader of the checkpoint. The
- * caller must close the reader. Returns NULL if too many readers of the storage engine
- * are open. */
+ * caller must close the reader. Returns NULL if the shard has no complete checkpoint. */
 struct store_export *shard_take_copy(struct shard *s, uint64_t by);
 /* Cancels the backup with id `by` in this shard, if it is in progress, so that
  * transactions resume. */

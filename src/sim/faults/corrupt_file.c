@@ -80,6 +80,7 @@ void corrupt_file_lose_store(struct world *w, struct machine *m)
     copy.from.ops->reader_close(m->kv, reader);
     kv_memory_free(m->kv);
     m->kv = copy.to.engine;
+    m->damaged = true;
     world_log(w, "%s loses its store", m->name);
     flipped_byte_await_repair(m);
 }

@@ -486,7 +486,7 @@ static bool begin_fault(struct world *w, uint64_t number, struct machine *m)
     case FAULT_FLIP_LIVE: flip(w, m, f, false); return false;
     case FAULT_FLIP_STORED: flipped_byte_inject(w, m, (uint32_t)f->n); return false;
     case FAULT_CORRUPT_FILE: corrupt_file_inject(w, m); return false;
-    case FAULT_LOST_STORE: corrupt_file_lose_store(w, m); return false;
+    case FAULT_LOST_STORE: corrupt_file_lose_store(w, m); return true;
     case FAULT_CLOCK_RATE: change_clock(w, m, f); return true;
     case FAULT_WALL_JUMP: change_clock(w, m, f); return false;
     case FAULT_PAUSE: pause_machine(w, m); return true;
@@ -535,6 +535,7 @@ static void end_fault(struct world *w, uint64_t number, struct machine *m)
         w->report.marks[MARK_replaced] += checks_holds_nothing(w, m->index);
         begin_again(w, m->index);
         break;
+    case FAULT_LOST_STORE:
     case FAULT_KILL:
     case FAULT_POWER:
     case FAULT_POWER_ALL:
@@ -570,7 +571,6 @@ static void end_fault(struct world *w, uint64_t number, struct machine *m)
     case FAULT_FLIP_LIVE:
     case FAULT_FLIP_STORED:
     case FAULT_CORRUPT_FILE:
-    case FAULT_LOST_STORE:
     case FAULT_WALL_JUMP:
     case FAULT_STOP:
     case FAULT_FAILOVER:

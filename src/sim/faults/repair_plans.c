@@ -29,7 +29,7 @@
     .traits = PLAN_ANY_POLICY | PLAN_ONE_VICTIM | (more_traits),                         \
     .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,    \
     .faults = {                                                                          \
-        {kind, 1, most, 0, 0, 0, 0}, {FAULT_KILL, 0, 2, 10, 800, 0, 0},                  \
+        {kind, 1, most, 10, 800, 0, 0}, {FAULT_KILL, 0, 2, 10, 800, 0, 0},                  \
         {FAULT_POWER, 0, 1, 10, 800, 0, 0}, {FAULT_CUT_BOTH, 0, 2, 100, 2500, 0, 0},     \
     },                                                                                   \
     .marks = {MARK_flips}, .n_marks = 1
@@ -165,7 +165,13 @@ static const struct plan plans[] = {
         .name = "corrupt-file-trees",
         .about = "a range of the storage engine becomes unreadable, with collections",
         ENGINE_FAULT(FAULT_CORRUPT_FILE, 4, 0), .collection_clients = true,
-        .policies = {"MODE raft", "MODE primary ACK 1 READ lease", "MODE paxos"},
+        .policies = {"MODE raft", "MODE primary ACK 1 READ lease"},
+    },
+    {
+        .name = "corrupt-file-paxos-trees",
+        .about = "a range of the storage engine becomes unreadable, with MODE paxos collections",
+        ENGINE_FAULT(FAULT_CORRUPT_FILE, 4, 0), .collection_clients = true,
+        .policies = {"MODE paxos"},
     },
     {
         .name = "corrupt-file-multi",

@@ -5,6 +5,7 @@
 
 #include "sim/checkers/checks.h"
 #include "sim/checkers/sites.h"
+#include "store/disk/checksum.h"
 
 struct disk_copy {
     struct disk disk;
@@ -49,7 +50,8 @@ static int copy_keys(struct kv_job *job, struct kv_txn *txn)
 
     for (bool more = from->ops->seek(reader, (struct bytes){NULL, 0}, &key, &value);
          more && error == 0; more = from->ops->next(reader, &key, &value))
-        error = job->ops->put(txn, key, value);
+        error = job->ops->put(txn, key,
+                              kv_is_corrupt(value) ? checksum_corrupt_value() : value);
     from->ops->reader_close(from->engine, reader);
     return error;
 }

@@ -158,6 +158,9 @@ void world_kill(struct world *w, uint32_t index, bool power)
         server_free(l->server);
         if (l->mem.used > 0)
             world_fail(w, "%s: server_free() leaked %zu bytes", m->name, l->mem.used);
+        if (kv_memory_has_readers(m->kv))
+            world_fail(w, "%s: server_free() left a reader of the storage engine open",
+                       m->name);
         checks_incarnation_ends(w, index);
         m->process = NULL;
         process_free(w, l);

@@ -46,6 +46,8 @@ void job_free(struct store *s)
     struct mem *mem = s->config.mem;
 
     if (s->job == NULL) return;
+    if (s->job->reader != NULL)
+        s->config.kv.ops->reader_close(s->config.kv.engine, s->job->reader);
     if (s->job->source != NULL) mem_free(mem, s->job->source, sizeof *s->job->source);
     root_free(&s->job->root, mem);
     root_free(&s->job->before, mem);

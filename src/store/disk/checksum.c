@@ -25,13 +25,21 @@ size_t checksum_stored_bytes(struct bytes key, size_t len)
     return (CHECKSUM_HEADER_BYTES + len) * (kv_is_control_key(key) ? 2 : 1);
 }
 
+struct bytes checksum_corrupt_value(void)
+{
+    static const uint8_t marker;
+
+    return (struct bytes){&marker, 0};
+}
+
 void checksum_encode(struct bytes key, struct bytes value, uint8_t *out)
 {
     const size_t copy_bytes = CHECKSUM_HEADER_BYTES + value.len;
 
     out[0] = MARKER;
     store_u32le(out + KEY_SUM_AT, sum_of(key));
-    store_u32le(out + VALUE_SUM_AT, sum_of(value) + kv_is_corrupt(value));
+    store_u32le(out + VALUE_SUM_AT,
+                sum_of(value) + (value.at == checksum_corrupt_value().at));
     if (value.len > 0) memcpy(out + CHECKSUM_HEADER_BYTES, value.at, value.len);
     if (kv_is_control_key(key)) memcpy(out + copy_bytes, out, copy_bytes);
 }

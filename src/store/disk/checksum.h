@@ -27,8 +27,10 @@ enum { CHECKSUM_HEADER_BYTES = 1 + 4 + 4 };
 
 /* Returns the size of a value of `len` bytes when it is stored with checksums. */
 size_t checksum_stored_bytes(struct bytes key, size_t len);
-/* Writes `value` with its checksums to `out`, which has checksum_stored_bytes() bytes.
- * KV_CORRUPT_VALUE gets a wrong checksum. */
+/* Returns an empty value that checksum_encode() gives a wrong checksum. A copy of a corrupt
+ * record must be corrupt too. */
+struct bytes checksum_corrupt_value(void);
+/* Writes `value` with its checksums to `out`, which has checksum_stored_bytes() bytes. */
 void checksum_encode(struct bytes key, struct bytes value, uint8_t *out);
 /* Verifies the record that has this key and the bytes `stored`. Sets *value to the value
  * without checksums, or to KV_CORRUPT_VALUE if the result is KV_CORRUPT. */

@@ -7,6 +7,7 @@
 
 #include "base/buf.h"
 #include "base/hash.h"
+#include "store/disk/checksum.h"
 #include "store/lost_ranges.h"
 
 #define PROGRESS_KEY BYTES_OF("W")
@@ -81,7 +82,8 @@ static int put(struct copy *x, struct kv_txn *txn, struct bytes key, struct byte
 {
     x->hash += hash_of(key, value);
     x->bytes += key.len + value.len;
-    return x->job.ops->put(txn, key, value);
+    return x->job.ops->put(txn, key,
+                           kv_is_corrupt(value) ? checksum_corrupt_value() : value);
 }
 
 /* ---- the position ---- */
@@ -162,7 +164,10 @@ static int copy_kind(struct copy *x, struct kv_txn *txn, struct bytes kind)
 
     for (bool more = ops->seek_in(x->source, kind, 1, &key, &value); more && rc == 0;
          more = ops->next(x->source, &key, &value)) {
-        if (ops->last_check(x->source) == KV_KEY_LOST) return ENODATA;
+        /* The kinds before 'D' are adjacent to the engine's second copies, so one corrupt
+         * block destroys both. A server can start without those records. */
+        if (ops->last_check(x->source) == KV_KEY_LOST)
+            return kind.at[0] < 'D' ? 0 : ENODATA;
         if (!is_obsolete(x, key)) rc = put(x, txn, key, value);
         ops->release(x->source, NULL, 0);
     }

@@ -6,7 +6,7 @@
  *      while (store_export_read(x, bytes_max, &out)) ...
  *      store_export_close(x);
  *
- * An open export holds a reader, which keeps the storage engine from reusing pages. The
+ * An open export holds a reader, which keeps the storage engine from reclaiming space. The
  * caller must therefore limit how long an export stays open. An export may outlive the
  * shard's store, but not the storage engine. */
 #pragma once
@@ -16,8 +16,7 @@
 struct store_export;
 
 /* Opens an export, which reads the group's last checkpoint as a backup stream. Returns
- * NULL if the shard has no checkpoint, a checkpoint is partly written, or the storage
- * engine has too many open read transactions. */
+ * NULL if the shard has no checkpoint, or a checkpoint is partly written. */
 struct store_export *store_export_open(struct mem *mem, struct kv kv,
                                        struct group_id group);
 /* Transfers ownership of *cells, the CRDT decoder of a MODE multi shard, to the export,

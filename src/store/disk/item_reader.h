@@ -6,7 +6,7 @@
  *          if (the item is a collection with pages)
  *              while (item_reader_next_page(r, id, &page) == ITEM_READ_OK) ...
  *
- * An open reader keeps the storage engine from reusing pages. The reader must be closed
+ * An open reader keeps the storage engine from reclaiming space. The reader must be closed
  * before its store is freed. */
 #pragma once
 

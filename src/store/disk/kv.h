@@ -103,7 +103,7 @@ struct kv_ops {
     /* Returns the state of the record that the cursor has returned last. */
     enum kv_check (*last_check)(const struct kv_reader *reader);
 
-    /* Writes a record. KV_CORRUPT_VALUE writes a corrupt record, and requires checksums. */
+    /* Writes a record. */
     int (*put)(struct kv_txn *txn, struct bytes key, struct bytes value);
     /* Deletes a key. Also returns 0 if the key did not exist. */
     int (*remove)(struct kv_txn *txn, struct bytes key);

@@ -616,6 +616,11 @@ void kv_memory_corrupt_range(struct kv_memory *m, struct bytes from, struct byte
     ekey_set(&m->corrupt_to, to);
 }
 
+bool kv_memory_has_readers(const struct kv_memory *m)
+{
+    return m->readers != NULL;
+}
+
 bool kv_memory_has_corrupt_range(const struct kv_memory *m)
 {
     return m->corrupt_to.len > 0;

@@ -18,6 +18,8 @@ struct kv kv_memory_kv(struct kv_memory *m);
  * errno to inject. The transaction commits if both job->run() and `fail` are 0, and
  * otherwise rolls back. Returns 0 or the error. */
 int kv_memory_run(struct kv_memory *m, struct kv_job *job, int fail);
+/* Returns whether a reader is open. */
+bool kv_memory_has_readers(const struct kv_memory *m);
 /* Returns the total size of the stored keys and values, including old versions. */
 uint64_t kv_memory_bytes(const struct kv_memory *m);
 /* Returns the stored bytes of a record, including its checksums, so that a test can change

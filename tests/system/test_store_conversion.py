@@ -17,21 +17,15 @@ import releases
 from cluster import SENNIT, Cluster, live, run, wait_until
 from preload import build_preload
 from test_full import small_disk  # noqa: F401
-from test_store_damage import POLICIES, checkpoint, create_filled, send, wait_healthy
+from test_store_damage import POLICIES, checkpoint, create_filled, fill_disk, wait_healthy
 from test_upgrade import level_of
 
 # The program and the keyspaces of each release. MODE paxos has collections only from level 4 on.
 RELEASES = {"level_1": (releases.level_1, ("raft", "primary")),
             "level_3": (releases.level_3, ("raft", "primary", "crdt", "siblings")),
             "level_4": (releases.level_4, tuple(POLICIES))}
-BULK_VALUES, BULK_VALUE_BYTES = 180, 100_000  # More than one step of the copy, which has 16 MB.
+BULK_VALUES = 180  # More than one step of the copy, which has 16 MB.
 LAST_STEP = b"/store/data.mdb\n"  # The end of the line with which synced.c reports the removal.
-
-
-def add_bulk(model, server):
-    values = {f"raft:bulk{i}": model.rng.randbytes(BULK_VALUE_BYTES) for i in range(BULK_VALUES)}
-    assert send(server, [("SET", *pair) for pair in values.items()]) == ["OK"] * len(values)
-    model.values.update((("GET", key), [value]) for key, value in values.items())
 
 
 def store_entries(server):
@@ -47,7 +41,7 @@ class OldStore:
         policies = {**POLICIES, "primary": ("MODE", "primary")}  # No follower can acknowledge.
         self.model = create_filled(cluster, {name: policies[name] for name in keyspaces},
                                    random.Random(56), has_collections)
-        add_bulk(self.model, self.server)
+        self.model.add_bulk(self.server, "raft", BULK_VALUES)
         checkpoint(cluster, ["raft"])
         self.model.change(self.server)
         self.model.settle(cluster.servers)
@@ -160,14 +154,6 @@ def test_a_kill_before_the_old_store_is_removed_loses_nothing(old_store, has_new
         shutil.copy(os.path.join(old.original, name), os.path.join(server.data, name))
     server.start()
     old.assert_converted()
-
-
-def fill_disk(disk, free_mb):
-    """Leaves only `free_mb` of free space, and returns the file that takes the rest."""
-    filler = pathlib.Path(disk, "filler")
-    with open(filler, "wb") as f:
-        os.posix_fallocate(f.fileno(), 0, shutil.disk_usage(disk).free - (free_mb << 20))
-    return filler
 
 
 @pytest.mark.long_except("10")

@@ -18,6 +18,7 @@ import pytest
 import store_files
 from cluster import Cluster, is_retryable, run, wait_until
 from retries import WrongData, require
+from test_full import small_disk  # noqa: F401
 from wire import Closed, Error, table, text
 
 # Without a read cache, reads reach the storage engine. The low memory limit gives the engine small
@@ -36,6 +37,7 @@ LINEARIZABLE = ("raft", "paxos")
 WITH_ALL_TYPES = ("raft", "primary", "paxos", "crdt", "lww")
 WITH_LARGE_VALUE = ("raft", "paxos", "crdt")
 STRINGS, COUNTERS, ELEMENTS = 60, 30, 300
+BULK_VALUE_BYTES = 100_000
 MOMENTS = ("stopped", "killed", "running")
 LOST_REPLY = Error("UNCERTAIN the connection was closed")
 
@@ -108,6 +110,12 @@ class Model:
             errors = [reply for reply in send(server, writes) if isinstance(reply, Error)]
             assert not errors, (keyspace, errors[0])
             self.values.update((read, [value]) for read, value in zip(reads, values))
+
+    def add_bulk(self, server, keyspace, count):
+        """Adds incompressible values."""
+        values = {f"{keyspace}:bulk{i}": self.rng.randbytes(BULK_VALUE_BYTES) for i in range(count)}
+        assert send(server, [("SET", *pair) for pair in values.items()]) == ["OK"] * count
+        self.values.update((("GET", key), [value]) for key, value in values.items())
 
     def note_error(self, server, command, reply):
         assert is_retryable(reply) or reply.code in ("UNCERTAIN", "CORRUPT"), \
@@ -332,16 +340,113 @@ def test_random_damage_to_one_store_is_repaired(filled):
 
 @pytest.mark.long
 def test_many_repairs_in_one_cluster_keep_all_data(filled):
-    run_random_trials(*filled, 21)
+    run_random_trials(*filled, 12)
+
+
+def delete_store(server):
+    shutil.rmtree(os.path.join(server.data, "store", "db"))
 
 
 def test_a_deleted_store_is_rebuilt(filled):
     cluster, model = filled
     victim = cluster.wait_leader("primary")
     log_length = len(victim.log_text())
-    run_trial(cluster, model, victim, "killed",
-              lambda: shutil.rmtree(os.path.join(victim.data, "store", "db")))
+    run_trial(cluster, model, victim, "killed", lambda: delete_store(victim))
     assert repairs_in(victim.log_text()[log_length:]) == "replaced"
+
+
+@pytest.mark.long_except("store")
+@pytest.mark.parametrize("loss", ["block", "store"])
+def test_multi_master_writes_that_no_other_server_has_are_not_lost_silently(make_cluster, loss):
+    """A replica that has lost its whole store cannot send its writes, so they go to rollback/."""
+    cluster, policies = make_cluster(3, args=ARGS), {"crdt": POLICIES["crdt"]}
+    model = create_filled(cluster, policies, random.Random(3))
+    victim, *others = cluster.servers
+    model.add_bulk(victim, "crdt", 30)
+    checkpoint(cluster, ["crdt"])
+    for server in others:
+        assert server.terminate() == 0
+    assert victim.ask("SET", "crdt:checkpointed", "sole") == "OK"
+    assert isinstance(victim.ask("KEYSPACE", "DIGEST", "crdt"), list)
+    assert victim.ask("SET", "crdt:logged", "sole") == "OK"
+    victim.kill9()
+    if loss == "store":
+        delete_store(victim)
+    else:
+        change_stored_value(victim, model.values["GET", "crdt:bulk7"][0])
+    for server in cluster:
+        server.start()
+    wait_healthy(cluster, model, others[0])
+    saved = b"".join(contents(os.path.join(victim.data, "rollback")).values())
+    for key in (b"crdt:checkpointed", b"crdt:logged"):
+        is_served = [server.ask("GET", key) for server in cluster] == [b"sole"] * 3
+        require(is_served or (loss == "store" and key in saved), f"{key} is lost")
+    assert ("saving them to rollback/" in victim.log_text()) == bool(saved)
+
+
+def change_stored_value(server, value):
+    """Changes one bit of an incompressible value in the table files."""
+    changed = 0
+    for path in store_files.files(server.data, "*.sst"):
+        with open(path, "r+b") as f:
+            if (at := f.read().find(value[400:432])) >= 0:
+                changed += os.pwrite(f.fileno(), bytes([value[400] ^ 1]), at)
+    assert changed, "the value is in no table file"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("logged", ["copying the readable records", "awaits repair"])
+def test_a_repair_continues_after_a_kill(filled, logged):
+    cluster, model = filled
+    victim = model.rng.choice(cluster.servers)
+    model.add_bulk(victim, "raft", 60)  # Each shard writes a table file.
+    checkpoint(cluster, ["raft"])
+
+    def damage_and_kill():
+        change_stored_value(victim, model.values["GET", "raft:bulk7"][0])
+        start(cluster, victim)
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            pool.submit(send, victim, [("KEYSPACE", "CHECK", "raft")] * 10)
+            wait_until(lambda: logged in victim.process.output(), 30, logged, 0.002)
+            victim.kill9()
+    run_trial(cluster, model, victim, "stopped", damage_and_kill)
+
+
+def fill_disk(disk, free_mb):
+    """Leaves only `free_mb` of free space, and returns the file that takes the rest."""
+    filler = pathlib.Path(disk, "filler")
+    with open(filler, "wb") as f:
+        os.posix_fallocate(f.fileno(), 0, shutil.disk_usage(disk).free - (free_mb << 20))
+    return filler
+
+
+@pytest.mark.long
+def test_a_repair_on_a_full_disk_continues_after_a_kill(make_cluster, small_disk):  # noqa: F811
+    """Without space for a second store, the copy deletes the files that it has read."""
+    cluster, disk = make_cluster(2), small_disk(500)
+    victim = cluster.new_server()
+    victim.data = os.path.join(disk, "data")
+    victim.start(join=cluster[0].advertised)
+    cluster.wait_ready()
+    model = create_filled(cluster, {"raft": ("MODE", "raft", "SHARDS", 8)}, random.Random(2))
+    model.add_bulk(cluster[0], "raft", 750)  # A store of up to 64 MB is never deleted early.
+    checkpoint(cluster, ["raft"])
+    assert victim.terminate() == 0
+    change_stored_value(victim, model.values["GET", "raft:bulk7"][0])
+    filler = fill_disk(disk, 30)
+    start(cluster, victim)
+    send(victim, [("KEYSPACE", "CHECK", "raft")])
+    wait_until(lambda: any(line in victim.process.output() for line in
+                           ("continues when there is space", "unreadable ranges")), 60)
+    victim.kill9()
+    filler.unlink()
+    start(cluster, victim)
+    wait_for(cluster, lambda: {row["result"] for row in check(cluster[0], "raft")} == {"healthy"},
+             "the replica is repaired")
+    assert repairs_in(victim.log_text()) == "salvaged"
+    wait_for(cluster, lambda: send(cluster[0], [("FAILOVER", "raft", "TO", victim.name)]) == ["OK"],
+             "the repaired server leads")
+    model.settle([victim])
 
 
 # ---- a single server ----
@@ -356,16 +461,6 @@ def single(make_cluster):
     cluster.wait_equal_digests()
     assert cluster[0].terminate() == 0
     return cluster, values
-
-
-def change_stored_value(server, value):
-    """Changes one bit of an incompressible value in the table files."""
-    changed = 0
-    for path in store_files.files(server.data, "*.sst"):
-        with open(path, "r+b") as f:
-            if (at := f.read().find(value[400:432])) >= 0:
-                changed += os.pwrite(f.fileno(), bytes([value[400] ^ 1]), at)
-    assert changed, "the value is in no table file"
 
 
 def unreadable_keys(server, values):

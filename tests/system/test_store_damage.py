@@ -7,6 +7,7 @@ STORE_DAMAGE_TRIALS and STORE_DAMAGE_SEED set the number and the seed of the ran
 import collections
 import concurrent.futures
 import contextlib
+import json
 import os
 import pathlib
 import random
@@ -70,6 +71,7 @@ class Model:
         self.values = {}
         self.acknowledged = collections.Counter()  # The index of the last certain value.
         self.errors = collections.Counter()
+        self.rollback_files = set()
 
     def token(self, length=40):
         return self.rng.randbytes(length // 2).hex().encode()
@@ -179,6 +181,15 @@ class Model:
                                f"not one of {self.values[read]!r:.700}")
         return replies
 
+    def newly_rolled_back(self, servers):
+        """Returns the keys in the new files of rollback/. A MODE multi replica that has lost its
+        whole store saves there the writes that it had not sent yet."""
+        files = {path for server in servers
+                 for path in pathlib.Path(server.data, "rollback").glob("*.jsonl")}
+        new, self.rollback_files = files - self.rollback_files, files
+        return {json.loads(line).get("key") for path in new
+                for line in path.read_text().splitlines()}
+
     def settle(self, servers):
         """Waits until all servers return the same value for each key, and keeps only that value."""
         def agreed():
@@ -186,9 +197,12 @@ class Model:
             is_complete = not any(isinstance(reply, Error) for reply in first.values())
             return is_complete and all(other == first for other in others) and first
         found = wait_for(servers, agreed, "all servers return the same values")
+        saved = self.newly_rolled_back(servers)
         for read, value in found.items():
-            require(value in self.values[read][self.acknowledged[read]:],
-                    f"the last acknowledged write of {read[1]} is lost")
+            if value not in self.values[read][self.acknowledged[read]:]:
+                require(read[1] in saved and "multi" in POLICIES[read[1].split(":")[0]],
+                        f"the last acknowledged write of {read[1]} is lost")
+                self.errors["rolled back"] += 1
             self.values[read] = [value]
         self.acknowledged.clear()
 
@@ -377,8 +391,9 @@ def test_multi_master_writes_that_no_other_server_has_are_not_lost_silently(make
     for server in cluster:
         server.start()
     wait_healthy(cluster, model, others[0])
-    saved = b"".join(contents(os.path.join(victim.data, "rollback")).values())
-    for key in (b"crdt:checkpointed", b"crdt:logged"):
+    model.rollback_files.clear()
+    saved = model.newly_rolled_back([victim])
+    for key in ("crdt:checkpointed", "crdt:logged"):
         is_served = [server.ask("GET", key) for server in cluster] == [b"sole"] * 3
         require(is_served or (loss == "store" and key in saved), f"{key} is lost")
     assert ("saving them to rollback/" in victim.log_text()) == bool(saved)

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* An LD_PRELOAD library that makes selected file writes of one process fail. The file
+/* An LD_PRELOAD library that makes selected file operations of one process fail. The file
  * named by ERRNOS_FILE selects the failure and may change while the process runs. That
  * file holds an i32 errno (0 disables failures), 12 bytes for the name of the call, and
  * 48 bytes for a substring of the path. The errno HANGS blocks the call until the errno
@@ -54,24 +54,31 @@ static int fails(const char *call, int fd)
     return error != HANGS;
 }
 
-/* Returns whether a write to `fd` should fail. The call name "root" selects the writes of
- * LMDB's root page, which alone go through a descriptor with O_DSYNC. "write" excludes them,
- * so that a failure which begins during a checkpoint has the same effect as before it. */
-static int write_fails(int fd)
+#define REAL(name) ((__typeof__(&name))dlsym(RTLD_NEXT, #name))
+
+ssize_t pread(int fd, void *into, size_t len, off_t offset)
 {
-    return fails((fcntl(fd, F_GETFL) & O_DSYNC) != 0 ? "root" : "write", fd);
+    return fails("read", fd) ? -1 : REAL(pread)(fd, into, len, offset);
 }
 
-#define REAL(name) ((__typeof__(&name))dlsym(RTLD_NEXT, #name))
+ssize_t pread64(int fd, void *into, size_t len, off64_t offset)
+{
+    return fails("read", fd) ? -1 : REAL(pread64)(fd, into, len, offset);
+}
+
+ssize_t write(int fd, const void *at, size_t len)
+{
+    return fails("write", fd) ? -1 : REAL(write)(fd, at, len);
+}
 
 ssize_t pwrite(int fd, const void *at, size_t len, off_t offset)
 {
-    return write_fails(fd) ? -1 : REAL(pwrite)(fd, at, len, offset);
+    return fails("write", fd) ? -1 : REAL(pwrite)(fd, at, len, offset);
 }
 
 ssize_t pwrite64(int fd, const void *at, size_t len, off64_t offset)
 {
-    return write_fails(fd) ? -1 : REAL(pwrite64)(fd, at, len, offset);
+    return fails("write", fd) ? -1 : REAL(pwrite64)(fd, at, len, offset);
 }
 
 ssize_t writev(int fd, const struct iovec *parts, int n)

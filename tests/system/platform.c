@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* An LD_PRELOAD library that makes a server run as it would on another system.
  *
- *    PLATFORM_PAGE_BYTES=N    LMDB sees a system page size of N bytes.
  *    PLATFORM_READ_ERRNO=N    Reads of records in the write-ahead log fail with errno N.
  *    PLATFORM_OLD_URING=1     io_uring rejects SEND and RECV, as Linux 5.1 to 5.5 do.
  *    PLATFORM_FILTER=CALL:HOW A seccomp filter refuses io_uring_CALL ("setup" or
@@ -22,18 +21,6 @@
 #include <unistd.h>
 
 #define REAL(name) ((__typeof__(&name))dlsym(RTLD_NEXT, #name))
-
-long sysconf(int name)
-{
-    const char *bytes = getenv("PLATFORM_PAGE_BYTES");
-    Dl_info caller;
-
-    if (name == _SC_PAGESIZE && bytes != NULL &&
-        dladdr(__builtin_return_address(0), &caller) != 0 &&
-        strstr(caller.dli_fname, "liblmdb") != NULL)
-        return atol(bytes);
-    return REAL(sysconf)(name);
-}
 
 ssize_t pread(int fd, void *into, size_t len, off_t offset)
 {

@@ -243,7 +243,7 @@ def test_a_full_disk_is_visible_on_servers_that_forward_to_it(make_cluster, tmp_
     expect_writable(full, names, names)
     elsewhere = {"single"} if cluster.wait_leader("single") is not full else set()
 
-    refusals.order(errno.ENOSPC, "store/data.mdb", "write")
+    refusals.order(errno.ENOSPC, "store/db", "write")
     with contextlib.ExitStack() as connections:
         for keyspace in names:  # A digest needs a checkpoint, which fails.
             connections.enter_context(full.conn()).send("KEYSPACE", "DIGEST", keyspace)

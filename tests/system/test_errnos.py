@@ -19,8 +19,8 @@ PASSES = {
     errno.EDQUOT: "the disk quota is exceeded",
 }
 BROKEN = {errno.EIO: "input/output error"}
-PLACES = [("wal/wal-", "write"), ("wal/wal-", "sync"), ("store/data.mdb", "write"),
-          ("store/data.mdb", "sync")]
+PLACES = [("wal/wal-", "write"), ("wal/wal-", "sync"), ("store/db", "write"),
+          ("store/db", "sync")]
 
 
 class Refusals:
@@ -76,8 +76,8 @@ def write_some(server):
 @pytest.mark.parametrize("part,call", PLACES)
 @pytest.mark.long_except("wal/wal--write-28",
                          "wal/wal--sync-122",
-                         "store/data.mdb-write-28",
-                         "store/data.mdb-sync-122")
+                         "store/db-write-28",
+                         "store/db-sync-122")
 def test_what_lacks_is_waited_for(refused, part, call, error):
     cluster, server, refusals = refused
     refusals.order(error, part, call)
@@ -101,19 +101,6 @@ def test_what_is_broken_ends_the_server(refused, part, call, error):
     assert server.process.wait(20) == 1
     text = server.log_text()
     assert BROKEN[error] in text and os.path.join(server.data, part.split("/")[0]) in text
-    refusals.order(0)
-    cluster.restart(server)
-    cluster.wait_writes(server)
-    assert server.ask("EXISTS", "a", "b", *acked) == 2 + len(acked)
-
-
-def test_a_root_page_without_room_ends_the_server(refused):
-    """LMDB gives up then; nothing is lost, and a new process goes on."""
-    cluster, server, refusals = refused
-    refusals.order(errno.ENOSPC, "store/data.mdb", "root")
-    acked = write_some(server)
-    assert server.process.wait(20) == 1
-    assert "could not write its root page" in server.log_text()
     refusals.order(0)
     cluster.restart(server)
     cluster.wait_writes(server)

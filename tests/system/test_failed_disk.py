@@ -15,7 +15,7 @@ from test_full import fill_up, small_disk  # noqa: F401 (a fixture)
 from wire import Error
 
 HANGS = -1  # See errnos.c.
-WAL, STORE = "wal/wal-", "store/data.mdb"
+WAL, STORE = "wal/wal-", "store/db"
 KEYSPACES = {"raft": "MODE raft SHARDS 4", "primary": "MODE primary ACK 1",
              "multi": "MODE multi SHARDS 4", "paxos": "MODE paxos SHARDS 4"}
 # Longer than the time after which leader balancing would return leadership.

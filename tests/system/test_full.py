@@ -139,8 +139,8 @@ def with_ballast(disk, megabytes):
 @pytest.mark.parametrize("kind", DISKS)
 @pytest.mark.long_except("tmpfs")
 def test_a_full_disk_of_the_only_server(make_cluster, small_disk, kind):
-    disk = small_disk(600, kind)
-    free_some = with_ballast(disk, 250)
+    disk = small_disk(1000, kind)  # Writes resume when the free space exceeds the store's size.
+    free_some = with_ballast(disk, 700)
     cluster = make_cluster(0, directory=disk)
     cluster.add()
     assert os.path.exists(os.path.join(cluster[0].data, "wal", "reserve")) == (kind != "tmpfs")

@@ -16,7 +16,7 @@ def test_writes_wait_for_a_stalled_checkpoint(make_cluster, tmp_path_factory):
     server = make_cluster(0, args=["--log-bytes-checkpoint", "1mb"]).new_server()
     blocked = pathlib.Path(server.log + ".blocked")
     server.env.update(LD_PRELOAD=build_preload(tmp_path_factory, "slow_disk"),
-                      SLOW_DISK_FILE=str(blocked), SLOW_DISK_ONLY="data.mdb")
+                      SLOW_DISK_FILE=str(blocked), SLOW_DISK_ONLY="store/db")
     server.start()
     wait_until(lambda: server.ask("SET", "key", "first") == "OK")
     blocked.touch()
@@ -37,7 +37,7 @@ def test_a_follower_with_a_stalled_checkpoint_stops_taking_entries(make_cluster,
     follower = cluster.new_server()
     blocked = pathlib.Path(follower.log + ".blocked")
     follower.env.update(LD_PRELOAD=build_preload(tmp_path_factory, "slow_disk"),
-                        SLOW_DISK_FILE=str(blocked), SLOW_DISK_ONLY="data.mdb")
+                        SLOW_DISK_FILE=str(blocked), SLOW_DISK_ONLY="store/db")
     follower.start(join=cluster[0].advertised)
     cluster.wait_ready()
     leader = cluster.wait_leader()

@@ -1,13 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """The server works on systems that differ from ours, or names the resource that it lacks."""
 import errno
+import glob
 import os
-import random
 import re
-import shutil
-import struct
 import subprocess
-import sys
 
 import pytest
 
@@ -15,6 +12,7 @@ from cluster import wait_until
 from preload import build_preload, skip_if_sanitized
 
 NO_URING = "io_uring is not available"
+WAITS = "continues when there is space"
 MISLEADING = re.compile(r"damaged|corrupt|restore|defect|check failed|not a sennit data directory")
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="mounting and changing user need root")
 
@@ -100,92 +98,6 @@ def test_a_filter_that_allows_io_uring_changes_nothing(server, library):
     assert (NO_URING in server.log_text()) == unavailable
 
 
-# ---- page size ----
-
-def data_file(server):
-    return os.path.join(server.data, "store", "data.mdb")
-
-
-def page_bytes(server):
-    with open(data_file(server), "rb") as f:
-        return struct.unpack("=40xI", f.read(44))[0]
-
-
-def checkpoint(server):
-    """Writes a checkpoint and returns the digest of the data."""
-    return wait_until(lambda: server.ask("KEYSPACE", "DIGEST", "default")[0][9])
-
-
-def write_mixed_sizes(server, count):
-    chance = random.Random(1)
-    values = {f"m{i}": b"v" * chance.choice([1, 1, 1900, chance.randrange(16000)])
-              for i in range(count)}
-    wait_until(lambda: server.ask("SET", "k", "v") == "OK")
-    with server.conn() as c:
-        assert set(c.pipeline([("SET", *pair) for pair in values.items()])) == {"OK"}
-    return values
-
-
-@pytest.mark.parametrize("system_page_bytes", [16384, 65536])
-def test_a_new_store_has_small_pages_on_every_system(server, library, system_page_bytes):
-    server.env = {"LD_PRELOAD": library, "PLATFORM_PAGE_BYTES": str(system_page_bytes)}
-    start(server)
-    values = write_mixed_sizes(server, 1000)
-    checkpoint(server)
-    assert server.terminate() == 0 and page_bytes(server) == 4096
-    start(server)
-    assert wait_until(lambda: server.ask("MGET", *values) == list(values.values()))
-    assert "convert" not in server.log_text()
-
-
-# mdb_load is linked statically, so the preloaded library cannot change its page size.
-CREATE_EMPTY_STORE = """
-import ctypes, sys
-lmdb, env = ctypes.CDLL("liblmdb.so.0"), ctypes.c_void_p()
-sys.exit(lmdb.mdb_env_create(ctypes.byref(env)) or
-         lmdb.mdb_env_open(env, sys.argv[1].encode(), 0, 0o600))
-"""
-
-
-def enlarge_pages(server, library):
-    """Rewrites the store as an older version created it on a system with 64 KB pages."""
-    store = os.path.dirname(data_file(server))
-    dump = subprocess.run(["mdb_dump", store], capture_output=True, check=True).stdout
-    shutil.rmtree(store)
-    os.mkdir(store)
-    subprocess.run([sys.executable, "-c", CREATE_EMPTY_STORE, store], check=True,
-                   env={**os.environ, "LD_PRELOAD": library, "PLATFORM_PAGE_BYTES": "65536"})
-    subprocess.run(["mdb_load", store], input=dump, capture_output=True, check=True)
-    os.remove(os.path.join(store, "lock.mdb"))
-    assert page_bytes(server) == 32768  # the largest that LMDB supports
-
-
-@needs_root
-def test_a_store_with_large_pages_is_converted_or_left_intact(server, library):
-    start(server)
-    values = write_mixed_sizes(server, 8000)  # more than one transaction of the conversion
-    digest = checkpoint(server)
-    assert server.terminate() == 0
-    enlarge_pages(server, library)
-    store = os.path.dirname(data_file(server))
-
-    size = os.path.getsize(data_file(server)) + (8 << 20)
-    start(server, *in_mount_namespace(
-        f"cd {store} && mount -t tmpfs -o size={size} none {store} && cp data.mdb {store}"))
-    assert re.search("conversion .* failed: (the disk is full|No space)", server.log_text())
-    assert wait_until(lambda: server.ask("GET", "k") == b"v")
-    assert os.listdir(f"/proc/{server.pid}/root{store}") == ["data.mdb"]
-    server.kill9()
-
-    with open(os.path.join(store, "data.new"), "wb") as f:
-        f.write(b"left by a crash during a conversion")
-    assert_data_is_intact(server)
-    assert "from 32 KB pages to 4 KB pages" in server.log_text()
-    assert page_bytes(server) == 4096 and os.listdir(store) == ["data.mdb"]
-    assert checkpoint(server) == digest
-    assert server.ask("MGET", *values) == list(values.values())
-
-
 # ---- resources ----
 
 @needs_root
@@ -200,8 +112,8 @@ def test_serves_whatever_the_state_of_dev_shm(server, script):
     skip_if_sanitized("the sanitizer's runtime needs /proc")
     create_data(server)
     assert_data_is_intact(server, *in_mount_namespace(script))
-    assert server.ask("SET", "k", "w") == "OK" and checkpoint(server)
-    assert set(os.listdir(os.path.dirname(data_file(server)))) <= {"data.mdb", "lock.mdb"}
+    assert server.ask("SET", "k", "w") == "OK"
+    wait_until(lambda: server.ask("KEYSPACE", "DIGEST", "default")[0][9], what="a checkpoint")
 
 
 def assert_refused(server, cause):
@@ -213,8 +125,8 @@ def assert_refused(server, cause):
 @pytest.mark.parametrize("fresh", [True, False], ids=["new", "existing"])
 @pytest.mark.parametrize("option, limits, cause", [
     ("--nofile", range(4, 21), "open files"),
-    ("--as", [mb << 20 for mb in (32, 256, *range(1032, 1080, 4))], "memory|address space"),
-    ("--fsize", [1000, 5000, 1 << 20], "large|full")], ids=["files", "memory", "file size"])
+    ("--as", [mb << 20 for mb in range(32, 136, 8)], "memory|address space"),
+    ("--fsize", [1000, 5000, 50000], "large|full")], ids=["files", "memory", "file size"])
 def test_a_resource_limit_is_reported_as_such(server, fresh, option, limits, cause):
     skip_if_sanitized("the sanitizer's runtime needs descriptors and address space")
     if not fresh:
@@ -243,7 +155,7 @@ def test_a_log_that_cannot_be_read_for_lack_of_a_resource_is_not_corrupt(server,
 
 
 @needs_root
-@pytest.mark.parametrize("free_kb", [0, 8, 16])
+@pytest.mark.parametrize("free_kb", [0, 8, 16, 32, 64])
 def test_a_first_start_on_a_full_disk_can_be_repeated(server, free_kb):
     os.mkdir(server.data)
     subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={free_kb + 4}k", "none", server.data],
@@ -251,10 +163,19 @@ def test_a_first_start_on_a_full_disk_can_be_repeated(server, free_kb):
     try:
         with open(os.path.join(server.data, ".filler"), "wb") as f:
             f.write(bytes(4096))
-        assert not try_start(server)
-        assert_refused(server, "space|full")
+        server.start()
+        server.process.expect_exit()
+        wait_until(lambda: not server.is_running or WAITS in server.log_text())
+        is_waiting = server.is_running
+        if not is_waiting:
+            assert_refused(server, "space|full")
         subprocess.run(["mount", "-o", "remount,size=512m", server.data], check=True)
-        create_data(server)
+        if not is_waiting:
+            start(server)
+        wait_until(lambda: server.ask("SET", "k", "v") == "OK")
+        assert not MISLEADING.search(server.log_text())
+        assert server.terminate() == 0
+        assert_data_is_intact(server)
     finally:
         server.end()
         subprocess.run(["umount", "-l", server.data], check=True)
@@ -274,12 +195,13 @@ def test_a_read_only_file_system_is_reported_as_such(server):
 def test_a_missing_permission_is_reported_as_such(server):
     create_data(server)
     segment = "wal/" + min(os.listdir(os.path.join(server.data, "wal")))
-    for part in ("..", ".", "FORMAT", "store", "store/data.mdb", "wal", segment):
-        path = os.path.normpath(os.path.join(server.data, part))
+    for part in ("..", ".", "FORMAT", "IDENTITY", "store", "store/db", "store/db/CURRENT",
+                 "store/db/MANIFEST-*", "store/db/*.sst", "wal", segment):
+        path = os.path.normpath(max(glob.glob(os.path.join(server.data, part))))
         mode = os.stat(path).st_mode
         os.chmod(path, 0)
         ready = try_start(server, "setpriv", "--bounding-set=-dac_override,-dac_read_search")
         os.chmod(path, mode)
-        assert not ready
+        assert not ready, part
         assert_refused(server, "permission denied|may not")
     assert_data_is_intact(server)

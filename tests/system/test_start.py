@@ -2,6 +2,7 @@
 """A server that cannot start says why and what to do; 1: at run time, 2: wrong use."""
 import os
 import signal
+import shutil
 import socket
 import subprocess
 
@@ -153,8 +154,9 @@ def test_data_of_a_newer_version(make_cluster, tmp_path):
 def test_a_log_without_an_identity(make_cluster, tmp_path):
     s = make_cluster(1)[0]
     assert s.terminate() == 0
-    for name in os.listdir(os.path.join(s.data, "store")):
-        os.remove(os.path.join(s.data, "store", name))
+    shutil.rmtree(os.path.join(s.data, "store", "db"))
+    refuses(1, ["the store cannot be read"], "--data", s.data, *places(tmp_path)[2:])
+    os.remove(os.path.join(s.data, "IDENTITY"))
     refuses(1, ["a write-ahead log but no identity"], "--data", s.data, *places(tmp_path)[2:])
 
 

@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include "base/check.h"
@@ -30,6 +31,10 @@ enum {
     CORES_PER_COMPACTION = 4,
     COMPACTIONS_MAX = 8,
     ERRNO_MAX = 133,
+    /* RocksDB writes at most this much to LOG and its other small files while it opens. */
+    OPEN_BYTES = 96 << 10,
+    /* The threads for flushes, for RocksDB's timer and for the maintenance. */
+    OTHER_THREADS = 3,
 };
 #define CACHE_MOST_BYTES (UINT64_C(8) << 30)
 
@@ -49,9 +54,10 @@ static const char fixed_options[] =
     "avoid_flush_during_recovery=true;"
     "allow_fallocate=false;"
     "max_manifest_file_size=4194304;"
-    "info_log_level=WARN_LEVEL;"
-    "max_log_file_size=1048576;"
-    "keep_log_file_num=2;"
+    /* Debian's RocksDB 7.8 fails an assertion after a failed write to its text file LOG. At this
+     * level, it writes that file only while it opens the database (check_space_to_open()). */
+    "info_log_level=HEADER_LEVEL;"
+    "keep_log_file_num=1;"
     "stats_dump_period_sec=0;"
     "stats_persist_period_sec=0;"
     /* The event loop must not delete files, or wait behind the sync of a whole file. */
@@ -77,8 +83,12 @@ const char *__tsan_default_suppressions(void)
 /* The C API reports an error only as text, which for a system call ends with strerror(). */
 static int errno_of(const char *text)
 {
+    static const int not_corruption[] = {EMFILE, ENFILE, ENOMEM, EACCES, EPERM};
     const size_t len = strlen(text);
 
+    /* RocksDB reports a table file that it cannot open as a corruption, whatever the cause. */
+    for (size_t i = 0; i < sizeof not_corruption / sizeof not_corruption[0]; i++)
+        if (strstr(text, strerror(not_corruption[i])) != NULL) return not_corruption[i];
     if (strncmp(text, "IO error", strlen("IO error")) != 0) return EILSEQ;
     for (int error = 1; error <= ERRNO_MAX; error++) {
         const char *end = strerror(error);
@@ -226,7 +236,42 @@ static void *start_pools(void *unused)
     return unused;
 }
 
+static void *do_nothing(void *unused)
+{
+    return unused;
+}
+
+/* Returns whether the engine's threads can be started. RocksDB would abort the process. */
+static bool can_start_threads(void)
+{
+    pthread_t threads[COMPACTIONS_MAX + OTHER_THREADS];
+    const int wanted = n_compactions() + OTHER_THREADS;
+    int n = 0;
+
+    while (n < wanted && pthread_create(&threads[n], NULL, do_nothing, NULL) == 0)
+        n++;
+    for (int i = 0; i < n; i++)
+        check(pthread_join(threads[i], NULL) == 0);
+    return n == wanted;
+}
+
 /* ---- opening ---- */
+
+/* Replaces the old LOG with OPEN_BYTES of data, and deletes it. Returns the errno of a failure,
+ * which would have made RocksDB abort the process. */
+static int check_space_to_open(const struct kv_rocksdb *e)
+{
+    char path[KV_ROCKSDB_PATH_MAX + 16];
+
+    if (e->mode == ROCKSDB_CREATE || e->mode == ROCKSDB_FILL) (void)mkdir(e->dir, 0700);
+    snprintf(path, sizeof path, "%s/LOG", e->dir);
+    const int fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
+    if (fd < 0) return errno == ENOENT ? 0 : errno;
+    const int error = posix_fallocate(fd, 0, OPEN_BYTES);
+    close(fd);
+    (void)unlink(path);
+    return error;
+}
 
 static bool read_numbers(struct kv_rocksdb *e, struct bytes key, uint64_t *first,
                          uint64_t *second)
@@ -307,11 +352,18 @@ struct kv_rocksdb *kv_rocksdb_open(const struct kv_rocksdb_config *config,
     check(pthread_cond_init(&e->wake, NULL) == 0);
     e->latest = rocksdb_readoptions_create();
     set_options(e, config);
-    int rc = pthread_create(&starter, NULL, start_pools, NULL);
-    if (rc != 0) return fail(e, rc, error);
+    if (!can_start_threads() || pthread_create(&starter, NULL, start_pools, NULL) != 0) {
+        snprintf(
+            error->text, sizeof error->text,
+            "cannot start a thread within the limits of processes (ulimit -u) and of "
+            "the address space (ulimit -v)");
+        return fail(e, ENOMEM, error);
+    }
     check(pthread_join(starter, NULL) == 0);
 
     (void)rocks_make_space(e, 0);
+    int rc = e->mode == ROCKSDB_INSPECT ? 0 : check_space_to_open(e);
+    if (rc != 0) return fail(e, rc, error);
     char *text = open_database(e);
     if (text != NULL) {
         snprintf(error->text, sizeof error->text, "%s", text);

@@ -41,12 +41,15 @@ enum {
     /* RocksDB itself recovers from ENOSPC, at one of its attempts 5 seconds apart. */
     RECOVERY_TICKS = 12,
     LEVELS = 7,
+    FLUSH_STEPS = 200,
+    FLUSH_STEP_US = 10000,
 };
 
 /* The thread's own state. */
 struct maintenance {
     struct kv_rocksdb *e;
     uint64_t written_bytes;
+    uint64_t garbage_bytes_at_open; /* 0 after a compaction has succeeded. */
     uint32_t quiet_ticks, rest_ticks, stuck_ticks;
 };
 
@@ -135,6 +138,23 @@ void kv_rocksdb_discard_before(struct kv_rocksdb *e, struct bytes key)
     if (key.len > 1) delete_files(e, BYTES_OF("D"), (struct bytes){key.at, key.len - 1});
 }
 
+/* Returns whether the write buffers are in table files. After RocksDB 7.8 has recovered from a
+ * failed write, neither a flush nor a compaction waits for that. */
+static bool flush(struct kv_rocksdb *e)
+{
+    rocksdb_flushoptions_t *options = rocksdb_flushoptions_create();
+    char *text = NULL;
+
+    rocksdb_flush(e->db, options, &text);
+    rocksdb_flushoptions_destroy(options);
+    if (rocks_take_error(text) != 0) return false;
+    for (uint32_t i = 0; i < FLUSH_STEPS; i++) {
+        if (rocks_property(e, "rocksdb.num-immutable-mem-table") == 0) return true;
+        usleep(FLUSH_STEP_US);
+    }
+    return false;
+}
+
 /* Returns whether the compaction has probably succeeded. The C API reports no result. */
 static bool compact_all(struct kv_rocksdb *e)
 {
@@ -153,6 +173,17 @@ static bool has_large_upper_levels(const struct kv_rocksdb *e, uint64_t file_byt
 
     return upper_bytes <= file_bytes && upper_bytes > file_bytes / UPPER_PART &&
            upper_bytes > 8 * (uint64_t)COMPACTION_LEAST_BYTES;
+}
+
+/* After a compaction has run out of space, RocksDB starts none whose input exceeds the free space,
+ * until it is opened again. Returns whether new deletions have made the output small enough. */
+static bool would_fit_after_reopening(const struct maintenance *m, uint64_t garbage_bytes,
+                                      uint64_t file_bytes)
+{
+    return m->e->is_low_on_space &&
+           garbage_bytes >= m->garbage_bytes_at_open + COMPACTION_LEAST_BYTES &&
+           file_bytes < garbage_bytes + directory_free_bytes(m->e->dir) &&
+           rocks_property(m->e, "rocksdb.background-errors") > 1;
 }
 
 static void reclaim_space(struct maintenance *m)
@@ -187,7 +218,13 @@ static void reclaim_space(struct maintenance *m)
         (m->quiet_ticks != QUIET_TICKS || !has_large_upper_levels(e, file_bytes)))
         return;
     m->rest_ticks = TICKS_BETWEEN_COMPACTIONS;
-    if (!compact_all(e)) return;
+    if (!flush(e)) return;
+    if (!compact_all(e)) {
+        if (would_fit_after_reopening(m, garbage_bytes, file_bytes))
+            e->must_reopen = true;
+        return;
+    }
+    m->garbage_bytes_at_open = 0;
     (void)malloc_trim(0);
     check(pthread_mutex_lock(&e->lock) == 0);
     e->garbage_bytes -= garbage_bytes;
@@ -260,6 +297,9 @@ static void *maintain(void *engine)
 {
     struct maintenance m = {.e = engine};
 
+    check(pthread_mutex_lock(&m.e->lock) == 0);
+    m.garbage_bytes_at_open = m.e->garbage_bytes;
+    check(pthread_mutex_unlock(&m.e->lock) == 0);
     priority_lower();
     do {
         (void)rocks_save_identity(m.e, 0, NULL);

@@ -105,7 +105,7 @@ static bool has_failed(struct kv_rocksdb *e, char *text)
     if (LIKELY(text == NULL)) return false;
     const int error = rocks_take_error(text);
     if (error != EILSEQ) {
-        fprintf(stderr, "fatal: the store cannot be read: %s\n%s\n",
+        fprintf(stderr, "fatal: the store cannot be read: %s; %s\n",
                 file_error_text(error), file_error_remedy(error));
         _exit(1);
     }

@@ -50,6 +50,7 @@ struct kv_rocksdb {
     uint64_t commit;
 
     atomic_bool has_corrupt_file, must_reopen, is_low_on_space, has_peers, may_discard;
+    bool has_failed_write; /* Belongs to the thread that commits. See may_ingest(). */
     _Atomic(struct snapshot *) newest; /* Changes only under `lock`. */
 
     pthread_mutex_t

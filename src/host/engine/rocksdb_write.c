@@ -224,9 +224,26 @@ void rocks_set_write_ops(struct kv_ops *ops)
 
 /* ---- committing through the log ---- */
 
+/* Adds a record without effect to the write buffer. After a failed write to its log, RocksDB 7.8
+ * starts a new log only if that buffer is not empty. It aborts if it has to use the old log. */
+static int touch_write_buffer(struct kv_rocksdb *e)
+{
+    static const char zero[sizeof(uint64_t)];
+    rocksdb_writeoptions_t *options = rocksdb_writeoptions_create();
+    char *text = NULL;
+
+    rocksdb_writeoptions_disable_WAL(options, true);
+    rocksdb_merge(e->db, options, chars(COMMIT_COUNT_KEY), COMMIT_COUNT_KEY.len, zero,
+                  sizeof zero, &text);
+    rocksdb_writeoptions_destroy(options);
+    return rocks_take_error(text);
+}
+
 static int commit_batch(struct kv_txn *txn)
 {
     if (!rocks_make_space(txn->e, txn->bytes)) return ENOSPC;
+    const int error = txn->e->commit > 0 ? touch_write_buffer(txn->e) : 0;
+    if (error != 0) return error;
 
     rocksdb_writebatch_t *batch = rocksdb_writebatch_create();
     rocksdb_writeoptions_t *options = rocksdb_writeoptions_create();
@@ -251,6 +268,7 @@ static int commit_batch(struct kv_txn *txn)
     }
     rocksdb_writeoptions_set_sync(options, true);
     rocksdb_write(txn->e->db, options, batch, &text);
+    if (text != NULL) txn->e->has_failed_write = true;
     rocksdb_writeoptions_destroy(options);
     rocksdb_writebatch_destroy(batch);
     return rocks_take_error(text);
@@ -331,6 +349,13 @@ static void wait_for_compactions(struct kv_rocksdb *e)
     }
 }
 
+/* RocksDB 7.8 aborts if it ingests a file after it has recovered from a failed write. All commits
+ * then go through its log, until the database is opened again. */
+static bool may_ingest(const struct kv_rocksdb *e)
+{
+    return !e->has_failed_write && rocks_property(e, "rocksdb.background-errors") == 0;
+}
+
 static int commit_table(struct kv_txn *txn)
 {
     struct kv_rocksdb *e = txn->e;
@@ -345,12 +370,14 @@ static int commit_table(struct kv_txn *txn)
     int error = write_table(txn, path);
     if (error == ENOSPC) (void)rocks_make_space(e, UINT32_MAX);
     if (error == 0 && !rocks_make_space(e, 0)) error = ENOSPC;
+    if (error == 0 && !may_ingest(e)) error = EAGAIN;
     if (error == 0) {
         rocksdb_ingestexternalfileoptions_t *options =
             rocksdb_ingestexternalfileoptions_create();
         rocksdb_ingestexternalfileoptions_set_move_files(options, true);
         rocksdb_ingest_external_file(e->db, &(const char *){path}, 1, options, &text);
         rocksdb_ingestexternalfileoptions_destroy(options);
+        if (text != NULL) e->has_failed_write = true;
         error = rocks_take_error(text);
     }
     (void)unlink(path);
@@ -430,7 +457,8 @@ static int commit(struct kv_txn *txn, const struct kv_job *job)
     /* These records also make each table file overlap the write buffer. RocksDB then flushes
      * that buffer first. Otherwise versions before 7.10 can misorder the files of level 0. */
     if (is_numbered) add_commit_records(txn, WRITE_MERGE, 1, e->commit + 1, freed_bytes);
-    const int error = txn->bytes >= INGEST_LEAST_BYTES && txn->prefixes.len == 0
+    const int error = txn->bytes >= INGEST_LEAST_BYTES && txn->prefixes.len == 0 &&
+                              may_ingest(e)
                           ? commit_table(txn)
                           : commit_batch(txn);
     if (error == EILSEQ) rocks_note_corruption(e);
@@ -479,6 +507,20 @@ int kv_rocksdb_run(void *engine, struct kv_job *job)
     return error;
 }
 
+/* Moves the records of a copy from RocksDB's log into a table file. The commits of a copy have no
+ * numbers, so nothing would show that a corrupt log has lost one. */
+static int flush_copy(struct kv_rocksdb *e)
+{
+    char *text = NULL;
+
+    if (!rocks_make_space(e, rocks_property(e, "rocksdb.cur-size-all-mem-tables")))
+        return ENOSPC;
+    rocksdb_flushoptions_t *options = rocksdb_flushoptions_create();
+    rocksdb_flush(e->db, options, &text);
+    rocksdb_flushoptions_destroy(options);
+    return rocks_take_error(text);
+}
+
 int kv_rocksdb_seal(struct kv_rocksdb *e, uint64_t commit)
 {
     const uint64_t first = (commit / KV_ROCKSDB_COPY_COMMITS + 1) *
@@ -489,5 +531,5 @@ int kv_rocksdb_seal(struct kv_rocksdb *e, uint64_t commit)
     add_commit_records(&txn, WRITE_PUT, first, first, 0);
     const int error = commit_batch(&txn);
     txn_free(&txn);
-    return error;
+    return error == 0 ? flush_copy(e) : error;
 }

@@ -297,6 +297,19 @@ struct log_index wal_first_index(const struct wal *wal, struct group_id group)
     return (struct log_index){world.info.base.v + 1};
 }
 
+struct log_index wal_last_index(const struct wal *wal, struct group_id group)
+{
+    (void)wal;
+    (void)group;
+    return world.info.last;
+}
+
+bool shard_has_lost_checkpoint(const struct shard *s)
+{
+    (void)s;
+    return false;
+}
+
 bool shard_regained(const struct shard *s)
 {
     (void)s;

@@ -14,11 +14,14 @@ import tempfile
 import pytest
 
 import releases
+import store_files
 from cluster import SENNIT, Cluster, live, run, wait_until
 from preload import build_preload
+from retries import require
 from test_full import small_disk  # noqa: F401
-from test_store_damage import POLICIES, checkpoint, create_filled, fill_disk, wait_healthy
+from test_store_damage import POLICIES, checkpoint, create_filled, fill_disk, send, wait_healthy
 from test_upgrade import level_of
+from wire import Error
 
 # The program and the keyspaces of each release. MODE paxos has collections only from level 4 on.
 RELEASES = {"level_1": (releases.level_1, ("raft", "primary")),
@@ -170,6 +173,31 @@ def test_the_conversion_waits_for_space(old_store, small_disk, free_mb):  # noqa
     filler.unlink()
     old.assert_converted()
     assert server.ask("SET", "raft:ready", "1") == "OK"
+
+
+def test_a_changed_bit_in_a_small_converted_store_is_noticed(make_cluster):
+    """A small copy is written through the engine's log, where its loss would go unnoticed."""
+    cluster = make_cluster(1, binary=releases.level_4())
+    server, value = cluster[0], random.Random(4).randbytes(200_000)
+    wait_until(lambda: server.ask("SET", "k", value) == "OK")
+    cluster.wait_equal_digests()
+    assert server.terminate() == 0
+    server.binary = SENNIT
+    cluster.restart(server)
+    server.kill9()
+    for path in map(pathlib.Path, store_files.files(server.data)):
+        path.write_bytes(path.read_bytes().replace(value[:32], bytes([value[0] ^ 1]) + value[1:32]))
+    server.start().process.expect_exit()  # The block may also hold the server's own records.
+
+    def has_noticed():
+        if not server.is_running:
+            return "the store cannot be read" in server.process.output()
+        reply, = send(server, [("GET", "k")])
+        served.extend([] if isinstance(reply, Error) else [reply])
+        return served or reply.code == "CORRUPT"
+    served = []
+    wait_until(has_noticed, 60)
+    require(not served, f"GET returned {served!r:.100}")
 
 
 def downgrade(server):

@@ -418,6 +418,12 @@ static struct kv_rocksdb *try_open(struct store_dir *s)
         return open_engine(s, s->db, ROCKSDB_CREATE);
     if (repair(s, false) != 0) return NULL;
     struct kv_rocksdb *e = open_engine(s, s->db, ROCKSDB_SERVE);
+    /* The inspection skips a corrupt part of RocksDB's log, but this open stops there. */
+    if (e != NULL && kv_rocksdb_commit(e) < s->identity.commit) {
+        kv_rocksdb_close(e);
+        s->error = (struct kv_rocksdb_error){EILSEQ, "committed changes are missing"};
+        return replace(s) == 0 ? open_engine(s, s->db, ROCKSDB_SERVE) : NULL;
+    }
     if (e != NULL || s->error.code != EILSEQ || repair(s, true) != 0) return e;
     return open_engine(s, s->db, ROCKSDB_SERVE);
 }

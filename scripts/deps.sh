@@ -23,7 +23,7 @@ test_packages=(
     python3-celery python3-rq python3-cryptography openssl
     flake8 mypy python3-typeshed # typeshed has the type stubs for python3-redis.
     nodejs npm
-    iproute2 iptables procps btrfs-progs lmdb-utils
+    iproute2 iptables procps btrfs-progs
     systemd docker-compose python3-kubernetes python3-yaml shellcheck yamllint
     prometheus curl # The prometheus package includes promtool.
     chromium

@@ -3,6 +3,7 @@
  * between LMDB and RocksDB, and salvages a store that has a corrupt file.
  *
  *  1. One transaction copies the control records (kv.h). If some are unreadable, the copy ends.
+ *     Only the times of the last backup and of the cluster's clock may be left out.
  *  2. The data of each generation that a root record names is copied in key order, in steps.
  *     Obsolete generations are left out. An unreadable range is skipped and recorded
  *     (lost_ranges.h), and a corrupt record stays corrupt.

@@ -68,7 +68,7 @@ def test_every_subcommand_has_help_with_an_example(name):
     (["recover", "--data", "/nonexistent"], ["not a sennit data directory"]),
     (["store"], ["downgrade", "accept-loss"]),
     (["store", "downgrade", "--data", "/nonexistent"], ["not a sennit data directory"]),
-    (["store", "accept-loss", "--data", "/nonexistent"], ["not a sennit data directory"]),
+    (["store", "accept-loss", "--data", "/nonexistent"], ["--shard needs a number"]),
     (["backup"], ["missing directory"]),
     (["backup", "--keyspace"], ["--keyspace needs a name"]),
     (["backup", "--verfy", "x"], ["did you mean --verify?"]),

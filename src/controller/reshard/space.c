@@ -15,8 +15,8 @@
 enum {
     REPLY_WAIT_MS = 1000,
     COUNT_STEPS = 4096, /* The number of items that one request counts. */
-    /* A copy needs this percentage of its data size, because pages are not full and the
-     * write-ahead log has the newest part of the copy too. */
+    /* A copy needs this percentage of its data size, because the write-ahead log
+     * has the newest part of the copy too. */
     COPY_PERCENT = 125,
 };
 
@@ -124,6 +124,8 @@ static void measure(struct server *s, struct status_space *space)
 {
     space->is_known = host_number(s, "disk_free_bytes", &space->free_bytes) &&
                       host_number(s, "store_used_bytes", &space->stored_bytes);
+    /* The store is compressed, but the copy passes through the write-ahead log, which is not. */
+    space->stored_bytes += s->config.limits.log_bytes_checkpoint;
     /* The newest data is not in the storage engine yet. */
     for (uint32_t i = 0; i < s->n_slots; i++)
         if (s->all_groups[i]->shard != NULL)

@@ -25,6 +25,7 @@ host_sources = files(
     'engine/directory.c',
     'engine/fetch_threads.c',
     'engine/identity_file.c',
+    'engine/key_filter.c',
     'engine/kv_lmdb.c',
     'engine/kv_rocksdb.c',
     'engine/lmdb_cursor.c',

@@ -16,9 +16,11 @@
 #include "store/disk/checksum.h"
 
 enum {
-    /* The parts of the memory limit for the block cache and for each of two write buffers. */
+    /* The parts of the memory limit for the block cache, for each of two write buffers and for
+     * key_filter.h. */
     CACHE_PART = 8,
     WRITE_BUFFER_PART = 64,
+    KEY_FILTER_PART = 64,
     /* The cache has 4 shards, and a shard must be able to hold a record of 1 MB. */
     CACHE_SHARD_BITS = 2,
     CACHE_LEAST_BYTES = 8 << 20,
@@ -209,6 +211,7 @@ static void set_options(struct kv_rocksdb *e, const struct kv_rocksdb_config *c)
     check(text == NULL);
     rocksdb_options_destroy(defaults);
     e->options = o;
+    e->filter_bytes_max = memory_bytes / KEY_FILTER_PART;
     set_table_options(e, memory_bytes);
     rocksdb_options_set_uint64add_merge_operator(o);
     rocksdb_options_set_write_buffer_size(o, clamp(memory_bytes / WRITE_BUFFER_PART,
@@ -383,6 +386,7 @@ void kv_rocksdb_close(struct kv_rocksdb *e)
         rocks_stop_maintenance(e);
         (void)rocks_save_identity(e, 0, NULL);
         rocks_free_snapshots(e);
+        key_filter_unref(e->filter);
         rocksdb_column_family_handle_destroy(e->family);
         rocksdb_close(e->db);
     }

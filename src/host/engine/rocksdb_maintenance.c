@@ -41,6 +41,7 @@ enum {
     /* RocksDB itself recovers from ENOSPC, at one of its attempts 5 seconds apart. */
     RECOVERY_TICKS = 12,
     LEVELS = 7,
+    FILTER_STEPS_PER_TICK = 16,
     FLUSH_STEPS = 200,
     FLUSH_STEP_US = 10000,
 };
@@ -51,6 +52,7 @@ struct maintenance {
     uint64_t written_bytes;
     uint64_t garbage_bytes_at_open; /* 0 after a compaction has succeeded. */
     uint32_t quiet_ticks, rest_ticks, stuck_ticks;
+    struct ekey next_filter_key;
 };
 
 /* ---- disk space ---- */
@@ -307,7 +309,10 @@ static void *maintain(void *engine)
             directory_remove_all(m.e->corrupt_prefix);
         rocks_measure(m.e);
         check_for_failure(&m);
-        if (!m.e->has_corrupt_file) reclaim_space(&m);
+        if (m.e->has_corrupt_file) continue;
+        for (int i = 0; i < FILTER_STEPS_PER_TICK; i++)
+            if (!rocks_fill_filter(m.e, &m.next_filter_key)) break;
+        reclaim_space(&m);
     } while (wait_for_tick(m.e));
     return NULL;
 }

@@ -15,7 +15,7 @@
 #include "store/disk/held_records.h"
 #include "store/disk/record.h"
 
-enum { BLOCK_CACHE_TIER = 1 };
+enum { BLOCK_CACHE_TIER = 1, FILTER_STEP_BYTES = 16 << 20 };
 
 struct iteration {
     rocksdb_iterator_t *it;
@@ -44,6 +44,7 @@ static void snapshot_free(struct kv_rocksdb *e, struct snapshot *s)
     rocksdb_readoptions_destroy(s->blocking);
     rocksdb_readoptions_destroy(s->cached_only);
     rocksdb_release_snapshot(e->db, s->handle);
+    key_filter_unref(s->filter);
     free(s);
 }
 
@@ -78,7 +79,8 @@ void rocks_publish_snapshot(struct kv_rocksdb *e)
                            .blocking = rocksdb_readoptions_create(),
                            .cached_only = rocksdb_readoptions_create(),
                            .serial = previous != NULL ? previous->serial + 1 : 1,
-                           .refs = 1};
+                           .refs = 1,
+                           .filter = key_filter_ref(e->filter)};
     rocksdb_readoptions_set_snapshot(s->blocking, s->handle);
     rocksdb_readoptions_set_snapshot(s->cached_only, s->handle);
     rocksdb_readoptions_set_read_tier(s->cached_only, BLOCK_CACHE_TIER);
@@ -146,7 +148,8 @@ struct bytes rocks_bytes(const rocksdb_pinnableslice_t *slice)
 
 static bool is_known_absent(const struct kv_reader *r, struct bytes key)
 {
-    return r->absent != NULL && bytes_equal(ekey_bytes(r->absent), key);
+    return key_filter_excludes(r->snapshot->filter, r->snapshot->serial, key) ||
+           (r->absent != NULL && bytes_equal(ekey_bytes(r->absent), key));
 }
 
 static bool get(struct kv_reader *r, struct bytes key, struct bytes *value,
@@ -405,6 +408,33 @@ static void reader_close(void *engine, struct kv_reader *r)
     forget_results(r);
     snapshot_unref(engine, r->snapshot);
     free(r);
+}
+
+/* Each step may use a newer snapshot. A key of the last snapshot has either existed during all
+ * steps, or its commit has added it. */
+bool rocks_fill_filter(struct kv_rocksdb *e, struct ekey *next)
+{
+    struct kv_reader *r = reader_open(e);
+    struct key_filter *f = r->snapshot->filter;
+    struct bytes key, value;
+    uint64_t bytes = 0;
+    const bool is_incomplete = f != NULL && f->first_serial == 0;
+    bool more = is_incomplete &&
+                reader_seek(r, next->len > 0 ? ekey_bytes(next) : BYTES_OF("D"), &key,
+                            &value);
+
+    for (; more && key.at[0] == 'D' && bytes < FILTER_STEP_BYTES;
+         more = reader_next(r, &key, &value)) {
+        key_filter_add(f, key);
+        bytes += key.len + value.len;
+        reader_release(r, NULL, 0);
+    }
+    more = more && key.at[0] == 'D';
+    ekey_set(next, more ? key : BYTES_OF(""));
+    if (is_incomplete && !more && !e->has_corrupt_file)
+        f->first_serial = r->snapshot->serial;
+    reader_close(e, r);
+    return more;
 }
 
 void rocks_set_read_ops(struct kv_ops *ops)

@@ -15,7 +15,9 @@
 #include <rocksdb/c.h>
 #include <stdatomic.h>
 
+#include "host/engine/key_filter.h"
 #include "host/engine/kv_rocksdb.h"
+#include "store/disk/record.h"
 
 enum { MIRROR_BYTE = 0x01, OWN_BYTE = 0xff, REMOVED_PREFIXES_MAX = 64, PREFIX_MAX = 8 };
 #define LAST_COMMIT_KEY BYTES_OF("\xffn")
@@ -28,6 +30,7 @@ struct snapshot {
     rocksdb_readoptions_t *blocking, *cached_only;
     uint64_t serial; /* Counts the snapshots since the engine was opened. */
     uint32_t refs;
+    struct key_filter *filter; /* May be NULL. */
 };
 
 struct prefix {
@@ -48,6 +51,9 @@ struct kv_rocksdb {
     /* Only the thread that runs the jobs accesses these fields. */
     bool has_checksums;
     uint64_t commit;
+    struct key_filter *filter; /* The filter that commits add their keys to, or NULL. */
+    uint64_t filter_bytes_max;
+    uint64_t misses; /* The lookups of absent keys that no filter has saved. */
 
     atomic_bool has_corrupt_file, must_reopen, is_low_on_space, has_peers, may_discard;
     bool has_failed_write; /* Belongs to the thread that commits. See may_ingest(). */
@@ -97,6 +103,9 @@ int rocks_save_identity(struct kv_rocksdb *e, uint64_t commit,
 void rocks_set_read_ops(struct kv_ops *ops);
 /* Makes the database's current state the one that new readers see. */
 void rocks_publish_snapshot(struct kv_rocksdb *e);
+/* Adds some more of the store's keys to the newest snapshot's filter, from the key *next on.
+ * *next must start empty. Returns whether keys are left. */
+bool rocks_fill_filter(struct kv_rocksdb *e, struct ekey *next);
 /* Frees the last snapshot. All readers must be closed. */
 void rocks_free_snapshots(struct kv_rocksdb *e);
 /* Looks up `key`, or its mirror if `key` is unreadable. Returns NULL if the key does not exist,

@@ -170,10 +170,12 @@ static bool txn_get(struct kv_txn *txn, struct bytes key, struct bytes *value)
         (void)checksum_decode(key, value_of(own), value);
         return own->kind == WRITE_PUT;
     }
+    if (key_filter_excludes(txn->e->filter, UINT64_MAX, key)) return false;
     if (txn->found != NULL) rocksdb_pinnableslice_destroy(txn->found);
     /* A failed read fails the commit, through has_corrupt_file. */
     txn->found = rocks_get(txn->e, txn->e->latest, key, &is_corrupt);
     if (txn->found != NULL) (void)checksum_decode(key, rocks_bytes(txn->found), value);
+    txn->e->misses += txn->found == NULL;
     return txn->found != NULL;
 }
 
@@ -445,6 +447,24 @@ static void note_garbage(struct kv_txn *txn, uint64_t freed_bytes)
     check(pthread_mutex_unlock(&e->lock) == 0);
 }
 
+/* Adds the transaction's keys to the filter. First replaces the filter if that is worthwhile. */
+static void update_filter(struct kv_txn *txn)
+{
+    struct kv_rocksdb *e = txn->e;
+    const struct kv_rocksdb_stats stats = kv_rocksdb_stats(e);
+    size_t n;
+
+    if (e->filter != NULL && e->filter->first_serial == 0) e->misses = 0;
+    if (e->misses > key_filter_scan_cost(stats.records, stats.file_bytes) &&
+        e->has_maintenance) {
+        key_filter_unref(e->filter);
+        e->filter = key_filter_new(stats.records, e->filter_bytes_max);
+        e->misses = 0;
+    }
+    for (struct write **w = writes_of(txn, &n); n > 0 && e->filter != NULL; n--, w++)
+        if ((*w)->kind == WRITE_PUT) key_filter_add(e->filter, key_of(*w));
+}
+
 static int commit(struct kv_txn *txn, const struct kv_job *job)
 {
     struct kv_rocksdb *e = txn->e;
@@ -454,6 +474,7 @@ static int commit(struct kv_txn *txn, const struct kv_job *job)
                                  measure_prefixes(txn, false);
     const bool is_numbered = e->mode != ROCKSDB_FILL;
 
+    update_filter(txn);
     /* These records also make each table file overlap the write buffer. RocksDB then flushes
      * that buffer first. Otherwise versions before 7.10 can misorder the files of level 0. */
     if (is_numbered) add_commit_records(txn, WRITE_MERGE, 1, e->commit + 1, freed_bytes);

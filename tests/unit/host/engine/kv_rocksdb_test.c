@@ -8,9 +8,11 @@
 #include <errno.h>
 #include <stdio.h>
 #include <sys/resource.h>
+#include <unistd.h>
 
 #include "base/prng.h"
 #include "host/engine/files.h"
+#include "host/engine/rocksdb_state.h"
 #include "store/disk/sample_records.h"
 #include "store/store_suite.h"
 
@@ -23,6 +25,7 @@ static void open_engine(enum kv_rocksdb_mode mode)
 
     engine = kv_rocksdb_open(&(struct kv_rocksdb_config){.dir = "db",
                                                          .mode = mode,
+                                                         .memory_bytes = 64 << 20,
                                                          .identity_path = "IDENTITY"},
                              &error);
     if (engine == NULL) fail_msg("%s", error.text);
@@ -452,6 +455,49 @@ static void only_some_modes_create_a_database(void **state)
 
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
+/* ---- the filter of data keys ---- */
+
+static int miss_often_and_remove(struct kv_job *job, struct kv_txn *txn)
+{
+    struct bytes value;
+    char key[32];
+
+    for (uint64_t i = 0; i < 2 * key_filter_scan_cost(0, 0); i++) {
+        snprintf(key, sizeof key, "Dabsent%u", (unsigned)i);
+        assert_false(job->ops->txn_get(txn, bytes_of_str(key), &value));
+    }
+    return job->ops->remove(txn, BYTES_OF("Da1"));
+}
+
+static int put_new_key(struct kv_job *job, struct kv_txn *txn)
+{
+    put(job, txn, "Dnew", "four");
+    return 0;
+}
+
+static void the_key_filter_hides_no_key_from_any_reader(void **state)
+{
+    (void)state;
+    assert_int_equal(run(put_small), 0);
+    assert_null(engine->filter);
+    struct kv_reader *old = kv.ops->reader_open(engine);
+    assert_int_equal(run(miss_often_and_remove), 0);
+    assert_non_null(engine->filter);
+    while (engine->filter->first_serial == 0)
+        usleep(10000);
+    assert_int_equal(run(put_new_key), 0);
+
+    struct kv_reader *reader = kv.ops->reader_open(engine);
+    assert_true(key_filter_excludes(engine->filter, UINT64_MAX, BYTES_OF("Da1")));
+    assert_false(key_filter_excludes(engine->filter, 1, BYTES_OF("Da1")));
+    assert_false(has(reader, "Da1"));
+    expect_record(reader, "Db2", "three");
+    expect_record(reader, "Dnew", "four");
+    expect_record(old, "Da1", "one");
+    kv.ops->reader_close(engine, reader);
+    kv.ops->reader_close(engine, old);
+}
+
 int main(void)
 {
     const struct suite_engine suite = {
@@ -471,6 +517,7 @@ int main(void)
         TEST(a_release_keeps_the_named_records_and_the_cursor),
         TEST(a_fetch_brings_a_record_into_the_cache),
         TEST(asking_for_the_cache_changes_no_result),
+        TEST(the_key_filter_hides_no_key_from_any_reader),
         TEST(a_mirror_replaces_a_corrupt_control_record),
         TEST(a_job_that_reads_a_corrupt_block_does_not_commit),
         cmocka_unit_test(only_some_modes_create_a_database),

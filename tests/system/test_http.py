@@ -185,11 +185,11 @@ def test_a_server_without_a_quorum_is_live_but_not_ready(make_cluster):
 
 
 def test_a_server_is_live_but_not_ready_while_it_stops_or_recovers(make_cluster, tmp_path_factory):
-    """A blocked disk makes both phases last."""
+    """A blocked write-ahead log makes both phases last."""
     s = make_cluster(0, http=True).new_server()
     blocked = pathlib.Path(s.log + ".blocked")
     s.env.update(LD_PRELOAD=build_preload(tmp_path_factory, "slow_disk"),
-                 SLOW_DISK_FILE=str(blocked))
+                 SLOW_DISK_FILE=str(blocked), SLOW_DISK_ONLY="/wal/")
     s.start()
     wait_until(lambda: s.ask("SET", "a", "1") == "OK")
     blocked.touch()

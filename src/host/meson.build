@@ -23,6 +23,7 @@ host_sources = files(
     'disk/wal_file.c',
     'disk/wal_thread.c',
     'engine/directory.c',
+    'engine/fetch_results.c',
     'engine/fetch_threads.c',
     'engine/identity_file.c',
     'engine/key_filter.c',

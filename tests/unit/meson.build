@@ -221,8 +221,9 @@ endforeach
 # under test (relative to src/host), and the libraries to link.
 config_parser = ['config/config.c', 'config/config_hint.c', 'config/config_parse.c',
     'config/config_problems.c', 'config/redis_directive.c', 'config/text_file.c']
-engine = ['engine/directory.c', 'engine/identity_file.c', 'engine/key_filter.c', 'engine/kv_rocksdb.c',
-    'engine/rocksdb_maintenance.c', 'engine/rocksdb_read.c', 'engine/rocksdb_write.c', 'os/memory.c', 'os/priority.c']
+engine = ['engine/directory.c', 'engine/fetch_results.c', 'engine/identity_file.c', 'engine/key_filter.c',
+    'engine/kv_rocksdb.c', 'engine/rocksdb_maintenance.c', 'engine/rocksdb_read.c', 'engine/rocksdb_write.c',
+    'os/memory.c', 'os/priority.c']
 engine_support = ['host/engine/files.c', 'store/disk/sample_records.c']
 engine_libraries = [rocksdb, threads]
 host_unit_tests = [

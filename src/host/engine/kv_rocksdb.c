@@ -354,6 +354,7 @@ struct kv_rocksdb *kv_rocksdb_open(const struct kv_rocksdb_config *config,
     check(pthread_mutex_init(&e->identity_lock, NULL) == 0);
     check(pthread_cond_init(&e->wake, NULL) == 0);
     e->latest = rocksdb_readoptions_create();
+    e->fetched = fetch_results_new();
     set_options(e, config);
     if (!can_start_threads() || pthread_create(&starter, NULL, start_pools, NULL) != 0) {
         snprintf(
@@ -390,6 +391,7 @@ void kv_rocksdb_close(struct kv_rocksdb *e)
         rocksdb_column_family_handle_destroy(e->family);
         rocksdb_close(e->db);
     }
+    fetch_results_free(e->fetched);
     rocksdb_readoptions_destroy(e->latest);
     rocksdb_options_destroy(e->options);
     rocksdb_cache_destroy(e->cache);

@@ -185,13 +185,12 @@ static bool reader_get_transient(struct kv_reader *r, struct bytes key,
 
 /* The result is kept for the get() that follows. For a block that is not cached, RocksDB returns
  * either an error or an empty value. */
-static bool reader_is_cached(struct kv_reader *r, struct bytes key)
+static bool search_cache(struct kv_reader *r, struct bytes key)
 {
     char *text = NULL;
-
-    if (is_known_absent(r, key) || held_records_find(&r->held, key) != NULL) return true;
     rocksdb_pinnableslice_t *slice = rocksdb_get_pinned(
         r->e->db, r->snapshot->cached_only, chars(key), key.len, &text);
+
     if (text != NULL) {
         rocksdb_free(text);
         return false;
@@ -207,13 +206,30 @@ static bool reader_is_cached(struct kv_reader *r, struct bytes key)
     return stored.len > 0;
 }
 
+static bool reader_is_cached(struct kv_reader *r, struct bytes key)
+{
+    struct fetch_results *fetched = r->e->fetched;
+
+    if (is_known_absent(r, key) || held_records_find(&r->held, key) != NULL ||
+        fetch_results_take(fetched, r->snapshot->serial, key, &r->held))
+        return true;
+    if (!fetch_results_expect_hit(fetched, key)) return false;
+    const bool is_hit = search_cache(r, key);
+    fetch_results_note_search(fetched, key, is_hit);
+    return is_hit;
+}
+
 void kv_rocksdb_fetch(void *engine, struct bytes key)
 {
     struct kv_rocksdb *e = engine;
+    struct snapshot *s = snapshot_ref_newest(e);
     bool is_corrupt;
-    rocksdb_pinnableslice_t *slice = rocks_get(e, e->latest, key, &is_corrupt);
+    rocksdb_pinnableslice_t *slice = rocks_get(e, s->blocking, key, &is_corrupt);
+    const struct bytes stored = slice != NULL ? rocks_bytes(slice) : BYTES_OF("");
 
+    fetch_results_add(e->fetched, s->serial, key, slice != NULL ? &stored : NULL);
     if (slice != NULL) rocksdb_pinnableslice_destroy(slice);
+    snapshot_unref(e, s);
 }
 
 /* ---- iterations ---- */

@@ -15,6 +15,7 @@
 #include <rocksdb/c.h>
 #include <stdatomic.h>
 
+#include "host/engine/fetch_results.h"
 #include "host/engine/key_filter.h"
 #include "host/engine/kv_rocksdb.h"
 #include "store/disk/record.h"
@@ -44,6 +45,7 @@ struct kv_rocksdb {
     rocksdb_cache_t *cache;
     rocksdb_column_family_handle_t *family;
     rocksdb_readoptions_t *latest;
+    struct fetch_results *fetched;
     enum kv_rocksdb_mode mode;
     char dir[KV_ROCKSDB_PATH_MAX], reserve_path[KV_ROCKSDB_PATH_MAX];
     char corrupt_prefix[KV_ROCKSDB_PATH_MAX];

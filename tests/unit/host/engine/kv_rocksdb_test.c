@@ -320,6 +320,11 @@ static void a_release_keeps_the_named_records_and_the_cursor(void **state)
     kv.ops->reader_close(engine, reader);
 }
 
+static int remove_first_key(struct kv_job *job, struct kv_txn *txn)
+{
+    return job->ops->remove(txn, BYTES_OF("Da1"));
+}
+
 static void a_fetch_brings_a_record_into_the_cache(void **state)
 {
     (void)state;
@@ -335,6 +340,23 @@ static void a_fetch_brings_a_record_into_the_cache(void **state)
         assert_true(kv.ops->is_cached(reader, ekey_bytes(&key)));
     }
     kv.ops->reader_close(engine, reader);
+}
+
+static void a_fetch_does_not_change_what_another_snapshot_sees(void **state)
+{
+    (void)state;
+    assert_int_equal(run(put_small), 0);
+    struct kv_reader *old = kv.ops->reader_open(engine);
+    kv_rocksdb_fetch(engine, BYTES_OF("Da1"));
+    assert_int_equal(run(remove_first_key), 0);
+    struct kv_reader *reader = kv.ops->reader_open(engine);
+    (void)kv.ops->is_cached(reader, BYTES_OF("Da1"));
+    assert_false(has(reader, "Da1"));
+    kv_rocksdb_fetch(engine, BYTES_OF("Da1"));
+    (void)kv.ops->is_cached(old, BYTES_OF("Da1"));
+    expect_record(old, "Da1", "one");
+    kv.ops->reader_close(engine, reader);
+    kv.ops->reader_close(engine, old);
 }
 
 /* get() uses the result of is_cached(), so an uncached newer block must not expose an older one. */
@@ -466,7 +488,7 @@ static int miss_often_and_remove(struct kv_job *job, struct kv_txn *txn)
         snprintf(key, sizeof key, "Dabsent%u", (unsigned)i);
         assert_false(job->ops->txn_get(txn, bytes_of_str(key), &value));
     }
-    return job->ops->remove(txn, BYTES_OF("Da1"));
+    return remove_first_key(job, txn);
 }
 
 static int put_new_key(struct kv_job *job, struct kv_txn *txn)
@@ -516,6 +538,7 @@ int main(void)
         TEST(a_seek_finds_the_same_key_from_any_cursor_position),
         TEST(a_release_keeps_the_named_records_and_the_cursor),
         TEST(a_fetch_brings_a_record_into_the_cache),
+        TEST(a_fetch_does_not_change_what_another_snapshot_sees),
         TEST(asking_for_the_cache_changes_no_result),
         TEST(the_key_filter_hides_no_key_from_any_reader),
         TEST(a_mirror_replaces_a_corrupt_control_record),

@@ -342,6 +342,8 @@ struct kv_rocksdb *kv_rocksdb_open(const struct kv_rocksdb_config *config,
     *error = (struct kv_rocksdb_error){0};
     /* Exceeding the file size limit must return EFBIG instead of killing the process. */
     signal(SIGXFSZ, SIG_IGN);
+    /* RocksDB would let all users read its files. */
+    (void)umask(S_IRWXG | S_IRWXO);
     e->mode = config->mode;
     e->identity_fd = -1;
     snprintf(e->dir, sizeof e->dir, "%s", config->dir);

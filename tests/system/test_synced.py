@@ -58,8 +58,10 @@ def test_what_lies_above_new_data_is_synced_too(unsynced, tmp_path):
     folder = tmp_path / "cluster"
     with subprocess.Popen([SENNIT, "up", "--nodes", "1", "--dir", folder, "--http", "off",
                            "--port", str(ports_for(1))], stdout=subprocess.DEVNULL) as up:
-        wait_until(lambda: (folder / "s1" / "wal").exists() and not unsynced(folder), 20)
-        up.send_signal(signal.SIGINT)
+        try:
+            wait_until(lambda: (folder / "s1" / "wal").exists() and not unsynced(folder), 20)
+        finally:
+            up.send_signal(signal.SIGINT)
         assert up.wait(20) == 0
 
 

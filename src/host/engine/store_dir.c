@@ -371,7 +371,7 @@ static bool has_corrupt_control_file(struct kv kv)
     struct kv_reader *reader = kv.ops->reader_open(kv.engine);
     struct bytes key, value;
 
-    for (uint8_t kind = 'A'; kind <= 'Z'; kind++)
+    for (uint8_t kind = 'A'; kind <= (uint8_t)'Z'; kind++)
         for (bool more =
                  kv_is_control_key((struct bytes){&kind, 1}) &&
                  kv.ops->seek_in(reader, (struct bytes){&kind, 1}, 1, &key, &value);

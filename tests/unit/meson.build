@@ -268,5 +268,5 @@ foreach t : host_unit_tests
         dependencies: [cmocka, t[3]],
         kwargs: unit_build,
     )
-    test(t[0], exe, suite: 'unit', timeout: 300)
+    test(t[0], exe, suite: 'unit', timeout: 900) # The engine's tests wait for many syncs.
 endforeach

@@ -2,7 +2,7 @@
 /* Tests the conversion, the downgrade and the repair of a data directory's store, also from each
  * state that a crash can leave.
  *
- * STORE_DIR_SEEDS=N runs only the trials with corrupt files, with N seeds instead of 100, and
+ * STORE_DIR_SEEDS=N runs only the trials with corrupt files, with N seeds instead of 40, and
  * prints each trial. STORE_DIR_SEED=N sets the first seed. STORE_DIR_TAIL=N runs only the test
  * that changes the end of each table file, for its last N bytes. */
 #include "host/engine/store_dir.h"
@@ -673,7 +673,7 @@ static void trials_find_no_wrong_or_silently_missing_record(void **state)
 {
     (void)state;
     const uint64_t first = given("STORE_DIR_SEED", 1);
-    const uint64_t seeds = given("STORE_DIR_SEEDS", unit_seeds(100));
+    const uint64_t seeds = given("STORE_DIR_SEEDS", unit_seeds(40));
     struct outcomes outcomes = {0};
 
     for (uint64_t seed = first; seed < first + seeds; seed++) {

@@ -525,6 +525,7 @@ static void corrupt_item(const struct replica *replica, uint32_t part)
         assert_true(kv.ops->next(reader, &key, &value));
     uint8_t *stored = kv_memory_stored(replica->kv, key, &len);
     stored[len / 2] ^= 1;
+    store_release(shard_store(replica->shard)); /* The store may hold an intact copy. */
     kv.ops->reader_close(kv.engine, reader);
 }
 

@@ -15,7 +15,7 @@ enum {
     SEARCHED_MAX = 256,
     CHECKPOINTS_MAX = 4,
     /* The space of a smaller store is not worth a checkpoint. */
-    SEARCH_LEAST_BYTES = 4 << 20,
+    SEARCH_BYTES_MIN = 4 << 20,
 };
 
 void engine_care_renew_readers(struct server *s, struct engine_care *care)
@@ -85,7 +85,7 @@ void engine_care_on_sweep(struct server *s, struct engine_care *care)
     out_of_space_is_near(s, s->engine.is_low_on_space);
     engine_care_renew_readers(s, care);
     sweep_garbage(s);
-    if (s->engine.file_bytes >= SEARCH_LEAST_BYTES) checkpoint_deletions(s, care);
+    if (s->engine.file_bytes >= SEARCH_BYTES_MIN) checkpoint_deletions(s, care);
     if (reason != NULL) {
         stop_begin(s);
     } else if (!care->has_discarded && !needs_corrupt_files(s)) {

@@ -103,7 +103,7 @@ static uint64_t table_limit(const struct shard *s, uint64_t data_bytes)
 
 /* Returns whether the memtable is large enough for a checkpoint. If the read cache has
  * space to keep the written data, a checkpoint frees no memory. In that case the shard
- * waits for more writes. A checkpoint rewrites whole pages even for small changes, so a
+ * waits for more writes. Compactions rewrite the data of each checkpoint, so a
  * later one costs less per write. */
 static bool is_table_large(const struct shard *s)
 {

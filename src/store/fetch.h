@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Keeps the event loop from waiting for the disk.
  *
- * A *fetch* makes the host read one record on another thread. The result is not passed back.
- * The record is afterwards in the storage engine's cache, where the next lookup finds it. Work
+ * A *fetch* makes the host read one record on another thread. The caller receives no result.
+ * The storage engine keeps the record in memory, where the next lookup finds it. Work
  * that needs a record which is not in memory starts a fetch, waits for its end, and begins
  * again. A lookup without a fetch, or after the cache has dropped the record, reads the disk
  * itself. No result therefore depends on a fetch.

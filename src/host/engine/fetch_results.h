@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Remembers the latest fetches (store/fetch.h), so that the event loop need not search RocksDB's
- * cache before and after each fetch. A search costs a third as much as the fetch itself.
+ * cache before and after each fetch.
  *
  * A result is valid only for the snapshot that it was read from. Results and keys may be
  * forgotten at any time, which costs only a search or another fetch. All functions are

@@ -12,25 +12,25 @@ enum {
     BITS_PER_KEY = 5,
     BIT_NUMBER_BITS = 6,
     GROWTH = 8,
-    WORDS_LEAST = 1 << 19,
-    WORDS_MOST = 1 << 23,
+    WORDS_MIN = 1 << 19,
+    WORDS_MAX = 1 << 23,
     /* A scan reads this many records, or this many bytes, in the time of one lookup. */
     RECORDS_PER_LOOKUP = 4,
     BYTES_PER_LOOKUP = 4096,
-    LOOKUPS_LEAST = 10000,
+    LOOKUPS_MIN = 10000,
 };
 
 uint64_t key_filter_scan_cost(uint64_t records, uint64_t file_bytes)
 {
-    return LOOKUPS_LEAST + records / RECORDS_PER_LOOKUP + file_bytes / BYTES_PER_LOOKUP;
+    return LOOKUPS_MIN + records / RECORDS_PER_LOOKUP + file_bytes / BYTES_PER_LOOKUP;
 }
 
 struct key_filter *key_filter_new(uint64_t records, uint64_t bytes_max)
 {
     const uint64_t needed = records / KEYS_PER_WORD + 1;
-    uint64_t n = needed * GROWTH > WORDS_LEAST ? needed * GROWTH : WORDS_LEAST;
+    uint64_t n = needed * GROWTH > WORDS_MIN ? needed * GROWTH : WORDS_MIN;
 
-    if (n > WORDS_MOST) n = WORDS_MOST;
+    if (n > WORDS_MAX) n = WORDS_MAX;
     if (n > bytes_max / sizeof(uint64_t)) n = bytes_max / sizeof(uint64_t);
     struct key_filter *f = n < needed ? NULL
                                       : calloc(1, sizeof *f + n * sizeof(uint64_t));

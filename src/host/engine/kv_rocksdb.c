@@ -23,9 +23,9 @@ enum {
     KEY_FILTER_PART = 64,
     /* The cache has 4 shards, and a shard must be able to hold a record of 1 MB. */
     CACHE_SHARD_BITS = 2,
-    CACHE_LEAST_BYTES = 8 << 20,
-    WRITE_BUFFER_LEAST_BYTES = 2 << 20,
-    WRITE_BUFFER_MOST_BYTES = 32 << 20,
+    CACHE_BYTES_MIN = 8 << 20,
+    WRITE_BUFFER_BYTES_MIN = 2 << 20,
+    WRITE_BUFFER_BYTES_MAX = 32 << 20,
     FILTER_BITS_PER_KEY = 10,
     /* The newest format that RocksDB 7.8, which Debian 12 has, can read. */
     TABLE_FORMAT = 5,
@@ -38,7 +38,7 @@ enum {
     /* The threads for flushes, for RocksDB's timer and for the maintenance. */
     OTHER_THREADS = 3,
 };
-#define CACHE_MOST_BYTES (UINT64_C(8) << 30)
+#define CACHE_BYTES_MAX (UINT64_C(8) << 30)
 
 static const char fixed_options[] =
     "compression=kLZ4Compression;"
@@ -163,9 +163,9 @@ static int open_identity_file(struct kv_rocksdb *e, const char *path)
 
 /* ---- options ---- */
 
-static uint64_t clamp(uint64_t value, uint64_t least, uint64_t most)
+static uint64_t clamp(uint64_t value, uint64_t min, uint64_t max)
 {
-    return value < least ? least : value > most ? most : value;
+    return value < min ? min : value > max ? max : value;
 }
 
 /* The indexes and filters are partitioned and in the cache, so that their memory does not grow
@@ -176,7 +176,7 @@ static void set_table_options(struct kv_rocksdb *e, uint64_t memory_bytes)
     rocksdb_lru_cache_options_t *cache = rocksdb_lru_cache_options_create();
 
     rocksdb_lru_cache_options_set_capacity(
-        cache, clamp(memory_bytes / CACHE_PART, CACHE_LEAST_BYTES, CACHE_MOST_BYTES));
+        cache, clamp(memory_bytes / CACHE_PART, CACHE_BYTES_MIN, CACHE_BYTES_MAX));
     rocksdb_lru_cache_options_set_num_shard_bits(cache, CACHE_SHARD_BITS);
     e->cache = rocksdb_cache_create_lru_opts(cache);
     rocksdb_lru_cache_options_destroy(cache);
@@ -215,10 +215,10 @@ static void set_options(struct kv_rocksdb *e, const struct kv_rocksdb_config *c)
     set_table_options(e, memory_bytes);
     rocksdb_options_set_uint64add_merge_operator(o);
     rocksdb_options_set_write_buffer_size(o, clamp(memory_bytes / WRITE_BUFFER_PART,
-                                                   WRITE_BUFFER_LEAST_BYTES,
-                                                   WRITE_BUFFER_MOST_BYTES));
+                                                   WRITE_BUFFER_BYTES_MIN,
+                                                   WRITE_BUFFER_BYTES_MAX));
     rocksdb_options_set_max_open_files(
-        o, (int)clamp(c->files_max, KV_ROCKSDB_FILES_LEAST, INT32_MAX));
+        o, (int)clamp(c->files_max, KV_ROCKSDB_FILES_MIN, INT32_MAX));
     rocksdb_options_set_max_background_flushes(o, 1);
     rocksdb_options_set_max_background_compactions(o, n_compactions());
     rocksdb_options_set_create_if_missing(o, c->mode == ROCKSDB_CREATE ||

@@ -11,7 +11,7 @@
 
 struct kv_rocksdb;
 
-enum { KV_ROCKSDB_PATH_MAX = 4300, KV_ROCKSDB_FILES_LEAST = 64 };
+enum { KV_ROCKSDB_PATH_MAX = 4300, KV_ROCKSDB_FILES_MIN = 64 };
 
 enum kv_rocksdb_mode {
     ROCKSDB_SERVE = 0, /* For a server. The database must exist. */
@@ -28,7 +28,7 @@ struct kv_rocksdb_config {
     enum kv_rocksdb_mode mode;
     uint64_t
         memory_bytes; /* The server's memory limit, which determines the caches' sizes. */
-    uint32_t files_max; /* Open files. A value below KV_ROCKSDB_FILES_LEAST is raised. */
+    uint32_t files_max; /* Open files. A value below KV_ROCKSDB_FILES_MIN is raised. */
     const char *identity_path; /* The identity_file.h to maintain, or NULL. */
     const char
         *reserve_path; /* A file that reserves disk space for a full disk, or NULL. */

@@ -29,12 +29,12 @@
 enum {
     GARBAGE_PART = 8,
     UPPER_PART = 6,
-    COMPACTION_LEAST_BYTES = 1 << 20,
+    COMPACTION_BYTES_MIN = 1 << 20,
     /* The writes have paused if QUIET_TICKS seconds in a row have had fewer bytes each. */
     QUIET_BYTES = 64 << 10,
     QUIET_TICKS = 10,
     TICKS_BETWEEN_COMPACTIONS = 5,
-    COMPACTION_MOST_BYTES = 512 << 20,
+    COMPACTION_BYTES_MAX = 512 << 20,
     /* RocksDB needs this much for its manifest and its other small files. */
     SPARE_BYTES = 256 << 10,
     RESERVE_BYTES = 4 << 20,
@@ -116,9 +116,9 @@ void rocks_measure(struct kv_rocksdb *e)
     if (e->is_low_on_space || rocks_property(e, "rocksdb.num-running-compactions") == 0 ||
         directory_free_bytes(e->dir) < RESERVE_BYTES)
         e->is_low_on_space = directory_free_bytes(e->dir) <
-                             (stats.file_bytes < COMPACTION_MOST_BYTES
+                             (stats.file_bytes < COMPACTION_BYTES_MAX
                                   ? stats.file_bytes
-                                  : COMPACTION_MOST_BYTES);
+                                  : COMPACTION_BYTES_MAX);
     check(pthread_mutex_lock(&e->lock) == 0);
     e->stats = stats;
     check(pthread_mutex_unlock(&e->lock) == 0);
@@ -174,7 +174,7 @@ static bool has_large_upper_levels(const struct kv_rocksdb *e, uint64_t file_byt
     const uint64_t upper_bytes = file_bytes - last_level_bytes(e);
 
     return upper_bytes <= file_bytes && upper_bytes > file_bytes / UPPER_PART &&
-           upper_bytes > 8 * (uint64_t)COMPACTION_LEAST_BYTES;
+           upper_bytes > 8 * (uint64_t)COMPACTION_BYTES_MIN;
 }
 
 /* After a compaction has run out of space, RocksDB starts none whose input exceeds the free space,
@@ -183,7 +183,7 @@ static bool would_fit_after_reopening(const struct maintenance *m, uint64_t garb
                                       uint64_t file_bytes)
 {
     return m->e->is_low_on_space &&
-           garbage_bytes >= m->garbage_bytes_at_open + COMPACTION_LEAST_BYTES &&
+           garbage_bytes >= m->garbage_bytes_at_open + COMPACTION_BYTES_MIN &&
            file_bytes < garbage_bytes + directory_free_bytes(m->e->dir) &&
            rocks_property(m->e, "rocksdb.background-errors") > 1;
 }
@@ -215,7 +215,7 @@ static void reclaim_space(struct maintenance *m)
     if (m->quiet_ticks == 2) (void)malloc_trim(0);
     if (m->rest_ticks > 0) m->rest_ticks--;
     if (is_needed || m->rest_ticks > 0) return;
-    if ((garbage_bytes < COMPACTION_LEAST_BYTES ||
+    if ((garbage_bytes < COMPACTION_BYTES_MIN ||
          garbage_bytes < file_bytes / GARBAGE_PART) &&
         (m->quiet_ticks != QUIET_TICKS || !has_large_upper_levels(e, file_bytes)))
         return;

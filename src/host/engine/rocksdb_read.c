@@ -300,8 +300,8 @@ static enum step result_of_step(struct kv_reader *r)
 static enum step seek_mirror(struct kv_reader *r)
 {
     const struct ekey from = r->iteration->from;
-    uint8_t room[KV_KEY_MAX + 1];
-    const struct bytes mirror = mirror_of(ekey_bytes(&from), room);
+    uint8_t scratch[KV_KEY_MAX + 1];
+    const struct bytes mirror = mirror_of(ekey_bytes(&from), scratch);
     struct iteration *i = iteration_for(r, (struct bytes){mirror.at, 2});
 
     i->is_mirror = true;
@@ -310,8 +310,8 @@ static enum step seek_mirror(struct kv_reader *r)
     return result_of_step(r);
 }
 
-static bool give(struct kv_reader *r, enum step step, struct bytes *key,
-                 struct bytes *value)
+static bool return_record(struct kv_reader *r, enum step step, struct bytes *key,
+                          struct bytes *value)
 {
     const struct held_record *held;
     struct bytes stored;
@@ -358,13 +358,13 @@ static bool reader_seek_in(struct kv_reader *r, struct bytes from, uint32_t pref
                                                                         : step_forward(r);
         if (step == STEP_END ||
             (step == STEP_RECORD && bytes_compare(current_key(i), from) >= 0))
-            return give(r, step, key, value);
+            return return_record(r, step, key, value);
         if (step == STEP_FAILED) iteration_end(r);
         i = iteration_for(r, (struct bytes){from.at, prefix_len});
     }
     ekey_set(&i->from, from);
     rocksdb_iter_seek(i->it, chars(from), from.len);
-    return give(r, result_of_step(r), key, value);
+    return return_record(r, result_of_step(r), key, value);
 }
 
 static bool reader_seek(struct kv_reader *r, struct bytes from, struct bytes *key,
@@ -376,7 +376,7 @@ static bool reader_seek(struct kv_reader *r, struct bytes from, struct bytes *ke
 static bool reader_next(struct kv_reader *r, struct bytes *key, struct bytes *value)
 {
     return r->iteration != NULL && r->iteration->is_valid &&
-           give(r, step_forward(r), key, value);
+           return_record(r, step_forward(r), key, value);
 }
 
 static enum kv_check reader_last_check(const struct kv_reader *r)

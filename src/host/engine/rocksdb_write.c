@@ -21,14 +21,14 @@
 enum {
     CHUNK_BYTES = 4 << 20,
     FIRST_CHUNK_BYTES = 16 << 10,
-    INGEST_LEAST_BYTES = 2 << 20,
+    INGEST_BYTES_MIN = 2 << 20,
     /* While compactions lag this far behind, each large commit is delayed. The server's write
      * throttle passes the delay on to the clients. */
     UNMERGED_FILES_MAX = 24,
     DELAY_STEPS = 50,
     DELAY_STEP_US = 20000,
     /* A smaller range has few files of its own, so a compaction deletes it just as fast. */
-    REMOVED_PREFIX_LEAST_BYTES = 64 << 20,
+    REMOVED_PREFIX_BYTES_MIN = 64 << 20,
 };
 #define BACKLOG_BYTES_MAX (UINT64_C(16) << 30)
 
@@ -407,8 +407,7 @@ static uint64_t measure_prefixes(struct kv_txn *txn, bool filters)
                                   &end.len, &bytes, &text);
         rocksdb_free(text);
         sum += bytes;
-        if (!filters || bytes >= REMOVED_PREFIX_LEAST_BYTES)
-            prefixes[kept++] = prefixes[i];
+        if (!filters || bytes >= REMOVED_PREFIX_BYTES_MIN) prefixes[kept++] = prefixes[i];
     }
     txn->prefixes.len = kept * sizeof *prefixes;
     return sum;
@@ -478,7 +477,7 @@ static int commit(struct kv_txn *txn, const struct kv_job *job)
     /* These records also make each table file overlap the write buffer. RocksDB then flushes
      * that buffer first. Otherwise versions before 7.10 can misorder the files of level 0. */
     if (is_numbered) add_commit_records(txn, WRITE_MERGE, 1, e->commit + 1, freed_bytes);
-    const int error = txn->bytes >= INGEST_LEAST_BYTES && txn->prefixes.len == 0 &&
+    const int error = txn->bytes >= INGEST_BYTES_MIN && txn->prefixes.len == 0 &&
                               may_ingest(e)
                           ? commit_table(txn)
                           : commit_batch(txn);

@@ -11,8 +11,8 @@
 /* The maximum number of generations that one sweep job deletes. */
 enum { SWEEP_GENS_MAX = 256 };
 /* The records of one part of a checkpoint take about 1/PART_MEMORY_PART of the memory limit,
- * and at most about PART_BYTES_MAX. A part has at least PART_KEYS_LEAST keys. */
-enum { PART_MEMORY_PART = 4, PART_BYTES_MAX = 96 << 20, PART_KEYS_LEAST = 256 };
+ * and at most about PART_BYTES_MAX. A part has at least PART_KEYS_MIN keys. */
+enum { PART_MEMORY_PART = 4, PART_BYTES_MAX = 96 << 20, PART_KEYS_MIN = 256 };
 
 bool store_busy(const struct store *s)
 {
@@ -170,7 +170,7 @@ static uint32_t part_keys(const struct store *s)
                    key_bytes;
     const uint32_t most = s->config.part_keys;
 
-    if (fit < PART_KEYS_LEAST) fit = PART_KEYS_LEAST;
+    if (fit < PART_KEYS_MIN) fit = PART_KEYS_MIN;
     return fit < most ? (uint32_t)fit : most;
 }
 

@@ -205,7 +205,10 @@ void shard_put(struct shard *s, const struct effect *e, const struct effect *sta
 {
     if (s->site != NULL) stop_if_corrupt(s);
     close_note(s, staged);
-    if (UNLIKELY(s->absent_keys.count > 0)) absent_keys_written(s, staged->key);
+    if (UNLIKELY(s->absent_keys.count > 0)) {
+        absent_keys_written(s, staged->key);
+        if (staged->kind == EFFECT_RENAME) absent_keys_written(s, staged->value);
+    }
     if (UNLIKELY((e->flags & EFFECT_SYSTEM) != 0)) {
         raft_hurry(s->raft);
         seal_note(s, e);

@@ -195,6 +195,14 @@ def test_watch_stops_every_command(layouts, layout, commands):
         assert "OK" in multi(c, commands) and c("CLIENT", "GETNAME") == b"job"
 
 
+def test_watch_notices_a_key_that_a_rename_created_and_a_flush_deleted(layouts):
+    with connect(layouts[0], "one-shard") as c, connect(layouts[0], "one-shard") as other:
+        assert other("HSET", "source", *range(2000)) == 1000
+        assert c("WATCH", "target") == "OK"
+        assert other("RENAME", "source", "target") == "OK" and other("FLUSHDB") == "OK"
+        assert multi(c, "SET n 1") is None
+
+
 def test_watch_of_another_shard_and_a_select_before_the_check(layouts):
     with connect(layouts[0], "four-shards") as c:
         assert c("WATCH", "a") == "OK"

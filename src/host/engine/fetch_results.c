@@ -10,12 +10,14 @@
 #include "host/os/allocation.h"
 
 enum {
-    RESULTS = 4096,
+    /* A result may be in any of the SET_SLOTS slots of one set. */
+    SETS = 1024,
+    SET_SLOTS = 4,
     RECORD_BYTES_MAX = 2048,
-    /* The fetched keys are a set of bits, which is cleared when an eighth of them may be set. */
+    /* The fetched keys are a set of bits, which is cleared when 1 bit in 32 may be set. */
     WORD_BITS = 64,
     FETCHED_WORDS = 8192,
-    FETCHED_MAX = FETCHED_WORDS * WORD_BITS / 8,
+    FETCHED_MAX = FETCHED_WORDS * WORD_BITS / 32,
     /* After this many misses in a row, only one key in SAMPLE_PART is searched for. */
     MISSES_MAX = 4,
     SAMPLE_PART = 32,
@@ -27,8 +29,14 @@ struct result {
     uint8_t bytes[]; /* The key, followed by the stored value. */
 };
 
+struct result_slot {
+    _Atomic uint64_t
+        hash; /* A hint: the hash of the result's key, or 0 if the slot is free. */
+    _Atomic(struct result *) result;
+};
+
 struct fetch_results {
-    _Atomic(struct result *) slots[RESULTS];
+    struct result_slot sets[SETS][SET_SLOTS];
     _Atomic uint64_t fetched[FETCHED_WORDS];
     atomic_uint n_fetched, n_misses;
 };
@@ -43,8 +51,9 @@ struct fetch_results *fetch_results_new(void)
 
 void fetch_results_free(struct fetch_results *f)
 {
-    for (size_t i = 0; i < RESULTS; i++)
-        free(f->slots[i]);
+    for (size_t set = 0; set < SETS; set++)
+        for (size_t i = 0; i < SET_SLOTS; i++)
+            free(f->sets[set][i].result);
     free(f);
 }
 
@@ -58,6 +67,14 @@ static bool was_fetched(struct fetch_results *f, struct bytes key)
     const uint64_t hash = hash64(key);
 
     return (*word_of(f, hash) >> hash % WORD_BITS & 1) != 0;
+}
+
+/* Returns the slot of `set` whose hint is `hash`, or NULL. */
+static struct result_slot *find_slot(struct result_slot *set, uint64_t hash)
+{
+    for (size_t i = 0; i < SET_SLOTS; i++)
+        if (set[i].hash == hash) return &set[i];
+    return NULL;
 }
 
 void fetch_results_add(struct fetch_results *f, uint64_t serial, struct bytes key,
@@ -75,14 +92,22 @@ void fetch_results_add(struct fetch_results *f, uint64_t serial, struct bytes ke
     *r = (struct result){serial, key.len, stored->len};
     memcpy(r->bytes, key.at, key.len);
     if (stored->len > 0) memcpy(r->bytes + key.len, stored->at, stored->len);
-    free(atomic_exchange(&f->slots[hash % RESULTS], r));
+    struct result_slot *set = f->sets[hash % SETS], *slot = find_slot(set, hash);
+    if (slot == NULL) slot = find_slot(set, 0);
+    if (slot == NULL) slot = &set[hash / SETS % SET_SLOTS];
+    free(atomic_exchange(&slot->result, r));
+    slot->hash = hash;
 }
 
 bool fetch_results_take(struct fetch_results *f, uint64_t serial, struct bytes key,
                         struct held_records *held)
 {
-    _Atomic(struct result *) *slot = &f->slots[hash64(key) % RESULTS];
-    struct result *r = was_fetched(f, key) ? atomic_exchange(slot, NULL) : NULL;
+    const uint64_t hash = hash64(key);
+    struct result_slot *slot = find_slot(f->sets[hash % SETS], hash);
+
+    if (slot == NULL) return false;
+    slot->hash = 0;
+    struct result *r = atomic_exchange(&slot->result, NULL);
     const bool is_valid = r != NULL && r->serial == serial &&
                           bytes_equal((struct bytes){r->bytes, r->key_len}, key);
 

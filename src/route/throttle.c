@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Decides when writes wait for this server's memory, and retries them. throttle.h defines
- * the terms and the rules T1 to T8. */
+ * the terms and the rules T1 to T9. */
 #include "route/throttle.h"
 
 #include "route/route.h"
@@ -47,9 +47,28 @@ static uint64_t draining_bytes(const struct server *s)
     return t->memtable_bytes + t->uncommitted_bytes + wal_backlog(s->wal);
 }
 
+static uint64_t engine_bytes(const struct server *s)
+{
+    const uint64_t eighth = throttle_share(s, 8);
+
+    return s->engine.memory_bytes < eighth ? s->engine.memory_bytes : eighth;
+}
+
 static bool is_crowded(const struct server *s, uint64_t more_bytes)
 {
-    return throttle_needed(s) + more_bytes > 3 * throttle_share(s, 4);
+    return throttle_needed(s) + engine_bytes(s) + more_bytes > 3 * throttle_share(s, 4);
+}
+
+/* Counts the read cache too, which cannot shrink while a checkpoint runs. */
+static bool is_at_limit(const struct server *s)
+{
+    return s->mem->used + engine_bytes(s) > throttle_share(s, 1);
+}
+
+static bool memtables_exceed_disk(const struct server *s)
+{
+    return s->engine.memtable_bytes_max != 0 && disk_has_space(s) &&
+           s->route->throttle.memtable_bytes > s->engine.memtable_bytes_max;
 }
 
 static bool log_exceeds(const struct server *s, uint32_t times)
@@ -252,8 +271,10 @@ static void assess(struct server *s, bool drains)
     const bool was_short = t->is_short;
 
     if (!drains) t->drains_all = false;
-    t->is_short = (drains && (t->drains_all || is_crowded(s, t->wanted_bytes))) ||
-                  checkpoint > CHECKPOINT_HOLDS * sixteenth || log_exceeds(s, LOG_HOLDS);
+    t->is_short = (drains &&
+                   (t->drains_all || is_crowded(s, t->wanted_bytes) || is_at_limit(s))) ||
+                  checkpoint > CHECKPOINT_HOLDS * sixteenth ||
+                  log_exceeds(s, LOG_HOLDS) || memtables_exceed_disk(s);
     t->is_over = !disk_has_space(s) ? is_crowded(s, 0)
                                     : checkpoint > CHECKPOINT_PAUSES * sixteenth ||
                                           log_exceeds(s, LOG_PAUSES) ||

@@ -9,14 +9,16 @@
  * backlog. "Queued" memory holds writes that are waiting or have been forwarded.
  *
  *  T1  Growing writes wait while more than 3/4 of the limit is in use and memory is
- *      draining. The last quarter is for reads, deletes and replication.
+ *      draining. The storage engine's cache counts too, up to 1/8 of the limit. The last
+ *      quarter is for reads, deletes and replication. The read cache may use that quarter,
+ *      but the writes also wait if the total reaches the limit.
  *  T2  If almost nothing is draining, waiting would not help, so writes run. A write
  *      therefore fails with FULL only if it can never fit or the disk is full.
  *  T3  Log entries are copied for the WAL and the followers after a write has run. So
  *      uncommitted entries, and the growth in one event loop iteration, are each limited
  *      to 1/16 of the limit.
- *  T4  The storage engine copies every page that a checkpoint changes. Growing writes
- *      wait while a memtable's checkpoint would need too much memory for that.
+ *  T4  The storage engine needs memory for each key that a checkpoint writes. Growing
+ *      writes wait while a memtable's checkpoint would need too much of that memory.
  *  T5  Above the limit, the other writes wait too, but only for the previous commit.
  *  T6  A server signals its state to the other servers (throttle_peers.c). A leader makes
  *      growing writes wait for a replica that is short of memory, and stops sending log
@@ -25,6 +27,9 @@
  *  T8  Overwrites lengthen the log without using memory. A server therefore also counts as
  *      short of memory while its checkpoints are far behind the log. If the log still
  *      grows, the server counts as above its limit, and all writes wait.
+ *  T9  A full log can be reused only after a checkpoint, which needs disk space too. A server
+ *      therefore also counts as short of memory while its memtables are large compared with
+ *      the free disk space.
  *
  * client/input_turn.h limits the input that has not become a request yet. */
 #pragma once
@@ -38,7 +43,7 @@ enum { THROTTLE_STUCK_MS = 30000 };
 
 /* The bits of MESSAGE_THROTTLE, which describe the sender. */
 enum throttle_signal {
-    SIGNAL_SHORT = 1 << 0,    /* The sender is short of memory (T1, T4, T8). */
+    SIGNAL_SHORT = 1 << 0,    /* The sender is short of memory (T1, T4, T8, T9). */
     SIGNAL_DRAINING = 1 << 1, /* The sender is short, and its disk makes progress. */
     SIGNAL_OVER = 1 << 2,     /* The sender has no memory for more log entries. */
     SIGNAL_WAITERS = 1 << 3,  /* Writes are waiting at the sender. */

@@ -195,13 +195,14 @@ def test_a_compaction_without_space_loses_nothing(make_cluster, small_disk, reme
     check_contents_across_a_kill(cluster, numbers, kept)
 
 
-@pytest.mark.long
+@pytest.mark.parametrize("memory", ["128mb", "4gb"])
 @pytest.mark.parametrize("how", ["delete", "flushall"])
+@pytest.mark.long_except("flushall-4gb")
 def test_deletes_empty_a_disk_that_the_server_has_filled(make_cluster, small_disk,  # noqa: F811
-                                                         how):
-    # With more memory, the write-ahead log would fill this disk before the first checkpoint.
+                                                         how, memory):
+    """With much memory, the write-ahead log must not fill the disk before the first checkpoint."""
     cluster = make_cluster(0, directory=small_disk(400),
-                           args=["--memory", "128mb", "--wal-keep", "0"])
+                           args=["--memory", memory, "--wal-keep", "0"])
     server = cluster.add()
     cluster.wait_writes()
     n, _ = fill_up(server)

@@ -231,6 +231,7 @@ struct kv kv_lmdb_kv(struct kv_lmdb *l)
         .next = reader_next,
         .last_check = reader_last_check,
         .put = txn_put,
+        .put_borrowed = txn_put,
         .remove = txn_remove,
         .txn_get = txn_get,
         .enable_checksums = enable_checksums,

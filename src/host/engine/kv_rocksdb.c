@@ -27,11 +27,16 @@ enum {
     WRITE_BUFFER_BYTES_MIN = 2 << 20,
     WRITE_BUFFER_BYTES_MAX = 32 << 20,
     FILTER_BITS_PER_KEY = 10,
+    /* Prefix compression over this many entries shrinks an index to a quarter of its size. */
+    INDEX_RESTART_INTERVAL = 16,
     /* The newest format that RocksDB 7.8, which Debian 12 has, can read. */
     TABLE_FORMAT = 5,
     CHECKSUM_XXH3 = 4,
     CORES_PER_COMPACTION = 4,
     COMPACTIONS_MAX = 8,
+    /* A memtable takes disk space twice, in the write-ahead log and in a table file. */
+    MEMTABLE_SPACE_PART = 4,
+    MEMTABLE_BYTES_MIN = 4 << 20,
     ERRNO_MAX = 133,
     /* RocksDB writes at most this much to LOG and its other small files while it opens. */
     OPEN_BYTES = 96 << 10,
@@ -45,7 +50,7 @@ static const char fixed_options[] =
     "level_compaction_dynamic_level_bytes=true;"
     "target_file_size_base=33554432;"
     "max_compaction_bytes=402653184;"
-    "level0_file_num_compaction_trigger=8;"
+    "level0_file_num_compaction_trigger=10;"
     /* RocksDB would block a write for as long as the disk is too full for a compaction.
      * rocksdb_write.c delays writes instead. */
     "level0_slowdown_writes_trigger=1000000;"
@@ -187,6 +192,8 @@ static void set_table_options(struct kv_rocksdb *e, uint64_t memory_bytes)
         t, rocksdb_filterpolicy_create_bloom_full(FILTER_BITS_PER_KEY));
     rocksdb_block_based_options_set_index_type(
         t, rocksdb_block_based_table_index_type_two_level_index_search);
+    rocksdb_block_based_options_set_index_block_restart_interval(t,
+                                                                 INDEX_RESTART_INTERVAL);
     rocksdb_block_based_options_set_partition_filters(t, true);
     rocksdb_block_based_options_set_cache_index_and_filter_blocks(t, true);
     rocksdb_block_based_options_set_pin_top_level_index_and_filter(t, true);
@@ -434,12 +441,14 @@ static struct kv_status status(void *engine)
     struct kv_rocksdb *e = engine;
     const struct kv_rocksdb_stats stats = kv_rocksdb_stats(e);
 
-    return (struct kv_status){.has_corrupt_file = e->has_corrupt_file,
-                              .must_reopen = e->must_reopen,
-                              .is_low_on_space = e->is_low_on_space,
-                              .records = stats.records,
-                              .file_bytes = stats.file_bytes,
-                              .memory_bytes = stats.memory_bytes};
+    return (struct kv_status){
+        .has_corrupt_file = e->has_corrupt_file,
+        .must_reopen = e->must_reopen,
+        .is_low_on_space = e->is_low_on_space,
+        .memtable_bytes_max = MEMTABLE_BYTES_MIN + stats.free_bytes / MEMTABLE_SPACE_PART,
+        .records = stats.records,
+        .file_bytes = stats.file_bytes,
+        .memory_bytes = stats.memory_bytes};
 }
 
 static void set_has_peers(void *engine, bool has_peers)

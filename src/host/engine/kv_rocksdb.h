@@ -72,6 +72,7 @@ struct kv_rocksdb_stats {
     uint64_t unmerged_files; /* The files in level 0. A lookup may have to search each. */
     uint64_t backlog_bytes;  /* What compactions have yet to rewrite. */
     uint64_t records, memory_bytes;
+    uint64_t free_bytes; /* The free disk space beyond the reserve for a compaction. */
 };
 /* Returns figures that are at most a few seconds old. */
 struct kv_rocksdb_stats kv_rocksdb_stats(struct kv_rocksdb *e);

@@ -109,16 +109,18 @@ void rocks_measure(struct kv_rocksdb *e)
         .memory_bytes = rocksdb_cache_get_usage(e->cache) +
                         rocks_property(e, "rocksdb.cur-size-all-mem-tables"),
     };
+    const uint64_t free_bytes = directory_free_bytes(e->dir);
+    const uint64_t reserve_bytes = stats.file_bytes < COMPACTION_BYTES_MAX
+                                       ? stats.file_bytes
+                                       : COMPACTION_BYTES_MAX;
 
+    stats.free_bytes = free_bytes > reserve_bytes ? free_bytes - reserve_bytes : 0;
     for (unsigned level = 0; level < LEVELS; level++)
         stats.files += count_files(e, level);
     /* A running compaction has already taken some of the space that it needs. */
     if (e->is_low_on_space || rocks_property(e, "rocksdb.num-running-compactions") == 0 ||
-        directory_free_bytes(e->dir) < RESERVE_BYTES)
-        e->is_low_on_space = directory_free_bytes(e->dir) <
-                             (stats.file_bytes < COMPACTION_BYTES_MAX
-                                  ? stats.file_bytes
-                                  : COMPACTION_BYTES_MAX);
+        free_bytes < RESERVE_BYTES)
+        e->is_low_on_space = free_bytes < reserve_bytes;
     check(pthread_mutex_lock(&e->lock) == 0);
     e->stats = stats;
     check(pthread_mutex_unlock(&e->lock) == 0);

@@ -22,6 +22,8 @@ enum {
     CHUNK_BYTES = 4 << 20,
     FIRST_CHUNK_BYTES = 16 << 10,
     INGEST_BYTES_MIN = 2 << 20,
+    BORROWED_BYTES_MIN =
+        64, /* A smaller value is copied, which saves a cache miss later. */
     /* While compactions lag this far behind, each large commit is delayed. The server's write
      * throttle passes the delay on to the clients. */
     UNMERGED_FILES_MAX = 24,
@@ -39,7 +41,10 @@ struct write {
     uint32_t value_len;
     uint16_t key_len;
     uint8_t kind;
-    uint8_t bytes[]; /* The key, followed by the stored value. */
+    bool is_borrowed;
+    /* The key, followed by the stored value. A borrowed value has no checksums yet, and only its
+     * struct bytes follows the key. */
+    uint8_t bytes[];
 };
 
 struct chunk {
@@ -55,6 +60,7 @@ struct kv_txn {
     struct buf writes; /* Pointers to each struct write, in the order of writing. */
     struct hmap by_hash;
     struct buf prefixes; /* The struct prefix to remove. */
+    struct buf encoded;  /* The last borrowed value that stored_value() has returned. */
     uint64_t bytes;
     rocksdb_pinnableslice_t *found; /* The result of the last txn_get(). */
     struct kv_reader *reader;       /* For txn_seek(), or NULL. */
@@ -65,9 +71,24 @@ static struct bytes key_of(const struct write *w)
     return (struct bytes){w->bytes, w->key_len};
 }
 
-static struct bytes value_of(const struct write *w)
+static struct bytes borrowed_value(const struct write *w)
 {
-    return (struct bytes){w->bytes + w->key_len, w->value_len};
+    struct bytes value;
+
+    memcpy(&value, w->bytes + w->key_len, sizeof value);
+    return value;
+}
+
+/* Returns the value as the database stores it. The result is valid until the next call. */
+static struct bytes stored_value(struct kv_txn *txn, const struct write *w)
+{
+    if (!w->is_borrowed) return (struct bytes){w->bytes + w->key_len, w->value_len};
+    const struct bytes value = borrowed_value(w);
+    txn->encoded.len = 0;
+    checksum_encode(
+        key_of(w), value,
+        buf_extend(&txn->encoded, checksum_stored_bytes(key_of(w), value.len)));
+    return buf_bytes(&txn->encoded);
 }
 
 static struct write **writes_of(const struct kv_txn *txn, size_t *n)
@@ -103,9 +124,9 @@ static struct write *find_in(struct write *chain, struct bytes key)
     return chain;
 }
 
-/* Adds a write, and returns the place for its `value_len` bytes. */
-static uint8_t *add_write(struct kv_txn *txn, enum write_kind kind, struct bytes key,
-                          size_t value_len)
+/* Adds a write that has space for `value_len` bytes after its key. */
+static struct write *new_write(struct kv_txn *txn, enum write_kind kind, struct bytes key,
+                               size_t value_len)
 {
     struct write *w = allocate(txn, offsetof(struct write, bytes) + key.len + value_len);
 
@@ -113,11 +134,19 @@ static uint8_t *add_write(struct kv_txn *txn, enum write_kind kind, struct bytes
     w->value_len = (uint32_t)value_len;
     w->key_len = (uint16_t)key.len;
     w->kind = (uint8_t)kind;
+    w->is_borrowed = false;
     memcpy(w->bytes, key.at, key.len);
     struct write *old = find_in(w->same_hash, key);
     if (old != NULL) old->kind = WRITE_REPLACED;
     buf_put(&txn->writes, &w, sizeof(struct write *));
-    return w->bytes + key.len;
+    return w;
+}
+
+/* Adds a write, and returns the place for its `value_len` bytes. */
+static uint8_t *add_write(struct kv_txn *txn, enum write_kind kind, struct bytes key,
+                          size_t value_len)
+{
+    return new_write(txn, kind, key, value_len)->bytes + key.len;
 }
 
 static void add_mirror(struct kv_txn *txn, enum write_kind kind, struct bytes key,
@@ -155,6 +184,20 @@ static int txn_put(struct kv_txn *txn, struct bytes key, struct bytes value)
     return 0;
 }
 
+static int txn_put_borrowed(struct kv_txn *txn, struct bytes key, struct bytes value)
+{
+    if (value.len < BORROWED_BYTES_MIN || kv_is_control_key(key) ||
+        !txn->e->has_checksums)
+        return txn_put(txn, key, value);
+    check(key.len <= KV_KEY_MAX);
+
+    struct write *w = new_write(txn, WRITE_PUT, key, sizeof value);
+    w->is_borrowed = true;
+    memcpy(w->bytes + key.len, &value, sizeof value);
+    txn->bytes += value.len;
+    return 0;
+}
+
 static int txn_remove(struct kv_txn *txn, struct bytes key)
 {
     add_raw(txn, WRITE_DELETE, key, BYTES_OF(""));
@@ -167,7 +210,7 @@ static bool txn_get(struct kv_txn *txn, struct bytes key, struct bytes *value)
     bool is_corrupt;
 
     if (own != NULL) {
-        (void)checksum_decode(key, value_of(own), value);
+        (void)checksum_decode(key, stored_value(txn, own), value);
         return own->kind == WRITE_PUT;
     }
     if (key_filter_excludes(txn->e->filter, UINT64_MAX, key)) return false;
@@ -217,6 +260,7 @@ static void enable_checksums(void *engine)
 void rocks_set_write_ops(struct kv_ops *ops)
 {
     ops->put = txn_put;
+    ops->put_borrowed = txn_put_borrowed;
     ops->remove = txn_remove;
     ops->remove_prefix = txn_remove_prefix;
     ops->txn_get = txn_get;
@@ -260,7 +304,7 @@ static int commit_batch(struct kv_txn *txn)
                                         (const char *)end.at, end.len);
     }
     for (struct write **w = writes_of(txn, &n); n > 0; n--, w++) {
-        const struct bytes key = key_of(*w), value = value_of(*w);
+        const struct bytes key = key_of(*w), value = stored_value(txn, *w);
         if ((*w)->kind == WRITE_PUT)
             rocksdb_writebatch_put(batch, chars(key), key.len, chars(value), value.len);
         else if ((*w)->kind == WRITE_MERGE)
@@ -323,7 +367,7 @@ static int write_table(struct kv_txn *txn, const char *path)
     sort_writes(txn);
     rocksdb_sstfilewriter_open(file, path, &text);
     for (struct write **w = writes_of(txn, &n); n > 0 && text == NULL; n--, w++) {
-        const struct bytes key = key_of(*w), value = value_of(*w);
+        const struct bytes key = key_of(*w), value = stored_value(txn, *w);
         if ((*w)->kind == WRITE_PUT)
             rocksdb_sstfilewriter_put(file, chars(key), key.len, chars(value), value.len,
                                       &text);
@@ -486,7 +530,8 @@ static int commit(struct kv_txn *txn, const struct kv_job *job)
     e->commit += is_numbered;
     rocks_publish_snapshot(e);
     note_garbage(txn, freed_bytes);
-    const struct bytes record = identity != NULL ? value_of(identity) : BYTES_OF("");
+    const struct bytes record = identity != NULL ? stored_value(txn, identity)
+                                                 : BYTES_OF("");
     (void)rocks_save_identity(e, e->commit, identity != NULL ? &record : NULL);
     if (txn->bytes >= FIRST_CHUNK_BYTES) rocks_measure(e);
     return 0;
@@ -495,7 +540,7 @@ static int commit(struct kv_txn *txn, const struct kv_job *job)
 static void txn_begin(struct kv_txn *txn, struct kv_rocksdb *e)
 {
     *txn = (struct kv_txn){.e = e, .mem = memory_of_malloc()};
-    txn->writes = txn->prefixes = buf_new(&txn->mem);
+    txn->writes = txn->prefixes = txn->encoded = buf_new(&txn->mem);
     txn->by_hash = hmap_new(&txn->mem);
 }
 
@@ -510,6 +555,7 @@ static void txn_free(struct kv_txn *txn)
     }
     buf_free(&txn->writes);
     buf_free(&txn->prefixes);
+    buf_free(&txn->encoded);
     hmap_free(&txn->by_hash);
 }
 

@@ -28,6 +28,10 @@ enum {
     /* Free bytes that malloc() keeps at the top of the heap before it returns memory to
      * the kernel. */
     HEAP_SLACK = 16 << 20,
+    /* Below FEW_ARENAS_BYTES, malloc() gets one arena for this much of the memory limit. */
+    BYTES_PER_ARENA = 128 << 20,
+    FEW_ARENAS_BYTES = 1 << 30,
+    ARENAS_MIN = 2,
 };
 
 /* Asks the kernel to use huge pages for a block. Faulting in hundreds of MB in 4 KB pages
@@ -302,11 +306,18 @@ static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
 
 /* Setting the mmap threshold turns off glibc's automatic tuning. Otherwise glibc would
  * raise the threshold after the first large free, and freed memtables would stay trapped
- * in the heap between other blocks. */
+ * in the heap between other blocks.
+ *
+ * The threads that read records fill the storage engine's cache from their own arenas. Each arena
+ * stays at its peak size, which a small limit has no space for. */
 struct mem memory_new(size_t limit)
 {
     (void)mallopt(M_MMAP_THRESHOLD, MAPPED_BYTES);
     (void)mallopt(M_TRIM_THRESHOLD, HEAP_SLACK);
+    if (limit != 0 && limit < FEW_ARENAS_BYTES) {
+        const int arenas = (int)(limit / BYTES_PER_ARENA);
+        (void)mallopt(M_ARENA_MAX, arenas < ARENAS_MIN ? ARENAS_MIN : arenas);
+    }
     return (struct mem){.resize = resize, .limit = limit};
 }
 

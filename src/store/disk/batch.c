@@ -125,7 +125,7 @@ static int write_pieces(const struct batch *b, const struct spot *at, uint32_t w
         const struct bytes piece = {value.at + (size_t)n * STORE_PIECE_BYTES,
                                     piece_len(value.len, n)};
         ekey_piece(&key, b->gen, at->place, at->suffix, n);
-        rc = b->ops->put(b->txn, ekey_bytes(&key), piece);
+        rc = b->ops->put_borrowed(b->txn, ekey_bytes(&key), piece);
     }
     for (uint32_t n = are; rc == 0 && n < were; n++) {
         ekey_piece(&key, b->gen, at->place, at->suffix, n);
@@ -148,7 +148,7 @@ int batch_write_node(const struct batch *b, const struct node *n)
     if (!gone) *b->freed_bytes -= (int64_t)(key.len + RECORD_HEAD + value.len);
 
     int rc = gone ? b->ops->remove(b->txn, ekey_bytes(&key))
-                  : b->ops->put(b->txn, ekey_bytes(&key), node_record(n));
+                  : b->ops->put_borrowed(b->txn, ekey_bytes(&key), node_record(n));
     if (rc == 0) rc = write_due(b, &at, old.deadline_ms, gone ? 0 : node_due_ms(n));
     if (rc == 0) rc = write_pieces(b, &at, old.pieces, value);
     return rc;

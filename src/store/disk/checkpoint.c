@@ -10,9 +10,12 @@
 
 /* The maximum number of generations that one sweep job deletes. */
 enum { SWEEP_GENS_MAX = 256 };
-/* The records of one part of a checkpoint take about 1/PART_MEMORY_PART of the memory limit,
- * and at most about PART_BYTES_MAX. A part has at least PART_KEYS_MIN keys. */
-enum { PART_MEMORY_PART = 4, PART_BYTES_MAX = 96 << 20, PART_KEYS_MIN = 256 };
+/* The storage engine needs at most about this much memory for each key of a transaction. It
+ * borrows the larger values from the memtable. */
+enum { ENGINE_BYTES_PER_KEY = 160 };
+/* For one part of a checkpoint, the engine needs about 1/PART_MEMORY_PART of the memory limit.
+ * A part has at most about PART_BYTES_MAX of records, and at least PART_KEYS_MIN keys. */
+enum { PART_MEMORY_PART = 8, PART_BYTES_MAX = 96 << 20, PART_KEYS_MIN = 256 };
 
 bool store_busy(const struct store *s)
 {
@@ -153,7 +156,10 @@ void store_freeze(struct store *s, const struct store_base *base)
 
 uint64_t store_checkpoint_bytes(const struct store *s)
 {
-    return memtable_bytes(s->memtable);
+    const uint64_t estimate = (uint64_t)s->memtable->n * ENGINE_BYTES_PER_KEY;
+
+    return estimate < memtable_bytes(s->memtable) ? estimate
+                                                  : memtable_bytes(s->memtable);
 }
 
 bool store_has_unwritten_deletions(const struct store *s)
@@ -166,10 +172,11 @@ static uint32_t part_keys(const struct store *s)
 {
     const uint64_t key_bytes = 1 + memtable_bytes(s->frozen) / (s->frozen->n + 1);
     const uint64_t share = s->config.mem->limit / PART_MEMORY_PART;
-    uint64_t fit = (share != 0 && share < PART_BYTES_MAX ? share : PART_BYTES_MAX) /
-                   key_bytes;
+    uint64_t fit = PART_BYTES_MAX / key_bytes;
     const uint32_t most = s->config.part_keys;
 
+    if (share != 0 && share / ENGINE_BYTES_PER_KEY < fit)
+        fit = share / ENGINE_BYTES_PER_KEY;
     if (fit < PART_KEYS_MIN) fit = PART_KEYS_MIN;
     return fit < most ? (uint32_t)fit : most;
 }

@@ -74,6 +74,8 @@ struct kv_status {
     bool must_reopen;
     /* The disk has only the free space that the engine needs to reclaim deleted data. */
     bool is_low_on_space;
+    /* The total size of the memtables that the disk safely has space for, or 0 for no limit. */
+    uint64_t memtable_bytes_max;
     uint64_t records; /* An estimate, for progress reports. */
     uint64_t file_bytes, memory_bytes;
 };
@@ -105,6 +107,8 @@ struct kv_ops {
 
     /* Writes a record. */
     int (*put)(struct kv_txn *txn, struct bytes key, struct bytes value);
+    /* Like put(), but may not copy the value, which must stay unchanged until the job is done. */
+    int (*put_borrowed)(struct kv_txn *txn, struct bytes key, struct bytes value);
     /* Deletes a key. Also returns 0 if the key did not exist. */
     int (*remove)(struct kv_txn *txn, struct bytes key);
     /* Deletes all keys that start with `prefix`. The transaction must not read or write such a

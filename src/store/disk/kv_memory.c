@@ -584,6 +584,7 @@ struct kv kv_memory_kv(struct kv_memory *m)
         .next = reader_next,
         .last_check = reader_last_check,
         .put = txn_put,
+        .put_borrowed = txn_put,
         .remove = txn_remove,
         .remove_prefix = txn_remove_prefix,
         .txn_get = txn_get,

@@ -279,10 +279,19 @@ static void expect_next(const struct store *s, struct bytes pieces)
     }
 }
 
+/* During a checkpoint, compaction frees nothing and its copies take more memory. */
+static bool must_postpone_compaction(const struct store *s)
+{
+    const struct mem *mem = s->config.mem;
+
+    return s->frozen != NULL && mem->limit != 0 && mem->used > mem->limit / 8 * 7;
+}
+
 static void tidy(struct store *s, uint32_t steps)
 {
     struct kept *k = &s->kept;
 
+    if (must_postpone_compaction(s)) return;
     while (steps > 0 && k->nodes.head != NULL && (is_too_much(s) || is_untidy(s))) {
         const struct bytes pieces = arena_oldest(&k->nodes);
 
@@ -333,7 +342,8 @@ bool store_rest(struct store *s)
     grave_empty(&s->grave, 1);
     grave_empty(&s->grave_small, SMALL_CHUNKS_PER_REST);
     grave_on_iteration(s);
-    return !is_untidy(s) && s->grave.bytes + s->grave_small.bytes == 0;
+    return (!is_untidy(s) || must_postpone_compaction(s)) &&
+           s->grave.bytes + s->grave_small.bytes == 0;
 }
 
 bool store_trim(struct store *s)
@@ -343,7 +353,9 @@ bool store_trim(struct store *s)
     tidy(s, STEPS_PER_CALL);
     grave_on_iteration(s);
     /* A page with uncommitted edits is in no memtable, so it counts as cached, but cannot be
-     * evicted. More calls would not help until the edits are committed. */
-    const bool is_stuck = s->kept.bytes >= bytes_before && !page_undo_is_empty(s);
+     * evicted. More calls would not help until the edits are committed, or until the checkpoint
+     * that postpones the compaction has ended. */
+    const bool is_stuck = s->kept.bytes >= bytes_before &&
+                          (!page_undo_is_empty(s) || must_postpone_compaction(s));
     return (is_too_much(s) && !is_stuck) || s->unused > 0;
 }

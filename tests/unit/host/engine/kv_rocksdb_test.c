@@ -204,6 +204,48 @@ static void commits_keep_their_order_and_number_after_a_crash(void **state)
     }
 }
 
+static uint8_t borrowed[3 << 20];
+static size_t borrowed_len;
+
+static void expect_borrowed(struct kv_reader *reader)
+{
+    struct bytes value;
+
+    for (size_t i = 0; i < 2; i++) {
+        assert_true(
+            kv.ops->get(reader, i == 0 ? BYTES_OF("Da") : BYTES_OF("Db"), &value));
+        assert_true(bytes_equal(value, (struct bytes){borrowed + i, borrowed_len}));
+    }
+}
+
+static int put_borrowed(struct kv_job *job, struct kv_txn *txn)
+{
+    const struct bytes a = {borrowed, borrowed_len}, b = {borrowed + 1, borrowed_len};
+    struct bytes value;
+
+    assert_int_equal(job->ops->put_borrowed(txn, BYTES_OF("Db"), a), 0);
+    assert_int_equal(job->ops->put_borrowed(txn, BYTES_OF("Db"), b), 0);
+    assert_int_equal(job->ops->put_borrowed(txn, BYTES_OF("Da"), a), 0);
+    assert_true(job->ops->txn_get(txn, BYTES_OF("Db"), &value) && bytes_equal(value, b));
+    return 0;
+}
+
+static void borrowed_values_are_stored_by_both_kinds_of_commit(void **state)
+{
+    (void)state;
+    static const size_t lengths[] = {0, 10, 1000, sizeof borrowed - 1};
+    struct prng prng = prng_seed(3);
+
+    kv.ops->enable_checksums(engine);
+    for (size_t i = 0; i < sizeof borrowed; i++)
+        borrowed[i] = (uint8_t)prng_next(&prng);
+    for (size_t i = 0; i < sizeof lengths / sizeof lengths[0]; i++) {
+        borrowed_len = lengths[i];
+        assert_int_equal(run(put_borrowed), 0);
+        expect_now(expect_borrowed);
+    }
+}
+
 static int put_large_and_fail(struct kv_job *job, struct kv_txn *txn)
 {
     assert_int_equal(put_large(job, txn), 0);
@@ -532,6 +574,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         TEST(readers_are_isolated_from_both_kinds_of_commit),
         TEST(commits_keep_their_order_and_number_after_a_crash),
+        TEST(borrowed_values_are_stored_by_both_kinds_of_commit),
         TEST(a_failed_job_changes_nothing),
         TEST(a_failed_write_reports_its_cause_and_can_be_repeated),
         TEST(removing_a_prefix_spares_its_neighbours_and_older_readers),

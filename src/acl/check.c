@@ -27,8 +27,7 @@ static uint32_t access_of_flags(uint32_t flags)
 {
     const uint32_t writes = CF_KEY_UPDATE | CF_KEY_INSERT | CF_KEY_DELETE;
 
-    return ((flags & CF_KEY_ACCESS) ? ACL_READ : 0u) |
-           ((flags & writes) ? ACL_WRITE : 0u);
+    return ((flags & CF_KEY_ACCESS) ? ACL_READ : 0u) | ((flags & writes) ? ACL_WRITE : 0u);
 }
 
 static bool has_word(const struct call *call, uint32_t from, const char *word)
@@ -60,8 +59,7 @@ static uint32_t key_access(const struct call *call, bool first)
 
     switch ((int)c->id) {
     case COMMAND_SET: return has_word(call, 3, "get") ? ACL_READ | ACL_WRITE : ACL_WRITE;
-    case COMMAND_BITFIELD:
-        return bitfield_only_reads(call) ? ACL_READ : ACL_READ | ACL_WRITE;
+    case COMMAND_BITFIELD: return bitfield_only_reads(call) ? ACL_READ : ACL_READ | ACL_WRITE;
     }
     if (c->flags & CF_KEY_TARGET) {
         const uint32_t of_target = CF_KEY_UPDATE | CF_KEY_INSERT;
@@ -72,15 +70,13 @@ static uint32_t key_access(const struct call *call, bool first)
 
 uint8_t selector_grant(const struct command *c)
 {
-    if (c->next_key != NULL || c->first_key != 1 || c->last_key != 1)
-        return GRANT_COMMAND;
+    if (c->next_key != NULL || c->first_key != 1 || c->last_key != 1) return GRANT_COMMAND;
     return (uint8_t)(GRANT_COMMAND | GRANT_ONE_KEY | access_of_flags(c->flags));
 }
 
 uint32_t acl_keyspace_argument(const struct command *c, uint32_t *access)
 {
-    const bool reads = c->id == COMMAND_KEYSPACE_DIGEST ||
-                       c->id == COMMAND_KEYSPACE_CHECK;
+    const bool reads = c->id == COMMAND_KEYSPACE_DIGEST || c->id == COMMAND_KEYSPACE_CHECK;
 
     *access = reads ? ACL_READ : ACL_WRITE;
     switch ((int)c->id) {
@@ -131,8 +127,7 @@ static bool permits_command(const struct acl_selector *s, const struct call *cal
     const struct bytes word = call->args[1];
     for (uint32_t i = 0; i < s->n_rules; i++) {
         const struct command_rule *rule = &s->rules[i];
-        if (rule->first_argument_of != call->c->id || rule->text.len != skip + word.len)
-            continue;
+        if (rule->first_argument_of != call->c->id || rule->text.len != skip + word.len) continue;
         size_t n = 0;
         while (n < word.len && lower_case(word.at[n]) == rule->text.at[skip + n])
             n++;
@@ -156,8 +151,7 @@ static bool permits_keyspace(const struct acl_selector *s, const struct command 
     return pattern_set_matches(&s->keys, (struct bytes){prefix, name.len + 1}, access);
 }
 
-static bool permits_channel(const struct acl_selector *s, struct bytes channel,
-                            bool is_pattern)
+static bool permits_channel(const struct acl_selector *s, struct bytes channel, bool is_pattern)
 {
     if (s->channels.all) return true;
     if (!is_pattern) return pattern_set_matches(&s->channels, channel, 0);
@@ -189,8 +183,7 @@ static bool fail(struct failure *f, enum acl_reason reason, enum acl_scope scope
     return false;
 }
 
-static bool permits_keys(const struct acl_selector *s, const struct call *call,
-                         struct failure *f)
+static bool permits_keys(const struct acl_selector *s, const struct call *call, struct failure *f)
 {
     const struct bytes *args = call->args;
     uint32_t at = 0, access = key_access(call, true);
@@ -209,8 +202,7 @@ static bool permits_keys(const struct acl_selector *s, const struct call *call,
     return true;
 }
 
-static bool permits(const struct acl_selector *s, const struct call *call,
-                    struct failure *f)
+static bool permits(const struct acl_selector *s, const struct call *call, struct failure *f)
 {
     if (!permits_command(s, call))
         return fail(f, ACL_DENIED_COMMAND, ACL_ONE_KEY, bytes_of_str(call->c->name), 0);
@@ -227,9 +219,9 @@ static bool permits(const struct acl_selector *s, const struct call *call,
 
 /* Does the work of acl_check(). As in Redis, the denial is that of the selector that got
  * furthest in the command. */
-static NOT_INLINED bool check_selectors(const struct acl_user *user,
-                                        const struct command *c, const struct bytes *args,
-                                        uint32_t n_args, struct acl_denial *denial)
+static NOT_INLINED bool check_selectors(const struct acl_user *user, const struct command *c,
+                                        const struct bytes *args, uint32_t n_args,
+                                        struct acl_denial *denial)
 {
     const struct call call = {c, args, n_args};
     struct failure furthest = {.at = 0}, f;
@@ -242,8 +234,8 @@ static NOT_INLINED bool check_selectors(const struct acl_user *user,
     return false;
 }
 
-bool acl_check(const struct acl_user *user, const struct command *c,
-               const struct bytes *args, uint32_t n_args, struct acl_denial *denial)
+bool acl_check(const struct acl_user *user, const struct command *c, const struct bytes *args,
+               uint32_t n_args, struct acl_denial *denial)
 {
     const struct acl_selector *root = &user->selectors[0];
     const uint32_t grant = root->grants[c->id];
@@ -260,8 +252,8 @@ bool acl_check(const struct acl_user *user, const struct command *c,
 }
 
 bool acl_check_with_key(const struct acl_user *user, const struct command *c,
-                        const struct bytes *args, uint32_t n_args,
-                        const struct bytes *key, uint32_t access)
+                        const struct bytes *args, uint32_t n_args, const struct bytes *key,
+                        uint32_t access)
 {
     const struct call call = {c, args, n_args};
     struct failure unused;
@@ -276,8 +268,8 @@ bool acl_check_with_key(const struct acl_user *user, const struct command *c,
     return false;
 }
 
-bool acl_check_feed(const struct acl_user *user, const struct command *c,
-                    const struct bytes *args, uint32_t n_args, struct acl_denial *denial)
+bool acl_check_feed(const struct acl_user *user, const struct command *c, const struct bytes *args,
+                    uint32_t n_args, struct acl_denial *denial)
 {
     const struct call call = {c, args, n_args};
     const struct command *missing = c, *feed = command_row(COMMAND_KEYSPACE_FEED);
@@ -300,13 +292,12 @@ bool selector_may_run(const struct acl_selector *s, const struct command *c)
     return false;
 }
 
-bool acl_key_allowed(const struct acl_user *user, const struct command *c,
-                     struct bytes key, uint32_t access)
+bool acl_key_allowed(const struct acl_user *user, const struct command *c, struct bytes key,
+                     uint32_t access)
 {
     for (uint32_t i = 0; i < user->n_selectors; i++) {
         const struct acl_selector *s = &user->selectors[i];
-        if (selector_may_run(s, c) && pattern_set_matches(&s->keys, key, access))
-            return true;
+        if (selector_may_run(s, c) && pattern_set_matches(&s->keys, key, access)) return true;
     }
     return false;
 }
@@ -327,8 +318,7 @@ bool acl_all_keys(const struct acl_user *user, const struct command *c, uint32_t
 {
     for (uint32_t i = 0; i < user->n_selectors; i++) {
         const struct acl_selector *s = &user->selectors[i];
-        if (selector_may_run(s, c) && pattern_set_matches_all(&s->keys, access))
-            return true;
+        if (selector_may_run(s, c) && pattern_set_matches_all(&s->keys, access)) return true;
     }
     return false;
 }
@@ -342,8 +332,7 @@ static bool reads_keyspace(const struct acl_selector *s, struct bytes name)
     if (name.len == 0 || name.len > KEYSPACE_NAME_MAX) return false;
     memcpy(tagged + 1, name.at, name.len);
     tagged[name.len + 1] = ':';
-    return pattern_set_matches(&s->keys, (struct bytes){tagged + 1, name.len + 1},
-                               access) &&
+    return pattern_set_matches(&s->keys, (struct bytes){tagged + 1, name.len + 1}, access) &&
            pattern_set_matches(&s->keys, (struct bytes){tagged, name.len + 2}, access);
 }
 
@@ -352,16 +341,14 @@ bool acl_feed_is_unfiltered(const struct acl_user *user, const struct command *c
 {
     for (uint32_t i = 0; i < user->n_selectors; i++) {
         const struct acl_selector *s = &user->selectors[i];
-        if (selector_may_run(s, c) &&
-            selector_may_run(s, command_row(COMMAND_KEYSPACE_FEED)) &&
+        if (selector_may_run(s, c) && selector_may_run(s, command_row(COMMAND_KEYSPACE_FEED)) &&
             reads_keyspace(s, prefix))
             return true;
     }
     return false;
 }
 
-bool acl_channel_allowed(const struct acl_user *user, struct bytes channel,
-                         bool is_pattern)
+bool acl_channel_allowed(const struct acl_user *user, struct bytes channel, bool is_pattern)
 {
     for (uint32_t i = 0; i < user->n_selectors; i++)
         if (permits_channel(&user->selectors[i], channel, is_pattern)) return true;
@@ -376,18 +363,16 @@ void acl_denial_text(const struct acl_user *user, const struct command *c,
     const struct bytes object = denial->object;
 
     if (denial->reason == ACL_DENIED_COMMAND) {
-        buf_putf(out, "User %s has no permissions to run the '%.*s' command", name,
-                 (int)object.len, (const char *)object.at);
+        buf_putf(out, "User %s has no permissions to run the '%.*s' command", name, (int)object.len,
+                 (const char *)object.at);
         if (denial->scope == ACL_FEED)
-            buf_putf(out,
-                     "; the change feed needs +keyspace|feed and +%s in one selector",
+            buf_putf(out, "; the change feed needs +keyspace|feed and +%s in one selector",
                      c->name);
         return;
     }
     if (verbose) {
         buf_putf(out, "User %s has no permissions to access the '", name);
-        buf_put(out, object.at,
-                object.len < OBJECT_SHOWN_MAX ? object.len : OBJECT_SHOWN_MAX);
+        buf_put(out, object.at, object.len < OBJECT_SHOWN_MAX ? object.len : OBJECT_SHOWN_MAX);
         buf_putf(out, "' %s", denial->scope == ACL_KEYSPACE ? "keyspace" : kind);
     } else {
         buf_putf(out, "No permissions to access a %s", kind);
@@ -395,6 +380,5 @@ void acl_denial_text(const struct acl_user *user, const struct command *c,
     if (denial->scope == ACL_ALL_KEYS)
         buf_putf(out, "; '%s' needs access to all keys (~*)", c->name);
     else if (denial->scope == ACL_KEYSPACE)
-        buf_putf(out, "; '%s' needs access to the keys of the keyspace (~NAME:*)",
-                 c->name);
+        buf_putf(out, "; '%s' needs access to the keys of the keyspace (~NAME:*)", c->name);
 }

@@ -25,23 +25,23 @@ struct acl_denial {
 /* Returns whether one of the user's selectors permits the command together with all its
  * keys, keyspaces and channels. Otherwise fills `denial`. The caller must have checked
  * the arity. Commands such as AUTH, which need no login, are always permitted. */
-bool acl_check(const struct acl_user *user, const struct command *c,
-               const struct bytes *args, uint32_t n_args, struct acl_denial *denial);
+bool acl_check(const struct acl_user *user, const struct command *c, const struct bytes *args,
+               uint32_t n_args, struct acl_denial *denial);
 
 /* Returns whether one selector permits the command, which acl_check() has accepted, and also
  * grants `access` to `key`, or to all keys if `key` is NULL. */
 bool acl_check_with_key(const struct acl_user *user, const struct command *c,
-                        const struct bytes *args, uint32_t n_args,
-                        const struct bytes *key, uint32_t access);
+                        const struct bytes *args, uint32_t n_args, const struct bytes *key,
+                        uint32_t access);
 /* Works like acl_check() for an XREAD or XINFO STREAM of the change feed. One selector must
  * permit both the command and KEYSPACE FEED. The names of the streams need no permission. */
-bool acl_check_feed(const struct acl_user *user, const struct command *c,
-                    const struct bytes *args, uint32_t n_args, struct acl_denial *denial);
+bool acl_check_feed(const struct acl_user *user, const struct command *c, const struct bytes *args,
+                    uint32_t n_args, struct acl_denial *denial);
 
 /* Returns whether a selector grants `access` to a key that is not an argument, such as a
  * result of SCAN. Unless `c` is NULL, the same selector must permit the command `c`. */
-bool acl_key_allowed(const struct acl_user *user, const struct command *c,
-                     struct bytes key, uint32_t access);
+bool acl_key_allowed(const struct acl_user *user, const struct command *c, struct bytes key,
+                     uint32_t access);
 /* Returns the work (base/glob.h) that all checks for this user have spent on glob patterns. */
 uint64_t acl_match_steps(const struct acl_user *user);
 /* Works like acl_key_allowed(), but asks for every possible key. */
@@ -56,8 +56,7 @@ void acl_user_encode_keys(const struct acl_user *user, const struct command *c,
                           const struct command *also, struct buf *out);
 /* Returns whether a selector grants the channel. As in Redis, a pattern of PSUBSCRIBE must
  * be equal to one of the selector's patterns. */
-bool acl_channel_allowed(const struct acl_user *user, struct bytes channel,
-                         bool is_pattern);
+bool acl_channel_allowed(const struct acl_user *user, struct bytes channel, bool is_pattern);
 
 /* If the command needs access to the keys of the keyspace that it names, returns the index
  * of that argument and sets *access. Otherwise returns 0.

@@ -15,8 +15,8 @@ struct words {
 static bool needs_quotes(struct bytes text)
 {
     return text.len > 0 &&
-           (memchr(text.at, '"', text.len) != NULL ||
-            memchr(text.at, '\'', text.len) != NULL || text.at[text.len - 1] == ')');
+           (memchr(text.at, '"', text.len) != NULL || memchr(text.at, '\'', text.len) != NULL ||
+            text.at[text.len - 1] == ')');
 }
 
 static void put_word(struct words *w, const char *sign, struct bytes text)
@@ -103,8 +103,7 @@ static void reply_selector(struct reply *r, const struct acl_selector *s)
     static const struct {
         const char *name;
         void (*put)(struct words *w, const struct acl_selector *s);
-    } fields[] = {
-        {"commands", put_commands}, {"keys", put_keys}, {"channels", put_channels}};
+    } fields[] = {{"commands", put_commands}, {"keys", put_keys}, {"channels", put_channels}};
     struct buf text = buf_new(r->out->mem);
 
     for (size_t i = 0; i < sizeof fields / sizeof *fields; i++) {

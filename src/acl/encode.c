@@ -41,9 +41,9 @@ static void put_selector(struct buf *out, const struct acl_selector *s)
 
 void acl_user_encode(const struct acl_user *user, struct buf *out)
 {
-    buf_put_u8(out, (uint8_t)((user->enabled ? FLAG_ENABLED : 0) |
-                              (user->nopass ? FLAG_NOPASS : 0) |
-                              (user->skip_sanitize ? FLAG_SKIP_SANITIZE : 0)));
+    buf_put_u8(out,
+               (uint8_t)((user->enabled ? FLAG_ENABLED : 0) | (user->nopass ? FLAG_NOPASS : 0) |
+                         (user->skip_sanitize ? FLAG_SKIP_SANITIZE : 0)));
     buf_put_varint(out, user->n_passwords);
     for (uint32_t i = 0; i < user->n_passwords; i++)
         buf_put(out, user->passwords[i], ACL_HASH_BYTES);
@@ -91,8 +91,7 @@ static bool get_selector(struct cursor *in, struct acl_user *user, struct acl_se
 
     while (get_blob(in, &rule)) {
         if (rule.len == 0) return true;
-        if (selector_apply(s, user->mem, rule, true) != RULE_OK ||
-            user_size(user) > ACL_RULES_MAX)
+        if (selector_apply(s, user->mem, rule, true) != RULE_OK || user_size(user) > ACL_RULES_MAX)
             break;
     }
     return false;

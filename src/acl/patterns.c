@@ -39,8 +39,7 @@ static bool is_open_ended(struct bytes text)
     return wildcard;
 }
 
-void pattern_set_add(struct pattern_set *set, struct mem *mem, struct bytes text,
-                     uint32_t access)
+void pattern_set_add(struct pattern_set *set, struct mem *mem, struct bytes text, uint32_t access)
 {
     uint8_t *copy = mem_alloc(mem, text.len);
     size_t prefix = 0;
@@ -85,8 +84,7 @@ void pattern_set_clear(struct pattern_set *set, struct mem *mem)
 {
     index_free(set, mem);
     for (uint32_t i = 0; i < set->n; i++)
-        mem_free(mem, (void *)(uintptr_t)set->patterns[i].text.at,
-                 set->patterns[i].text.len);
+        mem_free(mem, (void *)(uintptr_t)set->patterns[i].text.at, set->patterns[i].text.len);
     mem_free(mem, set->patterns, set->cap * sizeof *set->patterns);
     *set = (struct pattern_set){.n = 0};
 }
@@ -142,8 +140,7 @@ static void node_build(struct pattern_set *set, struct mem *mem, struct subtree 
         while (p < end && (*p)->text.at[position] == byte)
             p++;
         subtrees[child].end = p;
-        set->nodes[child] = (struct pattern_node){.position = UINT32_MAX,
-                                                  .longest = node->longest};
+        set->nodes[child] = (struct pattern_node){.position = UINT32_MAX, .longest = node->longest};
         node->children[byte - node->low] = (uint16_t)child;
     }
 }
@@ -197,8 +194,8 @@ struct attempt {
 
 /* Returns whether `text`, which begins with the pattern's prefix, matches a pattern with
  * REST_GLOB. A glob never matches a text that is longer than any key, which limits the time. */
-static bool glob_matches(struct pattern_globs *globs, const struct pattern *p,
-                         struct bytes text, struct attempt *a)
+static bool glob_matches(struct pattern_globs *globs, const struct pattern *p, struct bytes text,
+                         struct attempt *a)
 {
     const size_t n = p->prefix_len;
 
@@ -220,15 +217,13 @@ static bool glob_matches(struct pattern_globs *globs, const struct pattern *p,
     return matches;
 }
 
-bool pattern_set_matches(const struct pattern_set *set, struct bytes text,
-                         uint32_t access)
+bool pattern_set_matches(const struct pattern_set *set, struct bytes text, uint32_t access)
 {
     const struct pattern *p = pattern_set_candidates(set, text);
     struct attempt a = {0};
 
     for (; p != NULL; p = p->shorter) {
-        if ((access & ~(uint32_t)p->access) != 0 || !pattern_prefix_matches(p, text))
-            continue;
+        if ((access & ~(uint32_t)p->access) != 0 || !pattern_prefix_matches(p, text)) continue;
         if (p->rest == REST_GLOB ? glob_matches(set->globs, p, text, &a)
                                  : p->rest == REST_ANYTHING || text.len == p->prefix_len)
             return true;
@@ -240,8 +235,7 @@ bool pattern_set_matches_all(const struct pattern_set *set, uint32_t access)
 {
     /* The patterns without a prefix are all candidates of the root. */
     for (const struct pattern *p = set->nodes->longest; p != NULL; p = p->shorter)
-        if ((access & ~(uint32_t)p->access) == 0 && p->prefix_len == 0 &&
-            p->rest == REST_ANYTHING)
+        if ((access & ~(uint32_t)p->access) == 0 && p->prefix_len == 0 && p->rest == REST_ANYTHING)
             return true;
     return false;
 }

@@ -29,8 +29,8 @@ struct pattern {
     struct bytes text; /* Owned by the set. */
     uint32_t prefix_len;
     uint8_t access;
-    uint8_t rest;         /* An enum pattern_rest. */
-    uint16_t glob_number; /* For REST_GLOB, the pattern's number in pattern_globs.all. */
+    uint8_t rest;                  /* An enum pattern_rest. */
+    uint16_t glob_number;          /* For REST_GLOB, the pattern's number in pattern_globs.all. */
     const struct pattern *shorter; /* The next candidate, or NULL. */
 };
 
@@ -64,8 +64,7 @@ struct pattern_set {
 /* Returns the pattern with exactly this text, or NULL. */
 struct pattern *pattern_set_find(const struct pattern_set *set, struct bytes text);
 /* Adds a copy of a pattern. Call pattern_set_index() before the next match. */
-void pattern_set_add(struct pattern_set *set, struct mem *mem, struct bytes text,
-                     uint32_t access);
+void pattern_set_add(struct pattern_set *set, struct mem *mem, struct bytes text, uint32_t access);
 /* Removes all patterns and frees the set's memory. */
 void pattern_set_clear(struct pattern_set *set, struct mem *mem);
 /* Builds the index. The set must have fewer than 32768 patterns. */
@@ -101,11 +100,9 @@ static inline bool pattern_prefix_matches(const struct pattern *p, struct bytes 
         return load_u64le(a) == load_u64le(b);
     }
     if (n >= 4)
-        return load_u32le(a) == load_u32le(b) &&
-               load_u32le(a + n - 4) == load_u32le(b + n - 4);
+        return load_u32le(a) == load_u32le(b) && load_u32le(a + n - 4) == load_u32le(b + n - 4);
     return n == 0 || (a[0] == b[0] && a[n / 2] == b[n / 2] && a[n - 1] == b[n - 1]);
 }
 
 /* Returns whether a pattern with all bits of `access` matches `text`. */
-bool pattern_set_matches(const struct pattern_set *set, struct bytes text,
-                         uint32_t access);
+bool pattern_set_matches(const struct pattern_set *set, struct bytes text, uint32_t access);

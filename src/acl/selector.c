@@ -13,8 +13,7 @@ static struct bytes after(struct bytes text, size_t n)
 bool has_separator(struct bytes text)
 {
     for (size_t i = 0; i < text.len; i++)
-        if (text.at[i] == 0 || text.at[i] == ' ' ||
-            (text.at[i] >= '\t' && text.at[i] <= '\r'))
+        if (text.at[i] == 0 || text.at[i] == ' ' || (text.at[i] >= '\t' && text.at[i] <= '\r'))
             return true;
     return false;
 }
@@ -28,8 +27,8 @@ static void allow_all(struct pattern_set *set, struct mem *mem)
     set->all = true;
 }
 
-static enum rule_error allow_pattern(struct pattern_set *set, struct mem *mem,
-                                     struct bytes text, uint32_t access, bool stored)
+static enum rule_error allow_pattern(struct pattern_set *set, struct mem *mem, struct bytes text,
+                                     uint32_t access, bool stored)
 {
     if (has_separator(text)) return RULE_SYNTAX;
 
@@ -42,8 +41,8 @@ static enum rule_error allow_pattern(struct pattern_set *set, struct mem *mem,
 }
 
 /* Applies "~pattern", "%R~pattern", "%W~pattern" or "%RW~pattern". */
-static enum rule_error key_rule(struct acl_selector *s, struct mem *mem,
-                                struct bytes rule, bool stored)
+static enum rule_error key_rule(struct acl_selector *s, struct mem *mem, struct bytes rule,
+                                bool stored)
 {
     uint32_t access = rule.at[0] == '~' ? ACL_READ | ACL_WRITE : 0;
     size_t at = 1;
@@ -127,15 +126,13 @@ static enum rule_error command_rule_error(struct bytes rule, bool stored)
  * names a subcommand or a first argument of the command in `rule`. */
 static bool replaces(struct bytes rule, struct bytes earlier)
 {
-    return earlier.len >= rule.len &&
-           memcmp(earlier.at + 1, rule.at + 1, rule.len - 1) == 0 &&
+    return earlier.len >= rule.len && memcmp(earlier.at + 1, rule.at + 1, rule.len - 1) == 0 &&
            (earlier.len == rule.len || earlier.at[rule.len] == '|');
 }
 
 static void rules_resize(struct acl_selector *s, struct mem *mem, uint32_t n)
 {
-    s->rules = mem_resize(mem, s->rules, s->n_rules * sizeof *s->rules,
-                          n * sizeof *s->rules);
+    s->rules = mem_resize(mem, s->rules, s->n_rules * sizeof *s->rules, n * sizeof *s->rules);
     s->n_rules = n;
 }
 
@@ -149,8 +146,8 @@ static void rules_reset(struct acl_selector *s, struct mem *mem, bool from_all)
     s->from_all = from_all;
 }
 
-static enum rule_error command_rule(struct acl_selector *s, struct mem *mem,
-                                    struct bytes rule, bool stored)
+static enum rule_error command_rule(struct acl_selector *s, struct mem *mem, struct bytes rule,
+                                    bool stored)
 {
     struct buf text = buf_new(mem);
     uint32_t kept = stored ? s->n_rules : 0;
@@ -196,8 +193,7 @@ enum rule_error selector_apply(struct acl_selector *s, struct mem *mem, struct b
     else if (first == '&' && s->channels.all)
         return RULE_AFTER_ALL_CHANNELS;
     else if (first == '&')
-        return allow_pattern(&s->channels, mem, after(rule, 1), ACL_READ | ACL_WRITE,
-                             stored);
+        return allow_pattern(&s->channels, mem, after(rule, 1), ACL_READ | ACL_WRITE, stored);
     else if (first == '+' || first == '-')
         return command_rule(s, mem, rule, stored);
     else
@@ -234,8 +230,7 @@ static void cover_category(struct verdicts *v, enum category category, uint8_t s
         if (v->sign[id] != 0) continue;
         if (known[id] == 0) {
             const struct command *c = command_row((enum command_id)id);
-            known[id] = sign == '+' ? command_categories(c)
-                                    : command_denying_categories(c);
+            known[id] = sign == '+' ? command_categories(c) : command_denying_categories(c);
         }
         if (known[id] >> category & 1) v->sign[id] = sign;
     }

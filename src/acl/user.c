@@ -18,8 +18,7 @@ const char *acl_name_error(struct bytes name)
 {
     static_assert(ACL_NAME_MAX == 256, "the text below states the limit");
     if (name.len > ACL_NAME_MAX) return "the user name is too long: at most 256 bytes";
-    return has_separator(name) ? "Usernames can't contain spaces or null characters"
-                               : NULL;
+    return has_separator(name) ? "Usernames can't contain spaces or null characters" : NULL;
 }
 
 static void passwords_resize(struct acl_user *user, uint32_t n)
@@ -105,8 +104,7 @@ void acl_password_hash(struct bytes password, uint8_t hash[ACL_HASH_BYTES])
     SHA256_Final(hash, &sha);
 }
 
-int acl_user_find_password(const struct acl_user *user,
-                           const uint8_t hash[ACL_HASH_BYTES])
+int acl_user_find_password(const struct acl_user *user, const uint8_t hash[ACL_HASH_BYTES])
 {
     uint32_t found = 0;
 
@@ -166,8 +164,7 @@ static enum rule_error password_rule(struct acl_user *user, struct bytes rule)
 
 /* Applies "(rule ...)". The rules are separated and quoted like the arguments of an
  * inline command. They count against *rules_left. */
-static enum rule_error selector_rule(struct acl_user *user, struct bytes rule,
-                                     uint32_t *rules_left)
+static enum rule_error selector_rule(struct acl_user *user, struct bytes rule, uint32_t *rules_left)
 {
     const struct resp_limits limits = {.args_max = ACL_USER_BYTES_MAX,
                                        .inline_max = ACL_USER_BYTES_MAX};
@@ -185,8 +182,7 @@ static enum rule_error selector_rule(struct acl_user *user, struct bytes rule,
 
     struct acl_selector *s = user_add_selector(user);
     resp_parser_init(&parser, user->mem);
-    const enum resp_result result = resp_parse(&parser, &limits, buf_bytes(&line),
-                                               &parsed);
+    const enum resp_result result = resp_parse(&parser, &limits, buf_bytes(&line), &parsed);
     const uint32_t n = result == RESP_COMMAND ? parsed.n_args : 0;
     if (result != RESP_COMMAND && result != RESP_NOTHING) error = RULE_SYNTAX;
     if (n > *rules_left) error = RULE_TOO_MANY;
@@ -202,8 +198,7 @@ static bool ends_selector(struct bytes rule)
     return rule.len > 0 && rule.at[rule.len - 1] == ')';
 }
 
-static enum rule_error rule_apply(struct acl_user *user, struct bytes rule,
-                                  uint32_t *rules_left)
+static enum rule_error rule_apply(struct acl_user *user, struct bytes rule, uint32_t *rules_left)
 {
     if (rule.len == 0) return RULE_OK;
     if (is_password_sign(rule.at[0])) return password_rule(user, rule);
@@ -215,8 +210,7 @@ static enum rule_error rule_apply(struct acl_user *user, struct bytes rule,
         user->skip_sanitize = false;
     } else if (bytes_equal_nocase(rule, "skip-sanitize-payload")) {
         user->skip_sanitize = true;
-    } else if (bytes_equal_nocase(rule, "nopass") ||
-               bytes_equal_nocase(rule, "resetpass")) {
+    } else if (bytes_equal_nocase(rule, "nopass") || bytes_equal_nocase(rule, "resetpass")) {
         user->nopass = bytes_equal_nocase(rule, "nopass");
         passwords_resize(user, 0);
     } else if (bytes_equal_nocase(rule, "clearselectors")) {
@@ -266,17 +260,14 @@ static void put_reason(struct buf *out, enum rule_error error)
     switch (error) {
     case RULE_OK: check(false); break;
     case RULE_SYNTAX: buf_putf(out, "Syntax error"); break;
-    case RULE_UNKNOWN_NAME:
-        buf_putf(out, "Unknown command or category name in ACL");
-        break;
+    case RULE_UNKNOWN_NAME: buf_putf(out, "Unknown command or category name in ACL"); break;
     case RULE_AFTER_ALL_KEYS: put_after_all(out, "keys", "patterns"); break;
     case RULE_AFTER_ALL_CHANNELS: put_after_all(out, "channels", "channels"); break;
     case RULE_SUBCOMMAND_ARGUMENT:
         buf_putf(out, "Allowing first-arg of a subcommand is not supported");
         break;
     case RULE_NO_SUCH_PASSWORD:
-        buf_putf(out,
-                 "The password you are trying to remove from the user does not exist");
+        buf_putf(out, "The password you are trying to remove from the user does not exist");
         break;
     case RULE_BAD_HASH:
         buf_putf(out, "The password hash must be exactly 64 characters and contain only "
@@ -324,8 +315,7 @@ static void put_error(struct buf *out, enum rule_error error, struct bytes rule,
     const bool has_sign = rule.at[0] != 0 && strchr("~%&(+-", rule.at[0]) != NULL;
 
     buf_putf(out, "Error in ACL SETUSER modifier '");
-    if ((error == RULE_SYNTAX && !has_sign &&
-         (after_password || looks_generated(rule))) ||
+    if ((error == RULE_SYNTAX && !has_sign && (after_password || looks_generated(rule))) ||
         (error == RULE_UNKNOWN_NAME && looks_generated(rule)))
         buf_putf(out, "(redacted)");
     else
@@ -366,8 +356,7 @@ static struct bytes join(struct buf *out, const struct bytes *rules, uint32_t n)
     for (uint32_t i = 0; i < n && out->len <= ACL_USER_BYTES_MAX; i++) {
         if (i > 0) buf_put_u8(out, ' ');
         buf_put(out, rules[i].at,
-                rules[i].len <= ACL_USER_BYTES_MAX ? rules[i].len
-                                                   : ACL_USER_BYTES_MAX + 1);
+                rules[i].len <= ACL_USER_BYTES_MAX ? rules[i].len : ACL_USER_BYTES_MAX + 1);
     }
     return buf_bytes(out);
 }
@@ -389,8 +378,7 @@ static bool size_fits(const struct acl_user *user, struct buf *why)
     return false;
 }
 
-bool acl_user_apply(struct acl_user *user, const struct bytes *rules, uint32_t n,
-                    struct buf *why)
+bool acl_user_apply(struct acl_user *user, const struct bytes *rules, uint32_t n, struct buf *why)
 {
     enum rule_error error = RULE_OK;
     struct buf joined = buf_new(user->mem);
@@ -405,8 +393,7 @@ bool acl_user_apply(struct acl_user *user, const struct bytes *rules, uint32_t n
         taken = rule_arguments(rules + i, n - i);
         const struct bytes rule = taken == 1 ? rules[i] : join(&joined, rules + i, taken);
         error = rule_apply(user, rule, &rules_left);
-        if (error != RULE_OK)
-            put_error(why, error, rule, i > 0 ? rules[i - 1] : BYTES_OF(""));
+        if (error != RULE_OK) put_error(why, error, rule, i > 0 ? rules[i - 1] : BYTES_OF(""));
     }
     buf_free(&joined);
     if (error != RULE_OK || !size_fits(user, why)) return false;

@@ -67,15 +67,13 @@ void acl_user_reply(const struct acl_user *user, struct reply *r);
  * (docs/internals/disk-format.md). Passwords are stored only as hashes. */
 void acl_user_encode(const struct acl_user *user, struct buf *out);
 /* Returns the user that acl_user_encode() wrote, or NULL if `encoded` is malformed. */
-struct acl_user *acl_user_decode(struct mem *mem, struct bytes name,
-                                 struct bytes encoded);
+struct acl_user *acl_user_decode(struct mem *mem, struct bytes name, struct bytes encoded);
 
 /* Computes the SHA-256 hash of a password. */
 void acl_password_hash(struct bytes password, uint8_t hash[ACL_HASH_BYTES]);
 /* Returns the index of `hash` in user->passwords, or -1. The time taken depends only on
  * the number of passwords. */
-int acl_user_find_password(const struct acl_user *user,
-                           const uint8_t hash[ACL_HASH_BYTES]);
+int acl_user_find_password(const struct acl_user *user, const uint8_t hash[ACL_HASH_BYTES]);
 
 /* Returns whether `hash` is one of the user's passwords. Ignores `enabled` and `nopass`. */
 static inline bool acl_user_has_password(const struct acl_user *user,

@@ -35,8 +35,7 @@ void admin_address(struct bytes text, struct address *out)
     snprintf(out->host, sizeof out->host, "%.*s", (int)host.len, (const char *)host.at);
 }
 
-void admin_node_id(const struct server *s, struct server_id id,
-                   char out[ADMIN_NODE_ID_MAX])
+void admin_node_id(const struct server *s, struct server_id id, char out[ADMIN_NODE_ID_MAX])
 {
     uint8_t seed[12];
 
@@ -49,8 +48,7 @@ void admin_node_id(const struct server *s, struct server_id id,
 
 bool admin_is_up(const struct server *s, struct server_id id)
 {
-    return id.v == s->identity.server.v ||
-           (peer_reachable(s, id) && outage_responds(s, id));
+    return id.v == s->identity.server.v || (peer_reachable(s, id) && outage_responds(s, id));
 }
 
 void admin_address_of(const struct server *s, struct server_id id, struct address *out)
@@ -84,8 +82,7 @@ struct server_id admin_master(const struct server *s, const struct meta_shard *s
     return leader.v != 0 || shard->n_voters == 0 ? leader : shard->voters[0];
 }
 
-uint32_t admin_members(const struct meta_shard *shard,
-                       struct server_id out[2 * META_REPLICAS_MAX])
+uint32_t admin_members(const struct meta_shard *shard, struct server_id out[2 * META_REPLICAS_MAX])
 {
     uint32_t n = 0;
 
@@ -109,8 +106,7 @@ uint32_t admin_members_up(const struct server *s, const struct meta_shard *shard
 
 /* ---- ROLE ---- */
 
-uint32_t admin_replicas(const struct server *s, struct admin_replica **out,
-                        uint64_t *position)
+uint32_t admin_replicas(const struct server *s, struct admin_replica **out, uint64_t *position)
 {
     const struct meta *m = &s->meta;
     /* Allocate one element per server, plus a scratch element. The scratch element
@@ -146,8 +142,8 @@ void admin_replicas_free(const struct server *s, struct admin_replica *all)
     mem_free(s->mem, all, (s->meta.n_servers + 1) * sizeof *all);
 }
 
-static void reply_replica(const struct server *s, struct server_id master,
-                          uint64_t position, struct reply *r)
+static void reply_replica(const struct server *s, struct server_id master, uint64_t position,
+                          struct reply *r)
 {
     struct address at;
 
@@ -160,8 +156,7 @@ static void reply_replica(const struct server *s, struct server_id master,
     reply_int(r, (int64_t)position);
 }
 
-static void reply_role(const struct server *s, const struct client_ctx *c,
-                       struct reply *r)
+static void reply_role(const struct server *s, const struct client_ctx *c, struct reply *r)
 {
     const struct present as = present_to(s, c);
     struct admin_replica *all;
@@ -222,8 +217,7 @@ void admin_command(struct server *s, struct client_ctx *c, const struct command 
         slowlog_command(s, c, command, args, n_args, r);
     else if (command->id > COMMAND_LATENCY && command->id <= COMMAND_LATENCY_DOCTOR)
         admin_latency(s, command, args, n_args, r);
-    else if (command->id >= COMMAND_CLUSTER_INFO &&
-             command->id <= COMMAND_CLUSTER_KEYSLOT)
+    else if (command->id >= COMMAND_CLUSTER_INFO && command->id <= COMMAND_CLUSTER_KEYSLOT)
         admin_cluster(s, command, args, r);
     else if (command->id > COMMAND_SENTINEL && command->id <= COMMAND_SENTINEL_MYID)
         admin_sentinel(s, command, args, r);

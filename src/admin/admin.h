@@ -62,8 +62,7 @@ void admin_address(struct bytes text, struct address *out);
 enum { ADMIN_NODE_ID_MAX = 41 };
 /* Writes a server's Redis Cluster node id: 40 hexadecimal digits made of the server id,
  * the cluster id and a hash of both. */
-void admin_node_id(const struct server *s, struct server_id id,
-                   char out[ADMIN_NODE_ID_MAX]);
+void admin_node_id(const struct server *s, struct server_id id, char out[ADMIN_NODE_ID_MAX]);
 /* Returns whether server `id` is this server, or is reachable from here and
  * responding. */
 bool admin_is_up(const struct server *s, struct server_id id);
@@ -77,8 +76,7 @@ void admin_address_of(const struct server *s, struct server_id id, struct addres
 struct server_id admin_master(const struct server *s, const struct meta_shard *shard);
 /* Writes the shard's voters and then its learners to `out`, as the cluster metadata
  * assigns them. Returns their number. */
-uint32_t admin_members(const struct meta_shard *shard,
-                       struct server_id out[2 * META_REPLICAS_MAX]);
+uint32_t admin_members(const struct meta_shard *shard, struct server_id out[2 * META_REPLICAS_MAX]);
 /* Writes the shard's reachable voters and learners to `out`, and returns their number. */
 uint32_t admin_members_up(const struct server *s, const struct meta_shard *shard,
                           struct server_id out[2 * META_REPLICAS_MAX]);
@@ -103,8 +101,7 @@ bool steer_offers(const struct server *s, bool away, struct server_id id);
 /* Guesses the master of a shard for which this server has no quorum. Returns a voter that
  * this server cannot reach, and that is therefore probably in the majority. Returns 0 if
  * all voters are reachable. */
-struct server_id steer_guess_master(const struct server *s,
-                                    const struct meta_shard *shard);
+struct server_id steer_guess_master(const struct server *s, const struct meta_shard *shard);
 
 /* ---- presentation.c ---- */
 /* The role of this server that ROLE, INFO and HELLO report to one connection. */
@@ -142,32 +139,30 @@ struct admin_replica {
  * *position to the sum of the applied log indexes of all local shards. The caller must
  * call admin_replicas_free() before the cluster membership changes, because that function
  * computes the list's size from the number of servers. */
-uint32_t admin_replicas(const struct server *s, struct admin_replica **out,
-                        uint64_t *position);
+uint32_t admin_replicas(const struct server *s, struct admin_replica **out, uint64_t *position);
 /* Frees the list that admin_replicas() allocated. */
 void admin_replicas_free(const struct server *s, struct admin_replica *all);
 /* Executes CONFIG GET, CONFIG SET or CONFIG RESETSTAT (config.c). */
-void admin_config(struct server *s, const struct command *command,
-                  const struct bytes *args, uint32_t n_args, struct reply *r);
+void admin_config(struct server *s, const struct command *command, const struct bytes *args,
+                  uint32_t n_args, struct reply *r);
 /* Starts a valid CONFIG SET and returns true if the command has to wait, because the host
  * must load files or the cluster must change maxmemory-policy. Otherwise does nothing, and
  * admin_config() executes the command. */
-bool admin_config_set_starts(struct server *s, struct client_ctx *c,
-                             const struct bytes *args, uint32_t n_args);
+bool admin_config_set_starts(struct server *s, struct client_ctx *c, const struct bytes *args,
+                             uint32_t n_args);
 /* Executes CONFIG REWRITE, which replies when the host has saved the file (config.c). */
 void admin_config_rewrite(struct server *s, struct client_ctx *c);
 /* Executes INFO (info.c and stat.def). */
-void admin_info(struct server *s, const struct bytes *args, uint32_t n_args,
-                struct reply *r);
+void admin_info(struct server *s, const struct bytes *args, uint32_t n_args, struct reply *r);
 /* Executes a CLUSTER subcommand (cluster.c). */
-void admin_cluster(struct server *s, const struct command *command,
-                   const struct bytes *args, struct reply *r);
+void admin_cluster(struct server *s, const struct command *command, const struct bytes *args,
+                   struct reply *r);
 /* Executes a SENTINEL subcommand (sentinel.c). */
-void admin_sentinel(struct server *s, const struct command *command,
-                    const struct bytes *args, struct reply *r);
+void admin_sentinel(struct server *s, const struct command *command, const struct bytes *args,
+                    struct reply *r);
 /* Executes a LATENCY subcommand (latency.c). */
-void admin_latency(struct server *s, const struct command *command,
-                   const struct bytes *args, uint32_t n_args, struct reply *r);
+void admin_latency(struct server *s, const struct command *command, const struct bytes *args,
+                   uint32_t n_args, struct reply *r);
 /* Returns a server's state as SERVER LIST shows it. `held` comes from meta_held(). */
 const char *admin_server_state(const struct meta_server *server, uint32_t held);
 /* Executes SERVER LIST (servers.c). */

@@ -109,8 +109,7 @@ static bool is_impaired(const struct assessment *a, const struct raft_health *lo
                         struct server_id id)
 {
     if (local == NULL) return false;
-    if (id.v == a->server->identity.server.v)
-        return local->needs_repair || local->disk_stuck;
+    if (id.v == a->server->identity.server.v) return local->needs_repair || local->disk_stuck;
     for (uint32_t i = 0; i < local->n_impaired; i++)
         if (local->impaired[i].v == id.v) return true;
     return false;
@@ -142,8 +141,8 @@ static void count_links(struct assessment *a, const struct server_id *ids, uint3
 
 /* Adds one set of voters to `t`. `local` is the local replica's health, or NULL. */
 static void count_voters(struct assessment *a, const struct raft_health *local,
-                         const struct server_id *ids, uint32_t n,
-                         const struct raft_rules *rules, struct tally *t)
+                         const struct server_id *ids, uint32_t n, const struct raft_rules *rules,
+                         struct tally *t)
 {
     const uint32_t needed = a->multi ? 1 : quorum_needed(rules, n);
     uint32_t responding = 0, working = 0, healthy = 0;
@@ -176,8 +175,7 @@ static void count_voters(struct assessment *a, const struct raft_health *local,
 static struct tally count_members(struct assessment *a, const struct meta_shard *shard,
                                   const struct raft_health *local)
 {
-    struct tally t = {
-        .can_write = true, .can_elect = true, .responds = true, .spare = INT32_MAX};
+    struct tally t = {.can_write = true, .can_elect = true, .responds = true, .spare = INT32_MAX};
 
     if (local != NULL && !a->multi && !a->paxos) {
         const struct raft_members *c = local->config;
@@ -225,10 +223,9 @@ static const char *write_failure(struct assessment *a, const struct meta_shard *
                                  const struct raft_health *local, const struct tally *t,
                                  struct server_id writer)
 {
-    const uint64_t failover_ns = FAILOVER_TIMEOUTS *
-                                 rtt_timeout_ns(a->server->config.limits.election_ns,
-                                                RAFT_ELECTION_ROUND_TRIPS,
-                                                peers_rtt_max_ns(a->server));
+    const uint64_t failover_ns =
+        FAILOVER_TIMEOUTS * rtt_timeout_ns(a->server->config.limits.election_ns,
+                                           RAFT_ELECTION_ROUND_TRIPS, peers_rtt_max_ns(a->server));
     const char *refusal = writer.v == 0 ? NULL : refusal_by(a, view_of(a, writer));
 
     if (refusal != NULL) return refusal;
@@ -240,8 +237,7 @@ static const char *write_failure(struct assessment *a, const struct meta_shard *
     if (!t->responds) return "no quorum";
     if (!(writer.v != 0 ? t->can_write : t->can_elect) || !has_learners(a, shard))
         return "too few replicas can store a write";
-    if (writer.v == 0 && local != NULL && local->leaderless_ns >= failover_ns)
-        return "no leader";
+    if (writer.v == 0 && local != NULL && local->leaderless_ns >= failover_ns) return "no leader";
     return NULL;
 }
 
@@ -274,11 +270,8 @@ static bool examine_replica(struct assessment *a, const struct shard *replica,
 
     if (replica == NULL) return false;
     raft_health(shard_raft(replica), s->now, out);
-    const uint64_t lag_ns = a->multi   ? multi_lag_ns(a, replica)
-                            : a->paxos ? 0
-                                       : out->lag_ns;
-    if (lag_ns / MS_NS > a->result.replica_lag_ms)
-        a->result.replica_lag_ms = lag_ns / MS_NS;
+    const uint64_t lag_ns = a->multi ? multi_lag_ns(a, replica) : a->paxos ? 0 : out->lag_ns;
+    if (lag_ns / MS_NS > a->result.replica_lag_ms) a->result.replica_lag_ms = lag_ns / MS_NS;
     /* A new replica has no configuration until it has received a snapshot. */
     return out->config->n_voters > 0;
 }
@@ -303,8 +296,8 @@ static uint64_t voter_set(const struct meta_shard *shard)
 static bool assess_idle_shard(struct assessment *a, const struct meta_shard *shard,
                               const struct group_state *gs)
 {
-    if (group_state_replica(gs) == NULL || gs->timer.place != 0 || gs->dirty ||
-        gs->syncing || !shard->settled)
+    if (group_state_replica(gs) == NULL || gs->timer.place != 0 || gs->dirty || gs->syncing ||
+        !shard->settled)
         return false;
     const uint64_t voters = voter_set(shard);
     if (voters != 0 && voters == a->idle_voters) return true;
@@ -325,8 +318,7 @@ static void assess_shard(struct assessment *a, const struct meta_shard *shard,
     const bool has_replica = examine_replica(a, group_state_replica(gs), &health);
     const struct raft_health *local = has_replica ? &health : NULL;
     const struct tally t = count_members(a, shard, local);
-    struct server_id writer = local != NULL ? local->leader
-                                            : remote_writer(a, shard->group, &t);
+    struct server_id writer = local != NULL ? local->leader : remote_writer(a, shard->group, &t);
 
     if (writer.v != 0 && !view_of(a, writer)->responds) writer.v = 0;
     const char *failure = write_failure(a, shard, local, &t, writer);
@@ -359,8 +351,7 @@ static bool assess_batch(struct assessment *a, uint32_t keyspace, uint32_t first
         mem_prefetch(&groups[i]->syncing);
     }
     for (uint32_t i = 0; i < n; i++)
-        if (!assess_idle_shard(a, shards[i], groups[i]))
-            assess_shard(a, shards[i], groups[i]);
+        if (!assess_idle_shard(a, shards[i], groups[i])) assess_shard(a, shards[i], groups[i]);
     return n == BATCH_SHARDS;
 }
 
@@ -374,13 +365,11 @@ static bool policy_tolerates_failure(const struct assessment *a)
     const struct policy *p = a->policy;
     uint32_t servers = 0;
 
-    if (p != NULL && p->mode == MODE_PRIMARY && p->failover == FAILOVER_MANUAL)
-        return false;
+    if (p != NULL && p->mode == MODE_PRIMARY && p->failover == FAILOVER_MANUAL) return false;
     for (uint32_t i = 0; i < m->n_servers; i++) {
         const struct meta_server *server = m->servers[i];
         const bool may_vote = p == NULL || p->n_regions == 0 ||
-                              regions_row_votes(
-                                  p, regions_row(p, meta_region_of(m, server->id)));
+                              regions_row_votes(p, regions_row(p, meta_region_of(m, server->id)));
         servers += server->state == SERVER_ACTIVE && may_vote;
     }
     const uint32_t n = place_voters(servers, p != NULL ? p->replicas : 3, a->multi);
@@ -425,8 +414,7 @@ struct availability availability_of(struct server *s, const struct meta_keyspace
  * started. Until then, the server has not proved that it is part of a quorum. */
 static bool has_found_meta_leader(const struct server *s)
 {
-    const struct group_state *gs = server_group_state_find(s,
-                                                           (struct group_id){META_GROUP});
+    const struct group_state *gs = server_group_state_find(s, (struct group_id){META_GROUP});
     struct raft_health health;
 
     if (group_state_replica(gs) == NULL) return false;

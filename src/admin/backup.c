@@ -80,10 +80,9 @@ struct backup *backup_new(struct server *s, struct client_ctx *c)
 {
     if (s->n_backups >= BACKUPS_MAX) {
         char text[96];
-        snprintf(
-            text, sizeof text,
-            "FULL too many backups: at most %d at a time on one server; try again later",
-            BACKUPS_MAX);
+        snprintf(text, sizeof text,
+                 "FULL too many backups: at most %d at a time on one server; try again later",
+                 BACKUPS_MAX);
         client_ctx_error(s, c, text);
         return NULL;
     }
@@ -99,14 +98,12 @@ struct backup *backup_new(struct server *s, struct client_ctx *c)
 
 /* Writes the reply to BACKUP BEGIN, which identifies the shard and the log position of
  * the backup. */
-static void reply_head(const struct server *s, const struct backup_part *p,
-                       struct reply *r)
+static void reply_head(const struct server *s, const struct backup_part *p, struct reply *r)
 {
     const struct store_base base = store_export_base(p->copy);
     char cluster[20], slots[24];
 
-    snprintf(cluster, sizeof cluster, "%016llx",
-             (unsigned long long)s->identity.cluster.v);
+    snprintf(cluster, sizeof cluster, "%016llx", (unsigned long long)s->identity.cluster.v);
     snprintf(slots, sizeof slots, "%u-%u", p->slot_first, p->slot_last);
     reply_map(r, 9);
     reply_pair_str(r, "cluster", cluster);
@@ -128,22 +125,19 @@ static bool is_known(const struct server *s, struct group_id group)
            !meta_reshard_is_staged(&s->meta, shard);
 }
 
-bool backup_part_of(const struct server *s, struct group_id group,
-                    struct backup_part *out)
+bool backup_part_of(const struct server *s, struct group_id group, struct backup_part *out)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, group);
 
     if (!is_known(s, group)) return false;
-    *out = (struct backup_part){
-        .group = group,
-        .keyspace = meta_keyspace(&s->meta, shard->keyspace)->name,
-        .slot_first = shard->slot_first,
-        .slot_last = shard->slot_last};
+    *out = (struct backup_part){.group = group,
+                                .keyspace = meta_keyspace(&s->meta, shard->keyspace)->name,
+                                .slot_first = shard->slot_first,
+                                .slot_last = shard->slot_last};
     return true;
 }
 
-static void give(struct server *s, struct backup *b, const struct backup_part *p,
-                 struct reply *r)
+static void give(struct server *s, struct backup *b, const struct backup_part *p, struct reply *r)
 {
     const struct client_ctx *c = b->client_ctx;
 
@@ -199,8 +193,7 @@ static bool is_written(struct server *s, struct begin *w)
         open_part(s, w, &part);
         return true;
     }
-    if (shard_applied(gs->shard).v < w->wanted.v || s->now.ns < w->ask_at.ns)
-        return false;
+    if (shard_applied(gs->shard).v < w->wanted.v || s->now.ns < w->ask_at.ns) return false;
     w->ask_at.ns = s->now.ns + ASK_AGAIN_MS * MS_NS;
     if (shard_busy(gs->shard)) return false;
     shard_want_checkpoint(gs->shard);
@@ -248,9 +241,8 @@ static void begin_too_late(struct server *s, struct task *t)
     struct reply r = {&t->answer->bytes, t->resp};
 
     (void)s;
-    reply_error(&r,
-                "NOQUORUM backup timed out: the shard's log was not committed and "
-                "checkpointed within 60 seconds; check this server's log and try again");
+    reply_error(&r, "NOQUORUM backup timed out: the shard's log was not committed and "
+                    "checkpointed within 60 seconds; check this server's log and try again");
 }
 
 static void begin_end(struct server *s, struct task *t)
@@ -323,8 +315,7 @@ static void begin(struct server *s, struct client_ctx *c, struct bytes number)
 
     /* BACKUP FIX opened a reader for this shard, but the shard's keyspace has been
      * dropped since. The reader of a shard that a resharding has replaced stays valid. */
-    if (fixed.copy != NULL && !is_known(s, group) &&
-        meta_reshard_successor(&s->meta, group) == 0) {
+    if (fixed.copy != NULL && !is_known(s, group) && meta_reshard_successor(&s->meta, group) == 0) {
         store_export_close(fixed.copy);
         fixed.copy = NULL;
     }
@@ -421,8 +412,7 @@ static void next(struct server *s, struct client_ctx *c)
 
 static bool is_too_old(const struct server *s, const struct backup *b)
 {
-    const uint64_t due_ns = b->given / BACKUP_RATE_BYTES_S * SEC_NS +
-                            BACKUP_GRACE_MS * MS_NS;
+    const uint64_t due_ns = b->given / BACKUP_RATE_BYTES_S * SEC_NS + BACKUP_GRACE_MS * MS_NS;
 
     if (b->used.ns == 0 || b->ended) return false;
     return (b->source != NULL && s->now.ns - b->opened.ns > due_ns) ||
@@ -434,8 +424,7 @@ void backups_on_iteration(struct server *s)
     for (struct backup *b = s->admin->backups; b != NULL; b = b->next) {
         backup_hold_on_iteration(s, b);
         if (!is_too_old(s, b)) continue;
-        server_log(s, LOG_WARNING,
-                   "backup aborted: client %llu was idle or read too slowly",
+        server_log(s, LOG_WARNING, "backup aborted: client %llu was idle or read too slowly",
                    (unsigned long long)b->client_ctx->number);
         source_close(b);
         backup_let_go(s, b);

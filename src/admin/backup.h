@@ -60,8 +60,7 @@ struct backup *backup_new(struct server *s, struct client_ctx *c);
  * shard. */
 struct group_id backup_shard(struct bytes number);
 /* Fills `out` and returns true if the shard exists and serves clients. */
-bool backup_part_of(const struct server *s, struct group_id group,
-                    struct backup_part *out);
+bool backup_part_of(const struct server *s, struct group_id group, struct backup_part *out);
 /* Returns whether the shard exists and this server leads it. If not, also replies to the
  * client with an error or a redirect. */
 bool backup_is_here(struct server *s, struct client_ctx *c, struct group_id group);
@@ -71,8 +70,7 @@ struct request *backup_round(struct server *s, struct group_id group);
 
 /* ---- hold.c ---- */
 /* Executes BACKUP HOLD. `args` are the shard numbers. */
-void backup_hold(struct server *s, struct client_ctx *c, const struct bytes *args,
-                 uint32_t n_args);
+void backup_hold(struct server *s, struct client_ctx *c, const struct bytes *args, uint32_t n_args);
 /* Executes BACKUP FIX, which freezes the state of the shards that BACKUP HOLD has paused,
  * and opens a reader of that state for each shard. */
 void backup_fix(struct server *s, struct client_ctx *c);

@@ -11,8 +11,7 @@ void backup_time_load(struct server *s)
     struct backup_time *t = &s->admin->backup_time;
     struct bytes value;
 
-    if (s->config.kv.ops->get(s->kv_reader, BACKUP_TIME_KEY, &value) &&
-        value.len == sizeof t->ms)
+    if (s->config.kv.ops->get(s->kv_reader, BACKUP_TIME_KEY, &value) && value.len == sizeof t->ms)
         t->ms = t->job_ms = load_u64le(value.at);
 }
 

@@ -60,8 +60,8 @@ static const struct task_kind check_kind = {
 
 /* ---- replies of the replicas ---- */
 
-static void take_status(const struct server *s, struct checked_shard *c,
-                        struct checked_replica *r, const struct integrity_status *status)
+static void take_status(const struct server *s, struct checked_shard *c, struct checked_replica *r,
+                        const struct integrity_status *status)
 {
     const bool is_same_process = status->incarnation == r->status.incarnation;
     const uint64_t state = status->state;
@@ -71,8 +71,7 @@ static void take_status(const struct server *s, struct checked_shard *c,
                       (is_same_process && status->corruptions > r->status.corruptions);
     r->had_diverged |= state == INTEGRITY_DIVERGED ||
                        (is_same_process && status->divergences > r->status.divergences);
-    if (status->corrupt_records > r->corrupt_records)
-        r->corrupt_records = status->corrupt_records;
+    if (status->corrupt_records > r->corrupt_records) r->corrupt_records = status->corrupt_records;
     if (!status->is_blocked) r->unblocked = s->now;
     if (!is_same_process && c->leader == r) c->leader = NULL;
     if (!r->probe.has_ended) integrity_probe_update(&r->probe, status);
@@ -94,8 +93,7 @@ static void deliver(const struct server *s, struct task *list, struct server_id 
     }
 }
 
-static void on_status(struct server *s, struct server_id from,
-                      const struct integrity_message *m)
+static void on_status(struct server *s, struct server_id from, const struct integrity_message *m)
 {
     deliver(s, s->route->tasks.waiting.first, from, m);
     deliver(s, s->route->tasks.due.first, from, m);
@@ -112,8 +110,7 @@ static void enter_phase(struct server *s, struct checked_shard *c, enum check_ph
         c->replicas[i].has_replied = false;
 }
 
-static struct checked_shard *shard_begin_check(struct server *s,
-                                               const struct meta_shard *record)
+static struct checked_shard *shard_begin_check(struct server *s, const struct meta_shard *record)
 {
     struct meta_target target;
 
@@ -179,8 +176,8 @@ static bool waits_for_replica(const struct server *s, const struct checked_shard
 
     for (uint32_t i = 0; i < c->n; i++) {
         const struct checked_replica *r = &c->replicas[i];
-        if (is_reachable(s, r) && (!r->has_replied || !r->probe.has_ended ||
-                                   (repairs && is_being_repaired(s, r))))
+        if (is_reachable(s, r) &&
+            (!r->has_replied || !r->probe.has_ended || (repairs && is_being_repaired(s, r))))
             return true;
     }
     return false;
@@ -198,8 +195,7 @@ static bool has_compared(struct server *s, struct checked_shard *c)
     if (leader != NULL) {
         if (leader->status.comparisons_ended >= c->comparison)
             c->outcome = (enum integrity_outcome)leader->status.outcome;
-        if (c->outcome != OUTCOME_INCOMPLETE || ++c->attempts == COMPARISONS_MAX)
-            return true;
+        if (c->outcome != OUTCOME_INCOMPLETE || ++c->attempts == COMPARISONS_MAX) return true;
         c->leader = NULL;
         c->since = s->now;
     }
@@ -250,8 +246,7 @@ static const char *result_of(const struct server *s, const struct checked_shard 
     return **problem != 0 ? "unchecked" : "healthy";
 }
 
-static void put_rows(const struct server *s, struct check *k,
-                     const struct checked_shard *c)
+static void put_rows(const struct server *s, struct check *k, const struct checked_shard *c)
 {
     struct reply out = {&k->rows, k->task.resp};
 

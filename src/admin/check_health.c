@@ -42,8 +42,7 @@ static bool has_data(const struct meta_shard *shard, struct server_id id,
     const struct server_id *ids = is_changing ? shard->old : shard->voters;
     const uint8_t n = is_changing ? shard->n_old : shard->n_voters;
 
-    if (row->role != REPORT_ACCEPTOR)
-        return row->role != REPORT_LEARNER || row->applied.v > 0;
+    if (row->role != REPORT_ACCEPTOR) return row->role != REPORT_LEARNER || row->applied.v > 0;
     for (uint8_t i = 0; i < n; i++)
         if (ids[i].v == id.v) return true;
     return false;
@@ -79,8 +78,7 @@ void health_explain_integrity(const struct server *s, const struct gather *g,
 {
     const struct tally t = count_replicas(g, shard);
     const bool is_rebuilt = t.worst == INTEGRITY_HEALTHY;
-    const char *name = meta_server_name(&s->meta,
-                                        is_rebuilt ? shard->withdrawn[0] : t.server);
+    const char *name = meta_server_name(&s->meta, is_rebuilt ? shard->withdrawn[0] : t.server);
 
     snprintf(h->why, sizeof h->why, "shard %u on %s: %s%s%s", shard->group.v, name,
              is_rebuilt ? "the replica was corrupt and is being rebuilt"
@@ -102,25 +100,22 @@ void health_explain_integrity(const struct server *s, const struct gather *g,
                  "nothing was changed; find out which replica is right, as described in "
                  "docs/operations/integrity.md");
     } else if (t.healthy > 0 && t.is_stranded) {
-        snprintf(
-            h->help, sizeof h->help,
-            "no automatic repair is possible; copy the recent writes that you need "
-            "from %s, because the others will be lost; then restart it with an empty "
-            "data directory and run: sennit cluster replace %s; see "
-            "docs/operations/integrity.md",
-            name, name);
+        snprintf(h->help, sizeof h->help,
+                 "no automatic repair is possible; copy the recent writes that you need "
+                 "from %s, because the others will be lost; then restart it with an empty "
+                 "data directory and run: sennit cluster replace %s; see "
+                 "docs/operations/integrity.md",
+                 name, name);
     } else if (t.healthy > 0) {
         snprintf(h->help, sizeof h->help,
                  "the repair is automatic; check the disk and the memory of %s", name);
     } else if (t.halted == t.corrupt) {
-        snprintf(h->help, sizeof h->help,
-                 "restore a backup; see docs/operations/integrity.md");
+        snprintf(h->help, sizeof h->help, "restore a backup; see docs/operations/integrity.md");
     } else if (t.corrupt > 1 && meta_has_sites(&s->meta, shard) &&
                !meta_has_acceptors(&s->meta, shard)) {
-        snprintf(
-            h->help, sizeof h->help,
-            "reduce the keyspace to one replica and write the corrupt keys again, or "
-            "restore a backup; see docs/operations/integrity.md");
+        snprintf(h->help, sizeof h->help,
+                 "reduce the keyspace to one replica and write the corrupt keys again, or "
+                 "restore a backup; see docs/operations/integrity.md");
     } else {
         snprintf(h->help, sizeof h->help,
                  "the log of %s names the corrupt keys; write or delete them, or restore "

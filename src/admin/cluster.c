@@ -41,8 +41,7 @@ static uint64_t divided_epoch(const struct slot_map *t)
     const uint64_t seen = t->hash, now = (uint64_t)s->wall.ms / 1000;
 
     if (seen != s->admin->deal_seen)
-        s->admin->deal_epoch = now > s->admin->deal_epoch ? now
-                                                          : s->admin->deal_epoch + 1;
+        s->admin->deal_epoch = now > s->admin->deal_epoch ? now : s->admin->deal_epoch + 1;
     s->admin->deal_seen = seen;
     return s->admin->deal_epoch;
 }
@@ -57,9 +56,7 @@ static uint64_t epoch(const struct slot_map *t)
     if (t->is_divided) return divided_epoch(t);
 
     const struct meta_shard *shard = admin_default_shard(s, 0);
-    const struct group_state *gs = shard == NULL
-                                       ? NULL
-                                       : server_group_state_find(s, shard->group);
+    const struct group_state *gs = shard == NULL ? NULL : server_group_state_find(s, shard->group);
 
     if (gs == NULL) return 0;
     return gs->shard != NULL ? shard_term(gs->shard).v : gs->route->hint_term.v;
@@ -70,8 +67,7 @@ static void node_slots(const struct slot_map *t, struct server_id id, struct buf
     struct slot_map_range part;
 
     for (uint32_t i = 0; slot_map_range(t, i, &part); i++)
-        if (part.master.v == id.v)
-            buf_putf(out, " %u-%u", part.slots.first, part.slots.end - 1);
+        if (part.master.v == id.v) buf_putf(out, " %u-%u", part.slots.first, part.slots.end - 1);
 }
 
 /* Returns whether `host` is a name and not an IP address. CLUSTER NODES prints a host
@@ -95,8 +91,7 @@ static bool reads_names(const struct server *s, struct client_ctx *c)
 {
     const uint64_t before = s->config.password.len > 0 ? 1 : 0;
 
-    if (c->nodes_asked == before + 1 && c->commands_total == before + 2)
-        c->reads_names = true;
+    if (c->nodes_asked == before + 1 && c->commands_total == before + 2) c->reads_names = true;
     c->nodes_asked = c->commands_total;
     return c->reads_names;
 }
@@ -116,14 +111,12 @@ static void node(const struct slot_map *t, const struct meta_server *server,
     admin_address(meta_text_bytes(&server->peer), &peer);
     admin_node_id(s, server->id, id);
     if (replica) admin_node_id(s, master, its_master);
-    const char *host = with_name                   ? server->name.at
-                       : is_host_name(client.host) ? client.host
-                                                   : "";
+    const char *host = with_name ? server->name.at : is_host_name(client.host) ? client.host : "";
     buf_putf(out, "%s %s:%lld@%lld%s%s %s%s%s %s 0 0 %llu %s", id, client.host,
              (long long)client.port, (long long)peer.port, host[0] != 0 ? "," : "", host,
-             server->id.v == s->identity.server.v ? "myself," : "",
-             replica ? "slave" : "master", up ? "" : ",fail?", its_master,
-             (unsigned long long)epoch(t), up ? "connected" : "disconnected");
+             server->id.v == s->identity.server.v ? "myself," : "", replica ? "slave" : "master",
+             up ? "" : ",fail?", its_master, (unsigned long long)epoch(t),
+             up ? "connected" : "disconnected");
     buf_put(out, slots.at, slots.len);
     buf_put_u8(out, '\n');
     buf_free(&slots);
@@ -133,8 +126,7 @@ static void nodes(const struct slot_map *t, struct reply *r)
 {
     struct server *s = t->s;
     const struct meta_shard *shard = admin_default_shard(s, 0);
-    const struct server_id master = shard == NULL ? s->identity.server
-                                                  : admin_master(s, shard);
+    const struct server_id master = shard == NULL ? s->identity.server : admin_master(s, shard);
     const bool with_names = reads_names(s, s->admin->asking);
     struct buf text = buf_new(s->mem);
 
@@ -176,10 +168,9 @@ static void info(const struct slot_map *t, struct reply *r)
              "cluster_slots_ok:%u\r\ncluster_slots_pfail:0\r\ncluster_slots_fail:%u\r\n"
              "cluster_known_nodes:%u\r\ncluster_size:%u\r\ncluster_current_epoch:%llu\r\n"
              "cluster_my_epoch:%llu\r\ncluster_feature_level:%u\r\n",
-             led == slots && slots > 0 ? "ok" : "fail", slots, led, slots - led,
-             s->meta.n_servers, t->is_divided ? slot_map_masters(t) : led > 0,
-             (unsigned long long)epoch(t), (unsigned long long)epoch(t),
-             s->meta.cluster.feature);
+             led == slots && slots > 0 ? "ok" : "fail", slots, led, slots - led, s->meta.n_servers,
+             t->is_divided ? slot_map_masters(t) : led > 0, (unsigned long long)epoch(t),
+             (unsigned long long)epoch(t), s->meta.cluster.feature);
     reply_verbatim(r, "txt", buf_bytes(&text));
     buf_free(&text);
 }
@@ -247,8 +238,7 @@ static void shard_node(const struct slot_map *t, const struct slot_map_range *pa
                        struct server_id id, struct reply *r)
 {
     const struct server *s = t->s;
-    const struct meta_shard *shard = part->shard != NULL ? part->shard
-                                                         : admin_default_shard(s, 0);
+    const struct meta_shard *shard = part->shard != NULL ? part->shard : admin_default_shard(s, 0);
     struct address at;
     char text[ADMIN_NODE_ID_MAX];
 
@@ -291,8 +281,8 @@ static void shards(const struct slot_map *t, struct reply *r)
     }
 }
 
-void admin_cluster(struct server *s, const struct command *command,
-                   const struct bytes *args, struct reply *r)
+void admin_cluster(struct server *s, const struct command *command, const struct bytes *args,
+                   struct reply *r)
 {
     const struct meta_shard *shard = admin_default_shard(s, 0);
     struct slot_map t;

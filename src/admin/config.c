@@ -49,14 +49,12 @@ static void number_set(struct server *s, const struct setting *at, uint64_t v)
 
 /* ---- GET ---- */
 
-static bool value_text(const struct server *s, const struct setting *at,
-                       char out[VALUE_TEXT_MAX])
+static bool value_text(const struct server *s, const struct setting *at, char out[VALUE_TEXT_MAX])
 {
     uint64_t v;
 
     if (at == &settings[SETTING_CLUSTER_ENABLED]) {
-        snprintf(out, VALUE_TEXT_MAX, "%s",
-                 present_to(s, s->admin->asking).cluster ? "yes" : "no");
+        snprintf(out, VALUE_TEXT_MAX, "%s", present_to(s, s->admin->asking).cluster ? "yes" : "no");
     } else if (at->kind == SETTING_IS_FIXED) {
         snprintf(out, VALUE_TEXT_MAX, "%s", at->text);
     } else if (at == &settings[SETTING_NAME]) {
@@ -77,8 +75,7 @@ static struct bytes lowered(struct bytes text, uint8_t *out, size_t room)
     const size_t len = text.len < room ? text.len : room;
 
     for (size_t i = 0; i < len; i++)
-        out[i] = text.at[i] >= 'A' && text.at[i] <= 'Z' ? (uint8_t)(text.at[i] + 32)
-                                                        : text.at[i];
+        out[i] = text.at[i] >= 'A' && text.at[i] <= 'Z' ? (uint8_t)(text.at[i] + 32) : text.at[i];
     return (struct bytes){out, len};
 }
 
@@ -86,8 +83,7 @@ static bool is_asked(const char *name, const struct bytes *patterns, uint32_t n)
 {
     for (uint32_t i = 0; name != NULL && i < n; i++) {
         uint8_t lower[128];
-        if (glob_match(lowered(patterns[i], lower, sizeof lower), bytes_of_str(name)))
-            return true;
+        if (glob_match(lowered(patterns[i], lower, sizeof lower), bytes_of_str(name))) return true;
     }
     return false;
 }
@@ -102,8 +98,7 @@ static void get(struct server *s, const struct bytes *patterns, uint32_t n_patte
     uint32_t n = 0;
 
     for (uint32_t i = 0; i < SETTINGS; i++) {
-        const char *const names[] = {settings[i].name, settings[i].redis,
-                                     settings[i].old_name};
+        const char *const names[] = {settings[i].name, settings[i].redis, settings[i].old_name};
         for (uint32_t k = 0; k < sizeof names / sizeof *names; k++) {
             char value[VALUE_TEXT_MAX];
             if (!is_asked(names[k], patterns, n_patterns)) continue;
@@ -169,8 +164,7 @@ static bool is_fit(const struct server *s, const struct setting *at, struct byte
  * with which CONFIG GET stands in for one. */
 static bool may_be_saved(const struct setting *at, struct bytes value)
 {
-    if (at->kind == SETTING_IS_PASSPHRASE)
-        return !bytes_equal(value, BYTES_OF(SETTING_HIDDEN));
+    if (at->kind == SETTING_IS_PASSPHRASE) return !bytes_equal(value, BYTES_OF(SETTING_HIDDEN));
     return value.len > 0 || at->may_be_empty;
 }
 
@@ -192,8 +186,7 @@ static void apply(struct server *s, const struct setting *at, struct bytes value
     } else {
         return;
     }
-    if (s->config.config_set != NULL)
-        s->config.config_set(s->config.world, at->name, text);
+    if (s->config.config_set != NULL) s->config.config_set(s->config.world, at->name, text);
 }
 
 /* Returns whether CONFIG SET accepts all its arguments. If not, writes the error to `r`. */
@@ -208,9 +201,8 @@ static bool are_fit(const struct server *s, const struct bytes *args, uint32_t n
         const struct setting *at = setting_find(args[i]);
         if (at == NULL) {
             const struct bytes name = redact_argument(args, n_args, i);
-            reply_errorf(
-                r, "ERR Unknown option or number of arguments for CONFIG SET - '%.*s'",
-                (int)(name.len < 128 ? name.len : 128), (const char *)name.at);
+            reply_errorf(r, "ERR Unknown option or number of arguments for CONFIG SET - '%.*s'",
+                         (int)(name.len < 128 ? name.len : 128), (const char *)name.at);
             return false;
         }
         if (!is_fit(s, at, args[i], args[i + 1], r)) return false;
@@ -219,8 +211,7 @@ static bool are_fit(const struct server *s, const struct bytes *args, uint32_t n
 }
 
 /* Executes CONFIG SET. The command is atomic, because are_fit() has accepted all values. */
-static void set(struct server *s, const struct bytes *args, uint32_t n_args,
-                struct reply *r)
+static void set(struct server *s, const struct bytes *args, uint32_t n_args, struct reply *r)
 {
     for (uint32_t i = 2; i < n_args; i += 2)
         apply(s, setting_find(args[i]), args[i + 1]);
@@ -238,8 +229,8 @@ static bool has_replied(struct server *s, const char *text)
 
 struct set_task {
     struct task task;
-    struct buf texts, args; /* A copy of the command; `args` points into `texts`. */
-    uint64_t request;       /* The host's request to reload files. */
+    struct buf texts, args;         /* A copy of the command; `args` points into `texts`. */
+    uint64_t request;               /* The host's request to reload files. */
     struct propagation propagation; /* The progress of a new maxmemory-policy. */
 };
 
@@ -253,8 +244,7 @@ static void set_task_finish(struct server *s, struct task *t)
 {
     const struct set_task *st = (struct set_task *)(void *)t;
 
-    set(s, (const void *)st->args.at, count_args(st),
-        &(struct reply){&t->answer->bytes, t->resp});
+    set(s, (const void *)st->args.at, count_args(st), &(struct reply){&t->answer->bytes, t->resp});
 }
 
 static void set_task_end(struct server *s, struct task *t)
@@ -290,8 +280,8 @@ static bool reload_step(struct server *s, struct task *t)
 {
     struct set_task *st = (struct set_task *)(void *)t;
     const struct bytes *args = (const void *)st->args.at;
-    const char *text = s->config.config_reload(s->config.world, args + 2,
-                                               count_args(st) - 2, &st->request);
+    const char *text = s->config.config_reload(s->config.world, args + 2, count_args(st) - 2,
+                                               &st->request);
 
     if (!has_replied(s, text)) return false;
     if (strcmp(text, "OK") == 0)
@@ -322,8 +312,7 @@ struct set_needs {
     enum evict_policy policy;
 };
 
-static struct set_needs needs_of(const struct server *s, const struct bytes *args,
-                                 uint32_t n_args)
+static struct set_needs needs_of(const struct server *s, const struct bytes *args, uint32_t n_args)
 {
     struct set_needs needs = {0};
     uint64_t v;
@@ -332,8 +321,7 @@ static struct set_needs needs_of(const struct server *s, const struct bytes *arg
         const struct setting *at = setting_find(args[i]);
         if (at == NULL) continue;
         needs.reload |= at->reloads != RELOAD_NONE && s->config.config_reload != NULL;
-        if (at != &settings[SETTING_MAXMEMORY_POLICY] ||
-            !setting_read(at, args[i + 1], &v))
+        if (at != &settings[SETTING_MAXMEMORY_POLICY] || !setting_read(at, args[i + 1], &v))
             continue;
         needs.policy = (enum evict_policy)v;
         needs.new_policy = needs.policy != admin_maxmemory_policy(s) ||
@@ -343,8 +331,7 @@ static struct set_needs needs_of(const struct server *s, const struct bytes *arg
 }
 
 /* Returns whether maxmemory-policy can be changed now. If not, writes the error to `r`. */
-static bool may_change_policy(const struct server *s, struct set_needs needs,
-                              struct reply *r)
+static bool may_change_policy(const struct server *s, struct set_needs needs, struct reply *r)
 {
     const struct bytes name = BYTES_OF("maxmemory-policy");
 
@@ -363,8 +350,8 @@ static bool may_change_policy(const struct server *s, struct set_needs needs,
     return false;
 }
 
-bool admin_config_set_starts(struct server *s, struct client_ctx *c,
-                             const struct bytes *args, uint32_t n_args)
+bool admin_config_set_starts(struct server *s, struct client_ctx *c, const struct bytes *args,
+                             uint32_t n_args)
 {
     static const struct task_kind reload = {.size = sizeof(struct set_task),
                                             .outlives = true,
@@ -387,8 +374,7 @@ bool admin_config_set_starts(struct server *s, struct client_ctx *c,
     if (!is_valid) return false;
     struct task *t = set_task_new(s, c, needs.reload ? &reload : &policy, args, n_args);
     if (needs.new_policy) {
-        const struct meta_command command = {.kind = META_COMMAND_EVICT,
-                                             .evict = needs.policy};
+        const struct meta_command command = {.kind = META_COMMAND_EVICT, .evict = needs.policy};
         task_call(s, t, request_meta_command(s, c->resp, &command));
     }
     task_start(s, t);
@@ -426,15 +412,14 @@ void admin_config_rewrite(struct server *s, struct client_ctx *c)
     task_start(s, task_new(s, c, &kind));
 }
 
-void admin_config(struct server *s, const struct command *command,
-                  const struct bytes *args, uint32_t n_args, struct reply *r)
+void admin_config(struct server *s, const struct command *command, const struct bytes *args,
+                  uint32_t n_args, struct reply *r)
 {
     if (command->id == COMMAND_CONFIG_GET) {
         get(s, args + 2, n_args - 2, r);
     } else if (command->id == COMMAND_CONFIG_SET) {
         const struct set_needs needs = needs_of(s, args, n_args);
-        if (are_fit(s, args, n_args, r) &&
-            (!needs.new_policy || may_change_policy(s, needs, r)))
+        if (are_fit(s, args, n_args, r) && (!needs.new_policy || may_change_policy(s, needs, r)))
             set(s, args, n_args, r);
     } else {
         info_reset(s);

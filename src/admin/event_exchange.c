@@ -26,17 +26,14 @@ enum {
     HISTORY_RETRY_MS = 3000,
 };
 
-static bool send(struct server *s, struct server_id to, enum report_kind kind,
-                 struct bytes records)
+static bool send(struct server *s, struct server_id to, enum report_kind kind, struct bytes records)
 {
     return report_send(s, to, &(struct report){.kind = kind, .records = records}, NULL);
 }
 
-static void put_event(const struct server *s, const struct cluster_event *e,
-                      struct buf *out)
+static void put_event(const struct server *s, const struct cluster_event *e, struct buf *out)
 {
-    if (e->kind == CLUSTER_EVENT_SIDE_EFFECT &&
-        s->meta.cluster.feature < META_FEATURE_WARNINGS)
+    if (e->kind == CLUSTER_EVENT_SIDE_EFFECT && s->meta.cluster.feature < META_FEATURE_WARNINGS)
         return;
     status_record_put(out, &(struct status_record){.kind = STATUS_RECORD_EVENT,
                                                    .as.event = {
@@ -67,8 +64,7 @@ static bool update_own_profile(struct server *s, struct member *self)
     if (self->profile.len == 0) {
         if (status_host_text(s, "data_directory", directory, sizeof directory))
             p->data_directory = bytes_of_str(directory);
-        if (status_host_text(s, "launch", launch, sizeof launch))
-            p->launch = bytes_of_str(launch);
+        if (status_host_text(s, "launch", launch, sizeof launch)) p->launch = bytes_of_str(launch);
         if (!status_host_text(s, "usable_memory", memory, sizeof memory) ||
             !parse_size(bytes_of_str(memory), &p->memory_available))
             p->memory_available = 0;
@@ -103,8 +99,8 @@ static void send_events(struct server *s, struct server_id to, struct member *m,
 
     if (!is_new && sent_id == log->last_id) return;
     if (is_new) buf_put(&records, profile.at, profile.len);
-    for (uint32_t i = first_after(log, sent_id);
-         i < log->n && records.len < EVENTS_BYTES_MAX; i++) {
+    for (uint32_t i = first_after(log, sent_id); i < log->n && records.len < EVENTS_BYTES_MAX;
+         i++) {
         const struct cluster_event *e = log->at[i];
         sent_id = e->id;
         if (e->origin.v == s->incarnation.v && cluster_event_type(e->kind)->shared)
@@ -126,10 +122,8 @@ static bool can_exchange(const struct server *s, struct server_id id)
 static void ask_history(struct server *s, struct event_exchange *x)
 {
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
-        const struct server_id id =
-            s->meta.servers[x->history_asks++ % s->meta.n_servers]->id;
-        if (!can_exchange(s, id) || !send(s, id, REPORT_ASK_HISTORY, BYTES_OF("")))
-            continue;
+        const struct server_id id = s->meta.servers[x->history_asks++ % s->meta.n_servers]->id;
+        if (!can_exchange(s, id) || !send(s, id, REPORT_ASK_HISTORY, BYTES_OF(""))) continue;
         x->history_due.ns = s->now.ns + HISTORY_RETRY_MS * MS_NS;
         return;
     }
@@ -147,8 +141,7 @@ void event_exchange_tick(struct server *s)
         if (has_changed) m->sent_on.v = 0;
         if (can_exchange(s, id)) send_events(s, id, m, buf_bytes(&self->profile));
     }
-    if (!x->has_history && status->timeline.began.ms != 0 &&
-        s->now.ns >= x->history_due.ns)
+    if (!x->has_history && status->timeline.began.ms != 0 && s->now.ns >= x->history_due.ns)
         ask_history(s, x);
 }
 
@@ -169,17 +162,14 @@ static void send_history(struct server *s, struct server_id to)
 
 /* ---- receiving ---- */
 
-static void take_profile(struct server *s, struct server_id from,
-                         const struct status_record *r)
+static void take_profile(struct server *s, struct server_id from, const struct status_record *r)
 {
     const struct status_profile *p = &r->as.profile;
     /* A server that has just joined may not be in the local metadata yet. */
-    struct member *m = p->server == from.v
-                           ? status_member(s, from)
-                           : hmap_find(&s->admin->status->members, p->server);
+    struct member *m = p->server == from.v ? status_member(s, from)
+                                           : hmap_find(&s->admin->status->members, p->server);
 
-    if (m == NULL || p->server == s->identity.server.v || p->http.len > META_ADDRESS_MAX)
-        return;
+    if (m == NULL || p->server == s->identity.server.v || p->http.len > META_ADDRESS_MAX) return;
     /* A server's own profile is newer than the copy that a third server has. */
     if (p->server != from.v && m->profile.len > 0) return;
     m->profile.len = 0;
@@ -205,8 +195,7 @@ static bool is_wanted(struct server *s, const struct status_event *e, bool is_hi
         return false;
     if (e->origin == s->incarnation.v) return false;
     /* A full log may have dropped this very event. */
-    if (log->n == EVENT_LOG_MAX && (int64_t)e->until_ms <= log->at[0]->time.ms)
-        return false;
+    if (log->n == EVENT_LOG_MAX && (int64_t)e->until_ms <= log->at[0]->time.ms) return false;
     if (cluster_event_type((enum cluster_event_kind)e->kind)->shared)
         return s->config.mutant == MUTANT_events_repeated || !is_duplicate(log, e);
     return is_history && (int64_t)e->time_ms < s->admin->status->timeline.began.ms;
@@ -228,8 +217,7 @@ static void take_event(struct server *s, const struct status_event *e)
     status_check_soon(s);
 }
 
-void event_exchange_message(struct server *s, struct server_id from,
-                            const struct report *r)
+void event_exchange_message(struct server *s, struct server_id from, const struct report *r)
 {
     struct event_exchange *x = &s->admin->status->exchange;
     const bool is_history = r->kind == REPORT_HISTORY;
@@ -241,8 +229,7 @@ void event_exchange_message(struct server *s, struct server_id from,
     x->has_history = x->has_history || is_history;
     while (status_record_next(&in, &record)) {
         if (record.kind == STATUS_RECORD_PROFILE) take_profile(s, from, &record);
-        if (record.kind == STATUS_RECORD_EVENT &&
-            is_wanted(s, &record.as.event, is_history))
+        if (record.kind == STATUS_RECORD_EVENT && is_wanted(s, &record.as.event, is_history))
             take_event(s, &record.as.event);
     }
 }

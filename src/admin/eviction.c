@@ -15,8 +15,7 @@ static const struct report_row *best_row(const struct gather *g, struct group_id
     for (uint32_t i = 0; (i = gather_next_holder(g, group, i)) < g->n_parts; i++) {
         const struct report_row *row = gather_row(&g->parts[i], group);
         if (!row->has_usage) continue;
-        if (best == NULL || (row->role == REPORT_LEADER && row->term.v >= best->term.v))
-            best = row;
+        if (best == NULL || (row->role == REPORT_LEADER && row->term.v >= best->term.v)) best = row;
     }
     return best;
 }
@@ -67,15 +66,13 @@ static void reply_info(struct server *s, const struct gather *g, struct reply *r
     const struct mirror_summary mirror = mirror_summary_of(s, g, k->id);
     const bool has_usage = policy_limits_data(&k->policy);
     const bool has_mirror = mirror.worst.state != MIRROR_NONE;
-    keyspace_info_reply(
-        s, meta_text_bytes(&k->name),
-        (has_usage ? USAGE_PAIRS : 0u) + (has_mirror ? MIRROR_INFO_PAIRS : 0u), r);
+    keyspace_info_reply(s, meta_text_bytes(&k->name),
+                        (has_usage ? USAGE_PAIRS : 0u) + (has_mirror ? MIRROR_INFO_PAIRS : 0u), r);
     if (has_mirror) mirror_summary_reply(&mirror, r);
     if (!has_usage) return;
     reply_pair_int(r, "data_size", u.is_known ? (int64_t)u.data_bytes : -1);
     reply_pair_int(r, "data_limit",
-                   u.is_known || k->policy.maxmemory_bytes > 0 ? (int64_t)u.limit_bytes
-                                                               : -1);
+                   u.is_known || k->policy.maxmemory_bytes > 0 ? (int64_t)u.limit_bytes : -1);
     reply_pair_uint(r, "evicted_keys", u.evicted);
 }
 

@@ -95,16 +95,14 @@ static bool leads_rather(const struct shard_view *a, const struct report_row *ro
     if (a->has_sites)
         return (row->role == REPORT_SITE || row->role == REPORT_ACCEPTOR) &&
                (a->lead == NULL || (row->problem.len == 0 && a->lead->problem.len > 0));
-    return row->role == REPORT_LEADER &&
-           (a->lead == NULL || row->term.v > a->lead->term.v);
+    return row->role == REPORT_LEADER && (a->lead == NULL || row->term.v > a->lead->term.v);
 }
 
 static void find_leader(struct shard_view *a)
 {
     const struct gather *g = a->gather;
 
-    for (uint32_t i = 0; (i = gather_next_holder(g, a->shard->group, i)) < g->n_parts;
-         i++) {
+    for (uint32_t i = 0; (i = gather_next_holder(g, a->shard->group, i)) < g->n_parts; i++) {
         const struct server_id id = g->parts[i].server;
         const struct report_row *row = row_at(a, id);
         if (row == NULL) continue;
@@ -145,8 +143,7 @@ static void look_at_set(struct shard_view *a, const struct server_id *ids, uint3
     for (uint32_t i = 0; i < n && i < META_REPLICAS_MAX; i++)
         with.voters.all[with.voters.n++] = ids[i];
     sort_voters(&with);
-    const int32_t spare = (int32_t)(with.voters.n - with.unreachable.n -
-                                    with.impaired.n) -
+    const int32_t spare = (int32_t)(with.voters.n - with.unreachable.n - with.impaired.n) -
                           (int32_t)with.need;
     const int32_t before = (int32_t)(a->voters.n - a->unreachable.n - a->impaired.n) -
                            (int32_t)a->need;
@@ -181,8 +178,8 @@ static void look_at_members(struct server *s, const struct gather *g,
             look_at_set(a, info.config.old, info.config.n_old, &info.config.old_rules);
         return;
     }
-    const struct raft_rules rules = meta_rules(
-        a->keyspace == NULL ? NULL : &a->keyspace->policy, shard->n_voters);
+    const struct raft_rules rules = meta_rules(a->keyspace == NULL ? NULL : &a->keyspace->policy,
+                                               shard->n_voters);
     look_at_set(a, shard->voters, shard->n_voters, &rules);
     if (a->agree && !shard->settled && shard->n_old > 0)
         look_at_set(a, shard->old, shard->n_old, &rules);
@@ -191,8 +188,8 @@ static void look_at_members(struct server *s, const struct gather *g,
 /* Fills `a` with the state of `shard`, from the servers' reports in `g`. A MODE paxos
  * shard without a working majority accepts no writes, so it is treated like a shard
  * without a leader. */
-static void look_at(struct server *s, const struct gather *g,
-                    const struct meta_shard *shard, struct shard_view *a)
+static void look_at(struct server *s, const struct gather *g, const struct meta_shard *shard,
+                    struct shard_view *a)
 {
     look_at_members(s, g, shard, a);
     if (a->agree && able(a) < a->need) a->lead = NULL;
@@ -219,8 +216,7 @@ static const char *names_of(const struct shard_view *a, const struct server_set 
         len += snprintf(out + len, NAMES_TEXT - (size_t)len, "%s%s", i > 0 ? ", " : "",
                         meta_server_name(&a->server->meta, who->all[i]));
     if (who->n > NAMES_SHOWN)
-        snprintf(out + len, NAMES_TEXT - (size_t)len, " and %u more",
-                 who->n - NAMES_SHOWN);
+        snprintf(out + len, NAMES_TEXT - (size_t)len, " and %u more", who->n - NAMES_SHOWN);
     return out;
 }
 
@@ -261,10 +257,9 @@ static void say_missing(const struct shard_view *a, struct health *h)
     char names[NAMES_TEXT];
 
     if (a->unreachable.n == 0) {
-        say(h->why, "%u of %u replicas cannot take part in writes (%s)%s%.*s",
-            a->impaired.n, a->voters.n, names_of(a, &a->impaired, names),
-            a->impairment.len > 0 ? ": " : "", (int)a->impairment.len,
-            (const char *)a->impairment.at);
+        say(h->why, "%u of %u replicas cannot take part in writes (%s)%s%.*s", a->impaired.n,
+            a->voters.n, names_of(a, &a->impaired, names), a->impairment.len > 0 ? ": " : "",
+            (int)a->impairment.len, (const char *)a->impairment.at);
         say(h->help,
             "this is temporary unless a disk is full, a disk has failed or the network "
             "is broken; check the log of %s",
@@ -275,8 +270,8 @@ static void say_missing(const struct shard_view *a, struct health *h)
     if (a->voters.n == 1)
         say(h->why, "%s, the only server that can accept writes, is unreachable", names);
     else
-        say(h->why, "%u of %u replicas %s unreachable (%s)", a->unreachable.n,
-            a->voters.n, a->unreachable.n == 1 ? "is" : "are", names);
+        say(h->why, "%u of %u replicas %s unreachable (%s)", a->unreachable.n, a->voters.n,
+            a->unreachable.n == 1 ? "is" : "are", names);
 }
 
 /* Returns the first region in the keyspace's REGIONS option that has a reachable learner.
@@ -310,8 +305,7 @@ static void say_without(const struct shard_view *a, struct health *h)
             "cluster replace --help",
             names);
     else if (a->agree)
-        say(h->help,
-            "restart %s; the keyspace is available as soon as %u replicas are reachable",
+        say(h->help, "restart %s; the keyspace is available as soon as %u replicas are reachable",
             names, a->need);
     else if (a->has_sites)
         say(h->help, "restart any of these servers; one replica is enough, and it serves "
@@ -368,8 +362,7 @@ static void say_removal_waits(const struct shard_view *a, struct health *h)
 {
     say(h->why, "shard %u: %.*s", a->shard->group.v, (int)a->lead->problem.len,
         (const char *)a->lead->problem.at);
-    say(h->help,
-        "no action is required; the remaining replicas read all their data first");
+    say(h->help, "no action is required; the remaining replicas read all their data first");
 }
 
 static void say_too_few(const struct shard_view *a, uint32_t servers, struct health *h)
@@ -381,10 +374,8 @@ static void say_too_few(const struct shard_view *a, uint32_t servers, struct hea
     else
         say(h->why, "the cluster has two servers, and only %s votes",
             meta_server_name(&a->server->meta, a->voters.all[0]));
-    say(h->help,
-        "no action is required; to tolerate a server failure, start %s with --join %.*s",
-        servers == 1 ? "two more servers" : "a third server", (int)peer.len,
-        (const char *)peer.at);
+    say(h->help, "no action is required; to tolerate a server failure, start %s with --join %.*s",
+        servers == 1 ? "two more servers" : "a third server", (int)peer.len, (const char *)peer.at);
 }
 
 /* Explains why a shard tolerates no failure although all of its servers are up. The cause
@@ -423,8 +414,7 @@ static void say_by_choice(const struct shard_view *a, struct health *h)
             "sennit keyspace alter %s REPLICAS 3",
             k->name.at);
     } else {
-        say(h->why, "only %s can accept writes until the other replicas have caught up",
-            first);
+        say(h->why, "only %s can accept writes until the other replicas have caught up", first);
         say(h->help, "wait; sennit status shows the progress of the new replicas");
     }
 }
@@ -435,11 +425,10 @@ static void say_single_copy(const struct shard_view *a, struct health *h)
     const size_t len = strlen(h->why);
 
     if (!a->agree || a->voters.n > 1 || a->shard->n_learners == 0) return;
-    snprintf(
-        h->why + len, sizeof h->why - len,
-        "; %s has the only copy of the data, because a MODE paxos replica that does not "
-        "vote receives no writes",
-        meta_server_name(&a->server->meta, a->voters.all[0]));
+    snprintf(h->why + len, sizeof h->why - len,
+             "; %s has the only copy of the data, because a MODE paxos replica that does not "
+             "vote receives no writes",
+             meta_server_name(&a->server->meta, a->voters.all[0]));
 }
 
 /* ---- health of a shard ---- */
@@ -448,8 +437,7 @@ static void say_single_copy(const struct shard_view *a, struct health *h)
  * not report that it has too few followers, so that case is computed here. */
 static struct bytes refusal_of(const struct shard_view *a)
 {
-    if (a->lead == NULL || a->has_sites || obstacle_of(a->lead).len > 0 ||
-        a->voters.n == 1 ||
+    if (a->lead == NULL || a->has_sites || obstacle_of(a->lead).len > 0 || a->voters.n == 1 ||
         a->voters.n - a->unreachable.n >= quorum_to_acknowledge(&a->rules, a->voters.n))
         return a->lead == NULL ? BYTES_OF("") : obstacle_of(a->lead);
     return bytes_of_str(refusal_text(SHARD_LONELY));
@@ -479,15 +467,13 @@ static bool reads_without_leader(const struct shard_view *a)
 }
 
 /* Returns how many servers can reach both `x` and `y` directly. */
-static int32_t count_relays(const struct shard_view *a, struct server_id x,
-                            struct server_id y)
+static int32_t count_relays(const struct shard_view *a, struct server_id x, struct server_id y)
 {
     int32_t n = 0;
 
     for (uint32_t i = 0; i < a->gather->n_parts; i++) {
         const struct server_id id = a->gather->parts[i].server;
-        n += a->gather->parts[i].state == PART_ANSWERED &&
-             quorum_may_relay(a->server, id, x, y);
+        n += a->gather->parts[i].state == PART_ANSWERED && quorum_may_relay(a->server, id, x, y);
     }
     return n;
 }
@@ -510,8 +496,7 @@ static int32_t tolerance_of_links(const struct shard_view *a, int32_t left,
             const struct server_id x = a->voters.all[i], y = a->voters.all[k];
             const struct server_id relay = links_relay(a->server, x, y);
             if (relay.v == 0) continue;
-            const int32_t relays = count_relays(a, x, y),
-                          spare = relays > 0 ? relays - 1 : 0;
+            const int32_t relays = count_relays(a, x, y), spare = relays > 0 ? relays - 1 : 0;
             if (spare >= left) continue;
             left = spare;
             *weakest = (struct broken_link){x, y, relay};
@@ -520,16 +505,13 @@ static int32_t tolerance_of_links(const struct shard_view *a, int32_t left,
     return left;
 }
 
-static void say_broken_link(const struct meta *m, const struct broken_link *link,
-                            struct health *h)
+static void say_broken_link(const struct meta *m, const struct broken_link *link, struct health *h)
 {
     const char *x = meta_server_name(m, link->x), *y = meta_server_name(m, link->y);
     const char *relay = meta_server_name(m, link->relay);
 
-    say(h->why, "the link between %s and %s is broken, and %s relays their traffic", x, y,
-        relay);
-    say(h->help, "repair the network between %s and %s; until then, do not stop %s", x, y,
-        relay);
+    say(h->why, "the link between %s and %s is broken, and %s relays their traffic", x, y, relay);
+    say(h->help, "repair the network between %s and %s; until then, do not stop %s", x, y, relay);
     h->remedy.kind = REMEDY_NONE;
 }
 
@@ -548,9 +530,7 @@ static struct health_row rate_shard(struct server *s, const struct gather *g,
                              .writable = a->lead != NULL && a->refusal.len == 0};
     if (row.writable && able(a) > a->need && !a->is_flawed)
         row.left = tolerance_of_links(a, (int32_t)(able(a) - a->need), weakest);
-    row.level = !row.writable   ? HEALTH_REFUSES
-                : row.left == 0 ? HEALTH_WEAK
-                                : HEALTH_WELL;
+    row.level = !row.writable ? HEALTH_REFUSES : row.left == 0 ? HEALTH_WEAK : HEALTH_WELL;
     return row;
 }
 
@@ -558,8 +538,7 @@ static struct health_row rate_shard(struct server *s, const struct gather *g,
 static struct remedy remedy_for(const struct shard_view *a, const struct health_row *row)
 {
     const bool refuses = a->lead != NULL && !row->writable;
-    const enum shard_refusal cause = refusal_of_text(refuses ? a->refusal
-                                                             : a->impairment);
+    const enum shard_refusal cause = refusal_of_text(refuses ? a->refusal : a->impairment);
     struct remedy r = {.servers = {{refuses ? a->leader : a->impaired.all[0]}, 1}};
 
     if (cause == SHARD_DAMAGED) {
@@ -567,8 +546,7 @@ static struct remedy remedy_for(const struct shard_view *a, const struct health_
     } else if (cause == SHARD_NO_MEMORY && (refuses || a->unreachable.n == 0)) {
         r.kind = REMEDY_RAISE_MEMORY;
         for (uint32_t i = 0; i < a->voters.n && r.servers.n < META_REPLICAS_MAX; i++)
-            if (a->voters.all[i].v != r.servers.all[0].v &&
-                has_answered(a, a->voters.all[i]))
+            if (a->voters.all[i].v != r.servers.all[0].v && has_answered(a, a->voters.all[i]))
                 r.servers.all[r.servers.n++] = a->voters.all[i];
     } else if (cause == SHARD_NO_ROOM && (refuses || a->unreachable.n == 0)) {
         r.kind = REMEDY_SHOW_DISK;
@@ -624,23 +602,19 @@ struct health health_of_shard(struct server *s, const struct gather *g,
 static struct health changing(const struct meta_keyspace *k)
 {
     const bool goes = k != NULL && k->state == KEYSPACE_DROPPING;
-    struct health h = {.keyspace = k,
-                       .row = {.keyspace = k == NULL ? 0 : k->id,
-                               .level = HEALTH_WEAK,
-                               .left = -1,
-                               .most = -1}};
+    struct health h = {
+        .keyspace = k,
+        .row = {.keyspace = k == NULL ? 0 : k->id, .level = HEALTH_WEAK, .left = -1, .most = -1}};
 
     say(h.why, "the keyspace is being %s", goes ? "dropped" : "created");
-    say(h.help,
-        "wait a moment; if this persists, a shard of another keyspace has no leader");
+    say(h.help, "wait a moment; if this persists, a shard of another keyspace has no leader");
     label(&h);
     return h;
 }
 
 /* Adds advice to the meta shard's health about an unreachable server that no keyspace
  * needs. Such a server stays a member after its replicas were rebuilt elsewhere. */
-static void advise_on_spare_server(struct server *s, const struct gather *g,
-                                   struct health *h)
+static void advise_on_spare_server(struct server *s, const struct gather *g, struct health *h)
 {
     for (uint32_t i = 1; i < g->n_parts; i++) {
         const struct meta_server *server = meta_server(&s->meta, g->parts[i].server);
@@ -650,14 +624,12 @@ static void advise_on_spare_server(struct server *s, const struct gather *g,
         const struct instant heard = peer_heard(s, server->id);
         const bool is_gone = s->now.ns >= (heard.ns != 0 ? heard.ns : s->started.ns) +
                                               s->config.limits.replace_after_ns;
-        h->remedy = (struct remedy){is_gone ? REMEDY_REMOVE : REMEDY_START,
-                                    {{server->id}, 1}};
+        h->remedy = (struct remedy){is_gone ? REMEDY_REMOVE : REMEDY_START, {{server->id}, 1}};
         say(h->help,
-            is_gone
-                ? "%s has been unreachable for longer than replace-after and holds no "
-                  "replicas; if it will not return, remove it, after which its data "
-                  "directory can no longer be used"
-                : "restart %s, which is unreachable but holds no replicas",
+            is_gone ? "%s has been unreachable for longer than replace-after and holds no "
+                      "replicas; if it will not return, remove it, after which its data "
+                      "directory can no longer be used"
+                    : "restart %s, which is unreachable but holds no replicas",
             server->name.at);
         label(h);
         return;
@@ -695,14 +667,13 @@ struct health health_of_keyspace(struct server *s, const struct gather *g,
     return describe_keyspace(s, g, k, worst);
 }
 
-bool health_explain(struct server *s, const struct gather *g,
-                    const struct health_row *row, struct health *out)
+bool health_explain(struct server *s, const struct gather *g, const struct health_row *row,
+                    struct health *out)
 {
     const struct meta_keyspace *k = meta_keyspace(&s->meta, row->keyspace);
 
     if (k == NULL && row->keyspace != 0) return false;
-    *out = describe_keyspace(s, g, k,
-                             row->left < 0 ? NULL : meta_shard(&s->meta, row->shard));
+    *out = describe_keyspace(s, g, k, row->left < 0 ? NULL : meta_shard(&s->meta, row->shard));
     out->row.since = row->since;
     return true;
 }
@@ -737,8 +708,8 @@ static void put_failure(const struct health *h, const char *since, struct buf *o
         buf_putf(out, since == NULL ? "Cluster metadata cannot be changed"
                                     : "Changes to the cluster metadata have failed");
     else
-        buf_putf(out, "%s %s %s", row->readable ? "Writes to" : "Reads and writes to",
-                 row->name, since == NULL ? "fail" : "have failed");
+        buf_putf(out, "%s %s %s", row->readable ? "Writes to" : "Reads and writes to", row->name,
+                 since == NULL ? "fail" : "have failed");
     if (since != NULL) buf_putf(out, " since %s", since);
     if (h->keyspace != NULL && row->readable) buf_putf(out, ", but reads work");
 }
@@ -758,8 +729,8 @@ void health_sentence(const struct health *h, struct wall now, struct buf *out)
     else if (row->left == 0)
         buf_putf(out, "%s can be %s, but cannot tolerate a server failure", name, verb);
     else
-        buf_putf(out, "%s can be %s, and can tolerate %d server failure%s", name, verb,
-                 row->left, row->left == 1 ? "" : "s");
+        buf_putf(out, "%s can be %s, and can tolerate %d server failure%s", name, verb, row->left,
+                 row->left == 1 ? "" : "s");
     if (h->why[0] != 0) buf_putf(out, ": %s", h->why);
     if (since != NULL && row->writable && row->left == 0 && !health_is_by_choice(row))
         buf_putf(out, "; at risk since %s", since);
@@ -798,8 +769,7 @@ static void health_reply(struct server *s, const struct gather *g, struct reply 
     health_free(s, &l);
 }
 
-void admin_health(struct server *s, struct client_ctx *c, const struct bytes *args,
-                  uint32_t n_args)
+void admin_health(struct server *s, struct client_ctx *c, const struct bytes *args, uint32_t n_args)
 {
     admin_ask_replicas(s, c, args, n_args, health_reply);
 }

@@ -45,8 +45,8 @@ struct health health_of_shard(struct server *s, const struct gather *g,
                               const struct meta_shard *shard);
 /* Restores the texts of a row that health_of_keyspace() returned for the same reports.
  * Returns false if the keyspace has been dropped since. */
-bool health_explain(struct server *s, const struct gather *g,
-                    const struct health_row *row, struct health *out);
+bool health_explain(struct server *s, const struct gather *g, const struct health_row *row,
+                    struct health *out);
 /* Returns the health of the keyspace that the cluster-wide query `g` asked about, or of
  * all keyspaces and the meta shard. Free the result with health_free(). */
 struct health_list health_all(struct server *s, const struct gather *g);

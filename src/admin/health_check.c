@@ -89,8 +89,7 @@ static bool is_same_state(struct health_state a, struct health_state b)
 }
 
 /* Logs a lasting change of the cluster's health. `worst` is the first row. */
-static void log_health(struct server *s, const struct health_row *worst,
-                       const char *summary)
+static void log_health(struct server *s, const struct health_row *worst, const char *summary)
 {
     struct health_history *h = &s->admin->status->history;
     struct health_check *c = &s->admin->status->check;
@@ -109,13 +108,12 @@ static void log_health(struct server *s, const struct health_row *worst,
         return;
     }
     if (h->has_logged || !is_normal)
-        event_log_put(s, &(struct cluster_event){.kind = now.level == HEALTH_WELL
-                                                             ? CLUSTER_EVENT_HEALTHY
-                                                         : now.level == HEALTH_WEAK
-                                                             ? CLUSTER_EVENT_AT_RISK
-                                                             : CLUSTER_EVENT_UNAVAILABLE,
-                                                 .time = h->seen_since,
-                                                 .text = bytes_of_str(summary)});
+        event_log_put(s, &(struct cluster_event){
+                             .kind = now.level == HEALTH_WELL   ? CLUSTER_EVENT_HEALTHY
+                                     : now.level == HEALTH_WEAK ? CLUSTER_EVENT_AT_RISK
+                                                                : CLUSTER_EVENT_UNAVAILABLE,
+                             .time = h->seen_since,
+                             .text = bytes_of_str(summary)});
     h->logged = now;
     h->has_logged = true;
 }
@@ -147,8 +145,7 @@ void health_check_stop(struct server *s)
     buf_free(&c->lists.shards);
 }
 
-static void assess_one(struct server *s, struct health_check *c,
-                       const struct meta_keyspace *k)
+static void assess_one(struct server *s, struct health_check *c, const struct meta_keyspace *k)
 {
     struct health h = health_of_keyspace(s, c->gather, k);
 
@@ -192,16 +189,14 @@ static bool write_some(struct server *s, struct health_check *c)
         if (work >= SHARDS_PER_ITERATION) return false;
         if (!health_explain(s, c->gather, &rows[c->next++], &h)) continue;
         status_keyspace_put(s, c->gather, &h, &c->lists);
-        work += KEYSPACE_WRITE_COST +
-                (h.keyspace == NULL ? 1u : h.keyspace->policy.shards);
+        work += KEYSPACE_WRITE_COST + (h.keyspace == NULL ? 1u : h.keyspace->policy.shards);
     }
     return true;
 }
 
 /* Summarizes the rows. Returns false if a keyspace that the summary needs was dropped
  * during the check. */
-static bool summarize(struct server *s, const struct health_check *c,
-                      struct cluster_health *out)
+static bool summarize(struct server *s, const struct health_check *c, struct cluster_health *out)
 {
     struct health_history *history = &s->admin->status->history;
     uint32_t n;
@@ -218,10 +213,9 @@ static bool summarize(struct server *s, const struct health_check *c,
     out->level = rows[0].level;
     if (out->level != HEALTH_WELL) history->well_since.ms = 0;
     /* The cluster became healthy when its last unhealthy keyspace recovered. */
-    for (uint32_t i = 0;
-         out->level == HEALTH_WELL && history->seen.level != HEALTH_WELL && i < n; i++)
-        if (rows[i].since.ms > history->well_since.ms)
-            history->well_since = rows[i].since;
+    for (uint32_t i = 0; out->level == HEALTH_WELL && history->seen.level != HEALTH_WELL && i < n;
+         i++)
+        if (rows[i].since.ms > history->well_since.ms) history->well_since = rows[i].since;
     out->since = out->level == HEALTH_WELL ? history->well_since : rows[0].since;
     return true;
 }
@@ -253,9 +247,9 @@ static void finish(struct server *s, struct health_check *c)
 
 static bool is_due(const struct server *s, const struct health_check *c)
 {
-    const uint64_t pause_ns =
-        (PAUSE_MS + (uint64_t)s->meta.n_servers * PAUSE_MS_PER_SERVER) * MS_NS +
-        (uint64_t)s->meta.n_shards * PAUSE_US_PER_SHARD * 1000;
+    const uint64_t pause_ns = (PAUSE_MS + (uint64_t)s->meta.n_servers * PAUSE_MS_PER_SERVER) *
+                                  MS_NS +
+                              (uint64_t)s->meta.n_shards * PAUSE_US_PER_SHARD * 1000;
 
     if (!c->changed && !c->problem) return false;
     return c->began.ns == 0 ||

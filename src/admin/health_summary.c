@@ -17,8 +17,7 @@ int health_row_compare(const void *a, const void *b)
 
     if (x->level != y->level) return x->level > y->level ? -1 : 1;
     if (x->left != y->left) return (uint32_t)x->left < (uint32_t)y->left ? -1 : 1;
-    if (health_is_by_choice(x) != health_is_by_choice(y))
-        return health_is_by_choice(x) ? 1 : -1;
+    if (health_is_by_choice(x) != health_is_by_choice(y)) return health_is_by_choice(x) ? 1 : -1;
     if ((x->keyspace == 0) != (y->keyspace == 0)) return x->keyspace != 0 ? -1 : 1;
     if (x->readable != y->readable) return x->readable ? 1 : -1;
     return (x->keyspace > y->keyspace) - (x->keyspace < y->keyspace);
@@ -52,8 +51,7 @@ void health_describe(const struct health_row *rows, uint32_t n, struct bytes sen
                                     : rows[i].name);
     }
     if (others > NAMES_SHOWN && len < HEALTH_SUMMARY_MAX)
-        snprintf(out + len, HEALTH_SUMMARY_MAX - len, " and %u more",
-                 others - NAMES_SHOWN);
+        snprintf(out + len, HEALTH_SUMMARY_MAX - len, " and %u more", others - NAMES_SHOWN);
 }
 
 void health_summarize(const struct health_row *rows, uint32_t n, struct bytes sentence,
@@ -102,7 +100,7 @@ const char *utc_text(struct wall time, struct wall now, char out[UTC_TEXT_MAX])
         month = (month + 1) % 12;
         year += month == 0;
     }
-    snprintf(out, UTC_TEXT_MAX, "%d-%02d-%02d %02d:%02d UTC", year, month + 1, day + 1,
-             hour, minute);
+    snprintf(out, UTC_TEXT_MAX, "%d-%02d-%02d %02d:%02d UTC", year, month + 1, day + 1, hour,
+             minute);
     return out;
 }

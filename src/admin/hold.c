@@ -37,8 +37,7 @@ void backup_let_go(struct server *s, struct backup *b)
 {
     for (uint32_t i = 0; i < b->n_parts; i++) {
         struct backup_part *p = &b->parts[i];
-        if (held(s, b, i) != HOLD_NONE)
-            shard_let_go(shard_of(s, p), b->client_ctx->number);
+        if (held(s, b, i) != HOLD_NONE) shard_let_go(shard_of(s, p), b->client_ctx->number);
         if (p->copy != NULL) store_export_close(p->copy);
         p->copy = NULL;
     }
@@ -84,13 +83,11 @@ static bool hold_step(struct server *s, struct task *t)
 /* Pauses the cross-shard transactions of the shards named in `args`. Skips shards that
  * this server does not lead, shards of the leaderless modes, and shards that another
  * backup has already paused. */
-static void hold_all(struct server *s, struct backup *b, const struct bytes *args,
-                     uint32_t n_args)
+static void hold_all(struct server *s, struct backup *b, const struct bytes *args, uint32_t n_args)
 {
     for (uint32_t i = 0; i < n_args; i++) {
         struct group_state *gs = server_group_state_find(s, backup_shard(args[i]));
-        if (!group_state_leads(gs) || gs->group.v == META_GROUP ||
-            shard_is_site(gs->shard) ||
+        if (!group_state_leads(gs) || gs->group.v == META_GROUP || shard_is_site(gs->shard) ||
             !backup_part_of(s, gs->group, &b->parts[b->n_parts]) ||
             !shard_hold(gs->shard, b->client_ctx->number))
             continue;
@@ -99,8 +96,7 @@ static void hold_all(struct server *s, struct backup *b, const struct bytes *arg
     }
 }
 
-void backup_hold(struct server *s, struct client_ctx *c, const struct bytes *args,
-                 uint32_t n_args)
+void backup_hold(struct server *s, struct client_ctx *c, const struct bytes *args, uint32_t n_args)
 {
     static const struct task_kind kind = {.size = sizeof(struct task), .step = hold_step};
 
@@ -165,16 +161,13 @@ static void fix_end(struct server *s, struct task *t)
 {
     const struct client_ctx *c = t->answer->client_ctx;
 
-    if (c != NULL && c->backup != NULL && c->backup->used.ns == 0)
-        backup_let_go(s, c->backup);
+    if (c != NULL && c->backup != NULL && c->backup->used.ns == 0) backup_let_go(s, c->backup);
 }
 
 void backup_fix(struct server *s, struct client_ctx *c)
 {
-    static const struct task_kind kind = {.size = sizeof(struct fix),
-                                          .step = fix_step,
-                                          .too_late = fix_too_late,
-                                          .end = fix_end};
+    static const struct task_kind kind = {
+        .size = sizeof(struct fix), .step = fix_step, .too_late = fix_too_late, .end = fix_end};
     struct backup *b = c->backup;
     bool good = b != NULL && b->held_until.ns != 0 && b->n_parts > 0;
 
@@ -194,10 +187,9 @@ void backup_fix(struct server *s, struct client_ctx *c)
     }
     if (!good) {
         if (b != NULL) backup_let_go(s, b);
-        client_ctx_error(
-            s, c,
-            "ERR nothing is held, or the hold has expired; send BACKUP HOLD shard "
-            "[shard ...], naming each shard once, then BACKUP FIX within 5 seconds");
+        client_ctx_error(s, c,
+                         "ERR nothing is held, or the hold has expired; send BACKUP HOLD shard "
+                         "[shard ...], naming each shard once, then BACKUP FIX within 5 seconds");
         return;
     }
     struct fix *f = task_new(s, c, &kind);

@@ -307,8 +307,7 @@ static void put_slaves(const struct info *i, struct buf *out)
     for (uint32_t n = 0; n < i->n_slaves; n++) {
         const struct admin_replica *r = &i->others[n];
         buf_putf(out, "slave%u:ip=%s,port=%lld,state=online,offset=%llu,lag=%llu\r\n", n,
-                 r->at.host, (long long)r->at.port,
-                 (unsigned long long)(i->position - r->behind),
+                 r->at.host, (long long)r->at.port, (unsigned long long)(i->position - r->behind),
                  (unsigned long long)r->silent_s);
     }
 }
@@ -339,8 +338,7 @@ static void put_peer_traffic(const struct server *s, struct buf *out)
         buf_putf(out,
                  "peer%u:name=%s,sent=%llu,sent_uncompressed=%llu,received=%llu,"
                  "received_uncompressed=%llu\r\n",
-                 n++, s->meta.servers[i]->name.at,
-                 (unsigned long long)p->traffic[PEER_SENT],
+                 n++, s->meta.servers[i]->name.at, (unsigned long long)p->traffic[PEER_SENT],
                  (unsigned long long)p->traffic[PEER_SENT_UNCOMPRESSED],
                  (unsigned long long)p->traffic[PEER_RECEIVED],
                  (unsigned long long)p->traffic[PEER_RECEIVED_UNCOMPRESSED]);
@@ -357,10 +355,9 @@ static void put_multi_replicas(const struct info *i, struct buf *out, const char
         buf_putf(out,
                  "%s%u:name=%s,state=%s,to_send=%lld,behind_ms=%llu,to_come=%llu,"
                  "bytes_sent=%llu\r\n",
-                 prefix, n++, i->s->meta.servers[at]->name.at,
-                 site->is_up ? "up" : "down", (long long)site->to_send,
-                 (unsigned long long)site->behind_ms, (unsigned long long)site->to_come,
-                 (unsigned long long)site->bytes_sent);
+                 prefix, n++, i->s->meta.servers[at]->name.at, site->is_up ? "up" : "down",
+                 (long long)site->to_send, (unsigned long long)site->behind_ms,
+                 (unsigned long long)site->to_come, (unsigned long long)site->bytes_sent);
     }
 }
 
@@ -385,9 +382,7 @@ static uint64_t wal_retention_s(const struct server *s)
 {
     const int64_t since_ms = s->wal != NULL ? wal_retained_since_ms(s->wal) : 0;
 
-    return since_ms != 0 && since_ms < s->wall.ms
-               ? (uint64_t)(s->wall.ms - since_ms) / 1000
-               : 0;
+    return since_ms != 0 && since_ms < s->wall.ms ? (uint64_t)(s->wall.ms - since_ms) / 1000 : 0;
 }
 
 /* Writes the lines of the Keyspace section. `keys` includes uncommitted changes and the
@@ -397,29 +392,26 @@ static void put_keys(const struct info *i, struct buf *out)
     for (uint32_t n = 0; n < DATABASES; n++) {
         const uint64_t keys = i->keys[n], expires = i->ttls[n].keys;
         if (keys == 0) continue;
-        buf_putf(out, "db%u:keys=%llu,expires=%llu,avg_ttl=%llu\r\n", n,
-                 (unsigned long long)keys,
+        buf_putf(out, "db%u:keys=%llu,expires=%llu,avg_ttl=%llu\r\n", n, (unsigned long long)keys,
                  (unsigned long long)(expires < keys ? expires : keys),
                  (unsigned long long)average_ttl_ms(&i->ttls[n], i->s->wall));
     }
 }
 
-static const char *const clock_states[] = {[CLOCK_UNKNOWN] = "unknown",
-                                           [CLOCK_GOOD] = "ok",
-                                           [CLOCK_OFF] = "off",
-                                           [CLOCK_APART] = "apart"};
+static const char *const clock_states[] = {
+    [CLOCK_UNKNOWN] = "unknown", [CLOCK_GOOD] = "ok", [CLOCK_OFF] = "off", [CLOCK_APART] = "apart"};
 
 /* ---- the rows of stat.def ---- */
 
-#define STAT(name_, type_, unit_, help_, value_)                                         \
-    static bool put_##name_(const struct info *i, struct buf *out)                       \
-    {                                                                                    \
-        struct server *s = i->s;                                                         \
-        (void)s;                                                                         \
-        return value_;                                                                   \
+#define STAT(name_, type_, unit_, help_, value_)                                                   \
+    static bool put_##name_(const struct info *i, struct buf *out)                                 \
+    {                                                                                              \
+        struct server *s = i->s;                                                                   \
+        (void)s;                                                                                   \
+        return value_;                                                                             \
     }
 #define LINES(name_, help_, lines_) STAT(name_, LINES, "", help_, (lines_, true))
-#define LINES_ALIASED(name_, old_name_, help_, put_lines_)                               \
+#define LINES_ALIASED(name_, old_name_, help_, put_lines_)                                         \
     LINES(name_, help_, (put_lines_(i, out, #name_), put_lines_(i, out, #old_name_)))
 #include "admin/stat.def"
 
@@ -442,17 +434,15 @@ static const struct row {
     /* If not NULL, this row only exports the previous row's field under this name. */
     const char *metric;
 } rows[] = {
-#define SECTION(title_, by_name_, look_)                                                 \
-    {.title = title_, .by_name = by_name_, .look = look_},
-#define FIELD(name_, type_, unit_, help_, ...)                                           \
+#define SECTION(title_, by_name_, look_) {.title = title_, .by_name = by_name_, .look = look_},
+#define FIELD(name_, type_, unit_, help_, ...)                                                     \
     .name = #name_, .put = put_##name_, .type = STAT_##type_, .unit = unit_, .help = help_
 #define STAT(...) {FIELD(__VA_ARGS__)},
 #define EXPORT(name_) {.metric = #name_},
 #define LINES(name_, ...) {.put = put_##name_},
-#define SECTION_ALIASED(title_, old_name_, by_name_, look_)                              \
+#define SECTION_ALIASED(title_, old_name_, by_name_, look_)                                        \
     {.title = title_, .old_name = old_name_, .by_name = by_name_, .look = look_},
-#define STAT_ALIASED(name_, old_name_, ...)                                              \
-    {FIELD(name_, __VA_ARGS__), .old_name = #old_name_},
+#define STAT_ALIASED(name_, old_name_, ...) {FIELD(name_, __VA_ARGS__), .old_name = #old_name_},
 #include "admin/stat.def"
 };
 enum { ROWS = sizeof rows / sizeof *rows };
@@ -482,8 +472,7 @@ static void info_end(struct info *i)
     struct server *s = i->s;
 
     if (i->others != NULL) admin_replicas_free(s, i->others);
-    if (i->sites != NULL)
-        mem_free(s->mem, i->sites, s->meta.n_servers * sizeof *i->sites);
+    if (i->sites != NULL) mem_free(s->mem, i->sites, s->meta.n_servers * sizeof *i->sites);
 }
 
 void info_reset(struct server *s)
@@ -498,8 +487,7 @@ void info_reset(struct server *s)
 static bool is_asked(const struct row *section, const struct bytes *asked, uint32_t n)
 {
     for (uint32_t i = 0; i < n; i++) {
-        if (bytes_equal_nocase(asked[i], section->title) ||
-            bytes_equal_nocase(asked[i], "all") ||
+        if (bytes_equal_nocase(asked[i], section->title) || bytes_equal_nocase(asked[i], "all") ||
             bytes_equal_nocase(asked[i], "everything"))
             return true;
         if (!section->by_name && bytes_equal_nocase(asked[i], "default")) return true;
@@ -510,11 +498,9 @@ static bool is_asked(const struct row *section, const struct bytes *asked, uint3
 /* Returns the heading under which a section is printed, or NULL if the section was not
  * requested. A renamed section keeps its old heading unless the client requests the new
  * name, because some programs look fields up by section. */
-static const char *heading_of(const struct row *section, const struct bytes *asked,
-                              uint32_t n)
+static const char *heading_of(const struct row *section, const struct bytes *asked, uint32_t n)
 {
-    if (section->old_name == NULL)
-        return is_asked(section, asked, n) ? section->title : NULL;
+    if (section->old_name == NULL) return is_asked(section, asked, n) ? section->title : NULL;
     for (uint32_t i = 0; i < n; i++) {
         if (bytes_equal_nocase(asked[i], section->title)) return section->title;
         if (bytes_equal_nocase(asked[i], section->old_name)) return section->old_name;
@@ -534,8 +520,7 @@ static void put_line(const struct row *line, const char *name, const struct info
         buf_put(out, "\r\n", 2);
 }
 
-void admin_info(struct server *s, const struct bytes *args, uint32_t n_args,
-                struct reply *r)
+void admin_info(struct server *s, const struct bytes *args, uint32_t n_args, struct reply *r)
 {
     struct buf text = buf_new(s->mem);
     const char *heading = NULL;
@@ -593,8 +578,7 @@ static void ms_to_seconds(struct buf *value)
     decimals(value, 3, (double)ms / 1000);
 }
 
-void info_export(struct server *s, const struct shard_totals *totals,
-                 struct prometheus *p)
+void info_export(struct server *s, const struct shard_totals *totals, struct prometheus *p)
 {
     struct buf value = buf_new(s->mem);
     struct info i;
@@ -608,8 +592,8 @@ void info_export(struct server *s, const struct shard_totals *totals,
         value.len = 0;
         if (!field->put(&i, &value)) continue;
         if (strcmp(field->unit, "ms") == 0) ms_to_seconds(&value);
-        prometheus_family(p, row->metric,
-                          field->type == STAT_COUNTER ? "counter" : "gauge", field->help);
+        prometheus_family(p, row->metric, field->type == STAT_COUNTER ? "counter" : "gauge",
+                          field->help);
         prometheus_sample(p, buf_bytes(&value));
     }
     info_end(&i);

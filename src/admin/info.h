@@ -22,8 +22,7 @@ void info_add_shard(const struct server *s, const struct group_state *gs,
 void info_json(struct server *s, struct buf *out);
 /* Writes the INFO fields that stat.def exports as metrics, in base units. Visits no
  * shards: the caller has collected `totals` from all groups. */
-void info_export(struct server *s, const struct shard_totals *totals,
-                 struct prometheus *p);
+void info_export(struct server *s, const struct shard_totals *totals, struct prometheus *p);
 /* Makes the counters of the INFO command start from 0 again, for CONFIG RESETSTAT. */
 void info_reset(struct server *s);
 /* Appends a value that only the host knows, such as the CPU time. Returns false if the

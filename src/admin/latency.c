@@ -54,8 +54,7 @@ static bool is_named(const char *name, const struct bytes *words, uint32_t n)
     return n == 0;
 }
 
-static void reset(struct latency *all, const struct bytes *words, uint32_t n,
-                  struct reply *r)
+static void reset(struct latency *all, const struct bytes *words, uint32_t n, struct reply *r)
 {
     int64_t gone = 0;
 
@@ -129,23 +128,20 @@ static void doctor(const struct server *s, struct reply *r)
                      names[i], l->worst_ms, most_ms, l->n);
     }
     if (text.len == 0)
-        buf_putf(&text,
-                 "No event has taken longer than %llu ms (latency-monitor-threshold).\n",
+        buf_putf(&text, "No event has taken longer than %llu ms (latency-monitor-threshold).\n",
                  most_ms);
     reply_verbatim(r, "txt", buf_bytes(&text));
     buf_free(&text);
 }
 
-void admin_latency(struct server *s, const struct command *command,
-                   const struct bytes *args, uint32_t n_args, struct reply *r)
+void admin_latency(struct server *s, const struct command *command, const struct bytes *args,
+                   uint32_t n_args, struct reply *r)
 {
     switch ((int)command->id) {
     case COMMAND_LATENCY_LATEST: latest(s->latencies, r); return;
     case COMMAND_LATENCY_HISTORY: history(s->latencies, args[2], r); return;
     case COMMAND_LATENCY_RESET: reset(s->latencies, args + 2, n_args - 2, r); return;
-    case COMMAND_LATENCY_HISTOGRAM:
-        histogram(&s->route->calls, args + 2, n_args - 2, r);
-        return;
+    case COMMAND_LATENCY_HISTOGRAM: histogram(&s->route->calls, args + 2, n_args - 2, r); return;
     case COMMAND_LATENCY_DOCTOR: doctor(s, r); return;
     }
     check(false);

@@ -87,12 +87,10 @@ static bool is_up(const struct scrape *m, struct server_id id)
 /* Returns the one server that reports the keys of a shard, so that a sum over the servers
  * counts each key once. That is the leader. If the shard has no reachable leader, or its
  * mode has none, it is the first reachable replica in the cluster metadata. */
-static struct server_id key_counter(const struct scrape *m,
-                                    const struct meta_shard *shard,
+static struct server_id key_counter(const struct scrape *m, const struct meta_shard *shard,
                                     const struct shard *replica, bool has_leader)
 {
-    const struct server_id leader = has_leader ? shard_leader(replica)
-                                               : (struct server_id){0};
+    const struct server_id leader = has_leader ? shard_leader(replica) : (struct server_id){0};
 
     if (is_up(m, leader)) return leader;
     for (uint32_t i = 0; i < shard->n_voters; i++)
@@ -122,12 +120,10 @@ static void collect_multi_lag(const struct scrape *m, struct series *series,
     const struct server *s = m->s;
     struct multi_lag lag;
 
-    for (uint32_t i = 0; shard_missing_writes(replica, i, s->now, &lag.from, &lag.ns);
-         i++) {
+    for (uint32_t i = 0; shard_missing_writes(replica, i, s->now, &lag.from, &lag.ns); i++) {
         if (!is_up(m, lag.from)) {
             const uint64_t heard_ns = peer_heard(s, lag.from).ns;
-            const uint64_t away_ns = s->now.ns -
-                                     (heard_ns != 0 ? heard_ns : s->started.ns);
+            const uint64_t away_ns = s->now.ns - (heard_ns != 0 ? heard_ns : s->started.ns);
             if (away_ns > lag.ns) lag.ns = away_ns;
         }
         raise_lag(&series->multi_lags, lag);
@@ -152,11 +148,9 @@ static void collect_shards(const struct scrape *m, struct series *series,
 
     series->limits_data |= policy_limits_data(&k->policy);
     for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, k->id, i)) != NULL; i++) {
-        struct shard *replica = group_state_replica(
-            server_group_state_find(s, shard->group));
+        struct shard *replica = group_state_replica(server_group_state_find(s, shard->group));
         if (replica == NULL) continue;
-        const bool reports = key_counter(m, shard, replica, has_leader).v ==
-                             s->identity.server.v;
+        const bool reports = key_counter(m, shard, replica, has_leader).v == s->identity.server.v;
         if (reports) collect_data(series, k, replica);
         if (reports && k->policy.mirror)
             mirror_summary_add(&series->mirror, shard->group,
@@ -173,8 +167,7 @@ static struct region_sample *region_sample_of(struct buf *samples, struct bytes 
         if (bytes_equal(bytes_of_str(all[i].name), name)) return &all[i];
     struct region_sample *added = (void *)buf_extend(samples, sizeof *added);
     *added = (struct region_sample){.is_survived = true};
-    snprintf(added->name, sizeof added->name, "%.*s", (int)name.len,
-             (const char *)name.at);
+    snprintf(added->name, sizeof added->name, "%.*s", (int)name.len, (const char *)name.at);
     return added;
 }
 
@@ -192,13 +185,12 @@ static void collect_regions(const struct meta *meta, struct series *series,
 }
 
 /* Adds the health of keyspace `k`, or of the meta shard if `k` is NULL, to a series. */
-static void collect_health(struct server *s, struct series *series,
-                           const struct meta_keyspace *k)
+static void collect_health(struct server *s, struct series *series, const struct meta_keyspace *k)
 {
     const struct availability a = availability_of(s, k);
 
-    if (a.failures_tolerated >= 0 && (series->failures_tolerated < 0 ||
-                                      a.failures_tolerated < series->failures_tolerated))
+    if (a.failures_tolerated >= 0 &&
+        (series->failures_tolerated < 0 || a.failures_tolerated < series->failures_tolerated))
         series->failures_tolerated = a.failures_tolerated;
     series->shards_leaderless += a.shards_leaderless;
     if (a.replica_lag_ms * MS_NS > series->replica_lag_ns)
@@ -206,8 +198,7 @@ static void collect_health(struct server *s, struct series *series,
     collect_regions(&s->meta, series, k);
 }
 
-static void series_add(struct scrape *m, const char *label,
-                       const struct keyspace_stats *stats)
+static void series_add(struct scrape *m, const char *label, const struct keyspace_stats *stats)
 {
     check(m->n_series < m->series_cap);
     struct series *series = &m->series[m->n_series++];
@@ -305,8 +296,7 @@ static void put_mirror_ms(struct prometheus *p, const struct series *k, int64_t 
 
 static void put_multi_lag(const struct scrape *m, const struct series *k)
 {
-    const struct multi_lag *lags =
-        (const struct multi_lag *)(const void *)k->multi_lags.at;
+    const struct multi_lag *lags = (const struct multi_lag *)(const void *)k->multi_lags.at;
 
     for (size_t i = 0; i < k->multi_lags.len / sizeof *lags; i++) {
         const struct meta_server *from = meta_server(&m->s->meta, lags[i].from);
@@ -323,8 +313,7 @@ static void put_regions(struct prometheus *p, const struct series *k, bool missi
     const struct region_sample *all = (const void *)k->regions.at;
 
     for (size_t i = 0; i < k->regions.len / sizeof *all; i++)
-        labelled_integer(p, "region", all[i].name,
-                         missing ? all[i].missing : all[i].is_survived);
+        labelled_integer(p, "region", all[i].name, missing ? all[i].missing : all[i].is_survived);
 }
 
 static void put_location(const struct scrape *m)
@@ -339,8 +328,7 @@ static void put_commands(const struct scrape *m)
 {
     for (uint32_t id = 1; id < COMMAND_END; id++) {
         const uint64_t n = calls_since_start(m->s, (enum command_id)id);
-        if (n > 0)
-            labelled_integer(m->p, "command", command_row((enum command_id)id)->name, n);
+        if (n > 0) labelled_integer(m->p, "command", command_row((enum command_id)id)->name, n);
     }
 }
 
@@ -391,8 +379,8 @@ static void put_host_value(const struct scrape *m, const char *name)
     buf_free(&value);
 }
 
-static void put_labelled_host_value(const struct scrape *m, const char *label,
-                                    const char *text, const char *name)
+static void put_labelled_host_value(const struct scrape *m, const char *label, const char *text,
+                                    const char *name)
 {
     const size_t mark = prometheus_label(m->p, label, bytes_of_str(text));
 
@@ -447,13 +435,13 @@ static void put_reloads(const struct scrape *m, const char *suffix)
 
 /* ---- the rows of stat.def ---- */
 
-#define METRIC(name_, type_, labels_, help_, samples_)                                   \
-    static void put_##name_(const struct scrape *m, const struct series *k)              \
-    {                                                                                    \
-        const struct server *s = m->s;                                                   \
-        struct prometheus *p = m->p;                                                     \
-        (void)s, (void)p, (void)k;                                                       \
-        samples_;                                                                        \
+#define METRIC(name_, type_, labels_, help_, samples_)                                             \
+    static void put_##name_(const struct scrape *m, const struct series *k)                        \
+    {                                                                                              \
+        const struct server *s = m->s;                                                             \
+        struct prometheus *p = m->p;                                                               \
+        (void)s, (void)p, (void)k;                                                                 \
+        samples_;                                                                                  \
     }
 #define KEYSPACE_METRIC(name_, type_, scope_, ...) METRIC(name_, type_, __VA_ARGS__)
 #include "admin/stat.def"
@@ -464,9 +452,9 @@ static const struct metric {
     enum scope scope;
     void (*put)(const struct scrape *m, const struct series *k);
 } metrics[] = {
-#define METRIC(name_, type_, labels_, help_, ...)                                        \
+#define METRIC(name_, type_, labels_, help_, ...)                                                  \
     {#name_, #type_, help_, false, KEYSPACES, put_##name_},
-#define KEYSPACE_METRIC(name_, type_, scope_, labels_, help_, ...)                       \
+#define KEYSPACE_METRIC(name_, type_, scope_, labels_, help_, ...)                                 \
     {#name_, #type_, help_, true, scope_, put_##name_},
 #include "admin/stat.def"
 };
@@ -480,8 +468,7 @@ static void put_next(struct scrape *m)
         prometheus_family(m->p, metric->name, metric->type, metric->help);
         m->next_series = metric->scope != WITH_META;
     }
-    const uint32_t end = metric->by_keyspace ? m->n_series - (metric->scope != WITH_NONE)
-                                             : 0;
+    const uint32_t end = metric->by_keyspace ? m->n_series - (metric->scope != WITH_NONE) : 0;
     if (!metric->by_keyspace) metric->put(m, NULL);
     if (m->next_series < end) {
         const struct series *series = &m->series[m->next_series++];

@@ -58,9 +58,8 @@ void mirror_summary_reply(const struct mirror_summary *sum, struct reply *r)
 void mirror_status_put(const struct server *s, const struct gather *g,
                        const struct meta_keyspace *k, struct buf *out)
 {
-    const struct mirror_summary sum = k != NULL && k->policy.mirror
-                                          ? mirror_summary_of(s, g, k->id)
-                                          : (struct mirror_summary){0};
+    const struct mirror_summary sum = k != NULL && k->policy.mirror ? mirror_summary_of(s, g, k->id)
+                                                                    : (struct mirror_summary){0};
     const struct mirror_progress *worst = &sum.worst;
 
     if (worst->state == MIRROR_NONE) {

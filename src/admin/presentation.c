@@ -34,10 +34,8 @@ static enum server_present presented(const struct server *s, const struct client
 static bool is_a_master(const struct server *s)
 {
     for (uint32_t i = 0; i < s->meta.n_keyspaces; i++) {
-        const struct meta_shard *first = meta_shard_of(&s->meta, s->meta.keyspaces[i]->id,
-                                                       0);
-        if (first != NULL && admin_master(s, first).v == s->identity.server.v)
-            return true;
+        const struct meta_shard *first = meta_shard_of(&s->meta, s->meta.keyspaces[i]->id, 0);
+        if (first != NULL && admin_master(s, first).v == s->identity.server.v) return true;
     }
     return false;
 }
@@ -58,8 +56,7 @@ struct present present_to(const struct server *s, const struct client_ctx *c)
         p.mode = "cluster";
         p.cluster = true;
         p.deals = s->config.present == PRESENT_CLUSTER && !is_ours(c);
-        p.replica = p.deals ? steer_away_from(s, shard)
-                            : p.master.v != s->identity.server.v;
+        p.replica = p.deals ? steer_away_from(s, shard) : p.master.v != s->identity.server.v;
         break;
     case PRESENT_SENTINEL:
         if (c->shown == SHOWN_SENTINEL) p.mode = "sentinel";
@@ -86,8 +83,7 @@ static enum client_shown shows(enum client_shown before, const struct command *c
     if (before == SHOWN_TRIES) return before;
     if (is_of(command, "cluster")) return SHOWN_CLUSTER;
     if (before == SHOWN_CLUSTER) return before;
-    if (before == SHOWN_LOOKS && command->id == COMMAND_SENTINEL_MASTERS)
-        return SHOWN_TRIES;
+    if (before == SHOWN_LOOKS && command->id == COMMAND_SENTINEL_MASTERS) return SHOWN_TRIES;
     if (is_of(command, "sentinel")) return SHOWN_SENTINEL;
     const bool looks = command->id == COMMAND_INFO || command->id == COMMAND_CONFIG_GET;
     return before == SHOWN_NOTHING && looks ? SHOWN_LOOKS : before;

@@ -18,8 +18,7 @@ void prometheus_free(struct prometheus *p)
     buf_free(&p->labels);
 }
 
-void prometheus_family(struct prometheus *p, const char *name, const char *type,
-                       const char *help)
+void prometheus_family(struct prometheus *p, const char *name, const char *type, const char *help)
 {
     p->name = bytes_of_str(name);
     p->type = type;
@@ -37,9 +36,7 @@ size_t prometheus_label(struct prometheus *p, const char *name, struct bytes val
     for (size_t at = 0, len; at < value.len; at += len) {
         const uint8_t c = value.at[at];
         uint32_t code = c;
-        len = c < 0x80
-                  ? 1
-                  : utf8_decode((struct bytes){value.at + at, value.len - at}, &code);
+        len = c < 0x80 ? 1 : utf8_decode((struct bytes){value.at + at, value.len - at}, &code);
         if (c == '"' || c == '\\' || c == '\n') {
             buf_put_u8(out, '\\');
             buf_put_u8(out, c == '\n' ? 'n' : c);
@@ -67,11 +64,10 @@ static void put_line(struct prometheus *p, struct bytes suffix, struct bytes val
     const size_t labels_len = p->labels.len > 0 ? p->labels.len + 1 : 0;
 
     if (p->help != NULL)
-        buf_putf(p->out, "# HELP %s %s\n# TYPE %s %s\n", (const char *)p->name.at,
-                 p->help, (const char *)p->name.at, p->type);
+        buf_putf(p->out, "# HELP %s %s\n# TYPE %s %s\n", (const char *)p->name.at, p->help,
+                 (const char *)p->name.at, p->type);
     p->help = p->type = NULL;
-    uint8_t *at = buf_extend(p->out,
-                             p->name.len + suffix.len + labels_len + value.len + 2);
+    uint8_t *at = buf_extend(p->out, p->name.len + suffix.len + labels_len + value.len + 2);
     at = copy(copy(at, p->name), suffix);
     if (labels_len > 0) {
         *at++ = '{';
@@ -84,8 +80,7 @@ static void put_line(struct prometheus *p, struct bytes suffix, struct bytes val
 
 static struct bytes integer_text(char text[I64_TEXT_MAX], uint64_t value)
 {
-    return (struct bytes){(const uint8_t *)text,
-                          format_i64(text, (int64_t)(value & INT64_MAX))};
+    return (struct bytes){(const uint8_t *)text, format_i64(text, (int64_t)(value & INT64_MAX))};
 }
 
 /* Formats a duration as an exact decimal number of seconds. */

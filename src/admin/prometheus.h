@@ -28,8 +28,7 @@ void prometheus_free(struct prometheus *p);
 
 /* Starts a family, without labels. A family that gets no sample is omitted. `help` must
  * contain no backslash or newline. */
-void prometheus_family(struct prometheus *p, const char *name, const char *type,
-                       const char *help);
+void prometheus_family(struct prometheus *p, const char *name, const char *type, const char *help);
 /* Adds a label. `value` may contain any bytes. Control characters and bytes that are not
  * UTF-8 appear as text such as \xff. Returns the argument for prometheus_labels_cut() that
  * removes this label and all later ones. */

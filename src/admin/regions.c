@@ -67,8 +67,7 @@ void regions_reply(const struct meta *m, const struct meta_keyspace *k, struct r
     reply_pair_int(r, "misplaced_shards", misplaced_shards(m, k));
 }
 
-void regions_put_json(const struct meta *m, const struct meta_keyspace *k,
-                      struct buf *out)
+void regions_put_json(const struct meta *m, const struct meta_keyspace *k, struct buf *out)
 {
     struct region_row rows[REGION_ROWS_MAX];
     const uint32_t n = region_rows(m, k, rows);

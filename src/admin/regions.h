@@ -24,5 +24,4 @@ bool region_loss_is_survived(enum region_loss loss);
 /* Writes the fields "regions" and "misplaced_shards" of a KEYSPACE HEALTH row. */
 void regions_reply(const struct meta *m, const struct meta_keyspace *k, struct reply *r);
 /* Appends the same two fields to a JSON object. */
-void regions_put_json(const struct meta *m, const struct meta_keyspace *k,
-                      struct buf *out);
+void regions_put_json(const struct meta *m, const struct meta_keyspace *k, struct buf *out);

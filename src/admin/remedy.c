@@ -43,8 +43,7 @@ static bool put_on_machine(struct server *s, struct server_id id, struct bytes c
         return true;
     }
     buf_putf(out, "ssh -t");
-    return shell_put_operand(out, bytes_of_str(at.host)) &&
-           shell_put_operand(out, command);
+    return shell_put_operand(out, bytes_of_str(at.host)) && shell_put_operand(out, command);
 }
 
 /* ---- how a server was started ---- */
@@ -67,8 +66,7 @@ static const struct launcher {
 static struct bytes take_line(struct bytes *text)
 {
     const uint8_t *end = text->len > 0 ? memchr(text->at, '\n', text->len) : NULL;
-    const struct bytes line = {text->at,
-                               end != NULL ? (size_t)(end - text->at) : text->len};
+    const struct bytes line = {text->at, end != NULL ? (size_t)(end - text->at) : text->len};
 
     if (end != NULL)
         *text = (struct bytes){end + 1, text->len - line.len - 1};
@@ -145,8 +143,7 @@ static bool put_show_disk(struct server *s, struct server_id id, struct buf *out
     if (launcher != NULL && launcher->execute != NULL) {
         buf_putf(out, "%s", launcher->execute);
         ok = ok && put_lines_as_words(out, arguments);
-        buf_putf(out, "%s %.*s", launcher->execute_end, (int)command.len,
-                 (const char *)command.at);
+        buf_putf(out, "%s %.*s", launcher->execute_end, (int)command.len, (const char *)command.at);
     } else {
         ok = ok && put_on_machine(s, id, buf_bytes(&command), out);
     }
@@ -158,8 +155,7 @@ static bool put_show_disk(struct server *s, struct server_id id, struct buf *out
  * quarters of the machine's memory. Returns 0 if that would gain less than a tenth. */
 static uint64_t raised_limit_mb(const struct status_profile *p)
 {
-    const uint64_t limit = p->memory_limit >> 20,
-                   most = (p->memory_available >> 20) / 4 * 3;
+    const uint64_t limit = p->memory_limit >> 20, most = (p->memory_available >> 20) / 4 * 3;
     const uint64_t wanted = 2 * limit > RAISED_MB_MIN ? 2 * limit : RAISED_MB_MIN;
     const uint64_t raised = wanted < most ? wanted : most;
 
@@ -167,8 +163,7 @@ static uint64_t raised_limit_mb(const struct status_profile *p)
 }
 
 /* Every replica stores the same data, so the followers need the memory too. */
-static bool put_raise_memory(struct server *s, const struct server_set *servers,
-                             struct buf *out)
+static bool put_raise_memory(struct server *s, const struct server_set *servers, struct buf *out)
 {
     const size_t start = out->len;
 
@@ -184,15 +179,14 @@ static bool put_raise_memory(struct server *s, const struct server_set *servers,
         if (!shell_put_operand(out, bytes_of_str(at.host))) return false;
         buf_putf(out, " -p %lld", (long long)at.port);
         shell_put_tls_options(s, out);
-        buf_putf(out, "%s CONFIG SET maxmemory %llumb",
-                 users_require_login(s) ? " --askpass" : "", (unsigned long long)mb);
+        buf_putf(out, "%s CONFIG SET maxmemory %llumb", users_require_login(s) ? " --askpass" : "",
+                 (unsigned long long)mb);
     }
     return true;
 }
 
-static bool put_remedy(struct server *s, const struct gather *g,
-                       const struct meta_keyspace *k, const struct remedy *r,
-                       struct buf *out)
+static bool put_remedy(struct server *s, const struct gather *g, const struct meta_keyspace *k,
+                       const struct remedy *r, struct buf *out)
 {
     const struct server_id first = r->servers.all[0];
 
@@ -216,9 +210,8 @@ static bool put_remedy(struct server *s, const struct gather *g,
     return false;
 }
 
-void remedy_command(struct server *s, const struct gather *g,
-                    const struct meta_keyspace *k, const struct remedy *remedy,
-                    struct buf *out)
+void remedy_command(struct server *s, const struct gather *g, const struct meta_keyspace *k,
+                    const struct remedy *remedy, struct buf *out)
 {
     const size_t start = out->len;
 

@@ -36,6 +36,5 @@ struct remedy {
 /* Appends the command for `remedy`, or nothing if no command is known. `k` is the
  * keyspace that the remedy is for, and `g` has the reports from which it was derived.
  * Both may be NULL for REMEDY_INIT. */
-void remedy_command(struct server *s, const struct gather *g,
-                    const struct meta_keyspace *k, const struct remedy *remedy,
-                    struct buf *out);
+void remedy_command(struct server *s, const struct gather *g, const struct meta_keyspace *k,
+                    const struct remedy *remedy, struct buf *out);

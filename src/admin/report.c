@@ -81,15 +81,13 @@ static void holders_of(const struct server *s, const struct gather *g,
 
 static uint32_t each_shard(struct server *s, const struct gather *g, struct reply *r,
                            uint32_t (*rows)(struct server *s, const struct gather *g,
-                                            const struct meta_shard *shard,
-                                            struct reply *r))
+                                            const struct meta_shard *shard, struct reply *r))
 {
     uint32_t n = 0;
 
     for (uint32_t i = 0; i < s->meta.n_shards; i++) {
         const struct meta_shard *shard = s->meta.shards[i];
-        if (g->keyspace == REPORT_ALL || shard->keyspace == g->keyspace)
-            n += rows(s, g, shard, r);
+        if (g->keyspace == REPORT_ALL || shard->keyspace == g->keyspace) n += rows(s, g, shard, r);
     }
     return n;
 }
@@ -120,8 +118,7 @@ static uint32_t digest_rows(struct server *s, const struct gather *g,
         const struct gather_part *part = gather_part(g, h.all[i]);
         const struct report_row *row = gather_row(part, shard->group);
         char hex[20] = "";
-        if (row != NULL)
-            snprintf(hex, sizeof hex, "%016llx", (unsigned long long)row->digest);
+        if (row != NULL) snprintf(hex, sizeof hex, "%016llx", (unsigned long long)row->digest);
         reply_map(r, 8);
         reply_pair_int(r, "shard", shard->group.v);
         reply_pair_int(r, "server", h.all[i].v);
@@ -130,8 +127,7 @@ static uint32_t digest_rows(struct server *s, const struct gather *g,
         reply_pair_str(r, "digest", hex);
         reply_pair_int(r, "keys", row == NULL ? -1 : (int64_t)row->keys);
         const char *missing = missing_row_reason(
-            part,
-            "replica not created yet, or its digest was not ready in time; try again");
+            part, "replica not created yet, or its digest was not ready in time; try again");
         reply_problem(r, bytes_of_str(row != NULL ? "" : missing));
     }
     return h.n;
@@ -191,8 +187,7 @@ static struct in_force rules_of(const struct raft_members *m)
         snprintf(f.ack, sizeof f.ack, "%s+%s", old, ack);
     else
         snprintf(f.ack, sizeof f.ack, "%s", ack);
-    f.durability = m->rules.memory && (!joint || m->old_rules.memory) ? "memory"
-                                                                      : "fsync";
+    f.durability = m->rules.memory && (!joint || m->old_rules.memory) ? "memory" : "fsync";
     return f;
 }
 
@@ -236,8 +231,8 @@ struct shard_view {
     struct in_force rules;
 };
 
-static void look_around(struct server *s, const struct gather *g,
-                        const struct meta_shard *shard, struct shard_view *out)
+static void look_around(struct server *s, const struct gather *g, const struct meta_shard *shard,
+                        struct shard_view *out)
 {
     const struct group_state *gs = server_group_state_find(s, shard->group);
 
@@ -245,8 +240,7 @@ static void look_around(struct server *s, const struct gather *g,
     for (uint32_t i = 0; (i = gather_next_holder(g, shard->group, i)) < g->n_parts; i++) {
         const struct report_row *row = gather_row(&g->parts[i], shard->group);
         if (row->commit.v > out->commit) out->commit = row->commit.v;
-        if (row->role == REPORT_LEADER && row->term.v > out->lead.v)
-            out->lead = row->term;
+        if (row->role == REPORT_LEADER && row->term.v > out->lead.v) out->lead = row->term;
     }
     out->leader = admin_leader(s, shard->group);
     out->rules = rules_asked(s, shard);
@@ -257,8 +251,7 @@ static void look_around(struct server *s, const struct gather *g,
     if (out->info.role == RAFT_LEADER) out->raft = shard_raft(gs->shard);
 }
 
-static bool as_leader_sees(const struct shard_view *a, struct server_id id,
-                           struct raft_peer *out)
+static bool as_leader_sees(const struct shard_view *a, struct server_id id, struct raft_peer *out)
 {
     return a->raft != NULL && raft_peer_of(a->raft, id, out);
 }
@@ -330,8 +323,8 @@ static void fill_without_row(const struct shard_view *a, struct replica *out)
 
 /* Writes the first five fields of a SHARD LIST row, which identify the shard and the
  * server. These fields are the same in every replication mode. */
-static void reply_shard(const struct server *s, const struct meta_shard *shard,
-                        struct server_id id, struct reply *r)
+static void reply_shard(const struct server *s, const struct meta_shard *shard, struct server_id id,
+                        struct reply *r)
 {
     const struct meta_keyspace *keyspace = meta_keyspace(&s->meta, shard->keyspace);
     char slots_text[24];
@@ -378,8 +371,7 @@ static int64_t lag_of(const struct gather *g, struct group_id group, struct serv
         const struct report_row *row = gather_row(&g->parts[i], group);
         if (row == NULL || !report_site(row->more, &site)) continue;
         while (report_next_send(&site, &send))
-            if (send.to.v == id.v && (int64_t)send.writes > most)
-                most = (int64_t)send.writes;
+            if (send.to.v == id.v && (int64_t)send.writes > most) most = (int64_t)send.writes;
     }
     return most;
 }
@@ -404,8 +396,7 @@ static void reply_sends(const struct server *s, struct report_site site, struct 
 }
 
 static void reply_site(const struct server *s, const struct gather *g,
-                       const struct meta_shard *shard, struct server_id id,
-                       struct reply *r)
+                       const struct meta_shard *shard, struct server_id id, struct reply *r)
 {
     const struct meta_keyspace *keyspace = meta_keyspace(&s->meta, shard->keyspace);
     const struct gather_part *part = gather_part(g, id);
@@ -428,9 +419,8 @@ static void reply_site(const struct server *s, const struct gather *g,
     reply_pair_str(r, "waits-for", name_of(s, site.waits_for));
     reply_pair_int(r, "conflicts", told ? (int64_t)site.conflicts : -1);
     reply_pair_int(r, "conflicts-minute", told ? (int64_t)site.conflicts_lately : -1);
-    reply_problem(
-        r, told ? row->problem
-                : bytes_of_str(missing_row_reason(part, "replica not created yet")));
+    reply_problem(r, told ? row->problem
+                          : bytes_of_str(missing_row_reason(part, "replica not created yet")));
     /* These fields repeat "to-forget" and "to-forget-ms" under their documented names.
      * The old names remain for existing programs. */
     reply_pair_int(r, "tombstones", told ? (int64_t)site.to_forget : -1);
@@ -439,8 +429,7 @@ static void reply_site(const struct server *s, const struct gather *g,
 
 /* ---- SHARD LIST: MODE paxos ---- */
 
-static void reply_reaches(const struct server *s, struct report_acceptor a,
-                          struct reply *r)
+static void reply_reaches(const struct server *s, struct report_acceptor a, struct reply *r)
 {
     struct report_acceptor all = a;
     struct server_id id;
@@ -455,8 +444,7 @@ static void reply_reaches(const struct server *s, struct report_acceptor a,
 }
 
 static void reply_acceptor(const struct server *s, const struct gather *g,
-                           const struct meta_shard *shard, struct server_id id,
-                           struct reply *r)
+                           const struct meta_shard *shard, struct server_id id, struct reply *r)
 {
     const struct gather_part *part = gather_part(g, id);
     const struct report_row *row = gather_row(part, shard->group);
@@ -498,18 +486,16 @@ static void reply_acceptor(const struct server *s, const struct gather *g,
     for (size_t i = 0; i < FIGURES; i++)
         reply_pair_int(r, figures[i].name, told ? (int64_t)figures[i].v : -1);
     reply_reaches(s, a, r);
-    reply_problem(
-        r, told ? row->problem
-                : bytes_of_str(missing_row_reason(part, "replica not created yet")));
+    reply_problem(r, told ? row->problem
+                          : bytes_of_str(missing_row_reason(part, "replica not created yet")));
     for (size_t i = 0; i < STANDARD_NAMES; i++)
-        reply_pair_int(r, standard_names[i].name,
-                       told ? (int64_t)standard_names[i].v : -1);
+        reply_pair_int(r, standard_names[i].name, told ? (int64_t)standard_names[i].v : -1);
 }
 
 /* ---- SHARD LIST: the command ---- */
 
-static uint32_t shard_rows(struct server *s, const struct gather *g,
-                           const struct meta_shard *shard, struct reply *r)
+static uint32_t shard_rows(struct server *s, const struct gather *g, const struct meta_shard *shard,
+                           struct reply *r)
 {
     struct holders h;
     holders_of(s, g, shard, &h);
@@ -543,17 +529,14 @@ static void shards_reply(struct server *s, const struct gather *g, struct reply 
 void admin_ask_replicas(struct server *s, struct client_ctx *c, const struct bytes *args,
                         uint32_t n_args, gather_reply_fn *reply)
 {
-    const struct meta_keyspace *only = n_args == 3
-                                           ? meta_keyspace_named(&s->meta, args[2])
-                                           : NULL;
+    const struct meta_keyspace *only = n_args == 3 ? meta_keyspace_named(&s->meta, args[2]) : NULL;
 
     if (n_args > 3)
         client_ctx_error_code(s, c, ERROR_SYNTAX);
     else if (n_args == 3 && only == NULL)
         client_ctx_error_code(s, c, ERROR_NOKEYSPACE);
     else
-        gather_ask(s, c, REPORT_ASK_REPLICAS, only == NULL ? REPORT_ALL : only->id,
-                   reply);
+        gather_ask(s, c, REPORT_ASK_REPLICAS, only == NULL ? REPORT_ALL : only->id, reply);
 }
 
 void admin_shard_list(struct server *s, struct client_ctx *c, const struct bytes *args,

@@ -26,13 +26,11 @@ void reshard_status_put(const struct server *s, struct buf *out)
     json_pair_uint(out, "lag_bytes", progress.lag_bytes);
     json_pair_uint(out, "attempt", r->attempt);
     json_pair_str(out, "last_failure",
-                  r->failure == RESHARD_FAILURE_NONE ? NULL
-                                                     : reshard_failure_text(r->failure));
+                  r->failure == RESHARD_FAILURE_NONE ? NULL : reshard_failure_text(r->failure));
     json_close(out, '}');
 }
 
-void reshard_metric_put(const struct server *s, struct prometheus *p,
-                        enum reshard_metric metric)
+void reshard_metric_put(const struct server *s, struct prometheus *p, enum reshard_metric metric)
 {
     if (s->meta.reshard.phase == RESHARD_IDLE) return;
 
@@ -40,8 +38,7 @@ void reshard_metric_put(const struct server *s, struct prometheus *p,
     const uint64_t values[] = {[RESHARD_METRIC_PERCENT] = progress.percent,
                                [RESHARD_METRIC_LAG_BYTES] = progress.lag_bytes,
                                [RESHARD_METRIC_ATTEMPT] = s->meta.reshard.attempt};
-    const size_t mark = prometheus_label(p, "keyspace",
-                                         bytes_of_str(s->meta.planned.name.at));
+    const size_t mark = prometheus_label(p, "keyspace", bytes_of_str(s->meta.planned.name.at));
 
     prometheus_integer(p, values[metric]);
     prometheus_labels_cut(p, mark);

@@ -14,5 +14,4 @@ enum reshard_metric {
 /* Appends the field "resharding", which is null while no resharding runs. */
 void reshard_status_put(const struct server *s, struct buf *out);
 /* Writes the sample of one metric, or nothing while no resharding runs. */
-void reshard_metric_put(const struct server *s, struct prometheus *p,
-                        enum reshard_metric metric);
+void reshard_metric_put(const struct server *s, struct prometheus *p, enum reshard_metric metric);

@@ -36,8 +36,7 @@ struct progress {
 };
 
 struct scrub {
-    struct kv_job
-        job; /* Must be the first field. Its id is 0 unless the job is running. */
+    struct kv_job job; /* Must be the first field. Its id is 0 unless the job is running. */
     struct scrub_step step;
     struct progress progress;
     struct buf saved; /* The encoded progress that the running job writes, or empty. */
@@ -70,8 +69,7 @@ void scrub_report(struct server *s, struct bytes ekey)
 {
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];
-        if (gs->shard == NULL || !store_report_corrupt(shard_store(gs->shard), ekey))
-            continue;
+        if (gs->shard == NULL || !store_report_corrupt(shard_store(gs->shard), ekey)) continue;
         group_state_touch(s, gs);
         return;
     }
@@ -92,20 +90,18 @@ static void log_finding(struct server *s, unsigned shard, struct store_finding f
     switch (f.kind) {
     case FOUND_KEY: {
         const int len = (int)utf8_escape(&f.key, key, sizeof key);
-        server_log(
-            s, LOG_ERROR,
-            "corrupt record in shard %u: the stored data of key '%.*s%s' failed its "
-            "checksum; check the disk; if no other replica repairs the key, "
-            "overwrite it with SET or remove it with DEL",
-            shard, len, key, f.key.len > 0 ? "..." : "");
+        server_log(s, LOG_ERROR,
+                   "corrupt record in shard %u: the stored data of key '%.*s%s' failed its "
+                   "checksum; check the disk; if no other replica repairs the key, "
+                   "overwrite it with SET or remove it with DEL",
+                   shard, len, key, f.key.len > 0 ? "..." : "");
         break;
     }
     case FOUND_COLLECTION:
-        server_log(
-            s, LOG_ERROR,
-            "corrupt record in shard %u: a page of a collection failed its checksum; "
-            "check the disk; the key is logged when a command or SCAN meets it",
-            shard);
+        server_log(s, LOG_ERROR,
+                   "corrupt record in shard %u: a page of a collection failed its checksum; "
+                   "check the disk; the key is logged when a command or SCAN meets it",
+                   shard);
         break;
     case FOUND_SYSTEM:
         server_log(s, LOG_ERROR,
@@ -114,11 +110,10 @@ static void log_finding(struct server *s, unsigned shard, struct store_finding f
                    shard);
         break;
     case FOUND_MISSING:
-        server_log(
-            s, LOG_ERROR,
-            "corrupt record in shard %u: some stored records were not found; check "
-            "the disk; if no other replica repairs the shard, restore a backup",
-            shard);
+        server_log(s, LOG_ERROR,
+                   "corrupt record in shard %u: some stored records were not found; check "
+                   "the disk; if no other replica repairs the shard, restore a backup",
+                   shard);
         break;
     case FOUND_LOSS:
         server_log(s, LOG_ERROR,
@@ -150,8 +145,7 @@ uint64_t scrub_corrupt_records(const struct server *s)
 
     for (uint32_t i = 0; i < s->n_slots; i++) {
         if (s->all_groups[i]->shard == NULL) continue;
-        const struct store_corruption c = store_corruption(
-            shard_store(s->all_groups[i]->shard));
+        const struct store_corruption c = store_corruption(shard_store(s->all_groups[i]->shard));
         n += c.count > 0 ? c.count : c.halted;
     }
     return n;
@@ -162,8 +156,7 @@ struct scrub_status scrub_status(const struct server *s)
     const struct scrub *scrub = s->scrub;
     const struct progress *p = &scrub->progress;
     const bool is_running = (p->flags & FLAG_RUNNING) != 0;
-    const uint64_t all = s->engine.records > p->records ? s->engine.records
-                                                        : p->records + 1;
+    const uint64_t all = s->engine.records > p->records ? s->engine.records : p->records + 1;
 
     return (struct scrub_status){
         .is_running = is_running && s->config.limits.scrub_interval_ns != 0,
@@ -185,13 +178,10 @@ static void load(struct server *s)
     struct bytes value;
 
     scrub->is_loaded = true;
-    if (!s->config.kv.ops->get(s->kv_reader, PROGRESS_KEY, &value) ||
-        kv_is_corrupt(value))
-        return;
+    if (!s->config.kv.ops->get(s->kv_reader, PROGRESS_KEY, &value) || kv_is_corrupt(value)) return;
     struct cursor in = cursor_of(value);
-    if (!get_u8(&in, &p.flags) || !get_u64(&in, &p.started_ms) ||
-        !get_u64(&in, &p.completed_ms) || !get_u64(&in, &p.last_unchecked) ||
-        !get_u64(&in, &p.steps) || !get_u64(&in, &p.records) ||
+    if (!get_u8(&in, &p.flags) || !get_u64(&in, &p.started_ms) || !get_u64(&in, &p.completed_ms) ||
+        !get_u64(&in, &p.last_unchecked) || !get_u64(&in, &p.steps) || !get_u64(&in, &p.records) ||
         !get_u64(&in, &p.unchecked) || cursor_left(&in) == 0)
         return;
     scrub->progress = p;
@@ -285,8 +275,7 @@ static bool end_step(struct server *s)
 
     scrub_step_close(step, s->config.kv);
     /* The repair of a corrupt file determines which records are affected. */
-    if (s->config.kv.ops->status(s->config.kv.engine).has_corrupt_file)
-        step->corrupt.len = 0;
+    if (s->config.kv.ops->status(s->config.kv.engine).has_corrupt_file) step->corrupt.len = 0;
     for (struct cursor in = cursor_of(buf_bytes(&step->corrupt)); get_blob(&in, &key);)
         scrub_report(s, key);
     if (step->recovered > 0)
@@ -334,8 +323,7 @@ bool scrub_job_done(struct server *s, const struct kv_job *job, int error)
     if (scrub->step.is_last) {
         scrub->passes++;
         integrity_compare_all(s);
-    } else if (scrub->progress.steps * STEP_MS * MS_NS >
-               s->config.limits.scrub_interval_ns / 2) {
+    } else if (scrub->progress.steps * STEP_MS * MS_NS > s->config.limits.scrub_interval_ns / 2) {
         scrub_on_sweep(s);
     }
     return true;

@@ -19,8 +19,7 @@ enum {
     ASKED_MAX = 16
 };
 
-static const struct meta_shard *first_shard(const struct server *s,
-                                            const struct meta_keyspace *k)
+static const struct meta_shard *first_shard(const struct server *s, const struct meta_keyspace *k)
 {
     return k == NULL ? NULL : meta_shard_of(&s->meta, k->id, 0);
 }
@@ -51,10 +50,9 @@ static void instance(const struct server *s, struct server_id id, struct bytes n
     snprintf(flags, sizeof flags, "%s%s", role, up ? "" : ",s_down");
     reply_map(r, FIELDS + pairs);
     reply_bulk_str(r, "name");
-    reply_bulk(r,
-               name.len > 0 || server == NULL
-                   ? name
-                   : (struct bytes){(const uint8_t *)server->name.at, server->name.len});
+    reply_bulk(r, name.len > 0 || server == NULL
+                      ? name
+                      : (struct bytes){(const uint8_t *)server->name.at, server->name.len});
     reply_pair_str(r, "ip", at.host);
     field_int(r, "port", at.port);
     reply_pair_str(r, "runid", run_id);
@@ -64,8 +62,7 @@ static void instance(const struct server *s, struct server_id id, struct bytes n
     reply_pair_str(r, "last-ping-sent", "0");
     reply_pair_str(r, "last-ok-ping-reply", "0");
     reply_pair_str(r, "last-ping-reply", "0");
-    field_int(r, "down-after-milliseconds",
-              (int64_t)(s->config.limits.election_ns / MS_NS));
+    field_int(r, "down-after-milliseconds", (int64_t)(s->config.limits.election_ns / MS_NS));
     reply_pair_str(r, "role-reported", role);
 }
 
@@ -86,8 +83,8 @@ static void master(const struct server *s, const struct meta_keyspace *k, struct
     const struct server_id leader = admin_master(s, shard);
     struct server_id others[2 * META_REPLICAS_MAX];
 
-    instance(s, leader, (struct bytes){(const uint8_t *)k->name.at, k->name.len},
-             "master", admin_is_up(s, leader) && !steer_away(s, k), MASTER_FIELDS, r);
+    instance(s, leader, (struct bytes){(const uint8_t *)k->name.at, k->name.len}, "master",
+             admin_is_up(s, leader) && !steer_away(s, k), MASTER_FIELDS, r);
     field_int(r, "config-epoch", shard->epoch);
     field_int(r, "num-slaves", replicas_of(shard, leader, others));
     field_int(r, "num-other-sentinels", (int64_t)s->meta.n_servers - 1);
@@ -109,8 +106,7 @@ static void masters(struct server *s, struct reply *r)
     }
 }
 
-static void replicas(const struct server *s, const struct meta_keyspace *k,
-                     struct reply *r)
+static void replicas(const struct server *s, const struct meta_keyspace *k, struct reply *r)
 {
     const struct meta_shard *shard = first_shard(s, k);
     const struct server_id leader = admin_master(s, shard);
@@ -127,8 +123,7 @@ static void replicas(const struct server *s, const struct meta_keyspace *k,
     reply_array(r, n);
     for (uint32_t i = 0; i < n; i++) {
         const bool up = admin_is_up(s, all[i]);
-        instance(s, all[i], (struct bytes){NULL, 0}, "slave",
-                 up && (!away || reads_stale), 4, r);
+        instance(s, all[i], (struct bytes){NULL, 0}, "slave", up && (!away || reads_stale), 4, r);
         reply_pair_str(r, "master-link-status", up && !away ? "ok" : "err");
         reply_pair_str(r, "master-host", at.host);
         field_int(r, "master-port", at.port);
@@ -145,8 +140,7 @@ static void sentinels(const struct server *s, struct reply *r)
                      admin_is_up(s, s->meta.servers[i]->id), 0, r);
 }
 
-static void master_address(const struct server *s, const struct meta_keyspace *k,
-                           struct reply *r)
+static void master_address(const struct server *s, const struct meta_keyspace *k, struct reply *r)
 {
     struct address at;
 
@@ -160,8 +154,8 @@ static void master_address(const struct server *s, const struct meta_keyspace *k
     reply_bulk_int(r, at.port);
 }
 
-void admin_sentinel(struct server *s, const struct command *command,
-                    const struct bytes *args, struct reply *r)
+void admin_sentinel(struct server *s, const struct command *command, const struct bytes *args,
+                    struct reply *r)
 {
     char id[ADMIN_NODE_ID_MAX];
 

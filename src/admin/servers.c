@@ -43,8 +43,7 @@ static void pair_text(struct reply *r, const char *name, const struct meta_text 
 
 /* Writes the SERVER LIST field that lists the broken links of server `id`: the servers
  * that `id` reaches only through a third server, which relays the messages. */
-static void pair_broken_links(const struct server *s, struct server_id id,
-                              struct reply *r)
+static void pair_broken_links(const struct server *s, struct server_id id, struct reply *r)
 {
     const struct meta *m = &s->meta;
     uint32_t n = 0;

@@ -4,17 +4,15 @@
 
 /* Returns the master of shard number `i`: its planned leader, or else another replica. If
  * clients should use none of the replicas, some other server forwards the requests. */
-static struct server_id shard_master(const struct slot_map *map,
-                                     const struct meta_shard *shard, uint32_t i)
+static struct server_id shard_master(const struct slot_map *map, const struct meta_shard *shard,
+                                     uint32_t i)
 {
     struct server_id members[2 * META_REPLICAS_MAX];
     const uint32_t n = admin_members(shard, members);
 
-    if (shard->lead.v != 0 && steer_offers(map->s, map->away, shard->lead))
-        return shard->lead;
+    if (shard->lead.v != 0 && steer_offers(map->s, map->away, shard->lead)) return shard->lead;
     for (uint32_t j = 0; j < n; j++)
-        if (steer_offers(map->s, map->away, members[(i + j) % n]))
-            return members[(i + j) % n];
+        if (steer_offers(map->s, map->away, members[(i + j) % n])) return members[(i + j) % n];
     return map->offered[i % map->n_offered];
 }
 
@@ -23,9 +21,8 @@ bool slot_map_range(const struct slot_map *map, uint32_t i, struct slot_map_rang
     if (i >= map->n_ranges) return false;
     if (map->follows_shards) {
         const struct meta_shard *shard = admin_default_shard(map->s, i);
-        *out = (struct slot_map_range){
-            .slots = {shard->slot_first, shard->slot_last + 1u},
-            .master = shard_master(map, shard, i)};
+        *out = (struct slot_map_range){.slots = {shard->slot_first, shard->slot_last + 1u},
+                                       .master = shard_master(map, shard, i)};
     } else if (map->is_divided) {
         *out = (struct slot_map_range){
             .slots = {i * SLOTS / map->n_ranges, (i + 1) * SLOTS / map->n_ranges},
@@ -43,8 +40,7 @@ void slot_map_init(struct slot_map *map, struct server *s, const struct client_c
     const bool divides = present_to(s, c).deals;
     struct slot_map_range range;
 
-    *map = (struct slot_map){
-        .s = s, .away = steer_away_from(s, first), .n_ranges = first != NULL};
+    *map = (struct slot_map){.s = s, .away = steer_away_from(s, first), .n_ranges = first != NULL};
     for (uint32_t i = 0; divides && i < s->meta.n_servers; i++)
         if (steer_offers(s, map->away, s->meta.servers[i]->id))
             map->offered[map->n_offered++] = s->meta.servers[i]->id;
@@ -75,8 +71,7 @@ uint32_t slot_map_masters(const struct slot_map *map)
     return n;
 }
 
-bool slot_map_own_slots(struct server *s, const struct client_ctx *c,
-                        struct slot_set *out)
+bool slot_map_own_slots(struct server *s, const struct client_ctx *c, struct slot_set *out)
 {
     struct slot_map map;
     struct slot_map_range range;

@@ -44,5 +44,4 @@ uint32_t slot_map_masters(const struct slot_map *map);
 /* Returns whether commands such as KEYS must report only some hash slots to client `c`,
  * because the client combines the replies of all masters. If so, `out` has this server's
  * slots. */
-bool slot_map_own_slots(struct server *s, const struct client_ctx *c,
-                        struct slot_set *out);
+bool slot_map_own_slots(struct server *s, const struct client_ctx *c, struct slot_set *out);

@@ -27,8 +27,7 @@ bool status_is_member(const struct server *s)
     return s->meta.founded && (s->phase == PHASE_RUNNING || s->phase == PHASE_STOPPING);
 }
 
-bool status_host_text(const struct server *s, const char *name, char *out,
-                      size_t out_bytes)
+bool status_host_text(const struct server *s, const char *name, char *out, size_t out_bytes)
 {
     return s->config.config_get != NULL &&
            s->config.config_get(s->config.world, name, out, out_bytes);
@@ -54,8 +53,7 @@ struct status_profile status_profile_of(const struct server *s, struct server_id
 
     if (m == NULL) return (struct status_profile){0};
     struct cursor in = cursor_of(buf_bytes(&m->profile));
-    return status_record_next(&in, &record) ? record.as.profile
-                                            : (struct status_profile){0};
+    return status_record_next(&in, &record) ? record.as.profile : (struct status_profile){0};
 }
 
 struct bytes status_http_address(const struct server *s, struct server_id id)
@@ -120,8 +118,7 @@ static bool on_report(struct server *s, const struct heard *heard)
     struct report r;
 
     if (!report_decode(heard->body, &r)) return false;
-    if (r.kind == REPORT_EVENTS || r.kind == REPORT_ASK_HISTORY ||
-        r.kind == REPORT_HISTORY) {
+    if (r.kind == REPORT_EVENTS || r.kind == REPORT_ASK_HISTORY || r.kind == REPORT_HISTORY) {
         event_exchange_message(s, heard->from, &r);
         return true;
     }
@@ -141,10 +138,9 @@ static bool on_report(struct server *s, const struct heard *heard)
 void status_begin(struct server *s)
 {
     struct status *status = mem_zero(s->mem, sizeof *status);
-    struct buf *const buffers[] = {
-        &status->timeline.elections,    &status->check.rows,
-        &status->check.lists.keyspaces, &status->check.lists.shards,
-        &status->history.rows,          &status->document};
+    struct buf *const buffers[] = {&status->timeline.elections,    &status->check.rows,
+                                   &status->check.lists.keyspaces, &status->check.lists.shards,
+                                   &status->history.rows,          &status->document};
 
     for (size_t i = 0; i < sizeof buffers / sizeof *buffers; i++)
         *buffers[i] = buf_new(s->mem);
@@ -174,13 +170,10 @@ bool status_on_iteration(struct server *s)
     const struct status *status = s->admin->status;
 
     if (s->config.without_timeline || !status_is_member(s)) return false;
-    if (s->meta.version_others != status->timeline.meta_version)
-        timeline_follow_metadata(s);
-    const bool is_tick = s->now.ns >=
-                         status->ticked.ns + scan_pause_ms(s, TICK_MS) * MS_NS;
+    if (s->meta.version_others != status->timeline.meta_version) timeline_follow_metadata(s);
+    const bool is_tick = s->now.ns >= status->ticked.ns + scan_pause_ms(s, TICK_MS) * MS_NS;
     if (is_tick) tick(s);
-    if (LIKELY(!is_tick && !status->is_requested && status->check.step == CHECK_IDLE))
-        return false;
+    if (LIKELY(!is_tick && !status->is_requested && status->check.step == CHECK_IDLE)) return false;
     return health_check_step(s);
 }
 

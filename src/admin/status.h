@@ -28,8 +28,7 @@ void events_write(struct server *s, uint64_t after_id, struct buf *out);
 /* Returns the HTTP address that server `id` last announced, or an empty text. */
 struct bytes status_http_address(const struct server *s, struct server_id id);
 /* Records for the event log that a new leader of `group` is known. */
-void status_leader_elected(struct server *s, struct group_id group,
-                           struct server_id leader);
+void status_leader_elected(struct server *s, struct group_id group, struct server_id leader);
 /* Schedules a health check, because the health may have changed. */
 void status_check_soon(struct server *s);
 

@@ -26,8 +26,7 @@ static struct bytes shortened(struct bytes text)
     return (struct bytes){text.at, text.len < TEXT_SHOWN_MAX ? text.len : TEXT_SHOWN_MAX};
 }
 
-void status_buckets_put(struct buf *out, const char *name,
-                        const uint64_t buckets[STATUS_BUCKETS])
+void status_buckets_put(struct buf *out, const char *name, const uint64_t buckets[STATUS_BUCKETS])
 {
     json_open(out, name, '[');
     for (uint32_t i = 0; i < STATUS_BUCKETS; i++)
@@ -75,12 +74,9 @@ static void put_figures(struct bytes records, struct buf *out)
 static void put_server(struct server *s, const struct meta_server *server,
                        const struct gather_part *part, struct buf *out)
 {
-    const bool reachable = part == NULL ? admin_is_up(s, server->id)
-                                        : part->state == PART_ANSWERED;
+    const bool reachable = part == NULL ? admin_is_up(s, server->id) : part->state == PART_ANSWERED;
     const struct instant seen = reachable ? s->now : peer_heard(s, server->id);
-    const uint32_t held = server->state == SERVER_DRAINING
-                              ? meta_held(&s->meta, server->id)
-                              : 0;
+    const uint32_t held = server->state == SERVER_DRAINING ? meta_held(&s->meta, server->id) : 0;
 
     json_open(out, NULL, '{');
     json_pair_text(out, "name", meta_text_bytes(&server->name));
@@ -164,8 +160,7 @@ static void put_slow_command(const struct status_slow_command *slow, struct buf 
     json_close(out, ']');
 }
 
-static void put_conflict(const struct server *s, const struct status_conflict *c,
-                         struct buf *out)
+static void put_conflict(const struct server *s, const struct status_conflict *c, struct buf *out)
 {
     const struct meta_keyspace *k = meta_keyspace(&s->meta, (uint32_t)c->keyspace);
 
@@ -214,13 +209,11 @@ static void put_head(struct server *s, const struct gather *g, struct wall time,
 {
     char cluster[17];
 
-    snprintf(cluster, sizeof cluster, "%016llx",
-             (unsigned long long)s->identity.cluster.v);
+    snprintf(cluster, sizeof cluster, "%016llx", (unsigned long long)s->identity.cluster.v);
     buf_put_u8(out, '{');
     json_pair_int(out, "time_ms", time.ms);
     json_pair_text(out, "server",
-                   s->identity.name[0] != 0 ? bytes_of_str(s->identity.name)
-                                            : s->config.name);
+                   s->identity.name[0] != 0 ? bytes_of_str(s->identity.name) : s->config.name);
     json_pair_str(out, "cluster_id", s->identity.cluster.v != 0 ? cluster : NULL);
     json_pair_int_or_null(out, "feature_level", s->meta.founded, s->meta.cluster.feature);
     json_pair_bool(out, "password", users_require_login(s));
@@ -235,8 +228,8 @@ static void put_head(struct server *s, const struct gather *g, struct wall time,
     json_open(out, "servers", '[');
 }
 
-static void put_list(struct buf *out, const char *name, const struct buf *entries,
-                     uint32_t listed, uint32_t total)
+static void put_list(struct buf *out, const char *name, const struct buf *entries, uint32_t listed,
+                     uint32_t total)
 {
     json_open(out, name, '[');
     buf_put(out, entries->at, entries->len);
@@ -262,14 +255,12 @@ void status_document_put(struct server *s, const struct health_check *c,
 {
     put_head(s, c->gather, c->began_wall, health, out);
     for (uint32_t i = 0; i < s->meta.n_servers; i++)
-        put_server(s, s->meta.servers[i], gather_part(c->gather, s->meta.servers[i]->id),
-                   out);
+        put_server(s, s->meta.servers[i], gather_part(c->gather, s->meta.servers[i]->id), out);
     put_tail(s, c->gather, &c->lists, out);
 }
 
 /* Explains why a server is not a running member yet. */
-static void explain_alone(const struct server *s, const char *name,
-                          struct cluster_health *out)
+static void explain_alone(const struct server *s, const char *name, struct cluster_health *out)
 {
     const char *state = s->waits_for != NULL        ? s->waits_for
                         : s->phase == PHASE_JOINING ? "joining a cluster"
@@ -284,8 +275,7 @@ static void explain_alone(const struct server *s, const char *name,
     snprintf(out->advice.help, sizeof out->advice.help, "%s",
              state[len] != 0 ? state + len + 1 + (state[len + 1] == ' ')
                              : "wait; if this persists, the server log shows why");
-    if (s->waits_for != NULL && s->identity.server.v == 0 &&
-        probes_of(s)->member.len == 0)
+    if (s->waits_for != NULL && s->identity.server.v == 0 && probes_of(s)->member.len == 0)
         out->advice.remedy.kind = REMEDY_INIT;
 }
 
@@ -296,8 +286,8 @@ void status_document_put_alone(struct server *s, struct buf *out)
     struct gather_part part = {.state = PART_ANSWERED, .records = buf_new(s->mem)};
     const struct gather none = {.n_parts = 0};
 
-    meta_text_set(&self.name, s->identity.name[0] != 0 ? bytes_of_str(s->identity.name)
-                                                       : s->config.name);
+    meta_text_set(&self.name,
+                  s->identity.name[0] != 0 ? bytes_of_str(s->identity.name) : s->config.name);
     meta_text_set(&self.region, s->config.region);
     meta_text_set(&self.zone, s->config.zone);
     meta_text_set(&self.client, s->config.advertise_client);

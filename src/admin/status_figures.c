@@ -38,12 +38,11 @@ static uint32_t put_keyspaces(struct server *s, struct buf *out)
         const uint32_t id = k == NULL ? 0 : k->id;
         if (n == KEYSPACE_RECORDS_MAX) return id;
         const struct keyspace_stats *stats = keyspace_stats_of(s, id);
-        struct status_record r = {
-            .kind = STATUS_RECORD_KEYSPACE,
-            .as.keyspace = {.id = id,
-                            .lag_ms = availability_of(s, k).replica_lag_ms,
-                            .errors = keyspace_stats_errors(stats),
-                            .conflicts = keyspace_stats_conflicts(stats)}};
+        struct status_record r = {.kind = STATUS_RECORD_KEYSPACE,
+                                  .as.keyspace = {.id = id,
+                                                  .lag_ms = availability_of(s, k).replica_lag_ms,
+                                                  .errors = keyspace_stats_errors(stats),
+                                                  .conflicts = keyspace_stats_conflicts(stats)}};
         memcpy(r.as.keyspace.reads, stats->reads.buckets, sizeof r.as.keyspace.reads);
         memcpy(r.as.keyspace.writes, stats->writes.buckets, sizeof r.as.keyspace.writes);
         if (is_zero(&r.as.keyspace)) continue;
@@ -75,11 +74,11 @@ static void put_slow_commands(struct server *s, struct buf *out)
     for (uint32_t i = 0; i < STATUS_RECENT_MAX && slowlog_at(s, i, &entry); i++) {
         words.len = 0;
         put_words(entry.words, &words);
-        status_record_put(
-            out, &(struct status_record){.kind = STATUS_RECORD_SLOW_COMMAND,
-                                         .as.slow = {.time_ms = (uint64_t)entry.time.ms,
-                                                     .duration_us = entry.duration_us,
-                                                     .words = buf_bytes(&words)}});
+        status_record_put(out,
+                          &(struct status_record){.kind = STATUS_RECORD_SLOW_COMMAND,
+                                                  .as.slow = {.time_ms = (uint64_t)entry.time.ms,
+                                                              .duration_us = entry.duration_us,
+                                                              .words = buf_bytes(&words)}});
     }
     buf_free(&words);
 }
@@ -111,8 +110,7 @@ static void put_shortened(struct buf *out, struct bytes text)
     if (text.len > SHOWN_BYTES_MAX) buf_putf(out, "...");
 }
 
-static void put_resolution(const struct server *s, const struct shard_conflict *c,
-                           struct buf *out)
+static void put_resolution(const struct server *s, const struct shard_conflict *c, struct buf *out)
 {
     if (c->error.len > 0) {
         buf_putf(out, "the merge script failed: ");
@@ -136,10 +134,8 @@ static void put_conflicts(struct server *s, struct buf *out)
     for (uint32_t i = 0; i < s->meta.n_shards; i++) {
         if (!meta_has_sites(&s->meta, s->meta.shards[i])) continue;
         struct recent_conflict c = {.group = s->meta.shards[i]->group};
-        const struct shard *replica = group_state_replica(
-            server_group_state_find(s, c.group));
-        for (uint32_t k = 0;
-             replica != NULL && shard_conflict_at(replica, k, &c.conflict); k++)
+        const struct shard *replica = group_state_replica(server_group_state_find(s, c.group));
+        for (uint32_t k = 0; replica != NULL && shard_conflict_at(replica, k, &c.conflict); k++)
             if (!insert_conflict(all, &n, &c)) break;
     }
     for (uint32_t i = 0; i < n; i++) {
@@ -148,13 +144,12 @@ static void put_conflicts(struct server *s, struct buf *out)
         key.len = resolution.len = 0;
         put_shortened(&key, all[i].conflict.key);
         put_resolution(s, &all[i].conflict, &resolution);
-        status_record_put(
-            out, &(struct status_record){
-                     .kind = STATUS_RECORD_CONFLICT,
-                     .as.conflict = {.time_ms = (uint64_t)all[i].conflict.time.ms,
-                                     .keyspace = shard->keyspace,
-                                     .key = buf_bytes(&key),
-                                     .resolution = buf_bytes(&resolution)}});
+        status_record_put(out, &(struct status_record){
+                                   .kind = STATUS_RECORD_CONFLICT,
+                                   .as.conflict = {.time_ms = (uint64_t)all[i].conflict.time.ms,
+                                                   .keyspace = shard->keyspace,
+                                                   .key = buf_bytes(&key),
+                                                   .resolution = buf_bytes(&resolution)}});
     }
     buf_free(&key);
     buf_free(&resolution);

@@ -23,8 +23,7 @@ enum {
 /* Appends the options from KEYSPACE INFO as an object, so that the two cannot differ. */
 static void put_policy(struct server *s, const struct meta_keyspace *k, struct buf *out)
 {
-    const struct bytes args[] = {BYTES_OF("KEYSPACE"), BYTES_OF("INFO"),
-                                 meta_text_bytes(&k->name)};
+    const struct bytes args[] = {BYTES_OF("KEYSPACE"), BYTES_OF("INFO"), meta_text_bytes(&k->name)};
     struct buf resp = buf_new(s->mem);
     struct bytes name, text;
     int64_t number;
@@ -37,9 +36,9 @@ static void put_policy(struct server *s, const struct meta_keyspace *k, struct b
         json_pair_text(out, NULL, name);
         buf_put_u8(out, ':');
         if (reply_read_bulk(&in, &text))
-            json_put_text(out, (struct bytes){text.at, text.len < POLICY_TEXT_MAX
-                                                           ? text.len
-                                                           : POLICY_TEXT_MAX});
+            json_put_text(
+                out,
+                (struct bytes){text.at, text.len < POLICY_TEXT_MAX ? text.len : POLICY_TEXT_MAX});
         else if (reply_read_head(&in, ':', &number))
             json_pair_int(out, NULL, number);
         else
@@ -81,8 +80,7 @@ static const char *crash_loses(const struct policy *p, uint32_t replicas, uint32
 }
 
 /* Appends the policy, and what the policy guarantees with today's replicas. */
-static void put_guarantee(struct server *s, const struct meta_keyspace *k,
-                          struct buf *out)
+static void put_guarantee(struct server *s, const struct meta_keyspace *k, struct buf *out)
 {
     const struct policy p = k == NULL ? policy_default(MODE_RAFT) : k->policy;
     const struct meta_shard *shard = meta_shard_of(&s->meta, k == NULL ? 0 : k->id, 0);
@@ -94,12 +92,11 @@ static void put_guarantee(struct server *s, const struct meta_keyspace *k,
 
     if (shard == NULL) shard = &planned;
     const bool counts_learners = p.mode == MODE_PRIMARY && p.failover == FAILOVER_MANUAL;
-    const uint32_t replicas = shard->n_voters +
-                              (counts_learners ? shard->n_learners : 0u);
+    const uint32_t replicas = shard->n_voters + (counts_learners ? shard->n_learners : 0u);
     const uint32_t acks = acks_of(&p, shard);
     snprintf(text, sizeof text,
-             synced ? "on %u disk%s before OK" : "in the memory of %u server%s before OK",
-             acks, acks == 1 ? "" : "s");
+             synced ? "on %u disk%s before OK" : "in the memory of %u server%s before OK", acks,
+             acks == 1 ? "" : "s");
     json_pair_str(out, "mode", policy_mode_name(p.mode));
     if (k != NULL) {
         put_policy(s, k, out);
@@ -156,11 +153,9 @@ static enum role role_of(const struct meta_shard *shard, const struct gather_par
         [REPORT_SITE] = ROLE_REPLICA,    [REPORT_ACCEPTOR] = ROLE_REPLICA};
 
     /* A leader of an older term is about to find out that it was replaced. */
-    if (row != NULL && row->role == REPORT_LEADER && row->term.v < newest.v)
-        return ROLE_FOLLOWER;
+    if (row != NULL && row->role == REPORT_LEADER && row->term.v < newest.v) return ROLE_FOLLOWER;
     if (row != NULL) return roles[row->role];
-    if (shard->group.v != META_GROUP && !meta_server_has(shard, part->server))
-        return ROLE_NONE;
+    if (shard->group.v != META_GROUP && !meta_server_has(shard, part->server)) return ROLE_NONE;
     /* A server that replied without this replica is about to create it. */
     return part->state == PART_ANSWERED ? ROLE_LEARNER : ROLE_LOST;
 }
@@ -219,8 +214,7 @@ static bool add_shard(struct keyspace_view *v, const struct meta_shard *shard)
         const struct holder *h = &v->holders[i];
         if (h->role == ROLE_NONE) continue;
         v->lag = max_of(v->lag, h->lag);
-        healthy = healthy && h->row != NULL && h->row->problem.len == 0 &&
-                  h->lag < LAG_UNHEALTHY;
+        healthy = healthy && h->row != NULL && h->row->problem.len == 0 && h->lag < LAG_UNHEALTHY;
     }
     v->keys += keys;
     v->conflicts += conflicts;
@@ -254,8 +248,7 @@ static void put_problem(const struct keyspace_view *v, const struct meta_shard *
             buf_putf(out, "%s reports: %.*s", name, (int)h->row->problem.len,
                      (const char *)h->row->problem.at);
         else if (h->lag >= LAG_UNHEALTHY)
-            buf_putf(out, "%s lags by %llu log entries", name,
-                     (unsigned long long)h->lag);
+            buf_putf(out, "%s lags by %llu log entries", name, (unsigned long long)h->lag);
     }
 }
 
@@ -276,8 +269,7 @@ static void put_shard(const struct keyspace_view *v, const char *keyspace,
         if (h->role == ROLE_NONE || name_at(v->s, v->g, i) == NULL) continue;
         json_open(out, name_at(v->s, v->g, i), '{');
         json_pair_str(out, "role", role_names[h->role]);
-        json_pair_int_or_null(out, "lag_entries", h->row != NULL || h->lag > 0,
-                              (int64_t)h->lag);
+        json_pair_int_or_null(out, "lag_entries", h->row != NULL || h->lag > 0, (int64_t)h->lag);
         json_close(out, '}');
     }
     buf_putf(out, "}}");
@@ -291,8 +283,7 @@ static void put_placement(const struct keyspace_view *v, struct buf *out)
     json_open(out, "placement", '{');
     for (uint32_t i = 0; i < v->g->n_parts; i++) {
         const uint32_t *roles = v->holders[i].roles;
-        if (name_at(v->s, v->g, i) == NULL ||
-            memcmp(roles, no_roles, sizeof no_roles) == 0)
+        if (name_at(v->s, v->g, i) == NULL || memcmp(roles, no_roles, sizeof no_roles) == 0)
             continue;
         json_open(out, name_at(v->s, v->g, i), '{');
         for (uint32_t role = 0; role < ROLES; role++)
@@ -312,11 +303,9 @@ static bool figures_of(const struct gather_part *part, uint32_t keyspace,
     struct status_record r;
 
     *out = (struct status_keyspace){0};
-    if (!status_record_find(&in, STATUS_RECORD_SERVER, &r) ||
-        keyspace >= r.as.server.keyspaces_end)
+    if (!status_record_find(&in, STATUS_RECORD_SERVER, &r) || keyspace >= r.as.server.keyspaces_end)
         return false;
-    while (status_record_find(&in, STATUS_RECORD_KEYSPACE, &r) &&
-           r.as.keyspace.id <= keyspace)
+    while (status_record_find(&in, STATUS_RECORD_KEYSPACE, &r) && r.as.keyspace.id <= keyspace)
         if (r.as.keyspace.id == keyspace) *out = r.as.keyspace;
     return true;
 }
@@ -344,8 +333,8 @@ static void put_traffic(const struct keyspace_view *v, uint32_t keyspace, struct
 
 /* ---- the keyspace ---- */
 
-static void put_usage(const struct server *s, const struct gather *g,
-                      const struct meta_keyspace *k, struct buf *out)
+static void put_usage(const struct server *s, const struct gather *g, const struct meta_keyspace *k,
+                      struct buf *out)
 {
     const bool has_usage = k != NULL && policy_limits_data(&k->policy);
     const struct keyspace_usage u = has_usage ? keyspace_usage_of(s, g, k->id)
@@ -360,8 +349,7 @@ static void put_usage(const struct server *s, const struct gather *g,
 static void put_health(struct server *s, const struct gather *g, const struct health *h,
                        struct buf *out)
 {
-    struct cluster_health health = {
-        .level = h->row.level, .since = h->row.since, .advice = *h};
+    struct cluster_health health = {.level = h->row.level, .since = h->row.since, .advice = *h};
     struct buf sentence = buf_new(s->mem);
 
     health_sentence(h, s->wall, &sentence);
@@ -375,8 +363,8 @@ static void put_health(struct server *s, const struct gather *g, const struct he
     buf_free(&sentence);
 }
 
-void status_keyspace_put(struct server *s, const struct gather *g,
-                         const struct health *health, struct status_lists *lists)
+void status_keyspace_put(struct server *s, const struct gather *g, const struct health *health,
+                         struct status_lists *lists)
 {
     const struct health_row *row = &health->row;
     struct keyspace_view v = {.s = s, .g = g};
@@ -384,11 +372,9 @@ void status_keyspace_put(struct server *s, const struct gather *g,
     const struct meta_shard *shard;
 
     v.holders = mem_zero(s->mem, g->n_parts * sizeof *v.holders);
-    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, row->keyspace, i)) != NULL;
-         i++) {
+    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, row->keyspace, i)) != NULL; i++) {
         const bool healthy = add_shard(&v, shard);
-        if ((healthy && s->meta.n_shards > ALL_SHARDS_MAX) ||
-            lists->n_shards == SHARDS_LISTED_MAX)
+        if ((healthy && s->meta.n_shards > ALL_SHARDS_MAX) || lists->n_shards == SHARDS_LISTED_MAX)
             continue;
         put_shard(&v, row->name, shard, healthy, &lists->shards);
         lists->n_shards++;

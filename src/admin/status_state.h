@@ -124,8 +124,7 @@ struct member *status_member(struct server *s, struct server_id id);
 struct status_profile status_profile_of(const struct server *s, struct server_id id);
 /* Reads a setting or another text that only the host knows. Returns false if there is no
  * such text. */
-bool status_host_text(const struct server *s, const char *name, char *out,
-                      size_t out_bytes);
+bool status_host_text(const struct server *s, const char *name, char *out, size_t out_bytes);
 /* Returns whether this server has recovered its data and belongs to a cluster. */
 bool status_is_member(const struct server *s);
 
@@ -141,8 +140,7 @@ void timeline_free(struct server *s);
 /* Sends this server's profile and shared events to the members that lack them. */
 void event_exchange_tick(struct server *s);
 /* Handles REPORT_EVENTS, REPORT_ASK_HISTORY and REPORT_HISTORY. */
-void event_exchange_message(struct server *s, struct server_id from,
-                            const struct report *r);
+void event_exchange_message(struct server *s, struct server_id from, const struct report *r);
 
 /* ---- health_check.c ---- */
 /* Starts a check if one is due, and does one step of a running check. Returns true if the
@@ -159,8 +157,8 @@ void status_figures_put(struct server *s, struct buf *out);
 
 /* ---- status_keyspace.c ---- */
 /* Adds a keyspace and its shards to `lists`. `health` describes the keyspace. */
-void status_keyspace_put(struct server *s, const struct gather *g,
-                         const struct health *health, struct status_lists *lists);
+void status_keyspace_put(struct server *s, const struct gather *g, const struct health *health,
+                         struct status_lists *lists);
 
 /* ---- status_document.c ---- */
 /* The health of the whole cluster. */
@@ -174,8 +172,7 @@ struct cluster_health {
 void status_health_put(struct server *s, const struct gather *g,
                        const struct cluster_health *health, struct buf *out);
 /* Appends a histogram as an array. */
-void status_buckets_put(struct buf *out, const char *name,
-                        const uint64_t buckets[STATUS_BUCKETS]);
+void status_buckets_put(struct buf *out, const char *name, const uint64_t buckets[STATUS_BUCKETS]);
 /* Appends the /api/status document for the finished check `c`. */
 void status_document_put(struct server *s, const struct health_check *c,
                          const struct cluster_health *health, struct buf *out);

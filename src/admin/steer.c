@@ -50,8 +50,7 @@ bool steer_offers(const struct server *s, bool away, struct server_id id)
 /* The guessed master changes every GUESS_MS, rotating through the voters that this server
  * cannot reach. Some of those voters may really be down, so a client that retries must
  * get a different guess. */
-struct server_id steer_guess_master(const struct server *s,
-                                    const struct meta_shard *shard)
+struct server_id steer_guess_master(const struct server *s, const struct meta_shard *shard)
 {
     struct server_id unreachable[META_REPLICAS_MAX];
     uint32_t n = 0;

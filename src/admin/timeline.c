@@ -67,12 +67,10 @@ static void follow_server(struct server *s, const struct meta_server *server)
     if (m->state == 0) {
         snprintf(m->name, sizeof m->name, "%.*s", META_NAME_MAX, server->name.at);
         if (is_logging(s))
-            event_log_add(s, CLUSTER_EVENT_JOINED, name, none, "%s joined the cluster",
-                          m->name);
+            event_log_add(s, CLUSTER_EVENT_JOINED, name, none, "%s joined the cluster", m->name);
     } else if (m->state != server->state && is_logging(s)) {
         event_log_add(s,
-                      server->state == SERVER_ACTIVE ? CLUSTER_EVENT_JOINED
-                                                     : CLUSTER_EVENT_LEAVING,
+                      server->state == SERVER_ACTIVE ? CLUSTER_EVENT_JOINED : CLUSTER_EVENT_LEAVING,
                       name, none, "%s %s", m->name, states[server->state]);
     }
     m->state = server->state;
@@ -90,8 +88,7 @@ static bool drop_removed_server(struct server *s, uint32_t id, void *entry)
     return true;
 }
 
-static void follow_keyspace(struct server *s, const struct meta_keyspace *k,
-                            struct buf *scratch)
+static void follow_keyspace(struct server *s, const struct meta_keyspace *k, struct buf *scratch)
 {
     struct hmap *keyspaces = &s->admin->status->timeline.keyspaces;
     struct known_keyspace *known = hmap_find(keyspaces, k->id);
@@ -114,11 +111,10 @@ static void follow_keyspace(struct server *s, const struct meta_keyspace *k,
     if (!is_logging(s)) return;
     scratch->len = 0;
     policy_print(scratch, &k->policy);
-    event_log_add(
-        s, is_new ? CLUSTER_EVENT_KEYSPACE_CREATED : CLUSTER_EVENT_KEYSPACE_ALTERED, none,
-        meta_text_bytes(&k->name), "Keyspace %s was %s %.*s", known->name,
-        is_new ? "created with" : "changed to", (int)scratch->len,
-        (const char *)scratch->at);
+    event_log_add(s, is_new ? CLUSTER_EVENT_KEYSPACE_CREATED : CLUSTER_EVENT_KEYSPACE_ALTERED, none,
+                  meta_text_bytes(&k->name), "Keyspace %s was %s %.*s", known->name,
+                  is_new ? "created with" : "changed to", (int)scratch->len,
+                  (const char *)scratch->at);
 }
 
 static bool drop_dropped_keyspace(struct server *s, uint32_t id, void *entry)
@@ -154,8 +150,7 @@ static void begin_logging(struct server *s)
     struct status *status = s->admin->status;
     const struct shard *meta = group_state_replica(
         server_group_state_find(s, (struct group_id){META_GROUP}));
-    const struct raft_info info = meta == NULL ? (struct raft_info){0}
-                                               : shard_status(meta);
+    const struct raft_info info = meta == NULL ? (struct raft_info){0} : shard_status(meta);
     const bool is_current = info.leader.v != 0 && info.applied.v >= info.leader_last.v &&
                             info.applied.v == info.last.v;
 
@@ -179,8 +174,8 @@ static void see_up(struct server *s, const struct peer *p, struct member *m)
     if (m->incarnation.v != 0 && m->incarnation.v != p->incarnation.v)
         event_log_add(s, CLUSTER_EVENT_RESTARTED, name, none, "%s restarted", m->name);
     else if (m->logged == MEMBER_DOWN)
-        event_log_add(s, CLUSTER_EVENT_SERVER_UP, name, none,
-                      "%s is reachable from %s again", m->name, s->identity.name);
+        event_log_add(s, CLUSTER_EVENT_SERVER_UP, name, none, "%s is reachable from %s again",
+                      m->name, s->identity.name);
     m->logged = MEMBER_UP;
     m->incarnation = p->incarnation;
     m->missing_since.ns = 0;
@@ -193,19 +188,16 @@ static void see_down(struct server *s, const struct peer *p, struct member *m)
     char text[3 * META_NAME_MAX];
 
     if (m->missing_since.ns < awake.ns) m->missing_since = s->now;
-    if (m->logged == MEMBER_DOWN || s->now.ns < m->missing_since.ns + wait_ms * MS_NS)
-        return;
+    if (m->logged == MEMBER_DOWN || s->now.ns < m->missing_since.ns + wait_ms * MS_NS) return;
     /* A hung server is noticed seconds after its last message. */
     const bool knows_start = p != NULL && p->responded.ns > awake.ns &&
-                             p->responded.ns + DOWN_AFTER_MS * MS_NS <
-                                 m->missing_since.ns;
+                             p->responded.ns + DOWN_AFTER_MS * MS_NS < m->missing_since.ns;
     snprintf(text, sizeof text, "%s is unreachable from %s", m->name, s->identity.name);
-    event_log_put(s,
-                  &(struct cluster_event){
-                      .kind = CLUSTER_EVENT_SERVER_DOWN,
-                      .time = wall_at(s, knows_start ? p->responded : m->missing_since),
-                      .server = bytes_of_str(m->name),
-                      .text = bytes_of_str(text)});
+    event_log_put(s, &(struct cluster_event){
+                         .kind = CLUSTER_EVENT_SERVER_DOWN,
+                         .time = wall_at(s, knows_start ? p->responded : m->missing_since),
+                         .server = bytes_of_str(m->name),
+                         .text = bytes_of_str(text)});
     m->logged = MEMBER_DOWN;
 }
 
@@ -264,8 +256,7 @@ static struct elections *elections_of(struct timeline *t, struct server_id leade
 
     for (size_t i = 0; i < t->elections.len / sizeof *all; i++)
         if (all[i].leader.v == leader.v) return &all[i];
-    struct elections *added = (struct elections *)(void *)buf_extend(&t->elections,
-                                                                     sizeof *added);
+    struct elections *added = (struct elections *)(void *)buf_extend(&t->elections, sizeof *added);
     *added = (struct elections){.leader = leader};
     return added;
 }
@@ -279,8 +270,7 @@ static uint64_t elections_pause_ms(const struct server *s)
     return ms > ELECTIONS_MS ? ms : ELECTIONS_MS;
 }
 
-void status_leader_elected(struct server *s, struct group_id group,
-                           struct server_id leader)
+void status_leader_elected(struct server *s, struct group_id group, struct server_id leader)
 {
     struct timeline *t = &s->admin->status->timeline;
     const struct meta_shard *shard = meta_shard(&s->meta, group);
@@ -337,21 +327,19 @@ static void log_elections(struct server *s, const struct elections *e)
     }
     if (e->other_shards > 0) {
         put_separator(&text, e->n_keyspaces, n_parts);
-        buf_putf(&text, "%u more shard%s", e->other_shards,
-                 e->other_shards == 1 ? "" : "s");
+        buf_putf(&text, "%u more shard%s", e->other_shards, e->other_shards == 1 ? "" : "s");
     }
     if (e->of_meta) {
         put_separator(&text, n_parts - 1, n_parts);
         buf_putf(&text, "the cluster metadata");
     }
-    event_log_put(
-        s, &(struct cluster_event){.kind = e->leader.v == s->identity.server.v
-                                               ? CLUSTER_EVENT_ELECTED
-                                               : CLUSTER_EVENT_ELECTION_SEEN,
-                                   .time = s->admin->status->timeline.elected_at,
-                                   .server = bytes_of_str(leader),
-                                   .keyspace = e->n_keyspaces > 1 ? none : keyspace,
-                                   .text = buf_bytes(&text)});
+    event_log_put(s, &(struct cluster_event){.kind = e->leader.v == s->identity.server.v
+                                                         ? CLUSTER_EVENT_ELECTED
+                                                         : CLUSTER_EVENT_ELECTION_SEEN,
+                                             .time = s->admin->status->timeline.elected_at,
+                                             .server = bytes_of_str(leader),
+                                             .keyspace = e->n_keyspaces > 1 ? none : keyspace,
+                                             .text = buf_bytes(&text)});
     buf_free(&text);
 }
 
@@ -401,9 +389,8 @@ static void put_event(struct server *s, const struct cluster_event *e, struct bu
 
     buf_put(&text, e->text.at, e->text.len);
     if (e->merged > 0)
-        buf_putf(&text, " (and %llu similar event%s until %s)",
-                 (unsigned long long)e->merged, e->merged == 1 ? "" : "s",
-                 utc_text(e->until, s->wall, until));
+        buf_putf(&text, " (and %llu similar event%s until %s)", (unsigned long long)e->merged,
+                 e->merged == 1 ? "" : "s", utc_text(e->until, s->wall, until));
     json_open(out, NULL, '{');
     json_pair_uint(out, "id", e->id);
     json_pair_int(out, "time_ms", e->time.ms);
@@ -421,8 +408,7 @@ void events_write(struct server *s, uint64_t after_id, struct buf *out)
 {
     const struct event_log *log = event_log_of(s);
 
-    buf_putf(out, "{\"run_id\":\"%016llx%016llx%08x\"",
-             (unsigned long long)s->identity.cluster.v,
+    buf_putf(out, "{\"run_id\":\"%016llx%016llx%08x\"", (unsigned long long)s->identity.cluster.v,
              (unsigned long long)s->incarnation.v, s->identity.server.v);
     json_open(out, "events", '[');
     for (uint32_t i = 0; i < log->n; i++)

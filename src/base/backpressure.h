@@ -21,8 +21,7 @@ struct backpressure {
 };
 
 /* Returns how many bytes of bulk data the replica may send to server `to` now. */
-static inline uint64_t backpressure_space(const struct backpressure *b,
-                                          struct server_id to)
+static inline uint64_t backpressure_space(const struct backpressure *b, struct server_id to)
 {
     return b->space == NULL ? UINT64_MAX : b->space(b->ctx, b->group, to);
 }

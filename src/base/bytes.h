@@ -28,8 +28,7 @@ struct bytes {
 };
 
 /* Makes a slice of a string literal, without the terminating zero. */
-#define BYTES_OF(literal)                                                                \
-    ((struct bytes){(const uint8_t *)(literal), sizeof(literal) - 1})
+#define BYTES_OF(literal) ((struct bytes){(const uint8_t *)(literal), sizeof(literal) - 1})
 
 /* Returns a slice of the C string `s`, without the terminating zero. */
 static inline struct bytes bytes_of_str(const char *s)

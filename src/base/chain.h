@@ -11,8 +11,7 @@
 #include <stddef.h>
 
 /* Returns the struct of type `type_` whose member `field_` is at address `at_`. */
-#define OWNER_OF(at_, type_, field_)                                                     \
-    ((type_ *)(void *)((char *)(at_)-offsetof(type_, field_)))
+#define OWNER_OF(at_, type_, field_) ((type_ *)(void *)((char *)(at_)-offsetof(type_, field_)))
 
 struct chain_link {
     struct chain_link *next, *before;

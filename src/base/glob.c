@@ -95,15 +95,13 @@ static void filter_by_byte(struct glob_search *s, size_t at)
 
     for (size_t i = 0; i < s->segment.n && i <= at; i++) {
         const uint64_t differs = !element_matches(&p, s->text.at[at]);
-        if (at - i < s->positions)
-            s->candidates[(at - i) / 64] &= ~(differs << (at - i) % 64);
+        if (at - i < s->positions) s->candidates[(at - i) / 64] &= ~(differs << (at - i) % 64);
     }
     s->steps += (uint64_t)(p.at - s->segment.elements.at);
 }
 
 /* Advances the row `matched` by one byte. A new attempt begins at every byte. */
-static ALWAYS_INLINE void row_advance(glob_word *matched, const glob_word *mask,
-                                      size_t width)
+static ALWAYS_INLINE void row_advance(glob_word *matched, const glob_word *mask, size_t width)
 {
     const glob_word last = matched[width - 1];
 
@@ -153,12 +151,11 @@ static uint64_t block_steps(const struct glob_search *s, size_t n)
 
 /* Rules out the positions at which one block does not match. The block starts at `elements`,
  * which is element number `first`. Returns the start of the next block. */
-static NOT_INLINED const uint8_t *filter_by_block(struct glob_search *s,
-                                                  const uint8_t *elements, size_t first)
+static NOT_INLINED const uint8_t *filter_by_block(struct glob_search *s, const uint8_t *elements,
+                                                  size_t first)
 {
     struct cursor p = {elements, s->segment.elements.end};
-    const size_t left = s->segment.n - first,
-                 n = left < BLOCK_ELEMENTS ? left : BLOCK_ELEMENTS;
+    const size_t left = s->segment.n - first, n = left < BLOCK_ELEMENTS ? left : BLOCK_ELEMENTS;
 
     if (n <= WORD_BITS)
         filter_by_row(s, &p, n, s->text.at + first, 1);
@@ -222,9 +219,7 @@ static bool window_search(struct glob_search *s, uint64_t steps_max)
     }
     for (; at < s->positions; at++) {
         if (s->is_filtered && (s->candidates[at / 64] >> at % 64 & 1) == 0) continue;
-        if (segment_matches(&s->segment, s->text.at + at, &why, &steps) ||
-            steps >= stop_at)
-            break;
+        if (segment_matches(&s->segment, s->text.at + at, &why, &steps) || steps >= stop_at) break;
     }
     s->steps = steps;
     s->position = at;
@@ -245,16 +240,14 @@ static enum glob_result next_segment(struct glob_search *s)
 
     /* Only the first segment follows no star. Most texts differ from it in the first bytes. */
     while (p->at != p->end && *p->at != '*')
-        if (s->text.at == s->text.end || !element_matches(p, *s->text.at++))
-            return GLOB_MISMATCH;
+        if (s->text.at == s->text.end || !element_matches(p, *s->text.at++)) return GLOB_MISMATCH;
     if (p->at == p->end) return s->text.at == s->text.end ? GLOB_MATCH : GLOB_MISMATCH;
     while (p->at < p->end && *p->at == '*')
         p->at++;
     if (p->at == p->end) return GLOB_MATCH;
     if (!segment_read(p, cursor_left(&s->text), &s->segment)) return GLOB_MISMATCH;
     if (p->at == p->end)
-        return segment_matches(&s->segment, s->text.end - s->segment.n, &unused,
-                               &s->steps)
+        return segment_matches(&s->segment, s->text.end - s->segment.n, &unused, &s->steps)
                    ? GLOB_MATCH
                    : GLOB_MISMATCH;
     s->positions = s->position = 0;
@@ -286,8 +279,7 @@ static enum glob_result search_step(struct glob_search *s, uint64_t steps_max)
     return GLOB_UNDECIDED;
 }
 
-enum glob_result glob_search_continue(struct glob_search *s, uint64_t *spent,
-                                      uint64_t budget)
+enum glob_result glob_search_continue(struct glob_search *s, uint64_t *spent, uint64_t budget)
 {
     const uint64_t before = s->steps;
     const uint64_t steps_max = *spent < budget ? before + (budget - *spent) : 0;
@@ -309,8 +301,8 @@ bool glob_test(struct glob *g, struct bytes text)
 
 uint64_t glob_estimate_steps(uint64_t n_patterns, uint64_t pattern_bytes, size_t text_len)
 {
-    return 4 * (n_patterns + pattern_bytes +
-                text_len * (n_patterns + pattern_bytes / BLOCK_ELEMENTS));
+    return 4 *
+           (n_patterns + pattern_bytes + text_len * (n_patterns + pattern_bytes / BLOCK_ELEMENTS));
 }
 
 /* Appends a class of at most CLASS_BYTES_MAX bytes that is equivalent to the class at `p`. */
@@ -320,8 +312,7 @@ static void put_short_class(struct buf *out, struct cursor p)
 
     buf_put_u8(out, '[');
     for (uint32_t b = 0; b < 256; b++)
-        if (set.words[b / 64] >> b % 64 & 1)
-            buf_put(out, (const uint8_t[]){'\\', (uint8_t)b}, 2);
+        if (set.words[b / 64] >> b % 64 & 1) buf_put(out, (const uint8_t[]){'\\', (uint8_t)b}, 2);
     buf_put_u8(out, ']');
 }
 

@@ -29,8 +29,7 @@ bool glob_test(struct glob *g, struct bytes text);
 void glob_close(struct glob *g);
 /* Returns roughly the most steps that it takes to match one text against `n_patterns` patterns,
  * which have `pattern_bytes` in all. */
-uint64_t glob_estimate_steps(uint64_t n_patterns, uint64_t pattern_bytes,
-                             size_t text_len);
+uint64_t glob_estimate_steps(uint64_t n_patterns, uint64_t pattern_bytes, size_t text_len);
 
 /* ---- a match that can pause ---- */
 
@@ -58,5 +57,4 @@ struct glob_search {
 void glob_search_begin(struct glob_search *s, const struct glob *g, struct bytes text);
 /* Continues the match, and adds its steps to *spent. Returns GLOB_UNDECIDED once *spent has reached
  * `budget`. The budget is exceeded by at most one window and two passes over the pattern. */
-enum glob_result glob_search_continue(struct glob_search *s, uint64_t *spent,
-                                      uint64_t budget);
+enum glob_result glob_search_continue(struct glob_search *s, uint64_t *spent, uint64_t budget);

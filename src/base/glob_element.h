@@ -105,8 +105,7 @@ static inline void row_flip(glob_word *row, size_t width, size_t element)
 
 /* Reads one element into `masks`, as number `element`. Until masks_finish(), each row holds only
  * its difference from the previous row, so that a range costs two bits. */
-static inline void masks_add(glob_word *masks, size_t width, size_t element,
-                             struct cursor *p)
+static inline void masks_add(glob_word *masks, size_t width, size_t element, struct cursor *p)
 {
     if (*p->at == '?') {
         row_flip(masks, width, element);
@@ -114,11 +113,9 @@ static inline void masks_add(glob_word *masks, size_t width, size_t element,
     } else if (*p->at == '[') {
         const struct byte_set set = class_read(p);
         for (size_t w = 0; w < 4; w++) {
-            const uint64_t previous = set.words[w] << 1 |
-                                      (w > 0 ? set.words[w - 1] >> 63 : 0);
+            const uint64_t previous = set.words[w] << 1 | (w > 0 ? set.words[w - 1] >> 63 : 0);
             for (uint64_t edges = set.words[w] ^ previous; edges != 0; edges &= edges - 1)
-                row_flip(masks + (w * 64 + (size_t)__builtin_ctzll(edges)) * width, width,
-                         element);
+                row_flip(masks + (w * 64 + (size_t)__builtin_ctzll(edges)) * width, width, element);
         }
     } else {
         const size_t byte = literal_read(p);

@@ -55,8 +55,7 @@ struct glob_set *glob_set_new(struct mem *mem, const struct bytes *patterns, uin
     set->last_bits = mem_alloc(mem, n * sizeof *set->last_bits);
     set->rows = mem_zero(mem, ROWS * set->width * sizeof *set->rows);
     for (uint32_t i = 0; i < n; i++)
-        set->last_bits[i] = add_pattern(set, i > 0 ? set->last_bits[i - 1] + 1 : 0,
-                                        patterns[i]);
+        set->last_bits[i] = add_pattern(set, i > 0 ? set->last_bits[i - 1] + 1 : 0, patterns[i]);
     masks_finish(set->rows, set->width);
     return set;
 }

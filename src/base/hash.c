@@ -33,8 +33,7 @@ static uint64_t pair_copied(struct bytes a, struct bytes b, uint64_t seed)
 
 uint64_t hash64_pair(struct bytes a, struct bytes b, uint64_t seed)
 {
-    if (a.len <= PAIR_COPY_MAX && b.len <= PAIR_COPY_MAX - a.len)
-        return pair_copied(a, b, seed);
+    if (a.len <= PAIR_COPY_MAX && b.len <= PAIR_COPY_MAX - a.len) return pair_copied(a, b, seed);
 
     XXH3_state_t state;
     XXH3_INITSTATE(&state);
@@ -77,8 +76,7 @@ static uint16_t crc16(const uint8_t *at, size_t len)
     uint16_t crc = 0;
 
     for (; len >= 4; at += 4, len -= 4)
-        crc = t[3][(crc >> 8) ^ at[0]] ^ t[2][(crc & 0xff) ^ at[1]] ^ t[1][at[2]] ^
-              t[0][at[3]];
+        crc = t[3][(crc >> 8) ^ at[0]] ^ t[2][(crc & 0xff) ^ at[1]] ^ t[1][at[2]] ^ t[0][at[3]];
     for (; len > 0; at++, len--)
         crc = (uint16_t)((crc << 8) ^ t[0][(crc >> 8) ^ at[0]]);
     return crc;
@@ -92,8 +90,7 @@ uint16_t key_slot(struct bytes key)
         const uint8_t *tag = open + 1;
         const size_t left = key.len - (size_t)(tag - key.at);
         const uint8_t *close = left > 0 ? memchr(tag, '}', left) : NULL;
-        if (close != NULL && close > tag)
-            return crc16(tag, (size_t)(close - tag)) % SLOTS;
+        if (close != NULL && close > tag) return crc16(tag, (size_t)(close - tag)) % SLOTS;
     }
     return crc16(key.at, key.len) % SLOTS;
 }

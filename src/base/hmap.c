@@ -82,8 +82,7 @@ void *hmap_remove(struct hmap *map, uint64_t key)
      * find the entry before its home cell. */
     const uint64_t mask = map->cap - 1;
     uint64_t hole = (uint64_t)(cell - map->cells);
-    for (uint64_t i = (hole + 1) & mask; map->cells[i].value != NULL;
-         i = (i + 1) & mask) {
+    for (uint64_t i = (hole + 1) & mask; map->cells[i].value != NULL; i = (i + 1) & mask) {
         const uint64_t from_home = (i - home(map, map->cells[i].key)) & mask;
         if (from_home < ((i - hole) & mask)) continue;
         map->cells[hole] = map->cells[i];

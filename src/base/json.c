@@ -14,8 +14,7 @@ void json_put_text(struct buf *out, struct bytes text)
     buf_put_u8(out, '"');
     for (size_t at = 0; at < text.len;) {
         uint32_t code;
-        const size_t len = utf8_decode((struct bytes){text.at + at, text.len - at},
-                                       &code);
+        const size_t len = utf8_decode((struct bytes){text.at + at, text.len - at}, &code);
         if (len == 0)
             buf_putf(out, "\\\\x%02x", text.at[at]);
         else if (code == '"' || code == '\\')
@@ -31,8 +30,7 @@ void json_put_text(struct buf *out, struct bytes text)
 
 void json_put_name(struct buf *out, const char *name)
 {
-    if (out->len > 0 && strchr("{[: \n", out->at[out->len - 1]) == NULL)
-        buf_put_u8(out, ',');
+    if (out->len > 0 && strchr("{[: \n", out->at[out->len - 1]) == NULL) buf_put_u8(out, ',');
     if (name == NULL) return;
     json_put_text(out, bytes_of_str(name));
     buf_put_u8(out, ':');
@@ -118,8 +116,7 @@ void json_pair_int_or_null(struct buf *out, const char *name, bool known, int64_
 /* Skips the next byte if it is one of `allowed`, and returns whether it was. */
 static bool skip_one(struct cursor *in, const char *allowed)
 {
-    if (in->at == in->end || *in->at == 0 || strchr(allowed, *in->at) == NULL)
-        return false;
+    if (in->at == in->end || *in->at == 0 || strchr(allowed, *in->at) == NULL) return false;
     in->at++;
     return true;
 }
@@ -166,8 +163,7 @@ static bool skip_string(struct cursor *in)
 static bool skip_scalar(struct cursor *in)
 {
     if (in->at < in->end && *in->at == '"') return skip_string(in);
-    if (skip_word(in, "null") || skip_word(in, "true") || skip_word(in, "false"))
-        return true;
+    if (skip_word(in, "null") || skip_word(in, "true") || skip_word(in, "false")) return true;
     (void)skip_one(in, "-");
     if (!skip_one(in, "0") && !skip_digits(in)) return false;
     return !skip_one(in, ".") || skip_digits(in);

@@ -31,7 +31,7 @@ struct mem {
      * count against the limit. */
     size_t spare;
     struct mem *temporary; /* See mem_temporary(). May be NULL. */
-    struct mem *parent; /* Set only in a temporary allocator, which has no own limit. */
+    struct mem *parent;    /* Set only in a temporary allocator, which has no own limit. */
 };
 
 /* Returns the allocator for buffers that are freed within the event loop iteration, and

@@ -21,8 +21,7 @@ static inline struct minute minute_at(struct minute m, int64_t now_ms)
     const int64_t number = now_ms / MINUTE_MS;
 
     if (number == m.number) return m;
-    return (struct minute){.number = number,
-                           .in_last = number == m.number + 1 ? m.in_it : 0};
+    return (struct minute){.number = number, .in_last = number == m.number + 1 ? m.in_it : 0};
 }
 
 /* Counts one event at time `now_ms`. */

@@ -162,8 +162,8 @@ bool omap_seek(const struct omap *map, uint64_t from, uint64_t *key, void **valu
 
 /* ---- copying ranges of keys ---- */
 
-static void leaf_copy(struct leaf *to, uint32_t to_at, const struct leaf *from,
-                      uint32_t from_at, uint32_t n)
+static void leaf_copy(struct leaf *to, uint32_t to_at, const struct leaf *from, uint32_t from_at,
+                      uint32_t n)
 {
     memmove(to->keys + to_at, from->keys + from_at, n * sizeof *to->keys);
     memmove(to->values + to_at, from->values + from_at, n * sizeof *to->values);
@@ -207,8 +207,7 @@ static void branch_insert(struct branch *branch, uint32_t at, uint64_t key, void
 
 /* Moves the upper half of the full branch `left` to a new branch, and returns the new
  * branch. Stores the separator key for the parent in `*between`. */
-static struct branch *branch_split(struct omap *map, struct branch *left,
-                                   uint64_t *between)
+static struct branch *branch_split(struct omap *map, struct branch *left, uint64_t *between)
 {
     enum { KEEP = KEYS_MAX / 2, MOVE = KEYS_MAX - KEEP - 1 };
     struct branch *right = mem_alloc(map->mem, sizeof *right);
@@ -471,8 +470,7 @@ void omap_free(struct omap *map)
             }
         }
     }
-    if (map->height == 0)
-        mem_free(map->mem, map->root, map->root ? sizeof(struct leaf) : 0);
+    if (map->height == 0) mem_free(map->mem, map->root, map->root ? sizeof(struct leaf) : 0);
     mem_free(map->mem, map, sizeof *map);
 }
 
@@ -491,8 +489,7 @@ static void verify_keys(const uint64_t *keys, uint32_t n, struct bounds in)
     }
 }
 
-static struct bounds kid_bounds(const struct branch *branch, uint32_t kid,
-                                struct bounds in)
+static struct bounds kid_bounds(const struct branch *branch, uint32_t kid, struct bounds in)
 {
     return (struct bounds){
         .first = kid > 0 ? branch->keys[kid - 1] : in.first,

@@ -45,8 +45,7 @@ uint64_t rtt_of(const struct rtt_table *t, struct server_id id);
 uint64_t rtt_max_of(const struct rtt_table *t, const struct server_id *ids, uint32_t n);
 
 /* Returns a timeout of at least `base_ns` that allows for `round_trips` round trips. */
-static inline uint64_t rtt_timeout_ns(uint64_t base_ns, uint32_t round_trips,
-                                      uint64_t rtt_ns)
+static inline uint64_t rtt_timeout_ns(uint64_t base_ns, uint32_t round_trips, uint64_t rtt_ns)
 {
     return round_trips * rtt_ns > base_ns ? round_trips * rtt_ns : base_ns;
 }

@@ -9,8 +9,7 @@ enum { FEW_ITEMS = 32 };
 
 /* Copies the items to `to`, ordered by the byte of their heads at bit `shift`. Items with
  * the same byte keep their order. */
-static void distribute(const struct sort_item *from, struct sort_item *to, size_t n,
-                       uint32_t shift)
+static void distribute(const struct sort_item *from, struct sort_item *to, size_t n, uint32_t shift)
 {
     size_t next[256] = {0}, before = 0;
 
@@ -59,8 +58,8 @@ static void sort_by_heads(struct sort_item *items, size_t n, struct mem *mem)
     mem_free(mem, spare, n * sizeof *spare);
 }
 
-void sort_items(struct sort_item *items, size_t n,
-                int (*compare)(const void *a, const void *b), struct mem *mem)
+void sort_items(struct sort_item *items, size_t n, int (*compare)(const void *a, const void *b),
+                struct mem *mem)
 {
     if (n <= FEW_ITEMS)
         sort_few(items, n);

@@ -17,8 +17,8 @@ enum { SORT_ITEM_BYTES = 2 * sizeof(struct sort_item) };
 
 /* Sorts `n` items by their heads. `compare` orders items with equal heads, and receives
  * pointers to two struct sort_item. If `compare` is NULL, such items keep their order. */
-void sort_items(struct sort_item *items, size_t n,
-                int (*compare)(const void *a, const void *b), struct mem *mem);
+void sort_items(struct sort_item *items, size_t n, int (*compare)(const void *a, const void *b),
+                struct mem *mem);
 
 /* Returns a head that sorts like the first eight bytes of `text`. */
 uint64_t sort_head_of(struct bytes text);

@@ -47,8 +47,7 @@ static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
 
     if (size_old > 0) unlink_trailer(trailer_of(old, size_old));
     parent->used += parent_size(size_new) - parent_size(size_old);
-    void *fresh = parent->resize(parent->ctx, old, parent_size(size_old),
-                                 parent_size(size_new));
+    void *fresh = parent->resize(parent->ctx, old, parent_size(size_old), parent_size(size_new));
     if (fresh == NULL || size_new == 0) return NULL;
     struct trailer *added = trailer_of(fresh, size_new);
     *added = (struct trailer){&t->list, t->list.next, trailer_offset(size_new)};

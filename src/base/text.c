@@ -67,9 +67,8 @@ bool parse_size(struct bytes b, uint64_t *out)
 bool parse_duration(struct bytes b, uint64_t *ns_out)
 {
     static const struct unit times[] = {
-        {"", UINT64_C(1000000000)},     {"ms", UINT64_C(1000000)},
-        {"s", UINT64_C(1000000000)},    {"m", UINT64_C(60000000000)},
-        {"h", UINT64_C(3600000000000)}, {"", 0},
+        {"", UINT64_C(1000000000)},   {"ms", UINT64_C(1000000)},      {"s", UINT64_C(1000000000)},
+        {"m", UINT64_C(60000000000)}, {"h", UINT64_C(3600000000000)}, {"", 0},
     };
     return parse_scaled(b, times, ns_out);
 }

@@ -21,20 +21,17 @@ struct command {
 
 static const struct command commands[] = {
     {"server", "run a server", command_server},
-    {"config", "check a config file, print a sample, or translate a redis.conf",
-     command_config},
+    {"config", "check a config file, print a sample, or translate a redis.conf", command_config},
     {"cert", "create or show TLS certificates", command_cert},
     {"up", "run a local cluster in the foreground", command_up},
-    {"status", "show the health of a cluster, its servers and its keyspaces",
-     command_status},
+    {"status", "show the health of a cluster, its servers and its keyspaces", command_status},
     {"probe", "check whether one server is live or ready", command_probe},
     {"keyspace", "create, alter, drop, list or inspect keyspaces", command_keyspace},
     {"lock", "list locks and their owners", command_lock},
     {"cluster", "list, drain, remove or replace servers; fail over", command_cluster},
     {"recover", "turn a surviving server into a single-server cluster", command_recover},
     {"store", "downgrade a stopped server's store, or accept lost data", command_store},
-    {"backup", "back up a running cluster to a directory, or verify a backup",
-     command_backup},
+    {"backup", "back up a running cluster to a directory, or verify a backup", command_backup},
     {"restore", "restore a backup into a running cluster", command_restore},
     {"mirror", "copy keyspaces into another cluster continuously", command_mirror},
     {"import", "import an RDB file, or migrate from a running Redis", command_import},
@@ -98,16 +95,13 @@ bool wants_help(int n, const char *const *args)
     return false;
 }
 
-int unknown_flag(const char *command, const char *flag, const char *const *flags,
-                 size_t n)
+int unknown_flag(const char *command, const char *flag, const char *const *flags, size_t n)
 {
     const char *near = config_nearest(flag, flags, n);
 
     if (near != NULL)
-        return usage_error("%s: unknown argument '%s' (did you mean %s?)", command, flag,
-                           near);
-    return usage_error("%s: unknown argument '%s'; see `sennit %s --help`", command, flag,
-                       command);
+        return usage_error("%s: unknown argument '%s' (did you mean %s?)", command, flag, near);
+    return usage_error("%s: unknown argument '%s'; see `sennit %s --help`", command, flag, command);
 }
 
 struct target target_default(void)
@@ -170,11 +164,9 @@ int read_server_address(struct bytes text, struct endpoint *out)
     return 0;
 }
 
-static int take_target(struct target *t, const char *server,
-                       struct credential_options *options)
+static int take_target(struct target *t, const char *server, struct credential_options *options)
 {
-    if (server != NULL && read_server_address(bytes_of_str(server), &t->server) != 0)
-        return 2;
+    if (server != NULL && read_server_address(bytes_of_str(server), &t->server) != 0) return 2;
     t->credentials = credentials_load(options, true);
     if (t->credentials == NULL) return 2;
     hints_set_options(server, options);
@@ -254,8 +246,8 @@ bool family_help(const struct family *f, int n, const char *const *args)
     for (size_t i = 0; i < f->n; i++) {
         const struct subcommand *sub = &f->all[i];
         if (one != NULL && sub != one) continue;
-        printf("%s sennit %s %s\n", one != NULL || i == 0 ? "usage:" : "      ",
-               f->command, sub->usage);
+        printf("%s sennit %s %s\n", one != NULL || i == 0 ? "usage:" : "      ", f->command,
+               sub->usage);
     }
     putchar('\n');
     if (one != NULL) {
@@ -263,8 +255,8 @@ bool family_help(const struct family *f, int n, const char *const *args)
     } else {
         for (size_t i = 0; i < f->n; i++)
             printf("  %-9s %s\n", f->all[i].name, f->all[i].what);
-        printf("\n`sennit %s %s --help` shows details and examples for a subcommand.\n",
-               f->command, f->all[0].name);
+        printf("\n`sennit %s %s --help` shows details and examples for a subcommand.\n", f->command,
+               f->all[0].name);
     }
     printf("\n%s", f->options);
     if (one == NULL) printf("\n%s", f->example);
@@ -280,21 +272,20 @@ const struct subcommand *family_find(const struct family *f, const struct words 
     check(f->n <= SUBCOMMANDS_MAX);
     for (size_t i = 0; i < f->n; i++) {
         names[i] = f->all[i].name;
-        len += (size_t)snprintf(list + len, sizeof list - len, "%s%s", i > 0 ? ", " : "",
-                                names[i]);
+        len += (size_t)snprintf(list + len, sizeof list - len, "%s%s", i > 0 ? ", " : "", names[i]);
         check(len < sizeof list);
     }
     if (words->n == 0) {
-        usage_error("%s: missing subcommand: one of %s; see `sennit %s --help`",
-                    f->command, list, f->command);
+        usage_error("%s: missing subcommand: one of %s; see `sennit %s --help`", f->command, list,
+                    f->command);
         return NULL;
     }
     const struct subcommand *sub = named(f, words->all[0]);
     if (sub == NULL) {
         unknown_flag(f->command, words->all[0], names, f->n);
     } else if (words->n - 1 < sub->least || words->n - 1 > sub->most) {
-        usage_error("%s %s: wrong number of arguments; usage: sennit %s %s", f->command,
-                    sub->name, f->command, sub->usage);
+        usage_error("%s %s: wrong number of arguments; usage: sennit %s %s", f->command, sub->name,
+                    f->command, sub->usage);
         sub = NULL;
     }
     return sub;
@@ -346,8 +337,7 @@ static const char *advice_on(struct bytes text)
 
     for (size_t i = 0; i < sizeof all / sizeof all[0]; i++) {
         const size_t len = strlen(all[i].code);
-        if (text.len >= len && memcmp(text.at, all[i].code, len) == 0)
-            return all[i].advice;
+        if (text.len >= len && memcmp(text.at, all[i].code, len) == 0) return all[i].advice;
     }
     return NULL;
 }
@@ -367,8 +357,8 @@ bool color_is_supported(void)
 {
     const char *no_color = getenv("NO_COLOR"), *term = getenv("TERM");
 
-    return isatty(STDOUT_FILENO) != 0 && (no_color == NULL || no_color[0] == 0) &&
-           term != NULL && term[0] != 0 && strcmp(term, "dumb") != 0;
+    return isatty(STDOUT_FILENO) != 0 && (no_color == NULL || no_color[0] == 0) && term != NULL &&
+           term[0] != 0 && strcmp(term, "dumb") != 0;
 }
 
 int color_choose(const char *command, const char *when, bool *coloured)
@@ -389,8 +379,7 @@ int cli_main(int argc, const char *const *argv)
         return 2;
     }
     for (size_t i = 0; i < COMMANDS; i++) {
-        if (strcmp(argv[1], commands[i].name) == 0)
-            return commands[i].run(argc - 2, argv + 2);
+        if (strcmp(argv[1], commands[i].name) == 0) return commands[i].run(argc - 2, argv + 2);
         names[i] = commands[i].name;
     }
     if (strcmp(argv[1], "--version") == 0) {
@@ -404,8 +393,6 @@ int cli_main(int argc, const char *const *argv)
     }
     const char *near = config_nearest(argv[1], names, COMMANDS);
     if (near != NULL)
-        return usage_error("unknown command '%s' (did you mean `sennit %s`?)", argv[1],
-                           near);
-    return usage_error("unknown command '%s'; `sennit --help` lists the commands",
-                       argv[1]);
+        return usage_error("unknown command '%s' (did you mean `sennit %s`?)", argv[1], near);
+    return usage_error("unknown command '%s'; `sennit --help` lists the commands", argv[1]);
 }

@@ -93,8 +93,7 @@ struct grammar {
 
 /* Parses `args` and stores each option where its struct option points. The positional
  * arguments go to `out`, in order. Returns 0, or 2 after printing a usage error. */
-int read_words(const struct grammar *g, int n, const char *const *args,
-               struct words *out);
+int read_words(const struct grammar *g, int n, const char *const *args, struct words *out);
 
 /* Returns whether the list contains `word`. */
 bool words_have(const struct words *w, const char *word);
@@ -137,28 +136,25 @@ PRINTF_LIKE(1, 2) int problem(const char *format, ...);
 void print_config_problems(const struct config_problems *p);
 /* Reports an unknown argument and returns exit code 2. Suggests the most similar of the n
  * `flags`, if any is similar. */
-int unknown_flag(const char *command, const char *flag, const char *const *flags,
-                 size_t n);
+int unknown_flag(const char *command, const char *flag, const char *const *flags, size_t n);
 
 /* Asks the user to confirm an irreversible action, and returns whether to proceed.
  * Returns true without asking if `yes` is set or if stdin or stderr is not a terminal. If
  * the user declines, prints that nothing was changed. */
 PRINTF_LIKE(2, 3) MUST_USE bool confirm(bool yes, const char *format, ...);
-#define HELP_YES                                                                         \
-    "  --yes                    do not ask for confirmation (never asked in scripts)\n"
+#define HELP_YES "  --yes                    do not ask for confirmation (never asked in scripts)\n"
 
 /* ---- helpers for commands that connect to a server ---- */
 
 enum { CALL_TIMEOUT_MS = 15000 };
 
-#define ADVICE_NO_SERVER                                                                 \
-    "; is a server running there? (use --server HOST:PORT for another address)"
-#define HELP_SERVER                                                                      \
-    "  --server HOST:PORT       any server of the cluster (default 127.0.0.1:6379)\n"    \
-    "  --server DATA/admin.sock a server on this machine, without a "                    \
+#define ADVICE_NO_SERVER "; is a server running there? (use --server HOST:PORT for another address)"
+#define HELP_SERVER                                                                                \
+    "  --server HOST:PORT       any server of the cluster (default 127.0.0.1:6379)\n"              \
+    "  --server DATA/admin.sock a server on this machine, without a "                              \
     "password\n" HELP_CREDENTIALS
-#define HELP_COLOR                                                                       \
-    "  --color WHEN             auto, always or never (default auto: color on a\n"       \
+#define HELP_COLOR                                                                                 \
+    "  --color WHEN             auto, always or never (default auto: color on a\n"                 \
     "                           terminal, unless NO_COLOR is set or TERM is dumb)\n"
 
 /* Connects `c` to the target. On failure, prints the error and returns false. */

@@ -103,8 +103,7 @@ static bool authenticate(struct client *c)
 {
     const struct credentials *own = c->credentials;
     char password[CONFIG_SECRET_MAX + 1] = "";
-    const char *const args[] = {"AUTH", own->user != NULL ? own->user : password,
-                                password};
+    const char *const args[] = {"AUTH", own->user != NULL ? own->user : password, password};
     const struct value *reply;
     char why[TRANSPORT_ERROR_MAX];
 
@@ -118,8 +117,7 @@ static bool authenticate(struct client *c)
                        "omit --password-file, or add --user NAME");
     }
     if (!starts_with(reply->text, "WRONGPASS")) {
-        snprintf(why, sizeof why, "%.*s", (int)reply->text.len,
-                 (const char *)reply->text.at);
+        snprintf(why, sizeof why, "%.*s", (int)reply->text.len, (const char *)reply->text.at);
         return fail(c, "AUTH: ", why);
     }
     snprintf(why, sizeof why,
@@ -144,8 +142,7 @@ static const char *connect_tcp(struct client *c)
     snprintf(port, sizeof port, "%u", (unsigned)c->to.port);
     const int error = getaddrinfo(c->to.host, port, &hints, &found);
     if (error != 0) return gai_strerror(error);
-    for (const struct addrinfo *a = found; a != NULL && c->transport.fd < 0;
-         a = a->ai_next)
+    for (const struct addrinfo *a = found; a != NULL && c->transport.fd < 0; a = a->ai_next)
         c->transport.fd = connect_within(a, c->timeout_ms);
     const int last_error = errno;
     freeaddrinfo(found);
@@ -183,8 +180,8 @@ static bool start_tls(struct client *c, const char *what)
 }
 
 /* Works like client_open(), but sends no AUTH. */
-static bool connect_transport(struct client *c, const struct endpoint *to,
-                              unsigned timeout_ms, const struct credentials *credentials)
+static bool connect_transport(struct client *c, const struct endpoint *to, unsigned timeout_ms,
+                              const struct credentials *credentials)
 {
     static const struct credentials none;
     char text[CONFIG_ENDPOINT_TEXT], what[CONFIG_ENDPOINT_TEXT + 32];
@@ -336,8 +333,7 @@ static bool send_failed(struct client *c)
      * certificate. If the server has closed the connection, its alert gives the reason. */
     const bool has_alert = c->transport.tls != NULL && !c->has_received &&
                            (error == EPIPE || error == ECONNRESET) &&
-                           transport_receive(&c->transport, &byte, 1) < 0 &&
-                           errno == EPROTO;
+                           transport_receive(&c->transport, &byte, 1) < 0 && errno == EPROTO;
     errno = has_alert ? EPROTO : error;
     return fail_transport(c, "cannot send: ");
 }
@@ -364,8 +360,7 @@ bool client_send_command(struct client *c, int n, const char *const *args)
     check(out != NULL);
     len = (size_t)snprintf(out, room, "*%d\r\n", n);
     for (int i = 0; i < n; i++)
-        len += (size_t)snprintf(out + len, room - len, "$%zu\r\n%s\r\n", strlen(args[i]),
-                                args[i]);
+        len += (size_t)snprintf(out + len, room - len, "$%zu\r\n%s\r\n", strlen(args[i]), args[i]);
     const bool sent = client_send(c, (struct bytes){(const uint8_t *)out, len});
     free(out);
     return sent;
@@ -395,8 +390,7 @@ static bool may_lack_tls(const struct client *c)
 
 bool client_receive_failed(struct client *c, ssize_t result)
 {
-    if (result < 0 && errno == EAGAIN)
-        return fail(c, "timed out waiting for a reply", "");
+    if (result < 0 && errno == EAGAIN) return fail(c, "timed out waiting for a reply", "");
     if (result < 0 && errno != ECONNRESET) return fail_transport(c, "cannot receive: ");
     return fail(c, "the server closed the connection",
                 may_lack_tls(c) ? "; if the server requires TLS, add --tls" : "");
@@ -420,8 +414,7 @@ static bool receive_more(struct client *c)
 {
     if (!prepare_input(c)) return false;
     for (;;) {
-        const ssize_t n = transport_receive(&c->transport, c->in + c->len,
-                                            c->cap - c->len);
+        const ssize_t n = transport_receive(&c->transport, c->in + c->len, c->cap - c->len);
         if (n < 0 && errno == EINTR) continue;
         if (n < 0 && errno == EAGAIN && !c->strict_timeout) {
             if (server_is_alive(c)) continue;
@@ -442,8 +435,7 @@ static bool asks_for_tls(const struct client *c)
            memmem(v->text.at, v->text.len, "requires TLS", 12) != NULL;
 }
 
-static bool accept_reply(struct client *c, enum parse_result result,
-                         const struct value **reply)
+static bool accept_reply(struct client *c, enum parse_result result, const struct value **reply)
 {
     if (result == PARSE_BROKEN)
         return fail(c, "the reply is not valid RESP; check the address", "");
@@ -499,8 +491,7 @@ bool client_try_receive(struct client *c, const struct value **reply)
     return accept_reply(c, result, reply);
 }
 
-bool client_call(struct client *c, int n, const char *const *args,
-                 const struct value **reply)
+bool client_call(struct client *c, int n, const char *const *args, const struct value **reply)
 {
     c->len = c->used = 0;
     return client_send_command(c, n, args) && client_receive(c, reply);

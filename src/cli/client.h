@@ -80,8 +80,8 @@ struct client {
 /* Connects to `to`, completes the TLS handshake and sends AUTH, as far as `credentials`
  * ask for those. `credentials` may be NULL, and must outlive the client. Returns false on
  * failure. Call client_close() in either case. */
-MUST_USE bool client_open(struct client *c, const struct endpoint *to,
-                          unsigned timeout_ms, const struct credentials *credentials);
+MUST_USE bool client_open(struct client *c, const struct endpoint *to, unsigned timeout_ms,
+                          const struct credentials *credentials);
 /* Closes the connection and frees the buffers. */
 void client_close(struct client *c);
 /* Sends a command of n arguments and waits for the reply. Returns false on failure. */

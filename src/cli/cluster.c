@@ -83,8 +83,7 @@ static const struct subcommand subcommands[] = {
      "  sennit cluster failover orders s2\n"},
     {"wait", 0, 0, "wait [--timeout TIME] [--max-lag TIME] [--json]",
      "wait until it is safe to stop one server", CLUSTER_WAIT_HELP},
-    {"join", 0, 1, "join [MEMBER-HOST:PEER-PORT]",
-     "explain how to add a server to a cluster",
+    {"join", 0, 1, "join [MEMBER-HOST:PEER-PORT]", "explain how to add a server to a cluster",
      "  A server can join a cluster only at its first start.\n"
      "\n"
      "example:\n"
@@ -160,24 +159,21 @@ static int64_t leads_of(const struct value *shards, struct bytes name)
     return n;
 }
 
-static void print_list(const struct value *servers, const struct value *shards,
-                       bool coloured)
+static void print_list(const struct value *servers, const struct value *shards, bool coloured)
 {
     static const struct grid_column columns[] = {
         {"SERVER", GRID_TEXT},       {"STATE", GRID_TEXT},      {"REACHABLE", GRID_TEXT},
         {"REGION", GRID_TEXT},       {"ZONE", GRID_TEXT},       {"ADDRESS", GRID_TEXT},
         {"PEER ADDRESS", GRID_TEXT}, {"REPLICAS", GRID_NUMBER}, {"LEADS", GRID_NUMBER},
         {"TO MOVE", GRID_NUMBER},    {"LEVEL", GRID_NUMBER}};
-    static const char *const keys[] = {"name",  "state",  "reachable", "region",
-                                       "zone",  "client", "peer",      "replicas",
-                                       "leads", "to-go",  "level"};
+    static const char *const keys[] = {"name", "state",    "reachable", "region", "zone", "client",
+                                       "peer", "replicas", "leads",     "to-go",  "level"};
     enum { KEYS = sizeof keys / sizeof *keys };
     struct grid g = grid_new(columns, KEYS);
 
     for (uint32_t i = 0; i < servers->n; i++) {
         const struct value *row = value_at(servers, i);
-        const bool stays = bytes_equal(value_text(value_of(row, "state")),
-                                       BYTES_OF("active"));
+        const bool stays = bytes_equal(value_text(value_of(row, "state")), BYTES_OF("active"));
         for (size_t k = 0; k < KEYS; k++) {
             struct bytes text = value_text(value_of(row, keys[k]));
             enum grid_tone tone = TONE_PLAIN;
@@ -214,8 +210,7 @@ static void print_list_json(const struct value *servers, const struct value *sha
             json_text(stdout, name);
             putchar(':');
             if (bytes_equal(name, BYTES_OF("leads")))
-                printf("%lld",
-                       (long long)leads_of(shards, value_text(value_of(row, "name"))));
+                printf("%lld", (long long)leads_of(shards, value_text(value_of(row, "name"))));
             else
                 json_value(stdout, value_at(row, k + 1));
         }
@@ -258,8 +253,7 @@ static const struct value *row_of(const struct value *servers, const char *name)
 {
     for (uint32_t i = 0; i < servers->n; i++) {
         const struct value *row = value_at(servers, i);
-        if (bytes_equal(value_text(value_of(row, "name")), bytes_of_str(name)))
-            return row;
+        if (bytes_equal(value_text(value_of(row, "name")), bytes_of_str(name))) return row;
     }
     return NULL;
 }
@@ -281,8 +275,7 @@ static int ended(const struct options *o, const char *how)
 static bool ask_any(struct link *link, const struct value **reply)
 {
     for (uint32_t i = 0; i < link->n_servers; i++) {
-        if ((link->open || link_reconnect(link)) && ask_list(&link->client, reply))
-            return true;
+        if ((link->open || link_reconnect(link)) && ask_list(&link->client, reply)) return true;
         link_close(link);
         link->at = (link->at + 1) % link->n_servers;
     }
@@ -293,8 +286,7 @@ static bool has_leader(const struct value *rows, struct bytes shard)
 {
     for (uint32_t i = 0; i < rows->n; i++) {
         const struct value *row = value_at(rows, i);
-        if (bytes_equal(value_text(value_of(row, "shard")), shard) &&
-            row_is_authoritative(row))
+        if (bytes_equal(value_text(value_of(row, "shard")), shard) && row_is_authoritative(row))
             return true;
     }
     return false;
@@ -314,8 +306,7 @@ static void warn_if_stuck(struct link *link, const struct options *o)
     for (uint32_t i = 0; i < rows->n; i++) {
         const struct value *row = value_at(rows, i);
         const struct bytes keyspace = value_text(value_of(row, "keyspace"));
-        if (bytes_equal(keyspace, told) ||
-            has_leader(rows, value_text(value_of(row, "shard"))))
+        if (bytes_equal(keyspace, told) || has_leader(rows, value_text(value_of(row, "shard"))))
             continue;
         told = keyspace;
         if (renews(o)) {
@@ -404,8 +395,8 @@ static int wait_for(struct link *link, const struct options *o, int64_t id)
                            link->error);
         const struct value *row = row_of_id(reply, id);
         if (row == NULL)
-            return ended(o, renews(o) ? "has rejoined the cluster"
-                                      : "was removed from the cluster");
+            return ended(o,
+                         renews(o) ? "has rejoined the cluster" : "was removed from the cluster");
         const struct bytes state = value_text(value_of(row, "state"));
         const bool stays = bytes_equal(state, BYTES_OF("active"));
         if (bytes_equal(state, BYTES_OF("drained"))) return ended(o, "is drained");
@@ -419,8 +410,7 @@ static int wait_for(struct link *link, const struct options *o, int64_t id)
             told = left;
             stuck_at = clock_ms() + STUCK_MS;
             if (o->json) continue;
-            printf("%s: %lld shard%s left to move\n", name, (long long)told,
-                   told == 1 ? "" : "s");
+            printf("%s: %lld shard%s left to move\n", name, (long long)told, told == 1 ? "" : "s");
             fflush(stdout);
         } else if (gone && clock_ms() >= stuck_at) {
             warn_if_stuck(link, o);
@@ -470,11 +460,10 @@ static void warn_of_unreplicated_writes(struct link *link, const char *name)
             number_of(row, "applied") >= 0 || bytes_equal(keyspace, warned))
             continue;
         warned = keyspace;
-        problem(
-            "warning: %s is unreachable, and keyspace %.*s is MODE multi: writes that %s "
-            "has acknowledged but not replicated will be lost; to keep them, reconnect "
-            "%s first",
-            name, (int)keyspace.len, (const char *)keyspace.at, name, name);
+        problem("warning: %s is unreachable, and keyspace %.*s is MODE multi: writes that %s "
+                "has acknowledged but not replicated will be lost; to keep them, reconnect "
+                "%s first",
+                name, (int)keyspace.len, (const char *)keyspace.at, name, name);
     }
 }
 
@@ -520,8 +509,7 @@ static int execute(struct link *link, const struct options *o)
     const int n_args = build_command(o, args);
     const bool has_warned = (is_sub(o, "drain") || is_sub(o, "remove")) &&
                             warnings_print(c, n_args, args);
-    if (is_sub(o, "drain") ? !warnings_confirm(has_warned, o->yes) : !confirm_request(o))
-        return 1;
+    if (is_sub(o, "drain") ? !warnings_confirm(has_warned, o->yes) : !confirm_request(o)) return 1;
     if (waits && !ask_list(c, &reply)) return no_list(c, reply);
     if (waits) id = id_to_watch(reply, o);
     if (!client_call(c, n_args, args, &reply)) return problem("%s", c->error);
@@ -537,8 +525,7 @@ static int execute(struct link *link, const struct options *o)
 static int check_flags(const struct options *o)
 {
     if (o->shrink && !is_sub(o, "drain") && !is_sub(o, "remove"))
-        return usage_error("cluster %s: --shrink applies only to drain and remove",
-                           o->sub->name);
+        return usage_error("cluster %s: --shrink applies only to drain and remove", o->sub->name);
     if (o->force && !is_sub(o, "failover"))
         return usage_error("cluster %s: --force applies only to failover", o->sub->name);
     if (o->region != NULL && !is_sub(o, "failover"))
@@ -571,8 +558,7 @@ int command_cluster(int n, const char *const *args)
         {"--timeout", .value = &o.wait.timeout, .wants = "a time"},
         {"--max-lag", .value = &o.wait.max_lag, .wants = "a time"},
         {"--color", .value = &color, .wants = "auto, always or never"}};
-    const struct grammar grammar = {"cluster", options, sizeof options / sizeof *options,
-                                    &target};
+    const struct grammar grammar = {"cluster", options, sizeof options / sizeof *options, &target};
     static struct link link; /* Static because it is too large for the stack. */
 
     if (family_help(&family, n, args)) return 0;
@@ -583,8 +569,8 @@ int command_cluster(int n, const char *const *args)
     if (o.sub == NULL || check_flags(&o) != 0) return 2;
     if (is_sub(&o, "join")) return join(o.words.n == 2 ? o.words.all[1] : NULL);
     if (is_sub(&o, "init"))
-        return cluster_init(
-            &target, &(struct init_options){o.wait.timeout, o.awaits_servers, o.json});
+        return cluster_init(&target,
+                            &(struct init_options){o.wait.timeout, o.awaits_servers, o.json});
     o.wait.json = o.json;
     if (is_sub(&o, "wait")) return cluster_wait(&target, &o.wait);
 

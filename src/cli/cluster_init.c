@@ -29,8 +29,7 @@ struct init {
 
 static void set_problem(struct init *in, struct bytes text)
 {
-    snprintf(in->problem, sizeof in->problem, "%.*s", (int)text.len,
-             (const char *)text.at);
+    snprintf(in->problem, sizeof in->problem, "%.*s", (int)text.len, (const char *)text.at);
 }
 
 /* Sends SERVER INIT once to the server with the index `at` in the link. */
@@ -52,8 +51,7 @@ static enum init_step ask(struct init *in, uint32_t at)
             set_problem(in, BYTES_OF("the server requires a password: use "
                                      "--password-file FILE"));
         /* An older version accepts clients only when it is a member of a cluster. */
-        return strncmp(in->problem, unknown, sizeof unknown - 1) == 0 ? INIT_READY
-                                                                      : INIT_FAILED;
+        return strncmp(in->problem, unknown, sizeof unknown - 1) == 0 ? INIT_READY : INIT_FAILED;
     }
     const struct bytes state = value_text(value_of(reply, "state"));
     const bool forming = bytes_equal(state, BYTES_OF("forming"));
@@ -101,15 +99,14 @@ static void wait_for_others(struct init *in)
             sleep_ms(POLL_MS);
 }
 
-static int print_failure(const struct init *in, const struct init_options *o,
-                         enum init_step step)
+static int print_failure(const struct init *in, const struct init_options *o, enum init_step step)
 {
     const char *why = in->problem[0] != 0 ? in->problem : "timed out";
     const char *outcome = step != INIT_PENDING ? "cannot initialize the cluster"
                           : !in->exists        ? "no cluster was created"
                           : in->creates        ? "the new cluster is not complete yet"
-                                        : "a cluster exists, but this server has not "
-                                          "joined it";
+                                               : "a cluster exists, but this server has not "
+                                                 "joined it";
 
     if (o->json) {
         fputs("{\"ok\":false,\"error\":", stdout);
@@ -128,8 +125,7 @@ int cluster_init(const struct target *target, const struct init_options *options
     static struct init in; /* Static because it is too large for the stack. */
     uint64_t timeout_ns = TIMEOUT_DEFAULT_MS * MS_NS;
 
-    if (options->timeout != NULL &&
-        !parse_duration(bytes_of_str(options->timeout), &timeout_ns))
+    if (options->timeout != NULL && !parse_duration(bytes_of_str(options->timeout), &timeout_ns))
         return usage_error("cluster init: --timeout must be a time such as 30s or 10m, "
                            "not '%s'",
                            options->timeout);

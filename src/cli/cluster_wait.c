@@ -29,8 +29,8 @@ static bool read_time(const char *flag, const char *text, uint64_t *ms)
 
     if (text == NULL) return true;
     if (!parse_duration(bytes_of_str(text), &ns)) {
-        usage_error("cluster wait: %s must be a time such as 500ms, 30s or 10m, not '%s'",
-                    flag, text);
+        usage_error("cluster wait: %s must be a time such as 500ms, 30s or 10m, not '%s'", flag,
+                    text);
         return false;
     }
     *ms = ns / MS_NS;
@@ -108,9 +108,8 @@ static void print_result(const struct waiter *w, enum wait_code code)
     char waited[UNIT_TEXT_MAX];
 
     if (w->json) {
-        printf("{\"ok\":%s,\"code\":%d,\"waited_ms\":%llu",
-               code == WAIT_SAFE ? "true" : "false", (int)code,
-               (unsigned long long)waited_ms);
+        printf("{\"ok\":%s,\"code\":%d,\"waited_ms\":%llu", code == WAIT_SAFE ? "true" : "false",
+               (int)code, (unsigned long long)waited_ms);
         print_json_list("waiting_for", &w->state.obstacles);
         print_json_list("warnings", &w->state.warnings);
         puts("}");

@@ -76,8 +76,7 @@ static void print_source(const struct config *c, enum setting_id id)
     else if (c->sources[id].origin != CONFIG_FROM_DEFAULT)
         printf("%s\n", where);
     else if (id == SETTING_MEMORY || id == SETTING_KEPT)
-        printf("default: half of %s\n",
-               limit_file[0] != 0 ? limit_file : "the machine's memory");
+        printf("default: half of %s\n", limit_file[0] != 0 ? limit_file : "the machine's memory");
     else
         printf("default\n");
 }
@@ -93,8 +92,7 @@ static void print_values(const struct config *c)
     for (enum setting_id id = 0; id < SETTINGS; id++) {
         if (!settings[id].is_flag) continue;
         config_value_with_unit(c, id, value, sizeof value);
-        if (id == SETTING_HTTP && value[0] == 0 &&
-            endpoint_default_http(&c->client, &http))
+        if (id == SETTING_HTTP && value[0] == 0 && endpoint_default_http(&c->client, &http))
             endpoint_text(&http, value);
         printf("%-28s  %-21s  ", settings[id].name, value[0] != 0 ? value : "-");
         print_source(c, id);
@@ -143,8 +141,7 @@ static int print_sample(void)
     struct buf text = buf_new(&mem);
 
     config_sample(&text);
-    const bool written = fwrite(text.at, 1, text.len, stdout) == text.len &&
-                         fflush(stdout) == 0;
+    const bool written = fwrite(text.at, 1, text.len, stdout) == text.len && fflush(stdout) == 0;
     const int error = errno;
     buf_free(&text);
     return written ? 0 : problem("cannot write the sample file: %s", strerror(error));

@@ -31,9 +31,9 @@ const char *environment_value(const char *name)
 
 void credentials_unset_variables(void)
 {
-    static const char *const names[] = {
-        "SENNIT_USER", "SENNIT_PASSWORD_FILE", "SENNIT_TLS", "SENNIT_CACERT",
-        "SENNIT_CERT", "SENNIT_KEY",           "SENNIT_SNI"};
+    static const char *const names[] = {"SENNIT_USER",   "SENNIT_PASSWORD_FILE", "SENNIT_TLS",
+                                        "SENNIT_CACERT", "SENNIT_CERT",          "SENNIT_KEY",
+                                        "SENNIT_SNI"};
 
     for (size_t i = 0; i < sizeof names / sizeof *names; i++)
         unsetenv(names[i]);
@@ -46,8 +46,7 @@ static const char *flag_or_variable(const char *flag, const char *variable)
 
 bool credentials_imply_tls(const struct credential_options *o)
 {
-    return o->tls || o->cacert != NULL || o->cert != NULL || o->key != NULL ||
-           o->sni != NULL;
+    return o->tls || o->cacert != NULL || o->cert != NULL || o->key != NULL || o->sni != NULL;
 }
 
 bool credentials_is_valid_sni(const char *name)
@@ -58,8 +57,7 @@ bool credentials_is_valid_sni(const char *name)
 
 static int load_tls(struct credential_options *o, struct credentials *out)
 {
-    const char *variable = credentials_imply_tls(o) ? NULL
-                                                    : environment_value("SENNIT_TLS");
+    const char *variable = credentials_imply_tls(o) ? NULL : environment_value("SENNIT_TLS");
     /* A certificate and its key belong together, so they come from the same source. */
     const bool has_pair = o->cert != NULL || o->key != NULL;
     char why[1024];
@@ -76,8 +74,7 @@ static int load_tls(struct credential_options *o, struct credentials *out)
     o->tls = variable != NULL || credentials_imply_tls(o);
     if (!o->tls) return 0;
     if (o->sni != NULL && !credentials_is_valid_sni(o->sni))
-        return usage_error("--sni must be a host name of at most %d bytes",
-                           CONFIG_HOST_MAX);
+        return usage_error("--sni must be a host name of at most %d bytes", CONFIG_HOST_MAX);
     out->sni = o->sni;
     out->tls = tls_client_context(o->cacert, o->cert, o->key, why, sizeof why);
     return out->tls != NULL ? 0 : usage_error("%s", why);
@@ -91,8 +88,7 @@ static int load_login(struct credential_options *o, struct credentials *out)
     out->login_is_inherited = o->user == NULL && !has_file_flag;
     out->user = o->user = flag_or_variable(o->user, "SENNIT_USER");
     o->password_file = flag_or_variable(o->password_file, "SENNIT_PASSWORD_FILE");
-    if (o->password_file == NULL || secret_load(o->password_file, &out->password, &why))
-        return 0;
+    if (o->password_file == NULL || secret_load(o->password_file, &out->password, &why)) return 0;
     if (has_file_flag) return usage_error("--password-file: %s", why.text);
     /* The admin socket must stay usable in a container whose password file is lost. */
     problem("ignoring SENNIT_PASSWORD_FILE: %s", why.text);
@@ -100,8 +96,7 @@ static int load_login(struct credential_options *o, struct credentials *out)
     return 0;
 }
 
-const struct credentials *credentials_load(struct credential_options *options,
-                                           bool logs_in)
+const struct credentials *credentials_load(struct credential_options *options, bool logs_in)
 {
     static struct credentials loaded;
 

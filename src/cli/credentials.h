@@ -36,19 +36,17 @@ const char *environment_value(const char *name);
 /* Completes *options from the environment and reads the files. Reads no user and no
  * password unless `logs_in` is set. Returns the credentials, which stay valid until the
  * process exits, or NULL after printing a usage error. Call this function only once. */
-const struct credentials *credentials_load(struct credential_options *options,
-                                           bool logs_in);
+const struct credentials *credentials_load(struct credential_options *options, bool logs_in);
 /* Works like credentials_load() with `logs_in`, for a command that connects to several
  * clusters. Returns false after printing a usage error. *out must start as all zeros. */
-MUST_USE bool credentials_read(struct credential_options *options,
-                               struct credentials *out);
+MUST_USE bool credentials_read(struct credential_options *options, struct credentials *out);
 
-#define HELP_TLS                                                                         \
-    "  --tls                    connect with TLS; the next four options imply --tls\n"   \
-    "  --cacert FILE            authorities to trust (default: those of the system)\n"   \
-    "  --cert FILE              client certificate, if the server requires one\n"        \
-    "  --key FILE               its private key, unless the key is in the same file\n"   \
+#define HELP_TLS                                                                                   \
+    "  --tls                    connect with TLS; the next four options imply --tls\n"             \
+    "  --cacert FILE            authorities to trust (default: those of the system)\n"             \
+    "  --cert FILE              client certificate, if the server requires one\n"                  \
+    "  --key FILE               its private key, unless the key is in the same file\n"             \
     "  --sni NAME               name to verify, instead of the host in the address\n"
-#define HELP_CREDENTIALS                                                                 \
-    "  --user NAME              user to log in as\n"                                     \
+#define HELP_CREDENTIALS                                                                           \
+    "  --user NAME              user to log in as\n"                                               \
     "  --password-file FILE     file that contains the password for AUTH\n" HELP_TLS

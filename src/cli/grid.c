@@ -15,16 +15,14 @@ enum { GAP = 2 }; /* Spaces before each column. */
 struct grid grid_new(const struct grid_column *columns, uint32_t n)
 {
     check(n <= GRID_COLUMNS_MAX);
-    return (struct grid){
-        .columns = columns, .n_columns = n, .n_names = 1, .width = screen_width()};
+    return (struct grid){.columns = columns, .n_columns = n, .n_names = 1, .width = screen_width()};
 }
 
 uint32_t screen_width(void)
 {
     struct winsize size;
 
-    if (isatty(STDOUT_FILENO) == 0 || ioctl(STDOUT_FILENO, TIOCGWINSZ, &size) != 0)
-        return 0;
+    if (isatty(STDOUT_FILENO) == 0 || ioctl(STDOUT_FILENO, TIOCGWINSZ, &size) != 0) return 0;
     return size.ws_col;
 }
 
@@ -67,8 +65,7 @@ void tone_set(FILE *out, bool coloured, enum grid_tone tone)
     if (coloured) fputs(codes[tone], out);
 }
 
-static void print_cell(FILE *out, struct bytes text, size_t width, bool to_the_right,
-                       bool is_last)
+static void print_cell(FILE *out, struct bytes text, size_t width, bool to_the_right, bool is_last)
 {
     const int pad = (int)(width - text.len);
 
@@ -79,9 +76,8 @@ static void print_cell(FILE *out, struct bytes text, size_t width, bool to_the_r
 
 static struct bytes cell_text(const struct grid *g, const struct grid_cell *cell)
 {
-    return cell->len == 0
-               ? BYTES_OF("-")
-               : (struct bytes){(const uint8_t *)g->text + cell->at, cell->len};
+    return cell->len == 0 ? BYTES_OF("-")
+                          : (struct bytes){(const uint8_t *)g->text + cell->at, cell->len};
 }
 
 /* ---- printing a table, or one section of a folded table ---- */
@@ -101,9 +97,8 @@ static void add(struct part *p, uint32_t column, const size_t *widths)
 }
 
 /* Prints one row of `cells`, or the header row if `cells` is NULL. */
-static void print_row(const struct grid *g, FILE *out, bool coloured,
-                      const struct part *p, const struct grid_cell *cells,
-                      const size_t *widths)
+static void print_row(const struct grid *g, FILE *out, bool coloured, const struct part *p,
+                      const struct grid_cell *cells, const size_t *widths)
 {
     for (uint32_t i = 0; i < p->n; i++) {
         const uint32_t at = p->columns[i];
@@ -114,8 +109,7 @@ static void print_row(const struct grid *g, FILE *out, bool coloured,
 
         fprintf(out, "%*s", GAP, "");
         if (tone != TONE_PLAIN) tone_set(out, coloured, tone);
-        print_cell(out, text, widths[at], (column->kind & GRID_NUMBER) != 0,
-                   i + 1 == p->n);
+        print_cell(out, text, widths[at], (column->kind & GRID_NUMBER) != 0, i + 1 == p->n);
         if (tone != TONE_PLAIN) tone_set(out, coloured, TONE_PLAIN);
     }
     fputc('\n', out);
@@ -132,8 +126,8 @@ static bool says_something(const struct grid *g, const struct part *p,
     return false;
 }
 
-static void print_part(const struct grid *g, FILE *out, bool coloured,
-                       const struct part *p, const size_t *widths, bool is_first)
+static void print_part(const struct grid *g, FILE *out, bool coloured, const struct part *p,
+                       const size_t *widths, bool is_first)
 {
     if (!is_first) fputc('\n', out);
     print_row(g, out, coloured, p, NULL, widths);
@@ -144,14 +138,12 @@ static void print_part(const struct grid *g, FILE *out, bool coloured,
 
 /* ---- one cell per line, for very narrow terminals ---- */
 
-static void print_lines(const struct grid *g, FILE *out, bool coloured,
-                        const size_t *widths)
+static void print_lines(const struct grid *g, FILE *out, bool coloured, const size_t *widths)
 {
     size_t head = 0;
 
     for (uint32_t i = 0; i < g->n_columns; i++)
-        if (widths[i] > 0 && strlen(g->columns[i].head) > head)
-            head = strlen(g->columns[i].head);
+        if (widths[i] > 0 && strlen(g->columns[i].head) > head) head = strlen(g->columns[i].head);
     for (uint32_t i = 0; i < g->n_cells; i++) {
         const struct grid_cell *cell = &g->cells[i];
         const uint32_t column = i % g->n_columns;
@@ -202,8 +194,7 @@ static bool leave_out_extras(const struct grid *g, size_t widths[GRID_COLUMNS_MA
     bool left_out = false;
 
     for (uint32_t i = g->n_columns; i-- > 0;) {
-        const bool too_wide = g->extras_width > 0 &&
-                              width_of(g, widths) > g->extras_width;
+        const bool too_wide = g->extras_width > 0 && width_of(g, widths) > g->extras_width;
         if (!too_wide && !is_narrow(g, widths)) break;
         if ((g->columns[i].kind & GRID_EXTRA) == 0 || widths[i] == 0) continue;
         widths[i] = 0;

@@ -124,20 +124,15 @@ static void put_missing_rule(struct buf *out, const char *denial)
     char rule[64];
 
     if (command == NULL) {
-        buf_putf(out,
-                 "        the user lacks a key pattern, such as ~orders:* for one "
-                 "keyspace or ~* for all keys;\n"
-                 "        add the pattern with ACL SETUSER, or use another --user\n");
+        buf_putf(out, "        the user lacks a key pattern, such as ~orders:* for one "
+                      "keyspace or ~* for all keys;\n"
+                      "        add the pattern with ACL SETUSER, or use another --user\n");
         return;
     }
     command += sizeof before - 1;
     snprintf(rule, sizeof rule, "+%.*s", (int)strcspn(command, "'"), command);
     buf_putf(out, "        use another --user, or grant the permission: ACL SETUSER ");
-    put_value(out,
-              own.user != NULL   ? own.user
-              : own.cert != NULL ? "USER"
-                                 : "default",
-              "USER");
+    put_value(out, own.user != NULL ? own.user : own.cert != NULL ? "USER" : "default", "USER");
     buf_put_u8(out, ' ');
     put_value(out, rule, "+COMMAND");
     buf_put_u8(out, '\n');
@@ -145,8 +140,7 @@ static void put_missing_rule(struct buf *out, const char *denial)
 
 static bool mentions_command(const char *text)
 {
-    static const char *const commands[] = {"sennit status", "sennit cluster ",
-                                           "sennit keyspace "};
+    static const char *const commands[] = {"sennit status", "sennit cluster ", "sennit keyspace "};
 
     for (size_t i = 0; i < sizeof commands / sizeof *commands; i++)
         if (strstr(text, commands[i]) != NULL) return true;

@@ -19,8 +19,7 @@
 enum { LOOK_AGAIN_MS = 500 };
 
 static const struct subcommand subcommands[] = {
-    {"create", 3, CLI_ARGS_MAX,
-     "create NAME MODE raft|paxos|primary|multi [OPTION VALUE]...",
+    {"create", 3, CLI_ARGS_MAX, "create NAME MODE raft|paxos|primary|multi [OPTION VALUE]...",
      "create a keyspace for the keys that start with NAME:",
      "  MODE raft       a majority syncs each write to disk; reads are linearizable\n"
      "  MODE paxos      the same guarantee with no leader, so a server failure needs\n"
@@ -67,8 +66,7 @@ static const struct subcommand subcommands[] = {
      "example:\n"
      "  sennit backup --keyspace cache ./cache-backup\n"
      "  sennit keyspace drop cache\n"},
-    {"flush", 1, 1, "flush NAME [--yes]",
-     "delete all keys of a keyspace, but keep the keyspace",
+    {"flush", 1, 1, "flush NAME [--yes]", "delete all keys of a keyspace, but keep the keyspace",
      "  On a terminal, the command asks for confirmation.\n"
      "\n"
      "example: clear only the cache\n"
@@ -136,16 +134,15 @@ static void print_sums(const struct site_sums *sums)
 {
     char keys[UNIT_TEXT_MAX], time[UNIT_TEXT_MAX], text[256];
 
-    printf("  %-12s %lld in the last minute, %lld since the servers started\n",
-           "conflicts", (long long)sums->conflicts_minute, (long long)sums->conflicts);
+    printf("  %-12s %lld in the last minute, %lld since the servers started\n", "conflicts",
+           (long long)sums->conflicts_minute, (long long)sums->conflicts);
     if (sums->tombstones > 0) {
-        snprintf(
-            text, sizeof text,
-            "  %-12s about %s for deleted or expired keys, the oldest kept for %s%s%.*s",
-            "tombstones", count_text((uint64_t)sums->tombstones, keys),
-            time_text((uint64_t)sums->tombstone_age_ms, time),
-            sums->waits_for.len > 0 ? "; removal waits for " : "",
-            (int)sums->waits_for.len, (const char *)sums->waits_for.at);
+        snprintf(text, sizeof text,
+                 "  %-12s about %s for deleted or expired keys, the oldest kept for %s%s%.*s",
+                 "tombstones", count_text((uint64_t)sums->tombstones, keys),
+                 time_text((uint64_t)sums->tombstone_age_ms, time),
+                 sums->waits_for.len > 0 ? "; removal waits for " : "", (int)sums->waits_for.len,
+                 (const char *)sums->waits_for.at);
         print_wrapped(stdout, screen_width(), 15, text);
         putchar('\n');
     }
@@ -234,15 +231,12 @@ static int conflicts(struct client *c, const struct options *o)
 
 enum { LIST_COLUMNS = 17 };
 static const struct grid_column list_columns[LIST_COLUMNS] = {
-    {"KEYSPACE", GRID_TEXT},   {"MODE", GRID_TEXT},
-    {"STATE", GRID_TEXT},      {"SHARDS", GRID_NUMBER},
-    {"REPLICAS", GRID_NUMBER}, {"LEARNERS", GRID_NUMBER},
-    {"ACK", GRID_TEXT},        {"DURABILITY", GRID_TEXT},
-    {"FAILOVER", GRID_TEXT},   {"READ", GRID_TEXT},
-    {"MAXLAG", GRID_NUMBER},   {"PENDING SHARDS", GRID_NUMBER},
-    {"DATABASE", GRID_NUMBER}, {"REGIONS", GRID_TEXT},
-    {"SURVIVE", GRID_TEXT},    {"MAXMEMORY", GRID_NUMBER},
-    {"EVICT", GRID_TEXT}};
+    {"KEYSPACE", GRID_TEXT},    {"MODE", GRID_TEXT},       {"STATE", GRID_TEXT},
+    {"SHARDS", GRID_NUMBER},    {"REPLICAS", GRID_NUMBER}, {"LEARNERS", GRID_NUMBER},
+    {"ACK", GRID_TEXT},         {"DURABILITY", GRID_TEXT}, {"FAILOVER", GRID_TEXT},
+    {"READ", GRID_TEXT},        {"MAXLAG", GRID_NUMBER},   {"PENDING SHARDS", GRID_NUMBER},
+    {"DATABASE", GRID_NUMBER},  {"REGIONS", GRID_TEXT},    {"SURVIVE", GRID_TEXT},
+    {"MAXMEMORY", GRID_NUMBER}, {"EVICT", GRID_TEXT}};
 static const char *const list_keys[LIST_COLUMNS] = {
     "name",     "mode",       "state",    "shards",    "replicas", "learners",
     "ack",      "durability", "failover", "read",      "maxlag",   "unsettled",
@@ -337,8 +331,8 @@ static bool may_delete(struct client *c, const struct options *o, bool keyspace_
      * will report the unknown keyspace or the lost connection. */
     if (keys < 0) return true;
     if (keyspace_too)
-        return confirm(o->yes, "This permanently deletes keyspace %s and its %lld keys.",
-                       name, (long long)keys);
+        return confirm(o->yes, "This permanently deletes keyspace %s and its %lld keys.", name,
+                       (long long)keys);
     return confirm(o->yes, "This permanently deletes all %lld keys of keyspace %s.",
                    (long long)keys, name);
 }
@@ -355,8 +349,7 @@ static void warn_if_unwritable(struct client *c, const char *name)
 
     for (int looks = 0; looks < 3; looks++) {
         if (looks > 0) sleep_ms(LOOK_AGAIN_MS);
-        if (!client_call(c, 3, args, &reply) || reply->kind != VALUE_ARRAY ||
-            reply->n == 0)
+        if (!client_call(c, 3, args, &reply) || reply->kind != VALUE_ARRAY || reply->n == 0)
             /* The query failed, for example because an older server does not support
              * KEYSPACE HEALTH. Skip the warning. */
             return;
@@ -379,14 +372,12 @@ static int execute(struct client *c, const struct options *o)
     if (strcmp(verb, "list") == 0) return list(c, o);
     if (strcmp(verb, "info") == 0) return info(c, o);
     if (strcmp(verb, "conflicts") == 0) return conflicts(c, o);
-    if (strcmp(verb, "check") == 0)
-        return keyspace_check(c, o->words.all[1], o->json, o->coloured);
+    if (strcmp(verb, "check") == 0) return keyspace_check(c, o->words.all[1], o->json, o->coloured);
     const bool drops = strcmp(verb, "drop") == 0;
     const bool sets_options = strcmp(verb, "create") == 0 || strcmp(verb, "alter") == 0;
     for (int i = 0; i < o->words.n; i++)
         args[1 + i] = o->words.all[i];
-    const bool has_warned = (drops || sets_options) &&
-                            warnings_print(c, o->words.n + 1, args);
+    const bool has_warned = (drops || sets_options) && warnings_print(c, o->words.n + 1, args);
     if ((drops || strcmp(verb, "flush") == 0) && !may_delete(c, o, drops)) return 1;
     if (sets_options && !warnings_confirm(has_warned, o->yes)) return 1;
     if (!client_call(c, o->words.n + 1, args, &reply)) return problem("%s", c->error);
@@ -413,14 +404,12 @@ int command_keyspace(int n, const char *const *args)
     if (wrong == 0) wrong = color_choose("keyspace", color, &o.coloured);
     if (wrong != 0) return wrong;
     if (family_find(&family, &o.words) == NULL) return 2;
-    if (o.words.n > 2 &&
-        bytes_equal_nocase(bytes_of_str(o.words.all[o.words.n - 1]), "dryrun"))
+    if (o.words.n > 2 && bytes_equal_nocase(bytes_of_str(o.words.all[o.words.n - 1]), "dryrun"))
         return usage_error("keyspace %s: DRYRUN is for other clients; this command shows "
                            "the warnings by itself, and asks on a terminal",
                            o.words.all[0]);
 
-    if (keyspace_reshards(&o.words))
-        return keyspace_reshard(&target, &o.words, o.yes, o.json);
+    if (keyspace_reshards(&o.words)) return keyspace_reshard(&target, &o.words, o.yes, o.json);
     if (!target_open(&target, &client)) return 1;
     const int code = execute(&client, &o);
     client_close(&client);

@@ -17,8 +17,7 @@ int keyspace_check(struct client *c, const char *name, bool json, bool coloured)
                                                         {"FOUND", GRID_TEXT},
                                                         {"RESULT", GRID_TEXT},
                                                         {"PROBLEM", GRID_TEXT}};
-    static const char *const keys[COLUMNS] = {"shard", "name", "found", "result",
-                                              "problem"};
+    static const char *const keys[COLUMNS] = {"shard", "name", "found", "result", "problem"};
     const char *const args[] = {"KEYSPACE", "CHECK", name};
     const struct value *reply;
     uint32_t problems = 0;
@@ -31,8 +30,7 @@ int keyspace_check(struct client *c, const char *name, bool json, bool coloured)
         const bool has_problem = value_text(value_of(row, "problem")).len > 0;
         problems += has_problem;
         for (size_t k = 0; k < COLUMNS; k++)
-            grid_put(&g, value_text(value_of(row, keys[k])),
-                     has_problem ? TONE_WARN : TONE_PLAIN);
+            grid_put(&g, value_text(value_of(row, keys[k])), has_problem ? TONE_WARN : TONE_PLAIN);
     }
     if (json) {
         json_rows(stdout, reply);
@@ -42,6 +40,6 @@ int keyspace_check(struct client *c, const char *name, bool json, bool coloured)
     }
     grid_free(&g);
     if (problems == 0) return 0;
-    return problem("%u of %u replicas are not known to be healthy; see sennit status",
-                   problems, reply->n);
+    return problem("%u of %u replicas are not known to be healthy; see sennit status", problems,
+                   reply->n);
 }

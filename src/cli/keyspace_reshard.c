@@ -72,8 +72,7 @@ static enum state look(struct watcher *w)
     if (info == NULL || (info->kind != VALUE_ARRAY && !is_code(info, "NOKEYSPACE")))
         return STATE_UNKNOWN;
     if (info->kind == VALUE_ARRAY && reshard_describe(info, text)) {
-        progress_show(&w->progress, (double)row_number(info, "reshard_progress") / 100,
-                      text);
+        progress_show(&w->progress, (double)row_number(info, "reshard_progress") / 100, text);
         return STATE_RUNNING;
     }
     if (info->kind != VALUE_ARRAY) info = NULL;
@@ -112,17 +111,14 @@ static int wait_for_end(struct watcher *w)
     }
     progress_hide(&w->progress);
     if (state == STATE_FAILED)
-        return problem("keyspace %s was not resharded%s; no keys were moved", w->name,
-                       w->failure);
+        return problem("keyspace %s was not resharded%s; no keys were moved", w->name, w->failure);
     if (state == STATE_UNKNOWN)
-        return problem(
-            "no server reports the state of the resharding, which may continue; "
-            "see sennit status");
+        return problem("no server reports the state of the resharding, which may continue; "
+                       "see sennit status");
     return 0;
 }
 
-static int run(struct watcher *w, struct client *c, const struct words *words, bool yes,
-               bool json)
+static int run(struct watcher *w, struct client *c, const struct words *words, bool yes, bool json)
 {
     const struct value ok = {.kind = VALUE_SIMPLE, .text = BYTES_OF("OK"), .span = 1};
     const char *args[CLI_ARGS_MAX + 1] = {"KEYSPACE"};
@@ -143,8 +139,7 @@ static int run(struct watcher *w, struct client *c, const struct words *words, b
     return 0;
 }
 
-int keyspace_reshard(const struct target *target, const struct words *words, bool yes,
-                     bool json)
+int keyspace_reshard(const struct target *target, const struct words *words, bool yes, bool json)
 {
     struct watcher w = {.progress = progress_begin("", 0, 0),
                         .name = words->all[1],

@@ -8,5 +8,4 @@
 /* Returns whether the subcommand in `words` may start a resharding. */
 bool keyspace_reshards(const struct words *words);
 /* Runs such a subcommand and returns the exit code. `yes` skips the confirmation. */
-int keyspace_reshard(const struct target *target, const struct words *words, bool yes,
-                     bool json);
+int keyspace_reshard(const struct target *target, const struct words *words, bool yes, bool json);

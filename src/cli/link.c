@@ -114,8 +114,7 @@ static bool read_bare(struct bytes address, struct endpoint *out)
     const int len = snprintf(text, sizeof text, "[%.*s]%.*s", (int)colon - 1,
                              (const char *)address.at, (int)(address.len - colon) + 1,
                              (const char *)address.at + colon - 1);
-    return len > 0 && (size_t)len < sizeof text &&
-           endpoint_parse(bytes_of_str(text), out);
+    return len > 0 && (size_t)len < sizeof text && endpoint_parse(bytes_of_str(text), out);
 }
 
 /* Adds the server in one line of CLUSTER NODES ("id host:port@...") to the known
@@ -156,13 +155,10 @@ static bool learn(struct link *l)
 
 bool link_open(struct link *l, const struct target *target, unsigned timeout_ms)
 {
-    *l = (struct link){.target = *target,
-                       .servers = {target->server},
-                       .n_servers = 1,
-                       .timeout_ms = timeout_ms};
+    *l = (struct link){
+        .target = *target, .servers = {target->server}, .n_servers = 1, .timeout_ms = timeout_ms};
     if (link_to(l, 0)) return learn(l);
-    if (!l->is_denied)
-        snprintf(l->error, sizeof l->error, "%s" ADVICE_NO_SERVER, l->client.error);
+    if (!l->is_denied) snprintf(l->error, sizeof l->error, "%s" ADVICE_NO_SERVER, l->client.error);
     return false;
 }
 
@@ -241,10 +237,10 @@ static bool follows_from_regions(const struct value *info, const char *option)
  * REPLICAS 3". A SCRIPT value is hex-encoded. Returns false if the reply is malformed. */
 bool link_policy_read(const struct value *info, struct buf *out)
 {
-    static const char *const options[] = {
-        "MODE",   "REPLICAS",   "LEARNERS", "REGIONS", "SURVIVE", "SHARDS",
-        "ACK",    "DURABILITY", "FAILOVER", "READ",    "MAXLAG",  "CONFLICT",
-        "STRICT", "MAXMEMORY",  "EVICT",    "DATABASE"};
+    static const char *const options[] = {"MODE",     "REPLICAS",  "LEARNERS", "REGIONS",
+                                          "SURVIVE",  "SHARDS",    "ACK",      "DURABILITY",
+                                          "FAILOVER", "READ",      "MAXLAG",   "CONFLICT",
+                                          "STRICT",   "MAXMEMORY", "EVICT",    "DATABASE"};
 
     out->len = 0;
     for (size_t i = 0; i < sizeof options / sizeof options[0]; i++) {
@@ -265,9 +261,8 @@ bool link_policy_read(const struct value *info, struct buf *out)
 /* Records that the layout is changing because of the keyspace `name`. Returns false. */
 static bool note_change(struct link *l, struct bytes name)
 {
-    snprintf(l->error, sizeof l->error,
-             "keyspace %.*s is being created or dropped; try again", (int)name.len,
-             (const char *)name.at);
+    snprintf(l->error, sizeof l->error, "keyspace %.*s is being created or dropped; try again",
+             (int)name.len, (const char *)name.at);
     l->is_layout_changing = true;
     return false;
 }
@@ -277,8 +272,7 @@ static bool note_change(struct link *l, struct bytes name)
 static bool is_active(struct link *l, const struct value *info, const char *name)
 {
     if (info == NULL)
-        return strstr(l->error, "NOKEYSPACE ") != NULL &&
-               note_change(l, bytes_of_str(name));
+        return strstr(l->error, "NOKEYSPACE ") != NULL && note_change(l, bytes_of_str(name));
     const struct bytes state = value_text(value_of(info, "state"));
     return state.len == 0 || bytes_equal(state, BYTES_OF("active")) ||
            note_change(l, bytes_of_str(name));
@@ -293,8 +287,7 @@ static bool keyspaces_read(struct link *l, struct manifest *m)
 
     for (uint32_t i = 0; i < names->n; i++) {
         const struct bytes name = value_text(value_at(names, i));
-        if (name.len == 0 || name.len > MANIFEST_NAME_MAX)
-            return odd_reply(l, "KEYSPACE LIST");
+        if (name.len == 0 || name.len > MANIFEST_NAME_MAX) return odd_reply(l, "KEYSPACE LIST");
         manifest_add_keyspace(m, name, (struct bytes){NULL, 0});
     }
     struct buf policy = buf_new(m->mem);
@@ -365,8 +358,7 @@ static bool row_read(struct link *l, const struct value *row, struct manifest *m
     const int64_t epoch = integer_of(row, "epoch"), term = integer_of(row, "term");
     if (row_is_authoritative(row) && epoch >= 0 && term >= 0)
         s->term.v = term_of_epoch((uint32_t)epoch).v | (uint64_t)term;
-    if (row_is_authoritative(row) && keys > 0 && (uint64_t)keys > s->keys)
-        s->keys = (uint64_t)keys;
+    if (row_is_authoritative(row) && keys > 0 && (uint64_t)keys > s->keys) s->keys = (uint64_t)keys;
     return true;
 }
 

@@ -42,8 +42,7 @@ static void print(const struct value *locks, bool coloured)
         grid_putf(&g, TONE_PLAIN, "%s", load_key_text(row_text(row, "name"), name));
         grid_putf(&g, TONE_PLAIN, "%s", load_key_text(row_text(row, "owner"), owner));
         grid_put(&g, row_text(row, "token"), TONE_PLAIN);
-        grid_putf(&g, TONE_PLAIN, "%s",
-                  time_text((uint64_t)row_number(row, "left-ms"), left));
+        grid_putf(&g, TONE_PLAIN, "%s", time_text((uint64_t)row_number(row, "left-ms"), left));
         grid_put(&g, wanted ? row_text(row, "waiting") : BYTES_OF(""), TONE_PLAIN);
     }
     grid_print(&g, stdout, coloured);
@@ -73,8 +72,7 @@ int command_lock(int n, const char *const *args)
     const char *color = NULL;
     bool json = false, coloured = false;
     const struct option options[] = {
-        {"--json", .set = &json},
-        {"--color", .value = &color, .wants = "auto, always or never"}};
+        {"--json", .set = &json}, {"--color", .value = &color, .wants = "auto, always or never"}};
     const struct grammar grammar = {"lock", options, 2, &target};
     struct client client;
 

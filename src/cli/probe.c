@@ -29,8 +29,7 @@ static const char help[] =
     "  --http HOST:PORT  HTTP address of the server (default: SENNIT_HTTP, or else\n"
     "                    SENNIT_CLIENT with 2000 added to the port, or else\n"
     "                    127.0.0.1:8379)\n"
-    "\n" HELP_TLS
-    "  --user NAME              accepted and ignored, as is --password-file\n"
+    "\n" HELP_TLS "  --user NAME              accepted and ignored, as is --password-file\n"
     "\n"
     "example:\n"
     "  sennit probe live --http 127.0.0.1:8379\n";
@@ -112,12 +111,10 @@ static bool fetch(const struct endpoint *at, const struct credentials *credentia
 
 static bool asks_for_tls(const char *response)
 {
-    return strncmp(response, "HTTP/1.1 400", 12) == 0 &&
-           strstr(response, "requires TLS") != NULL;
+    return strncmp(response, "HTTP/1.1 400", 12) == 0 && strstr(response, "requires TLS") != NULL;
 }
 
-static int probe(const struct endpoint *at, const struct credentials *credentials,
-                 const char *path)
+static int probe(const struct endpoint *at, const struct credentials *credentials, const char *path)
 {
     char response[RESPONSE_MAX + 1], address[CONFIG_ENDPOINT_TEXT];
     bool replied = fetch(at, credentials, path, response);
@@ -138,8 +135,7 @@ int command_probe(int n, const char *const *args)
     struct credential_options given = {.tls = false};
     const struct option options[] = {{"--http", .value = &http, .wants = "HOST:PORT"},
                                      CREDENTIAL_OPTIONS(&given)};
-    const struct grammar grammar = {"probe", options, sizeof options / sizeof *options,
-                                    NULL};
+    const struct grammar grammar = {"probe", options, sizeof options / sizeof *options, NULL};
     struct endpoint address;
     struct words words;
 
@@ -155,11 +151,9 @@ int command_probe(int n, const char *const *args)
     code = find_address(http, &address);
     if (code != 0) return code;
     /* No certificate lists a wildcard address. */
-    if (endpoint_is_wildcard(&address) && given.sni == NULL &&
-        credentials_imply_tls(&given))
+    if (endpoint_is_wildcard(&address) && given.sni == NULL && credentials_imply_tls(&given))
         given.sni = strchr(address.host, ':') != NULL ? "::1" : "127.0.0.1";
     credentials_unset_variables();
     const struct credentials *credentials = credentials_load(&given, false);
-    return credentials != NULL ? probe(&address, credentials, live ? "/livez" : "/readyz")
-                               : 2;
+    return credentials != NULL ? probe(&address, credentials, live ? "/livez" : "/readyz") : 2;
 }

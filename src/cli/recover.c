@@ -29,8 +29,7 @@ int command_recover(int n, const char *const *args)
     const char *data = "./sennit-data";
     bool yes = false;
     const struct option options[] = {
-        {"--data", .value = &data, .wants = "a value: the data directory"},
-        {"--yes", .set = &yes}};
+        {"--data", .value = &data, .wants = "a value: the data directory"}, {"--yes", .set = &yes}};
     const struct grammar grammar = {"recover", options, 2, NULL};
     struct words words;
 
@@ -41,11 +40,9 @@ int command_recover(int n, const char *const *args)
     const int wrong = read_words(&grammar, n, args, &words);
     if (wrong != 0) return wrong;
     if (words.n > 0)
-        return usage_error(
-            "recover: unknown argument '%s'; pass the data directory with --data",
-            words.all[0]);
+        return usage_error("recover: unknown argument '%s'; pass the data directory with --data",
+                           words.all[0]);
     const int code = recover_run(data, yes, SENNIT_VERSION);
-    if (code == 0 && !yes)
-        puts("this was a dry run; run the command again with --yes to recover");
+    if (code == 0 && !yes) puts("this was a dry run; run the command again with --yes to recover");
     return code;
 }

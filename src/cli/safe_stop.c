@@ -20,8 +20,7 @@ enum {
 
 /* Expands to the two printf arguments that "%.*s" needs to print the text field `name` of
  * a reply row. */
-#define FIELD(row, name)                                                                 \
-    (int)row_text(row, name).len, (const char *)row_text(row, name).at
+#define FIELD(row, name) (int)row_text(row, name).len, (const char *)row_text(row, name).at
 
 struct replica_baseline {
     int64_t shard, server;
@@ -66,12 +65,10 @@ static const struct value *end_of(const struct value *array)
 static bool query_rows(struct link *link, const char *command, const char *subcommand,
                        struct owned_reply *out)
 {
-    if (link_ask(link, 2, (const char *const[]){command, subcommand}) == NULL)
-        return false;
+    if (link_ask(link, 2, (const char *const[]){command, subcommand}) == NULL) return false;
     client_take(&link->client, out);
     if (out->reply->kind == VALUE_ARRAY && out->reply->n > 0) return true;
-    snprintf(link->error, sizeof link->error, "%s %s returned no rows", command,
-             subcommand);
+    snprintf(link->error, sizeof link->error, "%s %s returned no rows", command, subcommand);
     return false;
 }
 
@@ -108,10 +105,8 @@ static bool is_drained(const struct value *servers, int64_t id)
 static void check_reachable(struct safe_stop *s, const struct value *servers,
                             const struct value *source)
 {
-    for (const struct value *row = servers + 1; row != end_of(servers);
-         row += row->span) {
-        if (row_number(row, "reachable") == 1 || field_is(row, "state", "drained"))
-            continue;
+    for (const struct value *row = servers + 1; row != end_of(servers); row += row->span) {
+        if (row_number(row, "reachable") == 1 || field_is(row, "state", "drained")) continue;
         if (source == NULL)
             messages_add(&s->obstacles, "server %.*s is unreachable", FIELD(row, "name"));
         else
@@ -125,8 +120,7 @@ static void check_reachable(struct safe_stop *s, const struct value *servers,
  * cluster. */
 static void check_broken_links(struct safe_stop *s, const struct value *servers)
 {
-    for (const struct value *row = servers + 1; row != end_of(servers);
-         row += row->span) {
+    for (const struct value *row = servers + 1; row != end_of(servers); row += row->span) {
         const struct value *links = value_of(row, "broken-links");
         if (links == NULL || links->n == 0) continue;
         messages_add(&s->obstacles, "server %.*s cannot reach server %.*s directly",
@@ -136,16 +130,14 @@ static void check_broken_links(struct safe_stop *s, const struct value *servers)
 
 /* Checks that `server` reaches all other servers. Queries that server directly, because
  * only that server knows which of its links are up. */
-static void check_links_of(struct safe_stop *s, const struct link *link,
-                           const struct value *server)
+static void check_links_of(struct safe_stop *s, const struct link *link, const struct value *server)
 {
     struct client c = {.transport.fd = -1, .error = "its client address is invalid"};
     const struct value *reply;
     struct endpoint address;
 
     const bool open = endpoint_parse(row_text(server, "client"), &address) &&
-                      client_open(&c, &address, DIRECT_TIMEOUT_MS,
-                                  link->target.credentials);
+                      client_open(&c, &address, DIRECT_TIMEOUT_MS, link->target.credentials);
     c.strict_timeout = true;
     if (!open || !client_call(&c, 2, (const char *const[]){"SERVER", "LIST"}, &reply))
         messages_add(&s->warnings, "the links of server %.*s were not checked: %s",
@@ -154,24 +146,21 @@ static void check_links_of(struct safe_stop *s, const struct link *link,
         check_reachable(s, reply, server);
     else
         messages_add(&s->warnings, "the links of server %.*s were not checked: %.*s",
-                     FIELD(server, "name"), (int)reply->text.len,
-                     (const char *)reply->text.at);
+                     FIELD(server, "name"), (int)reply->text.len, (const char *)reply->text.at);
     client_close(&c);
 }
 
 /* ---- roles and membership ---- */
 
-static void add_replica_obstacle(struct safe_stop *s, const struct value *row,
-                                 struct bytes text)
+static void add_replica_obstacle(struct safe_stop *s, const struct value *row, struct bytes text)
 {
     messages_add(&s->obstacles, "shard %lld of %.*s on server %.*s: %.*s",
-                 (long long)row_number(row, "shard"), FIELD(row, "keyspace"),
-                 FIELD(row, "name"), (int)text.len, (const char *)text.at);
+                 (long long)row_number(row, "shard"), FIELD(row, "keyspace"), FIELD(row, "name"),
+                 (int)text.len, (const char *)text.at);
 }
 
 /* Returns why a replica cannot take part in its shard yet, or an empty text. */
-static struct bytes replica_problem(const struct shard_rows *shard,
-                                    const struct value *row)
+static struct bytes replica_problem(const struct shard_rows *shard, const struct value *row)
 {
     const struct value *reaches = value_of(row, "reaches");
     const uint32_t voters = shard->n >= 5 ? 5 : shard->n >= 3 ? 3 : 1;
@@ -179,8 +168,7 @@ static struct bytes replica_problem(const struct shard_rows *shard,
     if (row_text(row, "trouble").len > 0) return row_text(row, "trouble");
     if (reaches != NULL && reaches->n + 1 < voters)
         return BYTES_OF("the acceptor does not reach all other acceptors");
-    if (shard->leader != NULL &&
-        row_number(row, "leader") != row_number(shard->leader, "server"))
+    if (shard->leader != NULL && row_number(row, "leader") != row_number(shard->leader, "server"))
         return BYTES_OF("the replica does not follow the leader yet");
     return BYTES_OF("");
 }
@@ -195,8 +183,7 @@ static void check_shard(struct safe_stop *s, const struct value *servers,
         messages_add(&s->obstacles, "shard %lld of %.*s has no leader", id,
                      FIELD(first, "keyspace"));
     if (row_number(first, "settled") == 0)
-        messages_add(&s->obstacles,
-                     "shard %lld of %.*s is changing its replicas or its policy", id,
+        messages_add(&s->obstacles, "shard %lld of %.*s is changing its replicas or its policy", id,
                      FIELD(first, "keyspace"));
     for (const struct value *row = first; row != shard->end; row += row->span) {
         const struct bytes problem = replica_problem(shard, row);
@@ -207,8 +194,7 @@ static void check_shard(struct safe_stop *s, const struct value *servers,
 
 /* Records a running resharding as a reason not to stop a server. SHARD LIST omits the new
  * shards, so their replicas cannot be checked. */
-static void check_resharding(struct safe_stop *s, struct link *link,
-                             const struct value *shards)
+static void check_resharding(struct safe_stop *s, struct link *link, const struct value *shards)
 {
     char name[META_NAME_MAX + 1] = "", progress[RESHARD_TEXT_MAX];
 
@@ -217,8 +203,8 @@ static void check_resharding(struct safe_stop *s, struct link *link,
             row_number(shard.first, "shard") == META_GROUP)
             continue;
         snprintf(name, sizeof name, "%.*s", FIELD(shard.first, "keyspace"));
-        const struct value *info = link_ask(
-            link, 3, (const char *const[]){"KEYSPACE", "INFO", name});
+        const struct value *info = link_ask(link, 3,
+                                            (const char *const[]){"KEYSPACE", "INFO", name});
         if (info == NULL)
             messages_add(link->open ? &s->warnings : &s->obstacles,
                          "the check for a running resharding failed: %s", link->error);
@@ -236,19 +222,16 @@ static void check_resharding(struct safe_stop *s, struct link *link,
 /* Returns the log index that the replicas of a shard must reach to count as caught up. If
  * the index cannot be queried, records that as a reason not to stop a server, and returns
  * -1. */
-static int64_t query_goal(struct safe_stop *s, struct link *link,
-                          const struct value *leader)
+static int64_t query_goal(struct safe_stop *s, struct link *link, const struct value *leader)
 {
     int64_t index = row_number(leader, "commit");
 
-    if (!field_is(leader, "ack", "async") || log_end_query(link, leader, &index))
-        return index;
+    if (!field_is(leader, "ack", "async") || log_end_query(link, leader, &index)) return index;
     add_replica_obstacle(s, leader, bytes_of_str(link->error));
     return -1;
 }
 
-static void start_round(struct safe_stop *s, struct link *link,
-                        const struct value *shards)
+static void start_round(struct safe_stop *s, struct link *link, const struct value *shards)
 {
     s->baseline = realloc(s->baseline, shards->n * sizeof *s->baseline);
     check(s->baseline != NULL);
@@ -303,8 +286,8 @@ static void check_site_lag(struct safe_stop *s, const struct value *row, int64_t
     for (const struct value *to = sends + 1; to != end_of(sends); to += to->span) {
         const int64_t writes = row_number(to, "writes");
         if (writes < 0)
-            snprintf(text, sizeof text,
-                     "server %.*s has not reported which writes it has", FIELD(to, "to"));
+            snprintf(text, sizeof text, "server %.*s has not reported which writes it has",
+                     FIELD(to, "to"));
         else if (writes > recent || row_number(to, "behind-ms") > (int64_t)elapsed_ms)
             snprintf(text, sizeof text, "%lld writes have not reached server %.*s",
                      (long long)writes, FIELD(to, "to"));
@@ -314,8 +297,8 @@ static void check_site_lag(struct safe_stop *s, const struct value *row, int64_t
     }
 }
 
-static void check_lag(struct safe_stop *s, const struct value *servers,
-                      const struct value *shards, uint64_t elapsed_ms)
+static void check_lag(struct safe_stop *s, const struct value *servers, const struct value *shards,
+                      uint64_t elapsed_ms)
 {
     const struct value *row = shards + 1;
     char text[64];
@@ -326,8 +309,7 @@ static void check_lag(struct safe_stop *s, const struct value *servers,
         if (field_is(row, "role", "site")) {
             check_site_lag(s, row, s->baseline[i].index, elapsed_ms);
         } else if (missing > 0 && !field_is(row, "role", "acceptor")) {
-            snprintf(text, sizeof text, "%lld log entries are not %s yet",
-                     (long long)missing,
+            snprintf(text, sizeof text, "%lld log entries are not %s yet", (long long)missing,
                      field_is(row, "role", "leader") ? "committed" : "applied");
             add_replica_obstacle(s, row, bytes_of_str(text));
         }
@@ -340,21 +322,19 @@ static void check_lag(struct safe_stop *s, const struct value *servers,
  * KEYSPACE HEALTH, so an error is ignored. */
 static void warn_of_outages(struct safe_stop *s, struct link *link)
 {
-    const struct value *rows = link_ask(link, 2,
-                                        (const char *const[]){"KEYSPACE", "HEALTH"});
+    const struct value *rows = link_ask(link, 2, (const char *const[]){"KEYSPACE", "HEALTH"});
 
     if (rows == NULL) return;
     for (const struct value *row = rows + 1; row != end_of(rows); row += row->span)
         if (row_number(row, "failures_most") == 0 && !field_is(row, "name", "(meta)"))
-            messages_add(
-                &s->warnings,
-                "writes to keyspace %.*s can fail while a server is stopped: %.*s",
-                FIELD(row, "name"), FIELD(row, "why"));
+            messages_add(&s->warnings,
+                         "writes to keyspace %.*s can fail while a server is stopped: %.*s",
+                         FIELD(row, "name"), FIELD(row, "why"));
 }
 
 static enum safe_stop_result evaluate(struct safe_stop *s, struct link *link,
-                                      const struct value *servers,
-                                      const struct value *shards, uint64_t queried_ms)
+                                      const struct value *servers, const struct value *shards,
+                                      uint64_t queried_ms)
 {
     check_reachable(s, servers, NULL);
     check_broken_links(s, servers);
@@ -391,8 +371,7 @@ enum safe_stop_result safe_stop_check(struct safe_stop *s, struct link *link)
     const uint64_t queried_ms = clock_ms();
 
     s->obstacles.n = s->obstacles.omitted = s->warnings.n = s->warnings.omitted = 0;
-    if (query_rows(link, "SERVER", "LIST", &servers) &&
-        query_rows(link, "SHARD", "LIST", &shards))
+    if (query_rows(link, "SERVER", "LIST", &servers) && query_rows(link, "SHARD", "LIST", &shards))
         result = evaluate(s, link, servers.reply, shards.reply, queried_ms);
     else
         s->n_baseline = 0;

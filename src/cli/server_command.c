@@ -14,8 +14,7 @@ static void print_help(void)
     struct buf flags = buf_new(&mem);
 
     config_help(&flags);
-    printf("usage: sennit server [options]\n\n%.*s\n", (int)flags.len,
-           (const char *)flags.at);
+    printf("usage: sennit server [options]\n\n%.*s\n", (int)flags.len, (const char *)flags.at);
     fputs("Every option is also a line of the config file (`log-level = debug`) and an\n"
           "environment variable (SENNIT_LOG_LEVEL=debug). An option overrides the\n"
           "variable, which overrides the file.\n"

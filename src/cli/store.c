@@ -62,8 +62,8 @@ static int accept_loss(const struct store_dir_config *config, uint32_t shard)
     if (error == ENOENT)
         fprintf(stderr, "sennit: the store has no data of shard %u\n", shard);
     else if (error != 0)
-        fprintf(stderr, "sennit: cannot change the store: %s; %s\n",
-                file_error_text(error), file_error_remedy(error));
+        fprintf(stderr, "sennit: cannot change the store: %s; %s\n", file_error_text(error),
+                file_error_remedy(error));
     else if (j.had_loss)
         printf("the lost records of shard %u now count as deleted\n", shard);
     else
@@ -79,8 +79,7 @@ static int run_in(const char *data, uint32_t shard)
     struct data_dir dir;
 
     if (!data_dir_open_existing(&dir, data, &why)) return fail(&why);
-    const struct store_dir_config config = {
-        .dir = &dir, .log = &log, .memory_bytes = MEMORY_BYTES};
+    const struct store_dir_config config = {.dir = &dir, .log = &log, .memory_bytes = MEMORY_BYTES};
     const int code = shard == 0 ? downgrade(&config) : accept_loss(&config, shard);
     data_dir_close(&dir);
     return code;
@@ -113,11 +112,9 @@ int command_store(int n, const char *const *args)
      * password. */
     if (shard == NULL || !parse_i64(bytes_of_str(shard), &number) || number < 1 ||
         number > INT32_MAX)
-        return usage_error(
-            "store accept-loss: --shard needs a number from 1; if the cluster "
-            "metadata is lost, restore a backup");
+        return usage_error("store accept-loss: --shard needs a number from 1; if the cluster "
+                           "metadata is lost, restore a backup");
     if (!yes)
-        return usage_error(
-            "store accept-loss: the lost keys will count as absent; add --yes");
+        return usage_error("store accept-loss: the lost keys will count as absent; add --yes");
     return run_in(data, (uint32_t)number);
 }

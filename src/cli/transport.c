@@ -58,8 +58,7 @@ void transport_use_tls(struct transport *c, SSL_CTX *context, const char *name)
     BIO_set_init(writer, 1);
     SSL_set_bio(c->tls, reader, writer);
     SSL_set_connect_state(c->tls);
-    SSL_set_mode(c->tls,
-                 SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER);
+    SSL_set_mode(c->tls, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER);
     /* RESP marks the end of each reply, so a truncated stream is detected anyway. */
     SSL_set_options(c->tls, SSL_OP_IGNORE_UNEXPECTED_EOF);
     SSL_set_read_ahead(c->tls, 1);
@@ -147,8 +146,7 @@ void transport_close(struct transport *c)
 
 /* ---- errors ---- */
 
-static void explain_verification(const struct transport *c,
-                                 char text[TRANSPORT_ERROR_MAX])
+static void explain_verification(const struct transport *c, char text[TRANSPORT_ERROR_MAX])
 {
     const long result = SSL_get_verify_result(c->tls);
     const X509 *leaf = sk_X509_value(SSL_get_peer_cert_chain(c->tls), 0);
@@ -167,8 +165,7 @@ static void explain_verification(const struct transport *c,
                  "the certificate of the server or of its authority %s; check this "
                  "machine's clock, or replace the server's tls-cert-file or the file of "
                  "--cacert",
-                 result == X509_V_ERR_CERT_HAS_EXPIRED ? "has expired"
-                                                       : "is not valid yet");
+                 result == X509_V_ERR_CERT_HAS_EXPIRED ? "has expired" : "is not valid yet");
         return;
     case X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT:
     case X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY:
@@ -203,8 +200,7 @@ static const char *explain_reason(const struct transport *c, int reason)
     case SSL_R_SSLV3_ALERT_HANDSHAKE_FAILURE:
         /* TLS 1.2 has no alert for a missing certificate. A client that has already
          * received the server's certificate has agreed on all other parameters. */
-        return SSL_get_certificate(c->tls) == NULL &&
-                       SSL_get0_peer_certificate(c->tls) != NULL
+        return SSL_get_certificate(c->tls) == NULL && SSL_get0_peer_certificate(c->tls) != NULL
                    ? needs_certificate
                    : NULL;
     case SSL_R_TLSV1_ALERT_UNKNOWN_CA:
@@ -222,22 +218,19 @@ static const char *explain_reason(const struct transport *c, int reason)
     }
 }
 
-const char *transport_error(const struct transport *c, int error,
-                            char text[TRANSPORT_ERROR_MAX])
+const char *transport_error(const struct transport *c, int error, char text[TRANSPORT_ERROR_MAX])
 {
     const int reason = ERR_GET_REASON(c->tls_error);
 
     if (error != EPROTO || c->tls == NULL) {
-        snprintf(text, TRANSPORT_ERROR_MAX, "%s",
-                 error == EAGAIN ? "timed out" : strerror(error));
+        snprintf(text, TRANSPORT_ERROR_MAX, "%s", error == EAGAIN ? "timed out" : strerror(error));
     } else if (reason == SSL_R_CERTIFICATE_VERIFY_FAILED) {
         explain_verification(c, text);
     } else if (explain_reason(c, reason) != NULL) {
         snprintf(text, TRANSPORT_ERROR_MAX, "%s", explain_reason(c, reason));
     } else {
         const char *own = ERR_reason_error_string(c->tls_error);
-        snprintf(text, TRANSPORT_ERROR_MAX, "TLS error: %s",
-                 own != NULL ? own : "unknown");
+        snprintf(text, TRANSPORT_ERROR_MAX, "TLS error: %s", own != NULL ? own : "unknown");
     }
     return text;
 }

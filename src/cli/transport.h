@@ -45,7 +45,6 @@ ssize_t transport_receive(struct transport *c, void *into, size_t size);
  * bytes although the socket is not readable. */
 bool transport_has_buffered(const struct transport *c);
 /* Describes the failure of the last call, which set errno to `error`. Returns `text`. */
-const char *transport_error(const struct transport *c, int error,
-                            char text[TRANSPORT_ERROR_MAX]);
+const char *transport_error(const struct transport *c, int error, char text[TRANSPORT_ERROR_MAX]);
 /* Closes the socket, if it is open. */
 void transport_close(struct transport *c);

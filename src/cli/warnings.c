@@ -15,8 +15,7 @@ bool warnings_print(struct client *c, int n, const char *const *args)
     check(n <= LINK_WORDS_MAX);
     memcpy(dry_run, args, (size_t)n * sizeof *args);
     dry_run[n] = "DRYRUN";
-    if (!client_call(c, n + 1, dry_run, &reply) || reply->kind != VALUE_ARRAY)
-        return false;
+    if (!client_call(c, n + 1, dry_run, &reply) || reply->kind != VALUE_ARRAY) return false;
     for (uint32_t i = 0; i < reply->n; i++) {
         const struct bytes text = value_text(value_at(reply, i));
         problem("warning: %.*s", (int)text.len, (const char *)text.at);

@@ -19,24 +19,21 @@ enum {
 };
 
 /* Replies with an error that quotes args[at] between two texts. */
-static void reply_error_about(struct reply *r, const char *before,
-                              const struct bytes *args, uint32_t n_args, uint32_t at,
-                              const char *after)
+static void reply_error_about(struct reply *r, const char *before, const struct bytes *args,
+                              uint32_t n_args, uint32_t at, const char *after)
 {
     const struct bytes arg = redact_argument(args, n_args, at);
 
-    reply_errorf(r, "ERR %s '%.*s'%s", before,
-                 (int)(arg.len < QUOTED_MAX ? arg.len : QUOTED_MAX),
+    reply_errorf(r, "ERR %s '%.*s'%s", before, (int)(arg.len < QUOTED_MAX ? arg.len : QUOTED_MAX),
                  arg.len > 0 ? (const char *)arg.at : "", after);
 }
 
 static void reply_too_many_arguments(struct reply *r, struct bytes subcommand)
 {
-    reply_errorf(
-        r,
-        "ERR unknown subcommand or wrong number of arguments for '%.*s'. Try ACL "
-        "HELP.",
-        (int)subcommand.len, (const char *)subcommand.at);
+    reply_errorf(r,
+                 "ERR unknown subcommand or wrong number of arguments for '%.*s'. Try ACL "
+                 "HELP.",
+                 (int)subcommand.len, (const char *)subcommand.at);
 }
 
 static void getuser(const struct server *s, struct reply *r, struct bytes name)
@@ -124,8 +121,8 @@ static void genpass(const struct server *s, struct reply *r, const struct bytes 
 }
 
 /* Returns whether the command reads a stream of the change feed. */
-static bool reads_feed(const struct server *s, const struct command *c,
-                       const struct bytes *args, uint32_t n_args)
+static bool reads_feed(const struct server *s, const struct command *c, const struct bytes *args,
+                       uint32_t n_args)
 {
     if (c->id != COMMAND_XREAD && c->id != COMMAND_XINFO_STREAM) return false;
     const uint32_t at = command_next_key(c, 0, args, n_args);
@@ -148,9 +145,8 @@ static void dryrun(const struct server *s, struct reply *r, const struct bytes *
         reply_error_about(r, "Command", args, n_args, 3, " not found");
     } else if (!command_arity_ok(c, n_call)) {
         reply_errorf(r, error_row(ERROR_ARITY)->text, c->name);
-    } else if (reads_feed(s, c, call, n_call)
-                   ? acl_check_feed(user, c, call, n_call, &denial)
-                   : users_check(s, user, c, call, n_call, &denial)) {
+    } else if (reads_feed(s, c, call, n_call) ? acl_check_feed(user, c, call, n_call, &denial)
+                                              : users_check(s, user, c, call, n_call, &denial)) {
         reply_ok(r);
     } else {
         struct buf text = buf_new(s->mem);
@@ -182,11 +178,10 @@ void acl_command(struct server *s, struct client *c, const struct command *comma
     case COMMAND_ACL_DRYRUN: dryrun(s, &r, args, n_args); break;
     case COMMAND_ACL_SAVE: reply_ok(&r); break;
     case COMMAND_ACL_LOAD:
-        reply_error(&r,
-                    "ERR This Redis instance is not configured to use an ACL file. You "
-                    "may want to specify users via the ACL SETUSER command and then "
-                    "issue a CONFIG REWRITE (assuming you have a Redis configuration "
-                    "file set) in order to store users in the Redis configuration.");
+        reply_error(&r, "ERR This Redis instance is not configured to use an ACL file. You "
+                        "may want to specify users via the ACL SETUSER command and then "
+                        "issue a CONFIG REWRITE (assuming you have a Redis configuration "
+                        "file set) in order to store users in the Redis configuration.");
         break;
     default: check(false);
     }

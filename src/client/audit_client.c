@@ -47,16 +47,13 @@ static uint32_t classes_of(const struct command *command)
 {
     const enum command_id id = command->id;
     /* Client libraries send these commands routinely, to find the servers. */
-    const bool is_discovery = id == COMMAND_ROLE ||
-                              strncmp(command->name, "sentinel|", 9) == 0;
+    const bool is_discovery = id == COMMAND_ROLE || strncmp(command->name, "sentinel|", 9) == 0;
 
-    if (is_discovery || id == COMMAND_EVAL_RO || id == COMMAND_EVALSHA_RO ||
-        id == COMMAND_FCALL_RO)
+    if (is_discovery || id == COMMAND_EVAL_RO || id == COMMAND_EVALSHA_RO || id == COMMAND_FCALL_RO)
         return AUDIT_READ;
     if (is_administrative(command)) return AUDIT_ADMIN;
     /* Writes without keys, such as FLUSHALL and FUNCTION LOAD, affect all applications. */
-    if ((command->flags & (CF_WRITE | CF_SHARD)) == CF_WRITE)
-        return AUDIT_ADMIN | AUDIT_WRITE;
+    if ((command->flags & (CF_WRITE | CF_SHARD)) == CF_WRITE) return AUDIT_ADMIN | AUDIT_WRITE;
     if (command_has_effect(command) || command_is_script(command)) return AUDIT_WRITE;
     if ((command->flags & (CF_READ | CF_SHARD | CF_FANOUT)) || is_subscription(command))
         return AUDIT_READ;
@@ -64,11 +61,10 @@ static uint32_t classes_of(const struct command *command)
 }
 
 /* Returns the index of the next argument that the line lists, or 0 if there is none. */
-static uint32_t next_listed(const struct command *command, uint32_t after,
-                            const struct bytes *args, uint32_t n_args)
+static uint32_t next_listed(const struct command *command, uint32_t after, const struct bytes *args,
+                            uint32_t n_args)
 {
-    if (command->id == COMMAND_PUBLISH || command->id == COMMAND_SPUBLISH)
-        return after == 0;
+    if (command->id == COMMAND_PUBLISH || command->id == COMMAND_SPUBLISH) return after == 0;
     if (!is_administrative(command) && !is_subscription(command))
         return command_next_key(command, after, args, n_args);
     if (after == 0 && strchr(command->name, '|') != NULL) after = 1;
@@ -77,8 +73,8 @@ static uint32_t next_listed(const struct command *command, uint32_t after,
 
 /* Appends the arguments of an administrative command, and otherwise the command's keys or
  * channels. */
-static void put_list(struct buf *fields, const struct command *command,
-                     const struct bytes *args, uint32_t n_args)
+static void put_list(struct buf *fields, const struct command *command, const struct bytes *args,
+                     uint32_t n_args)
 {
     const bool is_admin = is_administrative(command);
     uint32_t at = next_listed(command, 0, args, n_args);
@@ -109,8 +105,7 @@ struct description {
 };
 
 static void describe(struct server *s, const struct client *c, struct description *d,
-                     const struct command *command, const struct bytes *args,
-                     uint32_t n_args)
+                     const struct command *command, const struct bytes *args, uint32_t n_args)
 {
     const uint32_t classes = classes_of(command);
     struct buf fields = buf_new(s->mem);
@@ -129,8 +124,7 @@ static void describe(struct server *s, const struct client *c, struct descriptio
     buf_free(&fields);
 }
 
-static void describe_queue(struct server *s, const struct client *c,
-                           struct description *d)
+static void describe_queue(struct server *s, const struct client *c, struct description *d)
 {
     struct forward f = {.commands = cursor_of(buf_bytes(&c->queue))};
     struct buf array = buf_new(s->mem);
@@ -145,8 +139,7 @@ static void describe_queue(struct server *s, const struct client *c,
         forward_next_command(&f, args);
         const struct command *command = command_find(args, n, &container);
         describe(s, c, d, command, args, n);
-        if (command->id == COMMAND_SELECT &&
-            database_read(args[1], &database) == ERROR_NONE)
+        if (command->id == COMMAND_SELECT && database_read(args[1], &database) == ERROR_NONE)
             d->database = database;
         /* A subscription command has one reply for each channel, or one error. */
         if (is_subscription(command) && n != 2) d->element = AUDIT_UNKNOWN_ELEMENT;
@@ -157,9 +150,8 @@ static void describe_queue(struct server *s, const struct client *c,
 
 /* ---- executing a command ---- */
 
-void audit_client_command(struct server *s, struct client *c,
-                          const struct command *command, const struct bytes *args,
-                          uint32_t n_args)
+void audit_client_command(struct server *s, struct client *c, const struct command *command,
+                          const struct bytes *args, uint32_t n_args)
 {
     struct client_ctx *ctx = &c->client_ctx;
     struct description d = {buf_new(s->mem), ctx->database, AUDIT_WHOLE_REPLY};

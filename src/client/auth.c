@@ -36,8 +36,7 @@ static void log_in(struct server *s, struct client *c, const struct user_entry *
 /* Returns whether the client may log in as a user without a password. */
 static bool is_trusted(const struct server *s, const struct client *c)
 {
-    return !s->config.is_exposed || c->local ||
-           address_is_loopback(c->client_ctx.address);
+    return !s->config.is_exposed || c->local || address_is_loopback(c->client_ctx.address);
 }
 
 void auth_begin(struct server *s, struct client *c)
@@ -53,8 +52,7 @@ void auth_begin(struct server *s, struct client *c)
 }
 
 /* Checks a login again that was accepted before this server had received the users. */
-static void repeat_login(struct server *s, struct client *c,
-                         const struct user_entry *entry)
+static void repeat_login(struct server *s, struct client *c, const struct user_entry *entry)
 {
     if (c->login.method == LOGIN_PASSWORD && entry != NULL && entry->user->enabled &&
         acl_user_has_password(entry->user, c->login.password_hash))
@@ -107,8 +105,8 @@ void auth_describe(const struct client *c, const struct client *viewer, struct b
     /* Even a part of a hash helps to guess a password, so another client sees the prefix
      * only if that client may read whole hashes. */
     if (c->login.method == LOGIN_PASSWORD && viewer != NULL &&
-        (viewer == c || acl_check(viewer->client_ctx.user,
-                                  command_row(COMMAND_ACL_GETUSER), getuser, 3, &denial)))
+        (viewer == c ||
+         acl_check(viewer->client_ctx.user, command_row(COMMAND_ACL_GETUSER), getuser, 3, &denial)))
         hex_put(out, (struct bytes){c->login.password_hash, HASH_PREFIX_BYTES});
 }
 
@@ -121,12 +119,10 @@ static void report_failure(struct server *s, struct client *c, struct bytes name
     notice_event(s, NOTICE_PASSWORD, notice_of(c->client_ctx.address, ""), LOG_WARNING,
                  "authentication failed for client %llu at %s: %s",
                  (unsigned long long)c->client_ctx.number, c->client_ctx.address, why);
-    acl_log_add(s, &c->client_ctx, ACL_LOG_AUTH, ACL_LOG_TOPLEVEL, bytes_of_str(command),
-                name);
+    acl_log_add(s, &c->client_ctx, ACL_LOG_AUTH, ACL_LOG_TOPLEVEL, bytes_of_str(command), name);
 }
 
-void server_client_tls(struct server *s, struct conn_id conn,
-                       struct bytes certificate_user)
+void server_client_tls(struct server *s, struct conn_id conn, struct bytes certificate_user)
 {
     struct client *c = client_find(s, conn);
 
@@ -148,8 +144,7 @@ static bool authenticate(struct server *s, struct client *c, struct bytes name,
                          struct bytes password, const char *command)
 {
     uint8_t hash[sizeof c->login.password_hash];
-    const struct user_entry *entry = password_check(s, name, password, is_trusted(s, c),
-                                                    hash);
+    const struct user_entry *entry = password_check(s, name, password, is_trusted(s, c), hash);
 
     if (!s->users->are_known && !bytes_equal(name, META_USER_DEFAULT)) {
         client_ctx_error(s, &c->client_ctx,
@@ -169,8 +164,7 @@ static bool authenticate(struct server *s, struct client *c, struct bytes name,
     return true;
 }
 
-void auth_command(struct server *s, struct client *c, const struct bytes *args,
-                  uint32_t n_args)
+void auth_command(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args)
 {
     if (n_args > 3) {
         client_ctx_error_code(s, &c->client_ctx, ERROR_SYNTAX);
@@ -194,8 +188,7 @@ struct hello_options {
 };
 
 /* Parses the arguments of HELLO. Returns an error text, or NULL on success. */
-static const char *hello_read(const struct bytes *args, uint32_t n_args,
-                              struct hello_options *o)
+static const char *hello_read(const struct bytes *args, uint32_t n_args, struct hello_options *o)
 {
     if (n_args < 2) return NULL;
     if (!parse_i64(args[1], &o->version))
@@ -244,8 +237,7 @@ void auth_hello_command(struct server *s, struct client *c, const struct bytes *
     const struct present as = present_to(s, &c->client_ctx);
     struct reply r = pending_reply_now(&c->client_ctx);
     reply_map(&r, 7);
-    reply_pair_str(&r, "server",
-                   s->config.limits.redis_compatibility ? "redis" : "sennit");
+    reply_pair_str(&r, "server", s->config.limits.redis_compatibility ? "redis" : "sennit");
     reply_pair_str(&r, "version", present_version(s));
     reply_bulk_str(&r, "proto");
     reply_int(&r, c->client_ctx.resp);

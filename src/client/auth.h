@@ -11,8 +11,7 @@
 /* Gives the client the login of a new connection. */
 void auth_begin(struct server *s, struct client *c);
 /* These two functions execute AUTH and HELLO. */
-void auth_command(struct server *s, struct client *c, const struct bytes *args,
-                  uint32_t n_args);
+void auth_command(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args);
 void auth_hello_command(struct server *s, struct client *c, const struct bytes *args,
                         uint32_t n_args);
 /* Updates every connection after the users have changed, and closes the connections of

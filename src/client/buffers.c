@@ -32,8 +32,7 @@ static const char above_bytes_max[] =
 /* Returns the memory of the client's unfinished requests, apart from their commands. */
 static uint64_t request_bytes(const struct client *c)
 {
-    return c->client_ctx.n_filling *
-           (sizeof(struct request) + sizeof(struct pending_reply));
+    return c->client_ctx.n_filling * (sizeof(struct request) + sizeof(struct pending_reply));
 }
 
 static void input_set(struct client_memory *m, struct client *c, uint64_t bytes)
@@ -68,25 +67,20 @@ static const char *output_excess(const struct server *s, struct client *c)
     const struct server_limits *limits = &s->config.limits;
     const struct output_limit *limit =
         &limits->client_output_limits
-             .of[c->client_ctx.listeners != NULL ? CLIENT_CLASS_PUBSUB
-                                                 : CLIENT_CLASS_NORMAL];
+             .of[c->client_ctx.listeners != NULL ? CLIENT_CLASS_PUBSUB : CLIENT_CLASS_NORMAL];
     struct instant *since = &c->buffers.above_soft_since;
 
     if (c->client_ctx.overrun == OVERRUN_OWN_LIMIT) return above_hard_limit;
-    if (c->client_ctx.owed_bytes > limits->client_output_bytes_max)
-        return above_bytes_max;
-    if (limit->hard_bytes != 0 &&
-        client_unsent_bytes(&c->client_ctx) >= limit->hard_bytes)
+    if (c->client_ctx.owed_bytes > limits->client_output_bytes_max) return above_bytes_max;
+    if (limit->hard_bytes != 0 && client_unsent_bytes(&c->client_ctx) >= limit->hard_bytes)
         return above_hard_limit;
-    if (limit->soft_bytes == 0 ||
-        client_unsent_bytes(&c->client_ctx) < limit->soft_bytes) {
+    if (limit->soft_bytes == 0 || client_unsent_bytes(&c->client_ctx) < limit->soft_bytes) {
         since->ns = 0;
         return NULL;
     }
     if (since->ns == 0) *since = s->now;
     /* As in Redis, the whole seconds that have passed must exceed the setting. */
-    return (s->now.ns - since->ns) / SEC_NS > limit->soft_seconds ? above_soft_limit
-                                                                  : NULL;
+    return (s->now.ns - since->ns) / SEC_NS > limit->soft_seconds ? above_soft_limit : NULL;
 }
 
 void buffers_check(struct server *s, struct client *c)
@@ -119,8 +113,7 @@ static bool multi_must_wait(struct server *s, struct client *c)
     struct buffers *all = &s->client->buffers;
 
     if (m->input <= m->limit / 2 || !has_large_multi(m, c)) return false;
-    if (all->multi_turn == NULL || !has_large_multi(m, all->multi_turn))
-        all->multi_turn = c;
+    if (all->multi_turn == NULL || !has_large_multi(m, all->multi_turn)) all->multi_turn = c;
     all->multi_waits |= all->multi_turn != c;
     return all->multi_turn != c;
 }
@@ -148,9 +141,8 @@ bool buffers_admit_input(const struct server *s, const struct client *c)
 /* Returns whether only the client can end the wait: it is its turn to read or to send. */
 static bool is_stalled(const struct server *s, const struct client *c)
 {
-    return c->client_ctx.send_blocked ||
-           (c->client_ctx.answers == NULL && client_awaits_input(c) &&
-            c->active.ns < s->client->buffers.checked_at.ns);
+    return c->client_ctx.send_blocked || (c->client_ctx.answers == NULL && client_awaits_input(c) &&
+                                          c->active.ns < s->client->buffers.checked_at.ns);
 }
 
 /* Checks one client's limits and progress, and frees its empty buffers. */
@@ -180,8 +172,7 @@ static bool is_evictable(const struct server *s, const struct client *c, struct 
     const struct client_memory *m = &s->route->memory;
     const uint32_t checks = c->buffers.stalled_checks;
 
-    if (checks < CHECKS_OVERFULL || c->client_ctx.no_evict || c->dropped ||
-        c->steps != NULL)
+    if (checks < CHECKS_OVERFULL || c->client_ctx.no_evict || c->dropped || c->steps != NULL)
         return false;
     const uint64_t usage = client_memory_usage(m);
     if (c->client_ctx.send_blocked) {
@@ -221,8 +212,7 @@ static bool has_soft_limit(const struct server *s)
 {
     const struct output_limit *of = s->config.limits.client_output_limits.of;
 
-    return of[CLIENT_CLASS_NORMAL].soft_bytes != 0 ||
-           of[CLIENT_CLASS_PUBSUB].soft_bytes != 0;
+    return of[CLIENT_CLASS_NORMAL].soft_bytes != 0 || of[CLIENT_CLASS_PUBSUB].soft_bytes != 0;
 }
 
 void buffers_sweep(struct server *s)

@@ -80,8 +80,7 @@ static void client_free(struct server *s, struct client *c)
 
 void client_release(struct server *s, struct client *c)
 {
-    if (c->client_ctx.gone && !c->send_busy && !c->client_ctx.dirty &&
-        !c->client_ctx.going_on)
+    if (c->client_ctx.gone && !c->send_busy && !c->client_ctx.dirty && !c->client_ctx.going_on)
         client_free(s, c);
 }
 
@@ -167,8 +166,7 @@ static void orphans_free(struct server *s)
     for (uint32_t i = 0; i < s->route->timers.count; i++) {
         struct request *r = (struct request *)(void *)((char *)s->route->timers.nodes[i] -
                                                        offsetof(struct request, timer));
-        if (r->answer != NULL && r->answer->client_ctx == NULL)
-            pending_reply_free(s, r->answer);
+        if (r->answer != NULL && r->answer->client_ctx == NULL) pending_reply_free(s, r->answer);
         r->answer = NULL;
     }
 }
@@ -182,8 +180,7 @@ static void awaiting_free(struct server *s, struct group_state *gs)
         struct pending_reply *a = gs->route->awaiting;
         gs->route->awaiting = a->condition_next;
         a->condition_next = NULL;
-        if (a->request != NULL)
-            heap_set(&s->route->timers, &a->request->timer, s->now.ns);
+        if (a->request != NULL) heap_set(&s->route->timers, &a->request->timer, s->now.ns);
         if (a->client_ctx == NULL) pending_reply_free(s, a);
     }
     gs->route->awaiting_end = &gs->route->awaiting;
@@ -211,8 +208,7 @@ void clients_add_up(const struct server *s, struct clients_figures *out)
         out->blocked += c->client_ctx.held || c->client_ctx.draining || c->postponed;
         out->awaiting_space += c->client_ctx.awaits_space || c->wide.waits;
         if (c->in.len - c->in_at > out->in_most) out->in_most = c->in.len - c->in_at;
-        if (c->client_ctx.owed_bytes > out->out_most)
-            out->out_most = c->client_ctx.owed_bytes;
+        if (c->client_ctx.owed_bytes > out->out_most) out->out_most = c->client_ctx.owed_bytes;
     }
 }
 
@@ -253,8 +249,7 @@ void clients_free(struct server *s)
     mem_free(s->mem, s->client, sizeof *s->client);
 }
 
-static void drop(struct server *s, struct client *c, enum server_log_level level,
-                 const char *why)
+static void drop(struct server *s, struct client *c, enum server_log_level level, const char *why)
 {
     if (c->dropped || c->client_ctx.gone) return;
     c->dropped = true;
@@ -300,8 +295,7 @@ static void extra_begin(struct server *s, struct client *c)
     if (s->client->n_extra == CLIENTS_EXTRA_MAX) {
         struct client *silent = s->client->extra[0];
         for (uint32_t i = 1; i < s->client->n_extra; i++)
-            if (s->client->extra[i]->active.ns < silent->active.ns)
-                silent = s->client->extra[i];
+            if (s->client->extra[i]->active.ns < silent->active.ns) silent = s->client->extra[i];
         extra_refuse(s, silent);
     }
     c->extra = true;
@@ -311,8 +305,7 @@ static void extra_begin(struct server *s, struct client *c)
 /* Decides whether a connection beyond maxclients may run a command. Only administrative
  * commands are allowed, unless another client has left. If the command is not allowed,
  * queues a final error and returns true. */
-static bool extra_is_refused(struct server *s, struct client *c,
-                             const struct command *command)
+static bool extra_is_refused(struct server *s, struct client *c, const struct command *command)
 {
     const uint32_t serves = CF_SHARD | CF_FANOUT | CF_KEYLESS;
 
@@ -320,8 +313,7 @@ static bool extra_is_refused(struct server *s, struct client *c,
         extra_end(s, c);
         return false;
     }
-    if (command == NULL || !(command->flags & serves) || (command->flags & CF_HELP))
-        return false;
+    if (command == NULL || !(command->flags & serves) || (command->flags & CF_HELP)) return false;
     extra_refuse(s, c);
     return true;
 }
@@ -330,8 +322,7 @@ static void extra_sweep(struct server *s)
 {
     for (uint32_t i = s->client->n_extra; i > 0; i--) {
         struct client *c = s->client->extra[i - 1];
-        if (c->client_ctx.commands_total == 0 &&
-            s->now.ns > c->born.ns + EXTRA_SILENT_MS * MS_NS)
+        if (c->client_ctx.commands_total == 0 && s->now.ns > c->born.ns + EXTRA_SILENT_MS * MS_NS)
             extra_refuse(s, c);
     }
 }
@@ -340,11 +331,10 @@ void server_clients_most(struct server *s, uint32_t most)
 {
     if (most >= s->config.limits.clients_max) return;
     s->config.limits.clients_max = most;
-    server_log(
-        s, LOG_WARNING,
-        "lowered maxclients to %u: this process cannot open more files (raise `ulimit "
-        "-n`, or LimitNOFILE of the systemd unit)",
-        most);
+    server_log(s, LOG_WARNING,
+               "lowered maxclients to %u: this process cannot open more files (raise `ulimit "
+               "-n`, or LimitNOFILE of the systemd unit)",
+               most);
 }
 
 void server_client_refused(struct server *s)
@@ -424,8 +414,7 @@ static bool may_parse(const struct client *c)
              c->throttled || c->wide.waits || c->steps != NULL);
 }
 
-static bool has_many_unsent(const struct server *s, const struct client *c,
-                            uint32_t halves)
+static bool has_many_unsent(const struct server *s, const struct client *c, uint32_t halves)
 {
     const uint64_t most = LIKELY(c->client_ctx.authenticated)
                               ? s->config.limits.client_output_pause_bytes
@@ -469,8 +458,7 @@ uint8_t *server_client_space(struct server *s, struct conn_id conn, size_t *room
     if (s->client->receive == NULL) s->client->receive = mem_alloc(s->mem, RECEIVE_BYTES);
     s->client->receiving = c;
     *room = c != NULL && c->turn.waits ? SPACE_PAUSED_BYTES : RECEIVE_BYTES;
-    if (c == NULL || c->closing || c->dropped || unread(c) == 0)
-        return s->client->receive;
+    if (c == NULL || c->closing || c->dropped || unread(c) == 0) return s->client->receive;
 
     const bool waits = awaits_memory(s, c);
     const size_t more = waits ? SPACE_PAUSED_BYTES : space_wanted(c);
@@ -501,8 +489,7 @@ static struct resp_limits limits_of(const struct server *s, const struct client 
     const uint64_t most = s->config.limits.value_bytes_max;
 
     if (UNLIKELY(!c->client_ctx.authenticated))
-        return (struct resp_limits){RESP_UNAUTH_BULK_MAX, RESP_UNAUTH_ARGS_MAX,
-                                    64 * 1024};
+        return (struct resp_limits){RESP_UNAUTH_BULK_MAX, RESP_UNAUTH_ARGS_MAX, 64 * 1024};
     if (UNLIKELY(s->meta.cluster.feature < META_FEATURE_BATCHES))
         return (struct resp_limits){most, FORWARD_ARGS_LEVEL_3_MAX, 64 * 1024};
     return (struct resp_limits){most, FORWARD_ARGS_MAX, 64 * 1024};
@@ -513,22 +500,20 @@ static bool is_writer(const struct client *c)
 {
     const struct command *last = c->client_ctx.last_command;
 
-    return last != NULL && ((last->flags & CF_DENYOOM) != 0 || last->id == COMMAND_EXEC ||
-                            command_is_script(last));
+    return last != NULL &&
+           ((last->flags & CF_DENYOOM) != 0 || last->id == COMMAND_EXEC || command_is_script(last));
 }
 
 /* Returns whether the client's running requests or unsent replies exceed their limits
  * (`halves` = 2) or half of their limits (`halves` = 1). Parsing stops at the full limits
  * and resumes below half of them. */
-static bool exceeds_limits(const struct server *s, const struct client *c,
-                           uint32_t halves)
+static bool exceeds_limits(const struct server *s, const struct client *c, uint32_t halves)
 {
     return has_many_unsent(s, c, halves) ||
            (c->client_ctx.n_filling >= PIPELINE_BASE / 2 &&
             pipeline_is_full(s, &c->client_ctx, halves)) ||
            c->client_ctx.asked_bytes > (uint64_t)ASKED_BYTES_MAX / 2 * halves ||
-           (c->client_ctx.asked_bytes > 0 && throttle_is_backed_up(s, halves) &&
-            is_writer(c));
+           (c->client_ctx.asked_bytes > 0 && throttle_is_backed_up(s, halves) && is_writer(c));
 }
 
 static void note_asked(struct client *c, size_t len)
@@ -586,21 +571,18 @@ static bool waits_for_service(const struct server *s, const struct command *comm
 
 /* Returns whether the command cannot start yet. If so, sets the client's flag for the
  * reason, and the command is parsed again later. */
-static inline bool must_wait(struct server *s, struct client *c,
-                             const struct command *command, const struct bytes *args,
-                             uint32_t n_args)
+static inline bool must_wait(struct server *s, struct client *c, const struct command *command,
+                             const struct bytes *args, uint32_t n_args)
 {
-    if ((UNLIKELY(c->client_ctx.deferred.len > 0) &&
-         publish_blocks(s, &c->client_ctx, command)) ||
+    if ((UNLIKELY(c->client_ctx.deferred.len > 0) && publish_blocks(s, &c->client_ctx, command)) ||
         reroute_blocks_parsing(s, &c->client_ctx) ||
-        (c->client_ctx.n_open > 0 && (session_waits_for_all(c, command) ||
-                                      (command != NULL && (command->flags & CF_KEYLESS) &&
-                                       match_queue_is_needed(s, command, args, n_args)))))
+        (c->client_ctx.n_open > 0 &&
+         (session_waits_for_all(c, command) || (command != NULL && (command->flags & CF_KEYLESS) &&
+                                                match_queue_is_needed(s, command, args, n_args)))))
         c->client_ctx.draining = true;
     else if (UNLIKELY(s->keys_at.ns != 0) && waits_for_service(s, command))
         c->early = true;
-    else if (UNLIKELY(s->client->pause != PAUSE_NONE) &&
-             pause_postpones(s, c, command, n_args))
+    else if (UNLIKELY(s->client->pause != PAUSE_NONE) && pause_postpones(s, c, command, n_args))
         c->postponed = true;
     else if (UNLIKELY(s->route->throttle.holds_any || c->throttled_at.ns != 0) &&
              cross_shard_waits(s, c, command, args, n_args))
@@ -636,8 +618,7 @@ static size_t commands_run(struct server *s, struct client *c, struct bytes run)
         }
         if (at >= ahead && parsed.used < rest.len) ahead = at + look_ahead(s, rest);
         const struct command *container;
-        const struct command *command = command_find(parsed.args, parsed.n_args,
-                                                     &container);
+        const struct command *command = command_find(parsed.args, parsed.n_args, &container);
         if (UNLIKELY(s->waits_for != NULL) && waiting_refuses(s, c, command)) {
             at += parsed.used;
             c->client_ctx.choked = exceeds_limits(s, c, 2);
@@ -840,8 +821,7 @@ static void client_end_iteration(struct server *s, struct client *c)
         return;
     }
     client_flush(s, c);
-    if (client_must_hang_up(c) ||
-        (c->closing && c->client_ctx.answers == NULL && !c->send_busy)) {
+    if (client_must_hang_up(c) || (c->closing && c->client_ctx.answers == NULL && !c->send_busy)) {
         client_disconnect(s, c, "closed on request or after an error");
         return;
     }
@@ -864,8 +844,7 @@ void clients_go_on(struct server *s)
     while (c != NULL) {
         struct client *next = client_of(c->client_ctx.going_next);
         c->client_ctx.going_on = false;
-        if (UNLIKELY(c->wide.charge_bytes > 0) && !c->client_ctx.held)
-            wide_read_ended(s, c);
+        if (UNLIKELY(c->wide.charge_bytes > 0) && !c->client_ctx.held) wide_read_ended(s, c);
         if (UNLIKELY(c->steps != NULL)) exec_steps_continue(s, c);
         if (c->client_ctx.gone) {
             client_release(s, c);
@@ -930,6 +909,6 @@ bool clients_end_iteration(struct server *s)
             client_end_iteration(s, c);
     }
     reply_flow_end_iteration(s);
-    return pacing_end_sends(s) || s->route->going_on != NULL ||
-           s->route->tasks.due.first != NULL || s->n_dirty > n_dirty;
+    return pacing_end_sends(s) || s->route->going_on != NULL || s->route->tasks.due.first != NULL ||
+           s->n_dirty > n_dirty;
 }

@@ -254,22 +254,19 @@ bool session_waits_for_all(const struct client *c, const struct command *command
 /* Returns whether the command reads or writes keys. */
 bool session_wants_keys(const struct command *command);
 /* Executes a subcommand of CLIENT (session_client.c). */
-void session_client_command(struct server *s, struct client *c,
-                            const struct command *command, const struct bytes *args,
-                            uint32_t n_args);
+void session_client_command(struct server *s, struct client *c, const struct command *command,
+                            const struct bytes *args, uint32_t n_args);
 /* Appends the client's line of CLIENT LIST, without a newline or a password hash. */
-void session_client_describe(const struct server *s, const struct client_ctx *c,
-                             struct buf *out);
+void session_client_describe(const struct server *s, const struct client_ctx *c, struct buf *out);
 
 /* ---- pause.c ---- */
 /* Executes CLIENT PAUSE. */
-void pause_command(struct server *s, struct client *c, const struct bytes *args,
-                   uint32_t n_args);
+void pause_command(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args);
 /* Ends the pause, if there is one, and resumes the postponed clients. */
 void pause_end(struct server *s);
 /* Returns whether the current pause postpones this command. */
-bool pause_postpones(const struct server *s, const struct client *c,
-                     const struct command *command, uint32_t n_args);
+bool pause_postpones(const struct server *s, const struct client *c, const struct command *command,
+                     uint32_t n_args);
 /* Ends the current pause if its time is over, or schedules a wake-up for that time. */
 void pause_on_iteration(struct server *s);
 
@@ -288,14 +285,12 @@ void shutdown_command(struct server *s, struct client *c, const struct bytes *ar
 
 /* ---- unknown.c ---- */
 /* Replies with an error to a command that is not in the command table. */
-void unknown_reply(struct server *s, struct client *c, const struct bytes *args,
-                   uint32_t n_args);
+void unknown_reply(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args);
 
 /* ---- session_tracking.c ---- */
 /* Executes CLIENT TRACKING, CACHING, GETREDIR or TRACKINGINFO. */
-void session_tracking_command(struct server *s, struct client_ctx *c,
-                              const struct command *command, const struct bytes *args,
-                              uint32_t n_args);
+void session_tracking_command(struct server *s, struct client_ctx *c, const struct command *command,
+                              const struct bytes *args, uint32_t n_args);
 
 /* ---- observe.c ---- */
 /* Shows a command to the MONITOR clients, and records the keys that the command reads for

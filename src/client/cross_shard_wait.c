@@ -14,21 +14,18 @@ static bool holds(const struct server *s, const struct client *c, struct instant
            s->now.ns < began.ns + THROTTLE_STUCK_MS * MS_NS;
 }
 
-static bool spans_shards(struct server *s, const struct client *c,
-                         const struct command *command, const struct bytes *args,
-                         uint32_t n_args)
+static bool spans_shards(struct server *s, const struct client *c, const struct command *command,
+                         const struct bytes *args, uint32_t n_args)
 {
     struct group_state *gs;
     const struct meta_keyspace *keyspace;
     enum error_code o;
 
     if (c->multi)
-        return command->id == COMMAND_EXEC && c->queue_grows &&
-               multi_sole_group(c).v == 0;
+        return command->id == COMMAND_EXEC && c->queue_grows && multi_sole_group(c).v == 0;
     return (command->flags & CF_SHARD) != 0 && command_arity_ok(command, n_args) &&
            command_may_grow(command, args, n_args) &&
-           !request_route(s, c->client_ctx.database, command, args, n_args, &gs,
-                          &keyspace, &o) &&
+           !request_route(s, c->client_ctx.database, command, args, n_args, &gs, &keyspace, &o) &&
            o == ERROR_CROSSSLOT;
 }
 

@@ -97,8 +97,7 @@ static bool lookup_end(struct task *t, enum error_code failure)
 
 static struct request *ask_keyspace(struct server *s, uint32_t database)
 {
-    const struct meta_command order = {.kind = META_COMMAND_DATABASE,
-                                       .databases = {database}};
+    const struct meta_command order = {.kind = META_COMMAND_DATABASE, .databases = {database}};
     struct request *r = request_meta_command(s, 2, &order);
 
     /* Creating the database's keyspace is idempotent, so the request is retried like a
@@ -168,8 +167,7 @@ static bool needs_shard(const struct client *c, const struct command *command,
                command->id == COMMAND_SWAPDB;
     if (!(command->flags & CF_SHARD)) return command->id == COMMAND_WATCH;
     return (command->flags & (CF_WRITE | CF_LOCK)) != 0 || command_is_script(command) ||
-           shard_patience(command, args, n_args) > 0 ||
-           blocking_read(&call, s->wall, s->mem);
+           shard_patience(command, args, n_args) > 0 || blocking_read(&call, s->wall, s->mem);
 }
 
 static bool looks_at_keys(const struct command *command)
@@ -197,8 +195,7 @@ bool database_waits(struct server *s, struct client *c, const struct command *co
     /* SWAPDB inside MULTI needs a keyspace for both database numbers, because the
      * commands queued after it may use either. */
     if (c->multi && command->id == COMMAND_SWAPDB &&
-        (database_read(args[1], &from) != ERROR_NONE ||
-         database_read(args[2], &to) != ERROR_NONE))
+        (database_read(args[1], &from) != ERROR_NONE || database_read(args[2], &to) != ERROR_NONE))
         return false;
     if (s->meta.databases[from] != NULL && s->meta.databases[to] != NULL) return false;
     const bool makes = needs_shard(c, command, args, n_args);
@@ -211,9 +208,8 @@ bool database_waits(struct server *s, struct client *c, const struct command *co
     return true;
 }
 
-static void answer_empty(struct server *s, struct client_ctx *c,
-                         const struct command *command, const struct bytes *args,
-                         uint32_t n_args)
+static void answer_empty(struct server *s, struct client_ctx *c, const struct command *command,
+                         const struct bytes *args, uint32_t n_args)
 {
     struct workbench *w = workbench_new(s->mem, s->wall);
     struct reply r = pending_reply_now(c);

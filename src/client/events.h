@@ -14,8 +14,7 @@ void server_client_open(struct server *s, struct conn_id conn, struct bytes addr
                         bool is_local_socket);
 /* Reports that the connection uses TLS. Call this directly after server_client_open(). If
  * `certificate_user` is not empty, a verified client certificate names that user. */
-void server_client_tls(struct server *s, struct conn_id conn,
-                       struct bytes certificate_user);
+void server_client_tls(struct server *s, struct conn_id conn, struct bytes certificate_user);
 /* Lowers maxclients to `most`, because the process cannot open more files. */
 void server_clients_most(struct server *s, uint32_t most);
 /* Counts a connection that the host had to close without registering it. */
@@ -23,8 +22,7 @@ void server_client_refused(struct server *s);
 /* Prefetches into the CPU cache the keys of commands that are about to be parsed. `runs`
  * holds the n pieces of received input that the host will pass next. This is only a
  * performance hint. */
-void server_clients_prefetch(const struct server *s, const struct bytes *runs,
-                             uint32_t n);
+void server_clients_prefetch(const struct server *s, const struct bytes *runs, uint32_t n);
 /* Returns a buffer to receive into and stores its size, at least 1, in `room`. */
 uint8_t *server_client_space(struct server *s, struct conn_id conn, size_t *room);
 /* Processes `len` bytes that were received into the buffer of server_client_space(). */

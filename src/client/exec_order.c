@@ -21,8 +21,7 @@ enum { INLINED_MAX = 32 };
  * STAGES, plus its stage. */
 enum stage { STAGE_BEFORE = 0, STAGE_BATCH, STAGE_AFTER, STAGE_BARRIER, STAGES };
 
-struct bytes *exec_command_args(const struct exec_command *e, struct buf *space,
-                                uint32_t *n_args)
+struct bytes *exec_command_args(const struct exec_command *e, struct buf *space, uint32_t *n_args)
 {
     struct forward f = {.commands = cursor_of(e->encoded)};
 
@@ -35,8 +34,7 @@ struct bytes *exec_command_args(const struct exec_command *e, struct buf *space,
 
 bool exec_command_sets_tracking(const struct command *command)
 {
-    return command->id == COMMAND_CLIENT_TRACKING ||
-           command->id == COMMAND_CLIENT_CACHING;
+    return command->id == COMMAND_CLIENT_TRACKING || command->id == COMMAND_CLIENT_CACHING;
 }
 
 /* ---- inlining ---- */
@@ -44,8 +42,8 @@ bool exec_command_sets_tracking(const struct command *command)
 /* Returns whether a command such as DBSIZE, SCAN or FLUSHDB can run inside a
  * transaction's atomic batch in a keyspace with this `policy`. That requires a single
  * evaluation in the shard to give the complete reply. */
-static bool mode_inlines(const struct server *s, const struct exec_order *o,
-                         enum command_id id, const struct policy *policy)
+static bool mode_inlines(const struct server *s, const struct exec_order *o, enum command_id id,
+                         const struct policy *policy)
 {
     const bool has_leader = policy->mode == MODE_RAFT || policy->mode == MODE_PRIMARY;
 
@@ -80,8 +78,7 @@ static bool visits(const struct meta *m, uint8_t database, enum command_id id,
     if (meta_reshard_is_staged(m, shard)) return false;
     if (id == COMMAND_FLUSHALL) return true;
     if (id != COMMAND_FLUSHDB) return key_pattern_may_match(pattern, m, database, shard);
-    return m->databases[database] != NULL &&
-           shard->keyspace == m->databases[database]->id;
+    return m->databases[database] != NULL && shard->keyspace == m->databases[database]->id;
 }
 
 /* Returns whether a command such as KEYS or DBSIZE would visit exactly one shard, `home`,
@@ -101,8 +98,8 @@ static bool visits_only(const struct meta *m, uint8_t database, enum command_id 
     return true;
 }
 
-static bool may_inline(struct server *s, const struct client_ctx *c,
-                       const struct exec_order *o, const struct exec_command *e)
+static bool may_inline(struct server *s, const struct client_ctx *c, const struct exec_order *o,
+                       const struct exec_command *e)
 {
     const struct meta_shard *home = o->home.v == 0 ? NULL : meta_shard(&s->meta, o->home);
     const enum command_id id = e->command->id;
@@ -110,20 +107,17 @@ static bool may_inline(struct server *s, const struct client_ctx *c,
 
     if (home == NULL) return false;
     if (s->config.mutant == MUTANT_exec_inlines_all && id == COMMAND_DBSIZE) return true;
-    if (!mode_inlines(s, o, id, &meta_keyspace(&s->meta, home->keyspace)->policy))
-        return false;
+    if (!mode_inlines(s, o, id, &meta_keyspace(&s->meta, home->keyspace)->policy)) return false;
     /* With --present cluster, commands such as KEYS and SCAN must report only this
      * server's hash slots. They then run as separate steps, outside the atomic batch. */
-    if ((e->command->flags & CF_READ) != 0 && slot_map_own_slots(s, c, &slots))
-        return false;
+    if ((e->command->flags & CF_READ) != 0 && slot_map_own_slots(s, c, &slots)) return false;
 
     struct buf space = buf_new(s->mem);
     uint32_t n_args;
     uint64_t place;
     const struct bytes *args = exec_command_args(e, &space, &n_args);
-    const bool may =
-        visits_only(&s->meta, c->database, id, glob_of(id, args, n_args), home) &&
-        (id != COMMAND_SCAN || fanout_cursor_read(&s->meta, o->home, args[1], &place));
+    const bool may = visits_only(&s->meta, c->database, id, glob_of(id, args, n_args), home) &&
+                     (id != COMMAND_SCAN || fanout_cursor_read(&s->meta, o->home, args[1], &place));
     buf_free(&space);
     return may;
 }
@@ -136,8 +130,7 @@ static bool uses_functions(const struct command *command)
            command->id == COMMAND_FUNCTION_DUMP || command->id == COMMAND_FUNCTION_STATS;
 }
 
-static void assign_roles(struct server *s, const struct client_ctx *c,
-                         struct exec_order *o)
+static void assign_roles(struct server *s, const struct client_ctx *c, struct exec_order *o)
 {
     uint32_t last_function_use = 0, tries_left = INLINED_MAX;
 
@@ -217,8 +210,8 @@ bool exec_order_make(struct server *s, const struct client_ctx *c, struct exec_o
          * passed. CLIENT TRACKING and CLIENT CACHING are not delayed, because an
          * untracked read would leave a stale entry in the client's cache. */
         if ((has_fence || o->has_watches) && e->role == EXEC_LOCAL &&
-            s->config.mutant != MUTANT_exec_local_unguarded &&
-            e->step < o->guarded_step && !exec_command_sets_tracking(e->command))
+            s->config.mutant != MUTANT_exec_local_unguarded && e->step < o->guarded_step &&
+            !exec_command_sets_tracking(e->command))
             e->step = o->guarded_step - STAGE_BATCH + STAGE_AFTER;
         o->sorted[i] = (uint64_t)e->step << 32 | i;
     }

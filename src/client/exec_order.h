@@ -62,18 +62,15 @@ struct exec_order {
 /* Divides the transaction's commands into steps, and computes their order of execution.
  * Returns false if the transaction has FENCE or a request id and its writes are not all
  * in one atomic step. */
-MUST_USE bool exec_order_make(struct server *s, const struct client_ctx *c,
-                              struct exec_order *o);
+MUST_USE bool exec_order_make(struct server *s, const struct client_ctx *c, struct exec_order *o);
 
 /* Returns the command that is at `position` in the order of execution. */
-static inline struct exec_command *exec_order_at(const struct exec_order *o,
-                                                 uint32_t position)
+static inline struct exec_command *exec_order_at(const struct exec_order *o, uint32_t position)
 {
     return &o->commands[(uint32_t)o->sorted[position]];
 }
 
 /* Decodes the arguments of a command. The array is stored in `space`. */
-struct bytes *exec_command_args(const struct exec_command *e, struct buf *space,
-                                uint32_t *n_args);
+struct bytes *exec_command_args(const struct exec_command *e, struct buf *space, uint32_t *n_args);
 /* Returns whether the command decides which reads are tracked for a client-side cache. */
 bool exec_command_sets_tracking(const struct command *command);

@@ -92,8 +92,7 @@ static enum error_code batch_append(struct server *s, struct client *c,
 
     /* Decode the client's SCAN cursor: a shard expects a position in its key order. */
     if (e->command->id == COMMAND_SCAN) {
-        if (!fanout_cursor_read(&s->meta, x->order.home, args[1], &place))
-            return ERROR_CLOSED;
+        if (!fanout_cursor_read(&s->meta, x->order.home, args[1], &place)) return ERROR_CLOSED;
         args[1] = (struct bytes){(const uint8_t *)text, format_i64(text, (int64_t)place)};
     }
     if (x->sets_tracking) observe_reads(s, &c->client_ctx, e->command, args, n_args);
@@ -142,8 +141,7 @@ static void wait_for_nothing(struct bytes *args, uint32_t n_args)
         if (parse_i64(args[i], &count) && count > 0) args[i] = BYTES_OF("0");
 }
 
-static void command_start(struct server *s, struct client *c,
-                          const struct exec_command *e)
+static void command_start(struct server *s, struct client *c, const struct exec_command *e)
 {
     struct exec_steps *x = c->steps;
     uint32_t n_args;
@@ -152,8 +150,7 @@ static void command_start(struct server *s, struct client *c,
     x->sets_tracking |= exec_command_sets_tracking(e->command);
     if (command_is_wait(e->command)) wait_for_nothing(args, n_args);
     if (e->command->id == COMMAND_MONITOR)
-        client_ctx_error(s, &c->client_ctx,
-                         "ERR MONITOR isn't allowed for DENY BLOCKING client");
+        client_ctx_error(s, &c->client_ctx, "ERR MONITOR isn't allowed for DENY BLOCKING client");
     else
         session_execute(s, c, e->command, args, n_args);
 }
@@ -186,8 +183,7 @@ static bool step_choose(struct exec_steps *x)
 static void step_start(struct server *s, struct client *c)
 {
     struct exec_steps *x = c->steps;
-    const struct exec_command *e = x->is_batch ? NULL
-                                               : exec_order_at(&x->order, x->first);
+    const struct exec_command *e = x->is_batch ? NULL : exec_order_at(&x->order, x->first);
     const bool reply_off = c->client_ctx.reply_off;
 
     /* CLIENT REPLY OFF applies to the reply to EXEC as a whole, so it must not suppress
@@ -254,15 +250,14 @@ static void step_authorize(struct server *s, struct client *c)
         uint32_t n_args;
         const struct bytes *args = exec_command_args(e, &x->args, &n_args);
         why.len = error.len = 0;
-        if (e->done || authorize_command(s, &c->client_ctx, ACL_LOG_MULTI, e->command,
-                                         args, n_args, &why))
+        if (e->done ||
+            authorize_command(s, &c->client_ctx, ACL_LOG_MULTI, e->command, args, n_args, &why))
             continue;
-        reply_errorf(
-            &(struct reply){&error, 2},
-            "NOPERM ACLs rules changed between the moment the transaction was "
-            "accumulated and the EXEC call. This command is no longer allowed for "
-            "the following reason: %.*s",
-            (int)why.len, (const char *)why.at);
+        reply_errorf(&(struct reply){&error, 2},
+                     "NOPERM ACLs rules changed between the moment the transaction was "
+                     "accumulated and the EXEC call. This command is no longer allowed for "
+                     "the following reason: %.*s",
+                     (int)why.len, (const char *)why.at);
         if (e->command->id == COMMAND_FENCE) step_fail(s, x, buf_bytes(&error));
         reply_keep(s, x, e, buf_bytes(&error));
         e->command = command_row(COMMAND_PING);
@@ -463,8 +458,7 @@ static void commands_index(struct server *s, struct exec_steps *x, uint32_t n)
         struct bytes *args = (void *)buf_extend(&x->args, n_args * sizeof *args);
         forward_next_command(&f, args);
         x->order.commands[i].command = command_find(args, n_args, &container);
-        x->order.commands[i].encoded = (struct bytes){begin,
-                                                      (size_t)(f.commands.at - begin)};
+        x->order.commands[i].encoded = (struct bytes){begin, (size_t)(f.commands.at - begin)};
     }
 }
 

@@ -44,8 +44,7 @@ bool pacing_may_send(struct server *s, struct client *c)
 
 void pacing_sent(struct server *s, size_t bytes, bool more)
 {
-    s->client->pacing.spent_bytes += SEND_BYTES +
-                                     (bytes < SOCKET_BYTES ? bytes : SOCKET_BYTES);
+    s->client->pacing.spent_bytes += SEND_BYTES + (bytes < SOCKET_BYTES ? bytes : SOCKET_BYTES);
     s->client->pacing.has_more |= more;
 }
 
@@ -66,8 +65,7 @@ void pacing_host_reported(struct server *s, struct client *c)
     /* Touching a publisher causes another iteration, which may resume the publishers. */
     if (all->publishers.first != NULL)
         client_ctx_touch(
-            s,
-            &OWNER_OF(all->publishers.first, struct client, pacing.paused)->client_ctx);
+            s, &OWNER_OF(all->publishers.first, struct client, pacing.paused)->client_ctx);
 }
 
 void pacing_begin_sends(struct server *s)

@@ -34,7 +34,7 @@ struct pacing {
     struct instant paused_at; /* When the first of these publishers was paused. */
     uint64_t spent_bytes;     /* The part of this iteration's budget that is used. */
     uint64_t awaiting_bytes;  /* The output of all subscribers that awaits the host. */
-    bool has_more; /* A send of this iteration leaves a subscriber with more output. */
+    bool has_more;            /* A send of this iteration leaves a subscriber with more output. */
 };
 
 /* Adds the push messages that the client's last command has produced to its account. */

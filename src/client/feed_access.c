@@ -25,14 +25,13 @@ static bool lookup_finish(struct task *t, enum error_code result)
     return true;
 }
 
-static struct request *exists_request(struct server *s, struct group_id group,
-                                      struct bytes key)
+static struct request *exists_request(struct server *s, struct group_id group, struct bytes key)
 {
     struct request *r = request_new(s, FORWARD_COMMANDS, group, 2);
     const struct bytes args[] = {BYTES_OF("EXISTS"), key};
 
-    forward_encode(&r->body, &(struct forward){
-                                 .kind = FORWARD_COMMANDS, .resp = 2, .n_commands = 1});
+    forward_encode(&r->body,
+                   &(struct forward){.kind = FORWARD_COMMANDS, .resp = 2, .n_commands = 1});
     forward_put_command(&r->body, args, 2);
     r->reads_only = true;
     r->read = READ_LINEARIZABLE;
@@ -50,17 +49,16 @@ static bool lookup_step(struct server *s, struct task *t)
         return false;
     }
     if (t->n_calls == 2) {
-        if (!reply_read_int(t->last.bytes, &found))
-            return lookup_finish(t, ERROR_NOLEADER);
+        if (!reply_read_int(t->last.bytes, &found)) return lookup_finish(t, ERROR_NOLEADER);
         return lookup_finish(t, found > 0 ? ERROR_NONE : ERROR_FEED_UNKNOWN);
     }
     if (t->last.seen.index.v == 0) return lookup_finish(t, ERROR_NOLEADER);
     t->deadline = t->last.deadline;
     if (reconcile_known(s).v < t->last.seen.index.v || !s->meta.founded) return false;
-    const struct meta_shard *shard =
-        key.len == 0 || feed_name_is_live(&s->meta, key)
-            ? NULL
-            : meta_route(&s->meta, t->answer->client_ctx->database, key);
+    const struct meta_shard *shard = key.len == 0 || feed_name_is_live(&s->meta, key)
+                                         ? NULL
+                                         : meta_route(&s->meta, t->answer->client_ctx->database,
+                                                      key);
     if (shard == NULL) return lookup_finish(t, ERROR_FEED_UNKNOWN);
     task_call(s, t, exists_request(s, shard->group, key));
     return false;
@@ -96,11 +94,10 @@ static enum feed_access lookup_start(struct server *s, struct client *c, struct 
 /* ---- commands ---- */
 
 static enum feed_access classify_list(struct server *s, struct client *c,
-                                      const struct command *command,
-                                      const struct bytes *args, uint32_t n_args)
+                                      const struct command *command, const struct bytes *args,
+                                      uint32_t n_args)
 {
-    if (c->multi || permission_lacks(s, c, command, args, n_args))
-        return FEED_ACCESS_NONE;
+    if (c->multi || permission_lacks(s, c, command, args, n_args)) return FEED_ACCESS_NONE;
     if (c->lookup == LOOKUP_DONE || meta_keyspace_named(&s->meta, args[2]) != NULL)
         return FEED_ACCESS_READS;
     return lookup_start(s, c, BYTES_OF(""));
@@ -118,17 +115,15 @@ static bool lacks_command(const struct client *c, const struct command *command,
 }
 
 enum feed_access feed_access_classify(struct server *s, struct client *c,
-                                      const struct command *command,
-                                      const struct bytes *args, uint32_t n_args)
+                                      const struct command *command, const struct bytes *args,
+                                      uint32_t n_args)
 {
     struct bytes unknown = BYTES_OF("");
     struct feed_name name;
     bool any_live = false;
 
-    if (!c->client_ctx.authenticated || !command_arity_ok(command, n_args))
-        return FEED_ACCESS_NONE;
-    if (command->id == COMMAND_KEYSPACE_FEED)
-        return classify_list(s, c, command, args, n_args);
+    if (!c->client_ctx.authenticated || !command_arity_ok(command, n_args)) return FEED_ACCESS_NONE;
+    if (command->id == COMMAND_KEYSPACE_FEED) return classify_list(s, c, command, args, n_args);
     for (uint32_t at = 0; (at = command_next_key(command, at, args, n_args)) != 0;) {
         if (!feed_name_read(args[at], &name)) continue;
         if (feed_name_shard(&s->meta, &name) != NULL)
@@ -148,8 +143,7 @@ enum feed_access feed_access_classify(struct server *s, struct client *c,
 }
 
 void feed_access_execute(struct server *s, struct client *c, enum feed_access access,
-                         const struct command *command, const struct bytes *args,
-                         uint32_t n_args)
+                         const struct command *command, const struct bytes *args, uint32_t n_args)
 {
     if (access == FEED_ACCESS_MISUSES)
         client_ctx_error_code(s, &c->client_ctx, ERROR_FEED_ONLY_READ);

@@ -19,8 +19,8 @@ enum feed_access {
 
 /* Works like feed_access_of() for a command that has passed its quick test. */
 enum feed_access feed_access_classify(struct server *s, struct client *c,
-                                      const struct command *command,
-                                      const struct bytes *args, uint32_t n_args);
+                                      const struct command *command, const struct bytes *args,
+                                      uint32_t n_args);
 
 /* Returns how the command, which is NULL if it is unknown, uses the feed. */
 static inline enum feed_access feed_access_of(struct server *s, struct client *c,
@@ -37,5 +37,4 @@ static inline enum feed_access feed_access_of(struct server *s, struct client *c
 
 /* Executes or rejects a command with FEED_ACCESS_READS or FEED_ACCESS_MISUSES. */
 void feed_access_execute(struct server *s, struct client *c, enum feed_access access,
-                         const struct command *command, const struct bytes *args,
-                         uint32_t n_args);
+                         const struct command *command, const struct bytes *args, uint32_t n_args);

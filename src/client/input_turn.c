@@ -24,11 +24,10 @@ static bool input_grows(const struct client *c)
     const struct bytes name = resp_partial_name(
         &c->parser, (struct bytes){c->in.at + c->in_at, c->in.len - c->in_at});
     const struct command *container;
-    const struct command *command = name.len > 0 ? command_find(&name, 1, &container)
-                                                 : NULL;
+    const struct command *command = name.len > 0 ? command_find(&name, 1, &container) : NULL;
 
-    return c->queue_grows || (command != NULL && ((command->flags & CF_DENYOOM) != 0 ||
-                                                  command_is_script(command)));
+    return c->queue_grows ||
+           (command != NULL && ((command->flags & CF_DENYOOM) != 0 || command_is_script(command)));
 }
 
 static void set_waits(struct server *s, struct client *c, bool waits)
@@ -65,10 +64,9 @@ static bool try_share(struct server *s, struct client *c)
     const uint64_t bytes = next_grant(&c->turn);
     const uint64_t total = s->client->turns.shared - c->turn.shared + bytes;
 
-    if (c->turn.grows
-            ? total > throttle_share(s, 4) || s->route->throttle.wanted_bytes > 0 ||
-                  throttle_delays_input(s, COPIES * total)
-            : total > 3 * throttle_share(s, 8))
+    if (c->turn.grows ? total > throttle_share(s, 4) || s->route->throttle.wanted_bytes > 0 ||
+                            throttle_delays_input(s, COPIES * total)
+                      : total > 3 * throttle_share(s, 8))
         return false;
     grant(s, c, bytes);
     return true;
@@ -120,8 +118,7 @@ void input_turns_on_iteration(struct server *s)
                 stalled = c;
             continue;
         }
-        if (c->turn.waits && !try_share(s, c) && has_turn)
-            try_turn(s, c, stalled, after_complete);
+        if (c->turn.waits && !try_share(s, c) && has_turn) try_turn(s, c, stalled, after_complete);
         has_turn = false;
     }
 }

@@ -63,17 +63,15 @@ static struct group_id keyless_group(const struct server *s, const struct client
 {
     if (c->n_queued > c->n_unrouted || c->client_ctx.n_watches > 0)
         return c->client_ctx.queue_group;
-    const struct meta_shard *shard = meta_route(&s->meta, c->queue_database,
-                                                BYTES_OF(""));
+    const struct meta_shard *shard = meta_route(&s->meta, c->queue_database, BYTES_OF(""));
     return shard == NULL ? (struct group_id){0} : shard->group;
 }
 
 /* Sets `*group` to the shard of a command that is being queued after MULTI. Returns an
  * error code if the command cannot be routed. */
 static enum error_code queue_route(struct server *s, struct client *c,
-                                   const struct command *command,
-                                   const struct bytes *args, uint32_t n_args,
-                                   struct group_id *group)
+                                   const struct command *command, const struct bytes *args,
+                                   uint32_t n_args, struct group_id *group)
 {
     struct group_state *gs;
     const struct meta_keyspace *keyspace;
@@ -83,8 +81,8 @@ static enum error_code queue_route(struct server *s, struct client *c,
         *group = keyless_group(s, c);
         return group->v == 0 ? ERROR_NOLEADER : ERROR_NONE;
     }
-    const bool together = request_route(s, c->queue_database, command, args, n_args, &gs,
-                                        &keyspace, &o);
+    const bool together = request_route(s, c->queue_database, command, args, n_args, &gs, &keyspace,
+                                        &o);
     if (together && multi_joins_group(c, gs->group)) {
         *group = gs->group;
         return ERROR_NONE;
@@ -95,8 +93,7 @@ static enum error_code queue_route(struct server *s, struct client *c,
         return ERROR_NONE;
     }
     if (together) o = ERROR_CROSSSLOT;
-    if (o != ERROR_CROSSSLOT || !transact_is_allowed(s) ||
-        (!together && !plan_splits(command)))
+    if (o != ERROR_CROSSSLOT || !transact_is_allowed(s) || (!together && !plan_splits(command)))
         return o == ERROR_NONE ? ERROR_SYNTAX : o;
     /* The transaction now spans several shards. EXEC will divide its commands among
      * them. */
@@ -113,16 +110,14 @@ static void queue_select(struct client *c, struct bytes number)
         c->queue_apart |= c->queue_database != c->client_ctx.database;
 }
 
-enum error_code multi_append(struct server *s, struct client *c,
-                             const struct command *command, const struct bytes *args,
-                             uint32_t n_args)
+enum error_code multi_append(struct server *s, struct client *c, const struct command *command,
+                             const struct bytes *args, uint32_t n_args)
 {
     if (command->flags & (CF_SHARD | CF_KEYLESS | CF_FANOUT)) {
         struct group_id group;
         const enum error_code o = queue_route(s, c, command, args, n_args, &group);
         if (o != ERROR_NONE) return o;
-        if (!c->queue_keys && c->client_ctx.n_watches == 0)
-            c->queue_routed = s->meta.version;
+        if (!c->queue_keys && c->client_ctx.n_watches == 0) c->queue_routed = s->meta.version;
         c->client_ctx.queue_group = group;
         c->queue_keys |= command_next_key(command, 0, args, n_args) != 0;
     } else {
@@ -139,15 +134,13 @@ enum error_code multi_append(struct server *s, struct client *c,
     return ERROR_NONE;
 }
 
-static void refuse_in_multi(struct server *s, struct client *c,
-                            const struct command *command)
+static void refuse_in_multi(struct server *s, struct client *c, const struct command *command)
 {
     char text[160];
 
-    snprintf(
-        text, sizeof text,
-        "ERR '%s' can't be part of a transaction; send it before MULTI or after EXEC",
-        command->name);
+    snprintf(text, sizeof text,
+             "ERR '%s' can't be part of a transaction; send it before MULTI or after EXEC",
+             command->name);
     client_ctx_error(s, &c->client_ctx,
                      command->id == COMMAND_SHUTDOWN /* Same error text as Redis. */
                          ? "ERR Command not allowed inside a transaction"
@@ -168,8 +161,7 @@ void multi_queue(struct server *s, struct client *c, const struct command *comma
         client_ctx_error(s, &c->client_ctx, why);
         return;
     }
-    if (command_is_script(command))
-        cross_slot_count(s, c->queue_database, command, args, n_args);
+    if (command_is_script(command)) cross_slot_count(s, c->queue_database, command, args, n_args);
     const enum error_code o = multi_append(s, c, command, args, n_args);
     if (o == ERROR_NONE)
         client_ctx_simple(s, &c->client_ctx, "QUEUED");
@@ -193,22 +185,18 @@ void multi_begin(struct server *s, struct client *c)
 static enum policy_read read_of(const struct server *s, struct group_id group)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, group);
-    const struct meta_keyspace *k = shard == NULL
-                                        ? NULL
-                                        : meta_keyspace(&s->meta, shard->keyspace);
+    const struct meta_keyspace *k = shard == NULL ? NULL : meta_keyspace(&s->meta, shard->keyspace);
     return k == NULL ? READ_LINEARIZABLE : k->policy.read;
 }
 
 static void exec_submit(struct server *s, struct client *c)
 {
-    struct request *r = request_new(s, FORWARD_EXEC, c->client_ctx.queue_group,
-                                    c->client_ctx.resp);
+    struct request *r = request_new(s, FORWARD_EXEC, c->client_ctx.queue_group, c->client_ctx.resp);
     const struct forward f = {
         .kind = FORWARD_EXEC,
         .resp = c->client_ctx.resp,
         .dedup = client_ctx_dedup(&c->client_ctx),
-        .caller = c->queue_asks_caller ? caller_encode(s, &c->client_ctx)
-                                       : (struct bytes){NULL, 0},
+        .caller = c->queue_asks_caller ? caller_encode(s, &c->client_ctx) : (struct bytes){NULL, 0},
         .imports = c->client_ctx.imports,
         .no_touch = client_ctx_no_touch(&c->client_ctx),
         .adoption_round = c->queue_has_steps ? cutover_adoption_round(&s->meta) : 0,
@@ -227,8 +215,7 @@ static void exec_submit(struct server *s, struct client *c)
     r->read = read_of(s, c->client_ctx.queue_group);
     r->routed = c->queue_routed;
     r->database = c->client_ctx.database;
-    if (c->client_ctx.n_watches > 0)
-        r->position = client_ctx_must_see(&c->client_ctx, r->group);
+    if (c->client_ctx.n_watches > 0) r->position = client_ctx_must_see(&c->client_ctx, r->group);
     r->answer = pending_reply_open(&c->client_ctx);
     r->answer->pending = r;
     if (r->routed < c->client_ctx.routed) c->client_ctx.routed = r->routed;
@@ -289,8 +276,7 @@ static bool watches_elsewhere(const struct client *c)
 
 struct group_id multi_sole_group(const struct client *c)
 {
-    const bool apart = c->queue_apart || c->client_ctx.watches_apart ||
-                       watches_elsewhere(c);
+    const bool apart = c->queue_apart || c->client_ctx.watches_apart || watches_elsewhere(c);
 
     return apart ? (struct group_id){0} : c->client_ctx.queue_group;
 }
@@ -308,8 +294,7 @@ static void exec_name_keyspace(struct server *s, const struct client *c)
 {
     if (c->n_queued == c->n_unrouted && c->client_ctx.n_watches == 0) return;
     const struct meta_shard *shard = meta_shard(&s->meta, c->client_ctx.queue_group);
-    if (shard != NULL)
-        calls_target(&s->route->calls, shard->keyspace, c->queue_writes, false);
+    if (shard != NULL) calls_target(&s->route->calls, shard->keyspace, c->queue_writes, false);
 }
 
 void multi_exec(struct server *s, struct client *c)

@@ -21,8 +21,8 @@ void multi_queue(struct server *s, struct client *c, const struct command *comma
 /* Finds the shard of a command and appends the command to the MULTI queue, without a
  * reply. Returns the error if its keys cannot be routed. */
 MUST_USE enum error_code multi_append(struct server *s, struct client *c,
-                                      const struct command *command,
-                                      const struct bytes *args, uint32_t n_args);
+                                      const struct command *command, const struct bytes *args,
+                                      uint32_t n_args);
 /* Returns the shard of all queued and watched keys, or 0 if they span several. */
 struct group_id multi_sole_group(const struct client *c);
 /* Sends the queue to its shards as one atomic transaction, and calls multi_reset(). */

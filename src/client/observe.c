@@ -55,8 +55,7 @@ void observe_command(struct server *s, struct client *c, const struct command *c
     /* Send the invalidations of earlier writes first, so that they do not needlessly
      * invalidate the value that this command reads. */
     if (t != NULL) feeds_flush(s);
-    if (id == COMMAND_EXEC && c->n_queued > 0 && !c->client_ctx.failed)
-        observe_queue(s, c);
+    if (id == COMMAND_EXEC && c->n_queued > 0 && !c->client_ctx.failed) observe_queue(s, c);
     observe(s, &c->client_ctx, command, args, n_args);
 
     /* CLIENT CACHING applies to the next command other than CLIENT, or to a whole

@@ -24,8 +24,8 @@ static bool is_write(const struct client *c, const struct command *command)
     return command_has_effect(command) || command->id == COMMAND_KEYSPACE_DROP;
 }
 
-bool pause_postpones(const struct server *s, const struct client *c,
-                     const struct command *command, uint32_t n_args)
+bool pause_postpones(const struct server *s, const struct client *c, const struct command *command,
+                     uint32_t n_args)
 {
     if (command == NULL || !command_arity_ok(command, n_args)) return false;
     if (!c->client_ctx.authenticated && (command->flags & CF_NOAUTH) == 0) return false;
@@ -93,8 +93,7 @@ static bool drain_step(struct server *s, struct task *t)
 
 /* Starts a CLIENT PAUSE of `ms` milliseconds. As in Redis, an earlier pause that is
  * longer or stricter stays in force. */
-static void pause_begin(struct server *s, struct client *c, enum pause_mode mode,
-                        int64_t ms)
+static void pause_begin(struct server *s, struct client *c, enum pause_mode mode, int64_t ms)
 {
     static const struct task_kind drain = {
         .size = sizeof(struct task), .step = drain_step, .too_late = reply_paused};
@@ -111,8 +110,7 @@ static void pause_begin(struct server *s, struct client *c, enum pause_mode mode
     task_start(s, t);
 }
 
-void pause_command(struct server *s, struct client *c, const struct bytes *args,
-                   uint32_t n_args)
+void pause_command(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args)
 {
     const bool writes = n_args == 4 && bytes_equal_nocase(args[3], "write");
     const char *error = NULL;

@@ -19,19 +19,16 @@ void permission_refuse(struct server *s, struct client *c, const struct command 
     const bool ends_multi = c->multi && command->id == COMMAND_EXEC;
     struct buf text = buf_new(s->mem);
 
-    buf_putf(&text, "%sNOPERM ",
-             ends_multi ? "EXECABORT Transaction discarded because of: " : "");
-    check(!authorize_command(s, &c->client_ctx,
-                             c->multi ? ACL_LOG_MULTI : ACL_LOG_TOPLEVEL, command, args,
-                             n_args, &text));
+    buf_putf(&text, "%sNOPERM ", ends_multi ? "EXECABORT Transaction discarded because of: " : "");
+    check(!authorize_command(s, &c->client_ctx, c->multi ? ACL_LOG_MULTI : ACL_LOG_TOPLEVEL,
+                             command, args, n_args, &text));
     buf_put_u8(&text, 0);
     client_ctx_error(s, &c->client_ctx, (const char *)text.at);
     buf_free(&text);
     c->client_ctx.denied = true;
     if (ends_multi) multi_reset(c);
     /* CLIENT CACHING applied to the denied command, and must not affect the next one. */
-    if (c->client_ctx.tracker != NULL && !c->multi)
-        c->client_ctx.tracker->caching = false;
+    if (c->client_ctx.tracker != NULL && !c->multi) c->client_ctx.tracker->caching = false;
 }
 
 /* ---- changes of the user ---- */
@@ -95,8 +92,7 @@ void permission_user_changed(struct server *s, struct client *c)
 void permission_set_request_id(struct server *s, struct client_ctx *c, struct bytes id)
 {
     const struct bytes marker = BYTES_OF("\377user\377");
-    const bool has_marker = id.len >= marker.len &&
-                            memcmp(id.at, marker.at, marker.len) == 0;
+    const bool has_marker = id.len >= marker.len && memcmp(id.at, marker.at, marker.len) == 0;
 
     if (!has_marker && bytes_equal(c->user->name, BYTES_OF("default"))) {
         memcpy(c->dedup, id.at, id.len);
@@ -125,13 +121,11 @@ static bool is_visible(const struct client_ctx *c, const struct acl_log_entry *e
         bytes_equal(buf_bytes(&e->username), c->user->name))
         return true;
     if (object.len == ACL_LOG_TEXT_MAX) return false;
-    return e->reason == ACL_LOG_KEY
-               ? client_may_see(c, COMMAND_ACL_LOG, object, EXPOSES_NAME)
-               : notify_is_visible(c, COMMAND_ACL_LOG, object, NULL);
+    return e->reason == ACL_LOG_KEY ? client_may_see(c, COMMAND_ACL_LOG, object, EXPOSES_NAME)
+                                    : notify_is_visible(c, COMMAND_ACL_LOG, object, NULL);
 }
 
-static void reply_entry(const struct server *s, const struct acl_log_entry *e,
-                        struct reply *r)
+static void reply_entry(const struct server *s, const struct acl_log_entry *e, struct reply *r)
 {
     static const char *const reasons[] = {[ACL_LOG_COMMAND] = "command",
                                           [ACL_LOG_KEY] = "key",
@@ -164,8 +158,7 @@ static void reply_entries(struct server *s, const struct client_ctx *c, int64_t 
     int64_t n = 0;
 
     acl_log_trim(s, s->config.limits.acl_log_max);
-    for (const struct acl_log_entry *e = s->acl_log.newest; e != NULL && n < most;
-         e = e->older) {
+    for (const struct acl_log_entry *e = s->acl_log.newest; e != NULL && n < most; e = e->older) {
         if (!is_visible(c, e)) continue;
         reply_entry(s, e, &(struct reply){&entries, r->version});
         n++;
@@ -175,18 +168,16 @@ static void reply_entries(struct server *s, const struct client_ctx *c, int64_t 
     buf_free(&entries);
 }
 
-void acl_log_command(struct server *s, struct client *c, const struct bytes *args,
-                     uint32_t n_args)
+void acl_log_command(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args)
 {
     struct reply r = pending_reply_now(&c->client_ctx);
     int64_t most = LOG_DEFAULT_COUNT;
 
     if (n_args > 3) {
-        reply_errorf(
-            &r,
-            "ERR unknown subcommand or wrong number of arguments for '%.*s'. Try "
-            "ACL HELP.",
-            (int)args[1].len, (const char *)args[1].at);
+        reply_errorf(&r,
+                     "ERR unknown subcommand or wrong number of arguments for '%.*s'. Try "
+                     "ACL HELP.",
+                     (int)args[1].len, (const char *)args[1].at);
     } else if (n_args == 3 && bytes_equal_nocase(args[2], "reset")) {
         acl_log_trim(s, 0);
         reply_ok(&r);

@@ -13,8 +13,8 @@
  * costs one test of a flag. A command that is unknown (NULL) or has the wrong arity gets
  * another error, so the result is false. */
 static inline bool permission_lacks(const struct server *s, const struct client *c,
-                                    const struct command *command,
-                                    const struct bytes *args, uint32_t n_args)
+                                    const struct command *command, const struct bytes *args,
+                                    uint32_t n_args)
 {
     struct acl_denial denial;
 
@@ -34,5 +34,4 @@ void permission_user_changed(struct server *s, struct client *c);
  * another user's stored reply or occupy another user's id. */
 void permission_set_request_id(struct server *s, struct client_ctx *c, struct bytes id);
 /* Executes ACL LOG. */
-void acl_log_command(struct server *s, struct client *c, const struct bytes *args,
-                     uint32_t n_args);
+void acl_log_command(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args);

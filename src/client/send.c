@@ -35,8 +35,7 @@ static void flatten(struct server *s, struct pending_reply *a)
 {
     struct buf whole = buf_new(s->mem);
 
-    if (answer_len(a) > SEND_JOIN_BYTES || (a->bytes.len == 0 && !is_ready(a->next)))
-        return;
+    if (answer_len(a) > SEND_JOIN_BYTES || (a->bytes.len == 0 && !is_ready(a->next))) return;
     pending_reply_copy(a, &whole);
     far_drop(&a->far);
     buf_free(&a->bytes);
@@ -69,10 +68,8 @@ static struct bytes answer_run(const struct pending_reply *a)
 {
     const struct far *far = &a->far;
 
-    if (far->block == NULL)
-        return (struct bytes){a->bytes.at + a->sent, a->bytes.len - a->sent};
-    if (a->sent < far->at)
-        return (struct bytes){a->bytes.at + a->sent, far->at - a->sent};
+    if (far->block == NULL) return (struct bytes){a->bytes.at + a->sent, a->bytes.len - a->sent};
+    if (a->sent < far->at) return (struct bytes){a->bytes.at + a->sent, far->at - a->sent};
     const uint64_t in = a->sent - far->at;
     if (in < far->len)
         return (struct bytes){far->block->bytes.at + far->from + in, far_there(far) - in};
@@ -99,8 +96,7 @@ void client_flush(struct server *s, struct client *c)
     const struct bytes run = answer_run(a);
     check(run.len > 0 || a->far.block != NULL);
     if (run.len == 0 && a->far.block->is_broken) {
-        client_drop(
-            s, c, "a stored value is corrupt, and a part of the reply was already sent");
+        client_drop(s, c, "a stored value is corrupt, and a part of the reply was already sent");
         return;
     }
     if (run.len == 0) { /* A large value is still being read from disk. */

@@ -73,8 +73,7 @@ static bool reads_messages(const struct client *c)
     return c->client_ctx.listeners != NULL && c->client_ctx.resp == 2;
 }
 
-static void refuse_listener(struct server *s, struct client *c,
-                            const struct command *command)
+static void refuse_listener(struct server *s, struct client *c, const struct command *command)
 {
     char text[192];
 
@@ -185,9 +184,7 @@ static void other(struct server *s, struct client *c, const struct command *comm
     case COMMAND_SERVER_DRAIN:
     case COMMAND_SERVER_REMOVE:
     case COMMAND_SERVER_REPLACE:
-    case COMMAND_SERVER_ACTIVATE:
-        keyspace_change(s, &c->client_ctx, command, args, n_args);
-        return;
+    case COMMAND_SERVER_ACTIVATE: keyspace_change(s, &c->client_ctx, command, args, n_args); return;
     case COMMAND_KEYSPACE_LIST: keyspace_read(s, c, args, n_args); return;
     case COMMAND_KEYSPACE_INFO:
         if (!keyspace_info_with_usage(s, &c->client_ctx, args[2]))
@@ -205,9 +202,7 @@ static void other(struct server *s, struct client *c, const struct command *comm
     case COMMAND_FUNCTION_LOAD:
     case COMMAND_FUNCTION_RESTORE:
     case COMMAND_FUNCTION_DELETE:
-    case COMMAND_FUNCTION_FLUSH:
-        functions_change(s, &c->client_ctx, args, n_args);
-        return;
+    case COMMAND_FUNCTION_FLUSH: functions_change(s, &c->client_ctx, args, n_args); return;
     case COMMAND_SESSION_TOKEN: token_give(s, c); return;
     case COMMAND_SESSION_RESUME: token_resume(s, c, args[2]); return;
     case COMMAND_BACKUP_BEGIN:
@@ -215,9 +210,7 @@ static void other(struct server *s, struct client *c, const struct command *comm
     case COMMAND_BACKUP_FIX:
     case COMMAND_BACKUP_NEXT:
     case COMMAND_BACKUP_END:
-    case COMMAND_BACKUP_DONE:
-        backup_command(s, &c->client_ctx, command, args, n_args);
-        return;
+    case COMMAND_BACKUP_DONE: backup_command(s, &c->client_ctx, command, args, n_args); return;
     }
     if (command->id >= COMMAND_CLIENT && command->id < COMMAND_COMMAND)
         session_client_command(s, c, command, args, n_args);
@@ -230,8 +223,8 @@ static void other(struct server *s, struct client *c, const struct command *comm
 }
 
 static NOT_INLINED void begin_fanout(struct server *s, struct client *c,
-                                     const struct command *command,
-                                     const struct bytes *args, uint32_t n_args)
+                                     const struct command *command, const struct bytes *args,
+                                     uint32_t n_args)
 {
     struct slot_set slots;
     const bool is_limited = slot_map_own_slots(s, &c->client_ctx, &slots);
@@ -269,8 +262,7 @@ bool session_waits_for_all(const struct client *c, const struct command *command
 {
     if (command == NULL) return false;
     if (c->multi)
-        return (c->queue_has_steps && command->id == COMMAND_EXEC) ||
-               command->id == COMMAND_RESET;
+        return (c->queue_has_steps && command->id == COMMAND_EXEC) || command->id == COMMAND_RESET;
     if (command->flags & CF_FANOUT) return true;
     if (command->flags & CF_BLOCKING)
         /* A client's commands that cannot be sent to their shard yet wait in per-shard
@@ -336,12 +328,10 @@ static void dedup_step(struct client *c)
  * id. */
 static bool cannot_dedup(const struct command *command)
 {
-    return (command->flags & (CF_WRITE | CF_ADMIN)) != 0 &&
-           (command->flags & CF_SHARD) == 0;
+    return (command->flags & (CF_WRITE | CF_ADMIN)) != 0 && (command->flags & CF_SHARD) == 0;
 }
 
-static void refuse_dedup(struct server *s, struct client *c,
-                         const struct command *command)
+static void refuse_dedup(struct server *s, struct client *c, const struct command *command)
 {
     char text[192];
 
@@ -353,8 +343,7 @@ static void refuse_dedup(struct server *s, struct client *c,
 }
 
 /* Makes `command` the client's current command, whose reply is written next. */
-static inline void command_begin(struct server *s, struct client *c,
-                                 const struct command *command)
+static inline void command_begin(struct server *s, struct client *c, const struct command *command)
 {
     c->client_ctx.reply_skip = c->reply_skip_next;
     c->reply_skip_next = false;
@@ -370,8 +359,7 @@ void session_command(struct server *s, struct client *c, const struct command *c
     const enum feed_access feed = feed_access_of(s, c, command, args, n_args);
     if (UNLIKELY(feed == FEED_ACCESS_WAITS)) return;
     /* This check comes early, because database_waits() may create a keyspace. */
-    if (UNLIKELY(permission_lacks(s, c, command, args, n_args)) &&
-        feed != FEED_ACCESS_READS) {
+    if (UNLIKELY(permission_lacks(s, c, command, args, n_args)) && feed != FEED_ACCESS_READS) {
         command_begin(s, c, command);
         permission_refuse(s, c, command, args, n_args);
         return;

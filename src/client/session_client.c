@@ -29,8 +29,7 @@ bool session_name_set(struct server *s, struct client *c, struct bytes name)
         return false;
     }
     if (name.len > CLIENT_NAME_MAX) {
-        client_ctx_error(s, &c->client_ctx,
-                         "ERR Client names cannot be longer than 64 bytes.");
+        client_ctx_error(s, &c->client_ctx, "ERR Client names cannot be longer than 64 bytes.");
         return false;
     }
     keep(c->client_ctx.name, name);
@@ -44,18 +43,16 @@ static void setinfo(struct server *s, struct client *c, const struct bytes *args
     if (!is_name && !bytes_equal_nocase(args[2], "lib-ver")) {
         struct reply r = pending_reply_now(&c->client_ctx);
         reply_errorf(&r, "ERR Unrecognized option '%.*s'",
-                     (int)(args[2].len < 64 ? args[2].len : 64),
-                     (const char *)args[2].at);
+                     (int)(args[2].len < 64 ? args[2].len : 64), (const char *)args[2].at);
         pending_reply_now_done(s, &c->client_ctx);
         return;
     }
     if (!is_plain(args[3]) || args[3].len > CLIENT_NAME_MAX) {
         client_ctx_error(s, &c->client_ctx,
-                         is_name
-                             ? "ERR lib-name cannot contain spaces, newlines or special "
-                               "characters, nor be longer than 64 bytes."
-                             : "ERR lib-ver cannot contain spaces, newlines or special "
-                               "characters, nor be longer than 64 bytes.");
+                         is_name ? "ERR lib-name cannot contain spaces, newlines or special "
+                                   "characters, nor be longer than 64 bytes."
+                                 : "ERR lib-ver cannot contain spaces, newlines or special "
+                                   "characters, nor be longer than 64 bytes.");
         return;
     }
     keep(is_name ? c->client_ctx.lib_name : c->lib_ver, args[3]);
@@ -74,8 +71,8 @@ static uint32_t answers_count(const struct client *c)
 }
 
 /* Appends the line of client `c`, as the client `viewer` may see it. */
-static void line(const struct server *s, const struct client *c,
-                 const struct client *viewer, struct buf *out)
+static void line(const struct server *s, const struct client *c, const struct client *viewer,
+                 struct buf *out)
 {
     const unsigned long long age = (s->now.ns - c->born.ns) / SEC_NS;
     const unsigned long long idle = (s->now.ns - c->active.ns) / SEC_NS;
@@ -96,25 +93,21 @@ static void line(const struct server *s, const struct client *c,
         flags[0] = 't';
     else if (c->local)
         flags[0] = 'U';
-    buf_putf(
-        out, "id=%llu addr=%s laddr=%.*s fd=%llu name=%s age=%llu idle=%llu flags=%s ",
-        (unsigned long long)c->client_ctx.number, c->client_ctx.address, (int)laddr.len,
-        laddr.len > 0 ? (const char *)laddr.at : "",
-        (unsigned long long)c->client_ctx.conn.v, c->client_ctx.name, age, idle, flags);
+    buf_putf(out, "id=%llu addr=%s laddr=%.*s fd=%llu name=%s age=%llu idle=%llu flags=%s ",
+             (unsigned long long)c->client_ctx.number, c->client_ctx.address, (int)laddr.len,
+             laddr.len > 0 ? (const char *)laddr.at : "", (unsigned long long)c->client_ctx.conn.v,
+             c->client_ctx.name, age, idle, flags);
     buf_putf(out,
              "db=%u sub=%u psub=%u ssub=%u multi=%d qbuf=%zu qbuf-free=%zu argv-mem=0 "
              "multi-mem=%zu rbs=0 rbp=0 obl=0 oll=%u omem=%llu tot-mem=%llu ",
              c->client_ctx.database, c->client_ctx.n_listens[CHANNEL_NAME],
-             c->client_ctx.n_listens[CHANNEL_PATTERN],
-             c->client_ctx.n_listens[CHANNEL_SHARD], c->multi ? (int)c->n_queued : -1,
-             c->in.len - c->in_at, c->in.cap - c->in.len, c->queue.len, answers_count(c),
-             (unsigned long long)c->client_ctx.owed_bytes,
-             (unsigned long long)sizeof *c + c->in.cap + c->queue.cap +
-                 c->client_ctx.owed_bytes);
+             c->client_ctx.n_listens[CHANNEL_PATTERN], c->client_ctx.n_listens[CHANNEL_SHARD],
+             c->multi ? (int)c->n_queued : -1, c->in.len - c->in_at, c->in.cap - c->in.len,
+             c->queue.len, answers_count(c), (unsigned long long)c->client_ctx.owed_bytes,
+             (unsigned long long)sizeof *c + c->in.cap + c->queue.cap + c->client_ctx.owed_bytes);
     buf_putf(out, "events=%s cmd=%s user=%s redir=%lld resp=%u lib-name=%s lib-ver=%s ",
              c->send_busy ? "rw" : "r",
-             c->client_ctx.last_command == NULL ? "NULL"
-                                                : c->client_ctx.last_command->name,
+             c->client_ctx.last_command == NULL ? "NULL" : c->client_ctx.last_command->name,
              (const char *)c->client_ctx.user->name.at,
              (long long)tracking_redirect(c->client_ctx.tracker), c->client_ctx.resp,
              c->client_ctx.lib_name, c->lib_ver);
@@ -122,13 +115,11 @@ static void line(const struct server *s, const struct client *c,
     buf_put_u8(out, '\n');
 }
 
-void session_client_describe(const struct server *s, const struct client_ctx *c,
-                             struct buf *out)
+void session_client_describe(const struct server *s, const struct client_ctx *c, struct buf *out)
 {
     /* Client libraries parse the line, so it needs all fields even without a client. */
     const struct acl_user no_user = {.name = BYTES_OF("")};
-    const struct client none = {
-        .client_ctx.user = &no_user, .born = s->now, .active = s->now};
+    const struct client none = {.client_ctx.user = &no_user, .born = s->now, .active = s->now};
 
     line(s, c != NULL ? (const struct client *)(const void *)c : &none, NULL, out);
     out->len--; /* Remove the newline. */
@@ -139,14 +130,12 @@ static bool is_listed(const struct client *c, const struct bytes *ids, uint32_t 
     if (n_ids == 0) return true;
     for (uint32_t i = 0; i < n_ids; i++) {
         int64_t id;
-        if (parse_i64(ids[i], &id) && id >= 0 && (uint64_t)id == c->client_ctx.number)
-            return true;
+        if (parse_i64(ids[i], &id) && id >= 0 && (uint64_t)id == c->client_ctx.number) return true;
     }
     return false;
 }
 
-static void reply_lines(struct server *s, struct client *c, const struct bytes *ids,
-                        uint32_t n_ids)
+static void reply_lines(struct server *s, struct client *c, const struct bytes *ids, uint32_t n_ids)
 {
     struct buf text = buf_new(s->mem);
 
@@ -164,9 +153,8 @@ static bool type_is_normal(struct bytes type, bool *known)
 {
     const bool normal = bytes_equal_nocase(type, "normal");
 
-    *known = normal || bytes_equal_nocase(type, "master") ||
-             bytes_equal_nocase(type, "replica") || bytes_equal_nocase(type, "slave") ||
-             bytes_equal_nocase(type, "pubsub");
+    *known = normal || bytes_equal_nocase(type, "master") || bytes_equal_nocase(type, "replica") ||
+             bytes_equal_nocase(type, "slave") || bytes_equal_nocase(type, "pubsub");
     return normal;
 }
 
@@ -174,13 +162,12 @@ static void unknown_type(struct server *s, struct client *c, struct bytes type)
 {
     struct reply r = pending_reply_now(&c->client_ctx);
 
-    reply_errorf(&r, "ERR Unknown client type '%.*s'",
-                 (int)(type.len < 64 ? type.len : 64), (const char *)type.at);
+    reply_errorf(&r, "ERR Unknown client type '%.*s'", (int)(type.len < 64 ? type.len : 64),
+                 (const char *)type.at);
     pending_reply_now_done(s, &c->client_ctx);
 }
 
-static void list(struct server *s, struct client *c, const struct bytes *args,
-                 uint32_t n_args)
+static void list(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args)
 {
     if (n_args == 2) {
         reply_lines(s, c, NULL, 0);
@@ -231,8 +218,7 @@ static const char *kill_option(struct kill *k, struct bytes name, struct bytes v
                                struct bytes *type)
 {
     if (bytes_equal_nocase(name, "id")) {
-        if (!parse_i64(value, &k->id) || k->id < 1)
-            return "ERR client-id should be greater than 0";
+        if (!parse_i64(value, &k->id) || k->id < 1) return "ERR client-id should be greater than 0";
         k->by_id = true;
     } else if (bytes_equal_nocase(name, "addr")) {
         k->by_address = true;
@@ -271,8 +257,7 @@ static bool is_meant(const struct server *s, const struct kill *k, const struct 
         return false;
     if (k->by_user && !bytes_equal(k->user, c->client_ctx.user->name)) return false;
     if (k->by_local && !bytes_equal(k->local, s->config.advertise_client)) return false;
-    if (k->by_age && (int64_t)((s->now.ns - c->born.ns) / SEC_NS) < k->age_s)
-        return false;
+    if (k->by_age && (int64_t)((s->now.ns - c->born.ns) / SEC_NS) < k->age_s) return false;
     return true;
 }
 
@@ -316,8 +301,7 @@ static void kill_clients(struct server *s, struct client *c, const struct bytes 
     const char *wrong = n_args % 2 == 0 ? NULL : error_row(ERROR_SYNTAX)->text;
     for (uint32_t i = 2; wrong == NULL && i + 1 < n_args; i += 2)
         wrong = kill_option(&k, args[i], args[i + 1], &type);
-    if (wrong == NULL && k.by_user && users_find(s, k.user) == NULL)
-        wrong = "ERR No such user";
+    if (wrong == NULL && k.by_user && users_find(s, k.user) == NULL) wrong = "ERR No such user";
     if (wrong != NULL) {
         client_ctx_error(s, &c->client_ctx, wrong);
         return;
@@ -334,8 +318,7 @@ static void kill_clients(struct server *s, struct client *c, const struct bytes 
 
 /* ---- other subcommands ---- */
 
-static void unblock(struct server *s, struct client *c, const struct bytes *args,
-                    uint32_t n_args)
+static void unblock(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args)
 {
     const bool error = n_args == 4 && bytes_equal_nocase(args[3], "error");
     struct client *other = s->client->first;
@@ -346,8 +329,7 @@ static void unblock(struct server *s, struct client *c, const struct bytes *args
         return;
     }
     if (n_args == 4 && !error && !bytes_equal_nocase(args[3], "timeout")) {
-        client_ctx_error(s, &c->client_ctx,
-                         "ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR");
+        client_ctx_error(s, &c->client_ctx, "ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR");
         return;
     }
     if (!parse_i64(args[2], &id)) {
@@ -420,9 +402,8 @@ static void request_id(struct server *s, struct client *c, struct bytes id)
     client_ctx_simple(s, &c->client_ctx, "OK");
 }
 
-void session_client_command(struct server *s, struct client *c,
-                            const struct command *command, const struct bytes *args,
-                            uint32_t n_args)
+void session_client_command(struct server *s, struct client *c, const struct command *command,
+                            const struct bytes *args, uint32_t n_args)
 {
     switch ((int)command->id) {
     case COMMAND_CLIENT_ID: reply_number(s, c); return;
@@ -441,19 +422,14 @@ void session_client_command(struct server *s, struct client *c,
         client_ctx_simple(s, &c->client_ctx, "OK");
         return;
     case COMMAND_CLIENT_REPLY: set_reply(s, c, args[2]); return;
-    case COMMAND_CLIENT_NO_EVICT:
-        set_flag(s, c, &c->client_ctx.no_evict, args[2]);
-        return;
-    case COMMAND_CLIENT_NO_TOUCH:
-        set_flag(s, c, &c->client_ctx.no_touch, args[2]);
-        return;
+    case COMMAND_CLIENT_NO_EVICT: set_flag(s, c, &c->client_ctx.no_evict, args[2]); return;
+    case COMMAND_CLIENT_NO_TOUCH: set_flag(s, c, &c->client_ctx.no_touch, args[2]); return;
     case COMMAND_CLIENT_IMPORT:
         if (s->meta.cluster.feature >= META_FEATURE_MIRROR)
             set_flag(s, c, &c->client_ctx.imports, args[2]);
         else
             client_ctx_error_code(s, &c->client_ctx,
-                                  s->meta.founded ? ERROR_IMPORT_VERSION
-                                                  : ERROR_NOLEADER);
+                                  s->meta.founded ? ERROR_IMPORT_VERSION : ERROR_NOLEADER);
         return;
     case COMMAND_CLIENT_TRACKING:
     case COMMAND_CLIENT_CACHING:

@@ -24,22 +24,19 @@ struct options {
 
 /* redirect_read(), options_read() and mode_refusal() return an error text, or NULL on
  * success. */
-static const char *redirect_read(const struct server *s, struct bytes text,
-                                 struct options *o)
+static const char *redirect_read(const struct server *s, struct bytes text, struct options *o)
 {
     int64_t id;
 
-    if (o->target != NULL)
-        return "ERR A client can only redirect to a single other client";
+    if (o->target != NULL) return "ERR A client can only redirect to a single other client";
     if (!parse_i64(text, &id)) return error_row(ERROR_NOT_INT)->text;
     for (struct client *c = s->client->last; c != NULL && o->target == NULL; c = c->prev)
         if (c->client_ctx.number == (uint64_t)id) o->target = &c->client_ctx;
-    return o->target != NULL ? NULL
-                             : "ERR The client ID you want redirect to does not exist";
+    return o->target != NULL ? NULL : "ERR The client ID you want redirect to does not exist";
 }
 
-static const char *options_read(const struct server *s, const struct bytes *args,
-                                uint32_t n_args, struct options *o)
+static const char *options_read(const struct server *s, const struct bytes *args, uint32_t n_args,
+                                struct options *o)
 {
     const char *wrong = NULL;
 
@@ -74,8 +71,7 @@ static const char *mode_refusal(const struct tracker *t, const struct options *o
                "client, and then re-enabling it with a different mode.";
     if (bcast && (o->flags & OPTS) != 0)
         return "ERR OPTIN and OPTOUT are not compatible with BCAST";
-    if ((o->flags & OPTS) == OPTS)
-        return "ERR You can't specify both OPTIN mode and OPTOUT mode";
+    if ((o->flags & OPTS) == OPTS) return "ERR You can't specify both OPTIN mode and OPTOUT mode";
     if (((before | o->flags) & OPTS) == OPTS)
         return "ERR You can't switch OPTIN/OPTOUT mode before disabling tracking for "
                "this "
@@ -95,8 +91,7 @@ static bool overlaps(struct client_ctx *c, struct bytes prefix, struct cursor ot
     struct bytes other;
 
     while (get_blob(&others, &other)) {
-        if (memcmp(prefix.at, other.at,
-                   prefix.len < other.len ? prefix.len : other.len) != 0)
+        if (memcmp(prefix.at, other.at, prefix.len < other.len ? prefix.len : other.len) != 0)
             continue;
         struct reply r = pending_reply_now(c);
         reply_errorf(&r,
@@ -137,8 +132,7 @@ static void tracking(struct server *s, struct client_ctx *c, const struct bytes 
     const bool on = bytes_equal_nocase(args[2], "on");
     struct options o = {.prefixes = buf_new(s->mem)};
 
-    if (c->tracker != NULL)
-        buf_put(&o.prefixes, c->tracker->prefixes.at, c->tracker->prefixes.len);
+    if (c->tracker != NULL) buf_put(&o.prefixes, c->tracker->prefixes.at, c->tracker->prefixes.len);
     o.new_at = o.prefixes.len;
     const char *wrong = options_read(s, args, n_args, &o);
     if (wrong == NULL && on) wrong = mode_refusal(c->tracker, &o);
@@ -162,15 +156,13 @@ static void caching(struct reply *r, struct tracker *t, struct bytes word)
     const bool yes = bytes_equal_nocase(word, "yes");
 
     if (t == NULL) {
-        reply_error(
-            r, "ERR CLIENT CACHING can be called only when the client is in tracking "
-               "mode with OPTIN or OPTOUT mode enabled");
+        reply_error(r, "ERR CLIENT CACHING can be called only when the client is in tracking "
+                       "mode with OPTIN or OPTOUT mode enabled");
     } else if (!yes && !bytes_equal_nocase(word, "no")) {
         reply_error(r, error_row(ERROR_SYNTAX)->text);
     } else if ((t->flags & (yes ? TRACKING_OPTIN : TRACKING_OPTOUT)) == 0) {
-        reply_errorf(
-            r, "ERR CLIENT CACHING %s is only valid when tracking is enabled in %s mode.",
-            yes ? "YES" : "NO", yes ? "OPTIN" : "OPTOUT");
+        reply_errorf(r, "ERR CLIENT CACHING %s is only valid when tracking is enabled in %s mode.",
+                     yes ? "YES" : "NO", yes ? "OPTIN" : "OPTOUT");
     } else {
         t->caching = true;
         reply_ok(r);
@@ -212,9 +204,8 @@ static void info(struct reply *r, const struct tracker *t)
         reply_bulk(r, prefix);
 }
 
-void session_tracking_command(struct server *s, struct client_ctx *c,
-                              const struct command *command, const struct bytes *args,
-                              uint32_t n_args)
+void session_tracking_command(struct server *s, struct client_ctx *c, const struct command *command,
+                              const struct bytes *args, uint32_t n_args)
 {
     if (command->id == COMMAND_CLIENT_TRACKING) {
         tracking(s, c, args, n_args);

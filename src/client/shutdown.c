@@ -56,16 +56,14 @@ static void shutdown_abort(struct server *s, struct client_ctx *c)
     }
     s->client->stop = STOP_NONE;
     if (s->phase == PHASE_STOPPING) s->phase = PHASE_RUNNING;
-    server_log(s, LOG_INFO, "shutdown aborted by client %llu at %s",
-               (unsigned long long)c->number, c->address);
+    server_log(s, LOG_INFO, "shutdown aborted by client %llu at %s", (unsigned long long)c->number,
+               c->address);
     client_ctx_simple(s, c, "OK");
 }
 
-void shutdown_command(struct server *s, struct client *c, const struct bytes *args,
-                      uint32_t n_args)
+void shutdown_command(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args)
 {
-    static const struct task_kind kind = {.size = sizeof(struct task),
-                                          .step = shutdown_step};
+    static const struct task_kind kind = {.size = sizeof(struct task), .step = shutdown_step};
     uint32_t options = 0;
 
     for (uint32_t i = 1; i < n_args; i++)

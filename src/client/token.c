@@ -77,9 +77,8 @@ void token_give(struct server *s, struct client *c)
     const uint32_t n_seen = count_seen(c);
 
     if (n_seen > TOKEN_SHARDS_MAX) {
-        client_ctx_error(
-            s, &c->client_ctx,
-            "ERR this connection has used too many shards: a token holds at most 256");
+        client_ctx_error(s, &c->client_ctx,
+                         "ERR this connection has used too many shards: a token holds at most 256");
         return;
     }
     c->client_ctx.session = true;
@@ -126,8 +125,7 @@ static bool position_get(struct cursor *in, struct client_ctx_seen *out)
 
 /* Decodes a token. With `c` NULL, the function only validates. The caller validates first
  * and then decodes again with `c`, so that an invalid token changes nothing. */
-static enum token_result token_read(struct bytes token, struct cluster_id cluster,
-                                    struct client *c)
+static enum token_result token_read(struct bytes token, struct cluster_id cluster, struct client *c)
 {
     struct client_ctx_seen p;
     uint64_t its_cluster, n;
@@ -151,9 +149,8 @@ static enum token_result token_read(struct bytes token, struct cluster_id cluste
 void token_resume(struct server *s, struct client *c, struct bytes text)
 {
     if (c->client_ctx.n_watches > 0) {
-        client_ctx_error(
-            s, &c->client_ctx,
-            "ERR SESSION RESUME is not allowed after WATCH; send it before WATCH");
+        client_ctx_error(s, &c->client_ctx,
+                         "ERR SESSION RESUME is not allowed after WATCH; send it before WATCH");
         return;
     }
     struct buf token = buf_new(s->mem);
@@ -175,12 +172,9 @@ void token_resume(struct server *s, struct client *c, struct bytes text)
         c->client_ctx.session = true;
         client_ctx_simple(s, &c->client_ctx, "OK");
         break;
-    case TOKEN_MALFORMED:
-        client_ctx_error(s, &c->client_ctx, "ERR invalid session token");
-        break;
+    case TOKEN_MALFORMED: client_ctx_error(s, &c->client_ctx, "ERR invalid session token"); break;
     case TOKEN_FOREIGN:
-        client_ctx_error(s, &c->client_ctx,
-                         "ERR this session token belongs to another cluster");
+        client_ctx_error(s, &c->client_ctx, "ERR this session token belongs to another cluster");
         break;
     }
     buf_free(&token);

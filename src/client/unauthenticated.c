@@ -9,8 +9,7 @@ enum { PROTECTED_MS = 1000 };
 
 static bool may_evict(const struct server *s, const struct client *c)
 {
-    return !c->client_ctx.authenticated && !c->extra &&
-           c->unauthenticated_since.ns != 0 &&
+    return !c->client_ctx.authenticated && !c->extra && c->unauthenticated_since.ns != 0 &&
            s->now.ns >= c->unauthenticated_since.ns + PROTECTED_MS * MS_NS;
 }
 

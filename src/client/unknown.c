@@ -40,8 +40,8 @@ static bool reply_absent(struct server *s, struct client *c, const struct absent
             name[len++] = *at++;
         name[len] = 0;
         if (call_begins_with(name, args, n_args)) {
-            snprintf(text, sizeof text, "ERR %s is not supported: %s; %s", name,
-                     row->reason, row->replacement);
+            snprintf(text, sizeof text, "ERR %s is not supported: %s; %s", name, row->reason,
+                     row->replacement);
             client_ctx_error(s, &c->client_ctx, text);
             return true;
         }
@@ -50,9 +50,8 @@ static bool reply_absent(struct server *s, struct client *c, const struct absent
     return false;
 }
 
-static void unknown_subcommand(struct server *s, struct client *c,
-                               const struct command *container, const struct bytes *args,
-                               uint32_t n_args)
+static void unknown_subcommand(struct server *s, struct client *c, const struct command *container,
+                               const struct bytes *args, uint32_t n_args)
 {
     char text[320], upper[32];
     size_t len = 0;
@@ -126,8 +125,7 @@ static bool reply_replica(struct server *s, struct client *c, const struct bytes
     return true;
 }
 
-void unknown_reply(struct server *s, struct client *c, const struct bytes *args,
-                   uint32_t n_args)
+void unknown_reply(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args)
 {
     const struct command *container;
 

@@ -47,8 +47,7 @@ static struct request *request_with_hashes(struct server *s, const struct user_c
     buf_reserve(&hashes, (size_t)u->n_args * HASH_RULE_BYTES + 1);
     for (uint32_t i = 0; i < u->n_args; i++) {
         const struct bytes rule = args[i] = u->args[i];
-        if (i < 3 || !is_subcommand(u->args, "setuser") || !has_clear_password(rule))
-            continue;
+        if (i < 3 || !is_subcommand(u->args, "setuser") || !has_clear_password(rule)) continue;
         args[i] = (struct bytes){hashes.at + hashes.len, HASH_RULE_BYTES};
         meta_users_put_hash_rule(&hashes, rule.at[0] == '>' ? '#' : '!',
                                  (struct bytes){rule.at + 1, rule.len - 1});
@@ -64,9 +63,9 @@ static bool is_valid(struct server *s, struct user_command *u)
 {
     struct buf effects = buf_new(s->mem), *out = &u->task.answer->bytes;
 
-    meta_users_command(
-        &s->meta, buf_bytes(&s->users->committed), s->config.password.len > 0, u->args,
-        u->n_args, &(struct meta_change){&effects}, &(struct reply){out, u->task.resp});
+    meta_users_command(&s->meta, buf_bytes(&s->users->committed), s->config.password.len > 0,
+                       u->args, u->n_args, &(struct meta_change){&effects},
+                       &(struct reply){out, u->task.resp});
     buf_free(&effects);
     if (out->at[0] == '-') return false;
     out->len = 0;
@@ -80,11 +79,9 @@ static bool after_position(struct server *s, struct user_command *u)
     if (t->last.outcome != ERROR_NONE || t->last.seen.index.v == 0)
         return task_fail(t, ERROR_NOQUORUM);
     t->deadline = t->last.deadline;
-    if (reconcile_known(s).v < t->last.seen.index.v || s->controller->meta_rebuild)
-        return false;
+    if (reconcile_known(s).v < t->last.seen.index.v || s->controller->meta_rebuild) return false;
     if (is_subcommand(u->args, "dump")) {
-        reply_bulk(&(struct reply){&t->answer->bytes, t->resp},
-                   buf_bytes(&s->users->committed));
+        reply_bulk(&(struct reply){&t->answer->bytes, t->resp}, buf_bytes(&s->users->committed));
         return true;
     }
     if (!is_valid(s, u)) return true;
@@ -100,8 +97,7 @@ static bool after_change(struct server *s, struct user_command *u)
     if (t->last.outcome == ERROR_NOLEADER) return task_fail(t, ERROR_NOQUORUM);
     if (t->last.outcome != ERROR_NONE || s->config.mutant == MUTANT_users_unconfirmed)
         return task_pass(t);
-    if (t->deadline.ns == 0)
-        t->deadline.ns = s->now.ns + 2 * server_request_timeout_ns(s);
+    if (t->deadline.ns == 0) t->deadline.ns = s->now.ns + 2 * server_request_timeout_ns(s);
     if (reconcile_known(s).v < t->last.index.v) return false;
     if (u->propagation.index.v == 0) u->propagation.index = reconcile_known(s);
     if (s->users->enforced_index.v < u->propagation.index.v) return false;
@@ -123,10 +119,9 @@ static void command_too_late(struct server *s, struct task *t)
     if (t->n_calls == 1)
         (void)task_fail(t, ERROR_NOQUORUM);
     else
-        reply_error(
-            &(struct reply){&t->answer->bytes, t->resp},
-            "UNCERTAIN the change is saved, but not every reachable server "
-            "enforces it yet; ACL LIST shows the users of the server that you query");
+        reply_error(&(struct reply){&t->answer->bytes, t->resp},
+                    "UNCERTAIN the change is saved, but not every reachable server "
+                    "enforces it yet; ACL LIST shows the users of the server that you query");
 }
 
 static void command_end(struct server *s, struct task *t)
@@ -142,14 +137,13 @@ static void command_end(struct server *s, struct task *t)
 
 static bool changes_passwords(struct bytes rule)
 {
-    return has_clear_password(rule) ||
-           (rule.len > 0 && (rule.at[0] == '#' || rule.at[0] == '!')) ||
+    return has_clear_password(rule) || (rule.len > 0 && (rule.at[0] == '#' || rule.at[0] == '!')) ||
            bytes_equal_nocase(rule, "nopass") || bytes_equal_nocase(rule, "resetpass");
 }
 
 /* Returns the error for a command that cannot start, or NULL. */
-static const char *refusal_of(const struct server *s, const struct bytes *args,
-                              uint32_t n_args, size_t bytes)
+static const char *refusal_of(const struct server *s, const struct bytes *args, uint32_t n_args,
+                              size_t bytes)
 {
     if (bytes + n_args * sizeof *args > COMMAND_BYTES_MAX)
         return "ERR the command is too large: the rules of all users may have at most 2 "
@@ -163,8 +157,7 @@ static const char *refusal_of(const struct server *s, const struct bytes *args,
     return meta_users_refusal(&s->meta);
 }
 
-static void start(struct server *s, struct client *c, const struct bytes *args,
-                  uint32_t n_args)
+static void start(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args)
 {
     /* The task outlives its client, so that a change is not lost if the client sends the
      * command and disconnects. */
@@ -234,8 +227,7 @@ bool users_set_requirepass(struct server *s, struct client *c, const struct byte
     }
     if (is_placeholder) {
         client_ctx_error(s, &c->client_ctx,
-                         "ERR " USERS_HIDDEN_PASSWORD
-                         " is the text that CONFIG GET shows "
+                         "ERR " USERS_HIDDEN_PASSWORD " is the text that CONFIG GET shows "
                          "instead of a password; give the password itself");
         return true;
     }
@@ -244,9 +236,8 @@ bool users_set_requirepass(struct server *s, struct client *c, const struct byte
         meta_users_put_hash_rule(&rule, '#', args[3]);
     else
         buf_putf(&rule, "nopass");
-    const struct bytes setuser[] = {BYTES_OF("ACL"), BYTES_OF("SETUSER"),
-                                    META_USER_DEFAULT, BYTES_OF("resetpass"),
-                                    buf_bytes(&rule)};
+    const struct bytes setuser[] = {BYTES_OF("ACL"), BYTES_OF("SETUSER"), META_USER_DEFAULT,
+                                    BYTES_OF("resetpass"), buf_bytes(&rule)};
     start(s, c, setuser, sizeof setuser / sizeof *setuser);
     buf_free(&rule);
     return true;

@@ -85,8 +85,7 @@ static void count(struct server *s, struct wait *w, const struct client_ctx_seen
         {(const uint8_t *)wanted, format_i64(wanted, w->wanted)},
         {(const uint8_t *)piece, format_i64(piece, ms)},
     };
-    const struct forward f = {
-        .kind = FORWARD_WAIT, .resp = 2, .n_watches = 1, .n_commands = 1};
+    const struct forward f = {.kind = FORWARD_WAIT, .resp = 2, .n_watches = 1, .n_commands = 1};
     const struct forward_watch of = {.change = at->wrote.index};
     struct request *r = request_new(s, FORWARD_WAIT, at->group, 2);
     forward_encode(&r->body, &f);
@@ -116,8 +115,8 @@ static bool ask_position(struct server *s, struct wait *w, struct group_id sourc
     for (uint32_t i = 0; (shard = meta_shard_of(m, keyspace, i)) != NULL; i++) {
         if (shard->slot_last < w->slot) continue;
         if (!asks_all && !group_range_has(heirs, shard->group)) continue;
-        struct request *r = source_positions_request(s, w->task.answer->client_ctx,
-                                                     shard->group, true);
+        struct request *r = source_positions_request(s, w->task.answer->client_ctx, shard->group,
+                                                     true);
         const uint64_t end_ns = w->until.ns + server_timeout_ns(s, GRACE_MS, 2);
         if (w->until.ns != 0 && end_ns < r->deadline.ns) r->deadline.ns = end_ns;
         r->patient = w->called = w->asks_position = true;
@@ -160,11 +159,10 @@ static bool counted(struct server *s, struct wait *w)
     const bool asked_position = w->asks_position;
 
     w->called = w->asks_position = false;
-    if (last->outcome == ERROR_CLOSED &&
-        meta_reshard_successor(&s->meta, last->group) != 0)
+    if (last->outcome == ERROR_CLOSED && meta_reshard_successor(&s->meta, last->group) != 0)
         return false;
-    if (is_late(s, w) && (is_deposed || last->outcome == ERROR_NOLEADER ||
-                          last->outcome == ERROR_NOQUORUM)) {
+    if (is_late(s, w) &&
+        (is_deposed || last->outcome == ERROR_NOLEADER || last->outcome == ERROR_NOQUORUM)) {
         none(w);
         return false;
     }
@@ -185,13 +183,11 @@ static bool counted(struct server *s, struct wait *w)
 
 /* ---- polling the replicas ---- */
 
-static bool needs_poll(const struct server *s, const struct wait *w,
-                       struct group_id group)
+static bool needs_poll(const struct server *s, const struct wait *w, struct group_id group)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, group);
 
-    return w->synced || w->poll != NULL ||
-           (shard != NULL && meta_has_acceptors(&s->meta, shard));
+    return w->synced || w->poll != NULL || (shard != NULL && meta_has_acceptors(&s->meta, shard));
 }
 
 /* Polls the replicas of one shard for whether they have the connection's last write.
@@ -208,8 +204,7 @@ static bool poll_step(struct server *s, struct wait *w, const struct client_ctx_
     const bool complete = found.all_replied || s->now.ns >= w->grace_end.ns;
     const bool wants_any = w->wanted > 0 || w->wants_local;
 
-    if (!found.lost && !(enough && wants_any) &&
-        !(complete && (enough || is_late(s, w)))) {
+    if (!found.lost && !(enough && wants_any) && !(complete && (enough || is_late(s, w)))) {
         task_pause(s, found.ask_at);
         return false;
     }
@@ -229,8 +224,7 @@ static bool follow_reshardings(struct server *s, struct wait *w, struct client_c
 {
     for (uint32_t i = 0; w->at < c->n_positions && i < c->n_positions; i++) {
         const struct client_ctx_seen at = c->positions[i];
-        if (at.wrote.index.v == 0 || meta_reshard_successor(&s->meta, at.group) == 0)
-            continue;
+        if (at.wrote.index.v == 0 || meta_reshard_successor(&s->meta, at.group) == 0) continue;
         copies_end(s, w->poll);
         w->poll = NULL;
         if (ask_position(s, w, at.group)) return false;
@@ -283,8 +277,7 @@ static int64_t copies_there_are(const struct server *s)
     struct server_id up[2 * META_REPLICAS_MAX];
     uint32_t n = 0;
 
-    for (uint32_t i = 0; k != NULL && (shard = meta_shard_of(&s->meta, k->id, i)) != NULL;
-         i++) {
+    for (uint32_t i = 0; k != NULL && (shard = meta_shard_of(&s->meta, k->id, i)) != NULL; i++) {
         const uint32_t members = admin_members_up(s, shard, up);
         if (i == 0 || members < n) n = members;
     }
@@ -298,8 +291,7 @@ static bool has_written(const struct client_ctx *c)
     return false;
 }
 
-static struct wait *wait_new(struct server *s, struct client_ctx *c, int64_t wanted,
-                             int64_t ms)
+static struct wait *wait_new(struct server *s, struct client_ctx *c, int64_t wanted, int64_t ms)
 {
     static const struct task_kind wait = {
         .size = sizeof(struct wait), .step = wait_step, .end = wait_end};
@@ -316,8 +308,7 @@ void wait_begin(struct server *s, struct client_ctx *c, const struct bytes *args
 {
     int64_t wanted, ms;
 
-    if (!parse_i64(args[1], &wanted) || !parse_i64(args[2], &ms) ||
-        ms > INT64_MAX / 1000000) {
+    if (!parse_i64(args[1], &wanted) || !parse_i64(args[2], &ms) || ms > INT64_MAX / 1000000) {
         client_ctx_error_code(s, c, ERROR_NOT_INT);
         return;
     }
@@ -330,12 +321,11 @@ void wait_begin(struct server *s, struct client_ctx *c, const struct bytes *args
 
 /* Parses numlocal, numreplicas and timeout. Returns the error that Redis gives, or
  * NULL. */
-static const char *waitaof_parse(const struct bytes *args, int64_t *local,
-                                 int64_t *wanted, int64_t *ms)
+static const char *waitaof_parse(const struct bytes *args, int64_t *local, int64_t *wanted,
+                                 int64_t *ms)
 {
     if (!parse_i64(args[1], local)) return error_row(ERROR_NOT_INT)->text;
-    if (*local < 0 || *local > 1)
-        return "ERR value is out of range, value must between 0 and 1";
+    if (*local < 0 || *local > 1) return "ERR value is out of range, value must between 0 and 1";
     if (!parse_i64(args[2], wanted) || *wanted < 0)
         return "ERR value is out of range, must be positive";
     if (!parse_i64(args[3], ms)) return error_row(ERROR_X_BLOCK)->text;

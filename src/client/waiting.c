@@ -5,8 +5,7 @@
 
 static bool needs_cluster(const struct command *command)
 {
-    if (command->id >= COMMAND_COMMAND && command->id <= COMMAND_COMMAND_GETKEYS)
-        return false;
+    if (command->id >= COMMAND_COMMAND && command->id <= COMMAND_COMMAND_GETKEYS) return false;
     switch ((int)command->id) {
     case COMMAND_PING:
     case COMMAND_ECHO:

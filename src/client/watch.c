@@ -48,8 +48,7 @@ static void watches_keep(struct client *c, const struct task_result *last,
 static void watch_call(struct server *s, struct watch *w, const struct plan_part *part)
 {
     struct request *r = request_new(s, FORWARD_WATCH, part->group, 2);
-    const struct forward f = {
-        .kind = FORWARD_WATCH, .resp = 2, .n_watches = part->n_watches};
+    const struct forward f = {.kind = FORWARD_WATCH, .resp = 2, .n_watches = part->n_watches};
 
     forward_encode(&r->body, &f);
     buf_put(&r->body, part->watches.at, part->watches.len);
@@ -62,8 +61,7 @@ static void watch_call(struct server *s, struct watch *w, const struct plan_part
 
 /* Sets the log position that each shard of the plan must have reached. Returns an error if
  * the client may not watch keys in these shards. */
-static enum error_code plan_complete(const struct server *s, const struct client *c,
-                                     struct plan *p)
+static enum error_code plan_complete(const struct server *s, const struct client *c, struct plan *p)
 {
     const bool together = p->n_parts == 1 && multi_joins_group(c, p->parts[0].group);
 
@@ -75,8 +73,7 @@ static enum error_code plan_complete(const struct server *s, const struct client
 }
 
 /* Assigns the keys that are not watched yet to their new shards. */
-static enum error_code plan_again(struct server *s, const struct client *c,
-                                  struct watch *w)
+static enum error_code plan_again(struct server *s, const struct client *c, struct watch *w)
 {
     struct plan *old = w->plan;
     enum error_code o = ERROR_NONE;
@@ -131,9 +128,8 @@ static void watch_end(struct server *s, struct task *t)
 static const struct task_kind watch_kind = {
     .size = sizeof(struct watch), .step = watch_step, .end = watch_end};
 
-static enum error_code watch_plan(const struct server *s, const struct client *c,
-                                  struct plan *p, const struct bytes *args,
-                                  uint32_t n_args)
+static enum error_code watch_plan(const struct server *s, const struct client *c, struct plan *p,
+                                  const struct bytes *args, uint32_t n_args)
 {
     for (uint32_t i = 1; i < n_args; i++) {
         const struct forward_watch w = {.key = args[i]};
@@ -147,13 +143,11 @@ void watch_command(struct server *s, struct client *c, const struct command *com
                    const struct bytes *args, uint32_t n_args)
 {
     if (c->multi) {
-        client_ctx_plain_error(s, &c->client_ctx,
-                               "ERR WATCH inside MULTI is not allowed");
+        client_ctx_plain_error(s, &c->client_ctx, "ERR WATCH inside MULTI is not allowed");
         return;
     }
     if (n_args - 1 > FORWARD_COMMANDS_MAX - c->client_ctx.n_watches) {
-        client_ctx_error(s, &c->client_ctx,
-                         "ERR too many keys are watched: at most 1048576");
+        client_ctx_error(s, &c->client_ctx, "ERR too many keys are watched: at most 1048576");
         return;
     }
     const char *why = multi_size_error(s, c, args + 1, n_args - 1, command);

@@ -9,21 +9,19 @@ enum {
     PERIOD_CHECKS = 10,
 };
 
-static bool is_wide_read(struct server *s, const struct client *c,
-                         const struct command *command, const struct bytes *args,
-                         uint32_t n_args)
+static bool is_wide_read(struct server *s, const struct client *c, const struct command *command,
+                         const struct bytes *args, uint32_t n_args)
 {
     const struct meta_keyspace *keyspace;
     struct group_state *gs;
     enum error_code error;
 
     if (command == NULL || !command_arity_ok(command, n_args)) return false;
-    if (c->multi)
-        return command->id == COMMAND_EXEC && c->queue_apart && !c->queue_writes;
+    if (c->multi) return command->id == COMMAND_EXEC && c->queue_apart && !c->queue_writes;
     if (command->id == COMMAND_KEYS) return true;
     return (command->flags & (CF_SHARD | CF_WRITE)) == CF_SHARD &&
-           !request_route(s, c->client_ctx.database, command, args, n_args, &gs,
-                          &keyspace, &error) &&
+           !request_route(s, c->client_ctx.database, command, args, n_args, &gs, &keyspace,
+                          &error) &&
            error == ERROR_CROSSSLOT;
 }
 
@@ -73,9 +71,7 @@ void wide_read_started(struct server *s, struct client *c)
     struct wide_reads *all = &s->client->wide;
     const struct command *command = c->client_ctx.last_command;
 
-    if (command == NULL || c->client_ctx.blocked != NULL ||
-        c->client_ctx.feed_read != NULL)
-        return;
+    if (command == NULL || c->client_ctx.blocked != NULL || c->client_ctx.feed_read != NULL) return;
     if (command->id != COMMAND_KEYS && command->id != COMMAND_EXEC &&
         (command->flags & (CF_SHARD | CF_WRITE)) != CF_SHARD)
         return;

@@ -17,8 +17,8 @@ struct server;
 struct client_wide_reads {
     struct chain_link link; /* Link in wide_reads.queue. */
     bool waits;             /* The client's next command is a wide read that must wait. */
-    bool has_turn; /* The client has left the queue, and need not enter it again. */
-    struct instant since; /* When the command began to wait, or 0. */
+    bool has_turn;          /* The client has left the queue, and need not enter it again. */
+    struct instant since;   /* When the command began to wait, or 0. */
     /* The charge of the running read or 0, and the wide_reads.period in which it
      * began. */
     uint64_t charge_bytes, period;

@@ -52,8 +52,7 @@ static struct acl_log_entry *take_entry(struct server *s, enum acl_log_reason re
     struct acl_log_entry *e = s->acl_log.newest;
 
     for (uint32_t i = 0; e != NULL && i < GROUP_ENTRIES; i++, e = e->older) {
-        if (e->reason != reason || e->context != context ||
-            s->wall.ms - e->updated.ms > GROUP_MS ||
+        if (e->reason != reason || e->context != context || s->wall.ms - e->updated.ms > GROUP_MS ||
             !bytes_equal(buf_bytes(&e->object), object) ||
             !bytes_equal(buf_bytes(&e->username), username))
             continue;

@@ -9,24 +9,21 @@ enum { NAME_BYTES_MAX = 1024 };
 
 void audit_put_name(struct buf *fields, const char *field, struct bytes name)
 {
-    json_pair_text(
-        fields, field,
-        (struct bytes){name.at, name.len < NAME_BYTES_MAX ? name.len : NAME_BYTES_MAX});
+    json_pair_text(fields, field,
+                   (struct bytes){name.at, name.len < NAME_BYTES_MAX ? name.len : NAME_BYTES_MAX});
     if (name.len <= NAME_BYTES_MAX) return;
     fields->len--; /* Continue the string before its closing quote. */
     buf_putf(fields, "... (%zu more bytes)\"", name.len - NAME_BYTES_MAX);
 }
 
-void audit_put_actor(struct buf *fields, const char *event, struct bytes user,
-                     const char *address)
+void audit_put_actor(struct buf *fields, const char *event, struct bytes user, const char *address)
 {
     buf_putf(fields, "\"event\":\"%s\"", event);
     json_pair_text_or_null(fields, "user", user);
     json_pair_str(fields, "address", address);
 }
 
-void audit_write(struct server *s, struct bytes fields, const char *result,
-                 struct bytes error_code)
+void audit_write(struct server *s, struct bytes fields, const char *result, struct bytes error_code)
 {
     struct buf line = buf_new(s->mem);
 
@@ -37,13 +34,12 @@ void audit_write(struct server *s, struct bytes fields, const char *result,
     buf_free(&line);
 }
 
-void audit_login(struct server *s, struct bytes user, const char *address,
-                 const char *method, bool ok)
+void audit_login(struct server *s, struct bytes user, const char *address, const char *method,
+                 bool ok)
 {
     if (ok ? !audit_wants(s, AUDIT_CONNECTION) : !audit_is_on(s)) return;
     struct buf fields = buf_new(s->mem);
-    const bool may_name = strcmp(method, "certificate") == 0 ||
-                          users_find(s, user) != NULL;
+    const bool may_name = strcmp(method, "certificate") == 0 || users_find(s, user) != NULL;
     audit_put_actor(&fields, "login", may_name ? user : BYTES_OF(""), address);
     json_pair_str(&fields, "method", method);
     audit_write(s, buf_bytes(&fields), ok ? "ok" : "denied", BYTES_OF(""));

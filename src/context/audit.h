@@ -30,8 +30,8 @@ static inline bool audit_wants(const struct server *s, enum audit_class events)
 /* Records a login. A failed login is recorded whatever audit-events says. `method` is
  * "password", "certificate" or "http". The name of a user that does not exist is omitted,
  * because it may be a misplaced password. Does nothing without an audit log. */
-void audit_login(struct server *s, struct bytes user, const char *address,
-                 const char *method, bool ok);
+void audit_login(struct server *s, struct bytes user, const char *address, const char *method,
+                 bool ok);
 /* Records a denied command, whatever audit-events says. `reason` is "auth", "command",
  * "key" or "channel", and `object` is the name of what was denied. `address` and `command`
  * may be NULL, and `object` may be empty. Does nothing without an audit log. */
@@ -42,8 +42,7 @@ void audit_denial(struct server *s, struct bytes user, const char *address,
 void audit_put_name(struct buf *fields, const char *field, struct bytes name);
 /* Appends the first fields of a line, separated by commas. An empty `user` becomes
  * null. */
-void audit_put_actor(struct buf *fields, const char *event, struct bytes user,
-                     const char *address);
+void audit_put_actor(struct buf *fields, const char *event, struct bytes user, const char *address);
 /* Writes a line that has the server's name, `fields`, the result and, unless it is empty,
  * the error code. */
 void audit_write(struct server *s, struct bytes fields, const char *result,

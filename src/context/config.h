@@ -187,8 +187,8 @@ struct server_config {
     bool without_entry_times;
     /* Called with `world` when a replica of MODE multi has built a feed entry, so that the
      * simulator can record the replica's state. May be NULL. */
-    void (*on_multi_feed)(void *world, struct shard *site,
-                          const struct site_feed_entry *entry, struct wall now);
+    void (*on_multi_feed)(void *world, struct shard *site, const struct site_feed_entry *entry,
+                          struct wall now);
     struct bytes config_file; /* Path of the config file for INFO; may be empty. */
     uint32_t process_id;
     uint16_t client_port;

@@ -80,8 +80,7 @@ static const char *keep_text(struct server *s, const char *format, va_list args)
     const int n = vsnprintf(text, sizeof text, format, args);
     const size_t len = n < 0 ? 0 : (size_t)n < sizeof text ? (size_t)n : sizeof text - 1;
     text[len] = 0;
-    return (const char *)server_keep(s, (struct bytes){(const uint8_t *)text, len + 1})
-        .at;
+    return (const char *)server_keep(s, (struct bytes){(const uint8_t *)text, len + 1}).at;
 }
 
 void server_log(struct server *s, enum server_log_level level, const char *format, ...)
@@ -124,8 +123,7 @@ struct group_state *server_group_state(struct server *s, struct group_id group)
     hmap_put(&s->slots, group.v, gs);
     if (s->n_slots == s->groups_cap) {
         const uint32_t cap = s->groups_cap == 0 ? 16 : s->groups_cap * 2;
-        s->all_groups = mem_resize(s->mem, s->all_groups,
-                                   s->groups_cap * sizeof *s->all_groups,
+        s->all_groups = mem_resize(s->mem, s->all_groups, s->groups_cap * sizeof *s->all_groups,
                                    cap * sizeof *s->all_groups);
         s->dirty = mem_resize(s->mem, s->dirty, s->groups_cap * sizeof *s->dirty,
                               cap * sizeof *s->dirty);
@@ -178,8 +176,7 @@ struct instant server_deadline(const struct server *s, uint64_t bytes)
 {
     const uint64_t ahead = s->wal != NULL ? wal_backlog(s->wal) : 0;
     const uint64_t most = bytes > ahead ? bytes : ahead;
-    return (struct instant){s->now.ns + server_request_timeout_ns(s) +
-                            most * SERVER_NS_PER_BYTE};
+    return (struct instant){s->now.ns + server_request_timeout_ns(s) + most * SERVER_NS_PER_BYTE};
 }
 
 /* ---- lifecycle ---- */
@@ -211,16 +208,15 @@ static void copy_texts(struct server *s)
 
 static void log_of_script(void *ctx, int level, struct bytes text)
 {
-    static const enum server_log_level levels[] = {LOG_DEBUG, LOG_DEBUG, LOG_INFO,
-                                                   LOG_WARNING};
+    static const enum server_log_level levels[] = {LOG_DEBUG, LOG_DEBUG, LOG_INFO, LOG_WARNING};
 
     notice_event(ctx, NOTICE_SCRIPT, hash64(text), levels[level], "script log: %.*s",
                  (int)(text.len < NOTICE_TEXT_MAX ? text.len : NOTICE_TEXT_MAX),
                  (const char *)text.at);
 }
 
-void context_begin(struct server *s, const struct server_config *config,
-                   struct instant now, struct wall wall)
+void context_begin(struct server *s, const struct server_config *config, struct instant now,
+                   struct wall wall)
 {
     s->config = *config;
     s->mem = config->mem;

@@ -104,13 +104,7 @@ static inline bool group_state_leads(const struct group_state *gs)
 
 /* ---- state shared by all modules ---- */
 
-enum server_phase {
-    PHASE_OPENING = 0,
-    PHASE_JOINING,
-    PHASE_RUNNING,
-    PHASE_STOPPING,
-    PHASE_ENDED
-};
+enum server_phase { PHASE_OPENING = 0, PHASE_JOINING, PHASE_RUNNING, PHASE_STOPPING, PHASE_ENDED };
 
 enum identity_state {
     IDENTITY_SOUND = 0,
@@ -320,8 +314,7 @@ void context_hand_out(struct server *s, struct server_actions *out);
 /* Returns the state of a group, and creates the state if necessary. */
 struct group_state *server_group_state(struct server *s, struct group_id group);
 /* Returns the state of a group, or NULL if the server has none. */
-struct group_state *server_group_state_find(const struct server *s,
-                                            struct group_id group);
+struct group_state *server_group_state_find(const struct server *s, struct group_id group);
 /* Schedules the group to be stepped at the end of this iteration, which sends its pending
  * messages and log entries. */
 void group_state_touch(struct server *s, struct group_state *gs);
@@ -335,8 +328,7 @@ void group_state_watch(struct server *s, struct group_state *gs);
  * which they wait for the local replica to apply a large entry. */
 static inline void group_state_be_patient(const struct server *s, struct group_state *gs)
 {
-    if (gs->patient_until.ns < s->now.ns + SEC_NS)
-        gs->patient_until.ns = s->now.ns + SEC_NS;
+    if (gs->patient_until.ns < s->now.ns + SEC_NS) gs->patient_until.ns = s->now.ns + SEC_NS;
 }
 /* Assigns an id to a storage job of the group and asks the host to run the job. */
 void group_state_job(struct server *s, struct group_state *gs, struct kv_job *job);
@@ -355,8 +347,7 @@ static inline uint64_t server_request_timeout_ns(const struct server *s)
 {
     enum { ROUND_TRIPS = 16 };
 
-    return rtt_timeout_ns(s->config.limits.request_timeout_ns, ROUND_TRIPS,
-                          s->rtts.max_ns);
+    return rtt_timeout_ns(s->config.limits.request_timeout_ns, ROUND_TRIPS, s->rtts.max_ns);
 }
 /* Assumed speed of a slow disk or link, about 16 MB/s. */
 enum { SERVER_NS_PER_BYTE = 64 };
@@ -372,9 +363,8 @@ static inline bool server_is_overdue(const struct server *s, struct instant dead
                                      struct instant patient_until)
 {
     enum { BACKLOG_WAIT_MAX_S = 1800 };
-    const uint64_t most_ns = s->now.ns < s->backlog_until.ns
-                                 ? BACKLOG_WAIT_MAX_S * SEC_NS
-                                 : 2 * s->config.limits.busy_timeout_ns;
+    const uint64_t most_ns = s->now.ns < s->backlog_until.ns ? BACKLOG_WAIT_MAX_S * SEC_NS
+                                                             : 2 * s->config.limits.busy_timeout_ns;
 
     return s->now.ns >= deadline.ns &&
            (s->now.ns >= patient_until.ns || s->now.ns - deadline.ns >= most_ns);
@@ -383,7 +373,7 @@ static inline bool server_is_overdue(const struct server *s, struct instant dead
 /* ---- lifecycle ---- */
 /* Initializes the shared state. `s` must be zeroed. The caller sets s->group_state_new
  * afterwards. */
-void context_begin(struct server *s, const struct server_config *config,
-                   struct instant now, struct wall wall);
+void context_begin(struct server *s, const struct server_config *config, struct instant now,
+                   struct wall wall);
 /* Frees the shared state. The caller must have freed all group states. */
 void context_free(struct server *s);

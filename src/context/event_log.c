@@ -82,8 +82,7 @@ static void remove_at(struct server *s, uint32_t i)
 static bool is_similar(const struct cluster_event *a, const struct cluster_event *b)
 {
     return a->kind == b->kind && a->until.ms + SIMILAR_WITHIN_MS > b->time.ms &&
-           b->until.ms + SIMILAR_WITHIN_MS > a->time.ms &&
-           bytes_equal(a->server, b->server);
+           b->until.ms + SIMILAR_WITHIN_MS > a->time.ms && bytes_equal(a->server, b->server);
 }
 
 /* Merges the two oldest events that are similar to `next`, if the log has too many. */

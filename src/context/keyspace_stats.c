@@ -6,13 +6,12 @@
 #include "context/context.h"
 
 const char *const error_labels[ERROR_LABELS] = {
-    "BADPOLICY", "BUSYGROUP",  "BUSYKEY",    "CLOCKSKEW", "CORRUPT",   "CROSSSLOT",
-    "DONE",      "ERR",        "EXECABORT",  "FENCED",    "FULL",      "FUTURE",
-    "GONE",      "INVALIDOBJ", "KEYSEXIST",  "LOST",      "MODE",      "MOVED",
-    "NOAUTH",    "NOGROUP",    "NOKEYSPACE", "NOLEADER",  "NOPERM",    "NOPROTO",
-    "NOQUORUM",  "NOSCRIPT",   "NOTBUSY",    "OOM",       "READONLY",  "STALE",
-    "TRYAGAIN",  "TXNABORT",   "UNBLOCKED",  "UNCERTAIN", "WRONGPASS", "WRONGTYPE",
-    "(other)",
+    "BADPOLICY", "BUSYGROUP", "BUSYKEY",  "CLOCKSKEW", "CORRUPT",   "CROSSSLOT", "DONE",
+    "ERR",       "EXECABORT", "FENCED",   "FULL",      "FUTURE",    "GONE",      "INVALIDOBJ",
+    "KEYSEXIST", "LOST",      "MODE",     "MOVED",     "NOAUTH",    "NOGROUP",   "NOKEYSPACE",
+    "NOLEADER",  "NOPERM",    "NOPROTO",  "NOQUORUM",  "NOSCRIPT",  "NOTBUSY",   "OOM",
+    "READONLY",  "STALE",     "TRYAGAIN", "TXNABORT",  "UNBLOCKED", "UNCERTAIN", "WRONGPASS",
+    "WRONGTYPE", "(other)",
 };
 
 const struct keyspace_stats *keyspace_stats_of(const struct server *s, uint32_t keyspace)
@@ -98,8 +97,7 @@ static void relabel(struct server *s)
     void *k;
 
     while (hmap_next(&t->by_id, &at, &id, &k)) {
-        const bool stays = last != 0 && id > last &&
-                           meta_keyspace(m, (uint32_t)id) != NULL;
+        const bool stays = last != 0 && id > last && meta_keyspace(m, (uint32_t)id) != NULL;
         if (keyspace_is_other(t, (uint32_t)id) && !stays)
             counters_add(&t->left_other, k, sizeof t->left_other, 1);
     }

@@ -79,8 +79,7 @@ uint64_t keyspace_stats_conflicts(const struct keyspace_stats *k);
 struct shard_counts keyspace_stats_shard_total(const struct server *s);
 
 /* Returns whether the keyspace has the label "(other)" in the metrics. */
-static inline bool keyspace_is_other(const struct keyspace_stats_table *t,
-                                     uint32_t keyspace)
+static inline bool keyspace_is_other(const struct keyspace_stats_table *t, uint32_t keyspace)
 {
     return t->last_labelled != 0 && keyspace > t->last_labelled;
 }

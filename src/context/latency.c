@@ -39,15 +39,13 @@ void latency_end(struct server *s, enum latency_event event, uint64_t id)
     if (id == 0 || l->timed != id) return;
     l->timed = 0;
     latency_add(s, event, s->now.ns - l->began.ns);
-    if (event == LATENCY_SYNC)
-        histogram_add(&s->stats.wal_sync, s->now.ns - l->began.ns, 1);
+    if (event == LATENCY_SYNC) histogram_add(&s->stats.wal_sync, s->now.ns - l->began.ns, 1);
 }
 
 /* The host runs the jobs one at a time, so a job starts when the previous job ends. */
 void latency_job_done(struct server *s, const struct kv_job *job)
 {
     latency_end(s, LATENCY_JOB, job->id);
-    if (job->is_checkpoint)
-        histogram_add(&s->stats.checkpoint, s->now.ns - s->job_began.ns, 1);
+    if (job->is_checkpoint) histogram_add(&s->stats.checkpoint, s->now.ns - s->job_began.ns, 1);
     s->job_began = s->now;
 }

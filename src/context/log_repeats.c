@@ -16,8 +16,8 @@ uint64_t notice_of(const char *address, const char *reason)
 
     while (len > 0 && address[len - 1] != ':')
         len--;
-    return hash64((struct bytes){(const uint8_t *)address, len}) ^
-           hash64(bytes_of_str(reason)) << 1;
+    return hash64((struct bytes){(const uint8_t *)address, len}) ^ hash64(bytes_of_str(reason))
+                                                                       << 1;
 }
 
 static struct notice *find(struct server *s, enum notice_kind kind, uint64_t of)
@@ -101,8 +101,8 @@ static struct notice *note(struct server *s, enum notice_kind kind, uint64_t of,
     return n;
 }
 
-void notice_event(struct server *s, enum notice_kind kind, uint64_t of,
-                  enum server_log_level level, const char *format, ...)
+void notice_event(struct server *s, enum notice_kind kind, uint64_t of, enum server_log_level level,
+                  const char *format, ...)
 {
     va_list args;
 
@@ -112,8 +112,8 @@ void notice_event(struct server *s, enum notice_kind kind, uint64_t of,
     if (is_due(s, n)) log_notice(s, n);
 }
 
-void notice_state(struct server *s, enum notice_kind kind, uint64_t of,
-                  enum server_log_level level, const char *format, ...)
+void notice_state(struct server *s, enum notice_kind kind, uint64_t of, enum server_log_level level,
+                  const char *format, ...)
 {
     struct notice *n = find(s, kind, of);
     va_list args;
@@ -136,8 +136,7 @@ void notice_state(struct server *s, enum notice_kind kind, uint64_t of,
     if (is_due(s, n)) log_notice(s, n);
 }
 
-void notice_end(struct server *s, enum notice_kind kind, uint64_t of, const char *format,
-                ...)
+void notice_end(struct server *s, enum notice_kind kind, uint64_t of, const char *format, ...)
 {
     struct notice *n = find(s, kind, of);
     char text[NOTICE_TEXT_MAX];

@@ -87,17 +87,17 @@ uint64_t notice_of(const char *address, const char *reason);
 
 /* Logs an event, subject to a rate limit. If a line with the same `kind` and subject
  * (`of`, such as a server id) was logged in the last minute, only counts the event. */
-void notice_event(struct server *s, enum notice_kind kind, uint64_t of,
-                  enum server_log_level level, const char *format, ...) PRINTF_LIKE(5, 6);
+void notice_event(struct server *s, enum notice_kind kind, uint64_t of, enum server_log_level level,
+                  const char *format, ...) PRINTF_LIKE(5, 6);
 /* Logs the start of a lasting condition (a state), such as an unreachable server, subject
  * to the rate limit. The caller may repeat the call for as long as the condition
  * lasts. */
-void notice_state(struct server *s, enum notice_kind kind, uint64_t of,
-                  enum server_log_level level, const char *format, ...) PRINTF_LIKE(5, 6);
+void notice_state(struct server *s, enum notice_kind kind, uint64_t of, enum server_log_level level,
+                  const char *format, ...) PRINTF_LIKE(5, 6);
 /* Ends the lasting condition that notice_state() reported, and logs the given line if the
  * start of the condition was logged. Does nothing if no such condition is in progress. */
-void notice_end(struct server *s, enum notice_kind kind, uint64_t of, const char *format,
-                ...) PRINTF_LIKE(4, 5);
+void notice_end(struct server *s, enum notice_kind kind, uint64_t of, const char *format, ...)
+    PRINTF_LIKE(4, 5);
 /* Logs the postponed lines that are now due, and frees unused table entries. Call this
  * periodically. */
 void notices_on_iteration(struct server *s);

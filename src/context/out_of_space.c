@@ -9,8 +9,7 @@
 #include "context/context.h"
 #include "context/event_log.h"
 
-const char *out_of_space_path(const struct server *s, const char *name, char *out,
-                              size_t out_bytes)
+const char *out_of_space_path(const struct server *s, const char *name, char *out, size_t out_bytes)
 {
     char dir[OUT_OF_SPACE_PATH_MAX] = "";
 
@@ -27,9 +26,8 @@ static void add_event(struct server *s, const char *what, int error)
     const struct bytes name = bytes_of_str(s->identity.name);
 
     if (error != 0)
-        event_log_add(s, CLUSTER_EVENT_DISK_FULL, name, BYTES_OF(""),
-                      "%s cannot write its %s: %s", s->identity.name, what,
-                      file_error_text(error));
+        event_log_add(s, CLUSTER_EVENT_DISK_FULL, name, BYTES_OF(""), "%s cannot write its %s: %s",
+                      s->identity.name, what, file_error_text(error));
     else
         event_log_add(s, CLUSTER_EVENT_DISK_WRITABLE, name, BYTES_OF(""),
                       "%s can write its %s again", s->identity.name, what);
@@ -44,14 +42,13 @@ void out_of_space_in_log(struct server *s, int error)
     add_event(s, "write-ahead log", error);
     (void)out_of_space_path(s, "wal", path, sizeof path);
     if (error != 0)
-        server_log(
-            s, LOG_ERROR,
-            "cannot extend the write-ahead log in %s: %s; %s. Until then, writes are "
-            "refused. Reads still work, and so do deletes while a little space is left",
-            path, file_error_text(error), file_error_remedy(error));
+        server_log(s, LOG_ERROR,
+                   "cannot extend the write-ahead log in %s: %s; %s. Until then, writes are "
+                   "refused. Reads still work, and so do deletes while a little space is left",
+                   path, file_error_text(error), file_error_remedy(error));
     else
-        server_log(s, LOG_INFO,
-                   "write-ahead log in %s is writable again: writes are accepted", path);
+        server_log(s, LOG_INFO, "write-ahead log in %s is writable again: writes are accepted",
+                   path);
 }
 
 void out_of_space_in_store(struct server *s, int error)
@@ -81,12 +78,11 @@ void out_of_space_is_near(struct server *s, bool is_near)
     add_event(s, "store", is_near ? ENOSPC : 0);
     (void)out_of_space_path(s, "store", path, sizeof path);
     if (is_near)
-        server_log(
-            s, LOG_ERROR,
-            "disk almost full: the store in %s needs the remaining space to reclaim "
-            "deleted data; free some disk space, or delete keys. Writes that add data "
-            "are refused; reads and deletes still work",
-            path);
+        server_log(s, LOG_ERROR,
+                   "disk almost full: the store in %s needs the remaining space to reclaim "
+                   "deleted data; free some disk space, or delete keys. Writes that add data "
+                   "are refused; reads and deletes still work",
+                   path);
     else
         server_log(s, LOG_INFO, "store in %s has enough free space again", path);
 }

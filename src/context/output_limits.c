@@ -37,8 +37,7 @@ static enum client_class class_find(struct bytes name)
     return found;
 }
 
-static const char *group_read(const struct bytes words[GROUP_WORDS],
-                              struct output_limits *limits)
+static const char *group_read(const struct bytes words[GROUP_WORDS], struct output_limits *limits)
 {
     const enum client_class class = class_find(words[0]);
     struct output_limit limit;
@@ -48,9 +47,8 @@ static const char *group_read(const struct bytes words[GROUP_WORDS],
         return "Wrong number of arguments in buffer limit configuration.";
     if (class == CLIENT_CLASSES)
         return "Invalid client class specified in buffer limit configuration.";
-    if (!parse_size(words[1], &limit.hard_bytes) ||
-        !parse_size(words[2], &limit.soft_bytes) || !parse_i64(words[3], &seconds) ||
-        seconds < 0)
+    if (!parse_size(words[1], &limit.hard_bytes) || !parse_size(words[2], &limit.soft_bytes) ||
+        !parse_i64(words[3], &seconds) || seconds < 0)
         return "Error in hard, soft or soft_seconds setting in buffer limit "
                "configuration.";
     limit.soft_seconds = (uint64_t)seconds;
@@ -74,16 +72,15 @@ const char *output_limits_read(struct bytes text, struct output_limits *limits)
     return NULL;
 }
 
-void output_limits_text(const struct output_limits *limits,
-                        char out[OUTPUT_LIMITS_TEXT_MAX])
+void output_limits_text(const struct output_limits *limits, char out[OUTPUT_LIMITS_TEXT_MAX])
 {
     size_t len = 0;
 
     for (int i = 0; i < CLIENT_CLASSES; i++) {
         const struct output_limit *l = &limits->of[i];
-        len += (size_t)snprintf(
-            out + len, OUTPUT_LIMITS_TEXT_MAX - len, "%s%s %llu %llu %llu",
-            i > 0 ? " " : "", class_names[i], (unsigned long long)l->hard_bytes,
-            (unsigned long long)l->soft_bytes, (unsigned long long)l->soft_seconds);
+        len += (size_t)snprintf(out + len, OUTPUT_LIMITS_TEXT_MAX - len, "%s%s %llu %llu %llu",
+                                i > 0 ? " " : "", class_names[i], (unsigned long long)l->hard_bytes,
+                                (unsigned long long)l->soft_bytes,
+                                (unsigned long long)l->soft_seconds);
     }
 }

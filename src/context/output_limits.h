@@ -32,5 +32,4 @@ enum { OUTPUT_LIMITS_TEXT_MAX = 256 };
  * Returns NULL on success. Otherwise changes nothing and returns Redis' error text. */
 MUST_USE const char *output_limits_read(struct bytes text, struct output_limits *limits);
 /* Formats the limits of all classes as CONFIG GET does in Redis. */
-void output_limits_text(const struct output_limits *limits,
-                        char out[OUTPUT_LIMITS_TEXT_MAX]);
+void output_limits_text(const struct output_limits *limits, char out[OUTPUT_LIMITS_TEXT_MAX]);

@@ -30,7 +30,6 @@ static bool starts_with(const char *text, struct bytes prefix)
 
 bool address_is_loopback(const char *address)
 {
-    return starts_with(address, BYTES_OF("127.")) ||
-           starts_with(address, BYTES_OF("[::1]")) ||
+    return starts_with(address, BYTES_OF("127.")) || starts_with(address, BYTES_OF("[::1]")) ||
            starts_with(address, BYTES_OF("[::ffff:127."));
 }

@@ -47,11 +47,9 @@ static bool is_permission_rule(struct bytes word)
                                            "skip-sanitize-payload",
                                            NULL};
 
-    if (word.len > 0 && word.at[0] == '(')
-        word = (struct bytes){word.at + 1, word.len - 1};
+    if (word.len > 0 && word.at[0] == '(') word = (struct bytes){word.at + 1, word.len - 1};
     if (word.len > 0 && word.at[word.len - 1] == ')') word.len--;
-    if (word.len == 0 || is_in(word.at[0], "~%&") || is_one_of(word, keywords))
-        return true;
+    if (word.len == 0 || is_in(word.at[0], "~%&") || is_one_of(word, keywords)) return true;
     /* A generated password can start with + or -, but also has digits or mixed case. */
     bool has_lower = false, has_upper = false;
     for (size_t i = 1; i < word.len; i++) {
@@ -68,18 +66,15 @@ static bool is_permission_rule(struct bytes word)
 static struct bytes take_word(struct bytes *text)
 {
     const uint8_t *space = text->len > 0 ? memchr(text->at, ' ', text->len) : NULL;
-    const struct bytes word = {text->at,
-                               space != NULL ? (size_t)(space - text->at) : text->len};
+    const struct bytes word = {text->at, space != NULL ? (size_t)(space - text->at) : text->len};
 
-    *text = space != NULL ? (struct bytes){space + 1, text->len - word.len - 1}
-                          : BYTES_OF("");
+    *text = space != NULL ? (struct bytes){space + 1, text->len - word.len - 1} : BYTES_OF("");
     return word;
 }
 
 static bool is_secret_in_acl(const struct bytes *args, uint32_t i)
 {
-    if (i == 1 || !bytes_equal_nocase(args[1], "setuser"))
-        return is_password_rule(args[i]);
+    if (i == 1 || !bytes_equal_nocase(args[1], "setuser")) return is_password_rule(args[i]);
     if (i == 2) return is_password_rule(args[2]) || contains(args[2], ' ');
     /* One argument may hold a whole selector. */
     for (struct bytes rest = args[i]; rest.len > 0;)
@@ -148,8 +143,7 @@ static bool is_secret_in_unknown(const struct bytes *args, uint32_t i)
         struct bytes rest = args[k];
         if (rest.len > BYTES_EXAMINED) rest.len = BYTES_EXAMINED;
         while (rest.len > 0)
-            if (announces_password(take_word(&rest)) && (k < i || rest.len > 0))
-                return true;
+            if (announces_password(take_word(&rest)) && (k < i || rest.len > 0)) return true;
     }
     return false;
 }
@@ -159,52 +153,29 @@ static bool is_secret_in_unknown(const struct bytes *args, uint32_t i)
 static bool is_harmless(const struct command *command)
 {
     static const bool harmless[COMMAND_END] = {
-        [COMMAND_ACL_DELUSER] = true,
-        [COMMAND_ACL_DRYRUN] = true,
-        [COMMAND_ACL_GETUSER] = true,
-        [COMMAND_ACL_LOG] = true,
-        [COMMAND_ACL_SETUSER] = true,
-        [COMMAND_BACKUP_BEGIN] = true,
-        [COMMAND_BACKUP_HOLD] = true,
-        [COMMAND_CLIENT_IMPORT] = true,
-        [COMMAND_CLIENT_KILL] = true,
-        [COMMAND_CLIENT_LIST] = true,
-        [COMMAND_CLIENT_NO_EVICT] = true,
-        [COMMAND_CLIENT_PAUSE] = true,
-        [COMMAND_CLIENT_UNBLOCK] = true,
-        [COMMAND_CONFIG_GET] = true,
-        [COMMAND_CONFIG_SET] = true,
-        [COMMAND_CONFLICTS] = true,
-        [COMMAND_FAILOVER] = true,
-        [COMMAND_KEYSPACE_ALTER] = true,
-        [COMMAND_KEYSPACE_CANCEL] = true,
-        [COMMAND_KEYSPACE_CHECK] = true,
-        [COMMAND_KEYSPACE_CREATE] = true,
-        [COMMAND_KEYSPACE_DIGEST] = true,
-        [COMMAND_KEYSPACE_DROP] = true,
-        [COMMAND_KEYSPACE_FEED] = true,
-        [COMMAND_KEYSPACE_FLUSH] = true,
-        [COMMAND_KEYSPACE_HEALTH] = true,
-        [COMMAND_KEYSPACE_INFO] = true,
-        [COMMAND_LATENCY_HISTOGRAM] = true,
-        [COMMAND_LATENCY_HISTORY] = true,
-        [COMMAND_LATENCY_RESET] = true,
-        [COMMAND_LOCK_LIST] = true,
-        [COMMAND_MIRROR_RESET] = true,
-        [COMMAND_MIRROR_STATUS] = true,
-        [COMMAND_MIRROR_SWAPDB] = true,
-        [COMMAND_MIRROR_WRITTEN] = true,
-        [COMMAND_SENTINEL_GET_MASTER_ADDR_BY_NAME] = true,
-        [COMMAND_SENTINEL_MASTER] = true,
-        [COMMAND_SENTINEL_REPLICAS] = true,
-        [COMMAND_SENTINEL_SENTINELS] = true,
-        [COMMAND_SENTINEL_SLAVES] = true,
-        [COMMAND_SERVER_ACTIVATE] = true,
-        [COMMAND_SERVER_DRAIN] = true,
-        [COMMAND_SERVER_REMOVE] = true,
-        [COMMAND_SERVER_REPLACE] = true,
-        [COMMAND_SHARD_LIST] = true,
-        [COMMAND_SHUTDOWN] = true,
+        [COMMAND_ACL_DELUSER] = true,        [COMMAND_ACL_DRYRUN] = true,
+        [COMMAND_ACL_GETUSER] = true,        [COMMAND_ACL_LOG] = true,
+        [COMMAND_ACL_SETUSER] = true,        [COMMAND_BACKUP_BEGIN] = true,
+        [COMMAND_BACKUP_HOLD] = true,        [COMMAND_CLIENT_IMPORT] = true,
+        [COMMAND_CLIENT_KILL] = true,        [COMMAND_CLIENT_LIST] = true,
+        [COMMAND_CLIENT_NO_EVICT] = true,    [COMMAND_CLIENT_PAUSE] = true,
+        [COMMAND_CLIENT_UNBLOCK] = true,     [COMMAND_CONFIG_GET] = true,
+        [COMMAND_CONFIG_SET] = true,         [COMMAND_CONFLICTS] = true,
+        [COMMAND_FAILOVER] = true,           [COMMAND_KEYSPACE_ALTER] = true,
+        [COMMAND_KEYSPACE_CANCEL] = true,    [COMMAND_KEYSPACE_CHECK] = true,
+        [COMMAND_KEYSPACE_CREATE] = true,    [COMMAND_KEYSPACE_DIGEST] = true,
+        [COMMAND_KEYSPACE_DROP] = true,      [COMMAND_KEYSPACE_FEED] = true,
+        [COMMAND_KEYSPACE_FLUSH] = true,     [COMMAND_KEYSPACE_HEALTH] = true,
+        [COMMAND_KEYSPACE_INFO] = true,      [COMMAND_LATENCY_HISTOGRAM] = true,
+        [COMMAND_LATENCY_HISTORY] = true,    [COMMAND_LATENCY_RESET] = true,
+        [COMMAND_LOCK_LIST] = true,          [COMMAND_MIRROR_RESET] = true,
+        [COMMAND_MIRROR_STATUS] = true,      [COMMAND_MIRROR_SWAPDB] = true,
+        [COMMAND_MIRROR_WRITTEN] = true,     [COMMAND_SENTINEL_GET_MASTER_ADDR_BY_NAME] = true,
+        [COMMAND_SENTINEL_MASTER] = true,    [COMMAND_SENTINEL_REPLICAS] = true,
+        [COMMAND_SENTINEL_SENTINELS] = true, [COMMAND_SENTINEL_SLAVES] = true,
+        [COMMAND_SERVER_ACTIVATE] = true,    [COMMAND_SERVER_DRAIN] = true,
+        [COMMAND_SERVER_REMOVE] = true,      [COMMAND_SERVER_REPLACE] = true,
+        [COMMAND_SHARD_LIST] = true,         [COMMAND_SHUTDOWN] = true,
         [COMMAND_SLOWLOG_GET] = true,
     };
 
@@ -215,23 +186,20 @@ static bool is_harmless(const struct command *command)
 static bool is_name_or_key(const struct command *command, uint32_t n_args, uint32_t i)
 {
     const int64_t first = command->first_key;
-    const int64_t last = command->last_key +
-                         (command->last_key < 0 ? (int64_t)n_args : 0);
+    const int64_t last = command->last_key + (command->last_key < 0 ? (int64_t)n_args : 0);
 
     if (i == 0 || (i == 1 && command_is_subcommand(command))) return true;
     return first > 0 && command_arity_ok(command, n_args) && i >= first && i <= last &&
            (i - first) % command->step == 0;
 }
 
-static bool is_secret(const struct bytes *args, uint32_t n_args, uint32_t i,
-                      bool hides_values)
+static bool is_secret(const struct bytes *args, uint32_t n_args, uint32_t i, bool hides_values)
 {
     const struct command *container, *command = command_find(args, n_args, &container);
 
     if (command == NULL && hides_values) return true;
     /* The name of an unknown subcommand is judged by itself. */
-    if (command == NULL && container != NULL && i == 1)
-        return is_secret_in_unknown(args + 1, 0);
+    if (command == NULL && container != NULL && i == 1) return is_secret_in_unknown(args + 1, 0);
     if (command == NULL) return is_secret_in_unknown(args, i);
     if (i == 0) return false;
     if ((hides_values || command_is_own(command)) && !is_harmless(command))
@@ -249,23 +217,18 @@ static uint32_t inner_command_at(const struct bytes *args, uint32_t n_args)
     static const char *const key_queries[] = {"getkeys", "getkeysandflags", NULL};
 
     if (n_args < 3) return 0;
-    if (bytes_equal_nocase(args[0], "acl") && bytes_equal_nocase(args[1], "dryrun"))
-        return 3;
-    return bytes_equal_nocase(args[0], "command") && is_one_of(args[1], key_queries) ? 2
-                                                                                     : 0;
+    if (bytes_equal_nocase(args[0], "acl") && bytes_equal_nocase(args[1], "dryrun")) return 3;
+    return bytes_equal_nocase(args[0], "command") && is_one_of(args[1], key_queries) ? 2 : 0;
 }
 
-static struct bytes redact(const struct bytes *args, uint32_t n_args, uint32_t i,
-                           bool hides_values)
+static struct bytes redact(const struct bytes *args, uint32_t n_args, uint32_t i, bool hides_values)
 {
     uint32_t from = inner_command_at(args, n_args);
 
     check(i < n_args);
     if (i < from) from = 0;
-    const bool is_nested_twice = from > 0 &&
-                                 inner_command_at(args + from, n_args - from) > 0;
-    return is_nested_twice ||
-                   is_secret(args + from, n_args - from, i - from, hides_values)
+    const bool is_nested_twice = from > 0 && inner_command_at(args + from, n_args - from) > 0;
+    return is_nested_twice || is_secret(args + from, n_args - from, i - from, hides_values)
                ? BYTES_OF(REDACTED)
                : args[i];
 }

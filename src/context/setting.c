@@ -14,10 +14,8 @@
 
 /* The log levels. Redis' names for them are accepted too. */
 static const struct setting_word log_levels[] = {
-    {"debug", LOG_DEBUG},     {"info", LOG_INFO},
-    {"warn", LOG_WARNING},    {"error", LOG_ERROR},
-    {"verbose", LOG_DEBUG},   {"notice", LOG_INFO},
-    {"warning", LOG_WARNING}, {NULL, 0},
+    {"debug", LOG_DEBUG},   {"info", LOG_INFO},   {"warn", LOG_WARNING},    {"error", LOG_ERROR},
+    {"verbose", LOG_DEBUG}, {"notice", LOG_INFO}, {"warning", LOG_WARNING}, {NULL, 0},
 };
 static const struct setting_word presents[] = {
     {"auto", PRESENT_AUTO},
@@ -67,8 +65,8 @@ static const struct setting_word audit_classes[] = {
 };
 static const struct setting_word switches[] = {{"yes", 1}, {"no", 0}, {NULL, 0}};
 
-#define LIMIT_OF(field, unit)                                                            \
-    .limit_at = offsetof(struct server_limits, field),                                   \
+#define LIMIT_OF(field, unit)                                                                      \
+    .limit_at = offsetof(struct server_limits, field),                                             \
     .limit_bytes = sizeof(((struct server_limits *)0)->field), .limit_unit = (unit)
 #define LIMIT(field) LIMIT_OF(field, 1)
 #define LIMIT_MS(field) LIMIT_OF(field, MS_NS)
@@ -168,8 +166,7 @@ static bool read_percent(struct bytes text, uint64_t *out)
     uint64_t percent;
 
     if (text.len == 0 || text.at[text.len - 1] != '%') return false;
-    if (!read_count((struct bytes){text.at, text.len - 1}, &percent) || percent > 100)
-        return false;
+    if (!read_count((struct bytes){text.at, text.len - 1}, &percent) || percent > 100) return false;
     *out = percent == 0 ? 0 : SERVER_PERCENT | percent;
     return true;
 }
@@ -226,16 +223,15 @@ static const char *word_of(const struct setting *at, uint64_t v)
     return w->word != NULL ? w->word : "";
 }
 
-static void word_set_text(const struct setting *at, uint64_t v,
-                          char out[SETTING_TEXT_MAX])
+static void word_set_text(const struct setting *at, uint64_t v, char out[SETTING_TEXT_MAX])
 {
     size_t len = 0;
 
     snprintf(out, SETTING_TEXT_MAX, "none");
     for (const struct setting_word *w = at->words; w->word != NULL; w++) {
         if ((v & w->value) == 0) continue;
-        len += (size_t)snprintf(out + len, SETTING_TEXT_MAX - len, "%s%s",
-                                len > 0 ? "," : "", w->word);
+        len += (size_t)snprintf(out + len, SETTING_TEXT_MAX - len, "%s%s", len > 0 ? "," : "",
+                                w->word);
         check(len < SETTING_TEXT_MAX);
     }
 }
@@ -251,8 +247,7 @@ void setting_text(const struct setting *at, uint64_t v, char out[SETTING_TEXT_MA
     else if (at->kind == SETTING_IS_SHARE && (v & SERVER_PERCENT) != 0)
         snprintf(out, SETTING_TEXT_MAX, "%u%%", (unsigned)(v & ~SERVER_PERCENT));
     else if (at->kind == SETTING_IS_MICROS)
-        snprintf(out, SETTING_TEXT_MAX, "%lld",
-                 v == UINT64_MAX ? -1LL : (long long)(v / 1000));
+        snprintf(out, SETTING_TEXT_MAX, "%lld", v == UINT64_MAX ? -1LL : (long long)(v / 1000));
     else
         snprintf(out, SETTING_TEXT_MAX, "%llu",
                  (unsigned long long)(at->kind == SETTING_IS_TIME ? v / MS_NS : v));
@@ -276,8 +271,8 @@ void setting_plain(const struct setting *at, uint64_t v, char out[SETTING_TEXT_M
     setting_text(at, v, out);
     for (size_t i = 0; v != 0 && i < sizeof units / sizeof units[0]; i++) {
         if (units[i].kind != kind || v % units[i].scale != 0) continue;
-        snprintf(out, SETTING_TEXT_MAX, "%llu%s",
-                 (unsigned long long)(v / units[i].scale), units[i].unit);
+        snprintf(out, SETTING_TEXT_MAX, "%llu%s", (unsigned long long)(v / units[i].scale),
+                 units[i].unit);
         return;
     }
 }
@@ -318,13 +313,12 @@ void setting_wanted(const struct setting *at, char out[SETTING_WANTED_MAX])
         return;
     }
     if (at->kind == SETTING_IS_EVENTS) {
-        snprintf(out, SETTING_WANTED_MAX,
-                 "a combination of the letters A%s, such as KEA or Ex", EVENT_LETTERS);
+        snprintf(out, SETTING_WANTED_MAX, "a combination of the letters A%s, such as KEA or Ex",
+                 EVENT_LETTERS);
         return;
     }
     if (at->kind == SETTING_IS_SHARE) {
-        snprintf(out, SETTING_WANTED_MAX,
-                 "a size such as 512mb, or a percentage up to 100%%");
+        snprintf(out, SETTING_WANTED_MAX, "a size such as 512mb, or a percentage up to 100%%");
         return;
     }
     setting_plain(at, at->least, least);
@@ -333,9 +327,8 @@ void setting_wanted(const struct setting *at, char out[SETTING_WANTED_MAX])
              at->kind == SETTING_IS_SIZE ? "a size from %s to %s, such as 512mb or 2gb"
              : at->kind == SETTING_IS_TIME
                  ? "a time from %s to %s; a number without a unit is in milliseconds"
-             : at->kind == SETTING_IS_MICROS
-                 ? "-1 or a number of microseconds from %s to %s"
-                 : "a number from %s to %s",
+             : at->kind == SETTING_IS_MICROS ? "-1 or a number of microseconds from %s to %s"
+                                             : "a number from %s to %s",
              least, most);
 }
 

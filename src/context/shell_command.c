@@ -35,8 +35,7 @@ bool shell_put_operand(struct buf *out, struct bytes word)
     return word.len > 0 && word.at[0] != '-' && shell_put_word(out, word);
 }
 
-static bool setting_text(const struct server *s, const char *name, char *out,
-                         size_t out_bytes)
+static bool setting_text(const struct server *s, const char *name, char *out, size_t out_bytes)
 {
     return s->config.config_get != NULL &&
            s->config.config_get(s->config.world, name, out, out_bytes);
@@ -53,17 +52,15 @@ void shell_put_tls_options(const struct server *s, struct buf *out)
 {
     static const struct {
         const char *option, *setting;
-    } files[] = {{"--cacert", "tls-ca-cert-file"},
-                 {"--cert", "tls-cert-file"},
-                 {"--key", "tls-key-file"}};
+    } files[] = {
+        {"--cacert", "tls-ca-cert-file"}, {"--cert", "tls-cert-file"}, {"--key", "tls-key-file"}};
     const size_t n = setting_is(s, "tls-auth-clients", "yes") ? 3 : 1;
     char path[PATH_TEXT_MAX];
 
     if (!setting_is(s, "tls-clients", "require")) return;
     buf_putf(out, " --tls");
     for (size_t i = 0; i < n; i++) {
-        if (!setting_text(s, files[i].setting, path, sizeof path) || path[0] == 0)
-            continue;
+        if (!setting_text(s, files[i].setting, path, sizeof path) || path[0] == 0) continue;
         const size_t start = out->len;
         buf_putf(out, " %s", files[i].option);
         /* Without the option, the command fails with an error that names the option. */
@@ -77,7 +74,7 @@ void shell_log_tls_options(struct server *s)
 
     shell_put_tls_options(s, &options);
     if (options.len > 0)
-        server_log(s, LOG_INFO, "TLS is required, so add to that command:%.*s",
-                   (int)options.len, (const char *)options.at);
+        server_log(s, LOG_INFO, "TLS is required, so add to that command:%.*s", (int)options.len,
+                   (const char *)options.at);
     buf_free(&options);
 }

@@ -18,5 +18,4 @@ enum { TOMBSTONE_KEY_BYTES = 5 };
 void tombstone_key(struct group_id group, uint8_t key[TOMBSTONE_KEY_BYTES]);
 /* Returns whether a replica of the Raft group was removed from this server. If so, sets
  * *promises to that replica's last Raft term and vote. `promises` may be NULL. */
-bool tombstone_find(const struct server *s, struct group_id group,
-                    struct bytes *promises);
+bool tombstone_find(const struct server *s, struct group_id group, struct bytes *promises);

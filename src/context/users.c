@@ -105,16 +105,15 @@ static bool add(struct users *next, struct user_entry entry)
 
 /* Adds a stored user to `next`. An unchanged user is shared with the current set, so that
  * a change decodes and disturbs only the users that it affects. */
-static bool add_stored(const struct server *s, struct users *next,
-                       struct meta_user stored)
+static bool add_stored(const struct server *s, struct users *next, struct meta_user stored)
 {
     const struct user_entry *current = users_entry(s, stored.name);
     const bool is_same = current != NULL && bytes_equal(current->encoded, stored.encoded);
 
-    return add(next, (struct user_entry){
-                         is_same ? current->user
-                                 : acl_user_decode(s->mem, stored.name, stored.encoded),
-                         stored.created, stored.encoded});
+    return add(next,
+               (struct user_entry){is_same ? current->user
+                                           : acl_user_decode(s->mem, stored.name, stored.encoded),
+                                   stored.created, stored.encoded});
 }
 
 /* Fills next->entries from next->enforced. Returns false if a user is unreadable. */
@@ -129,12 +128,10 @@ static bool build(const struct server *s, struct users *next)
         next->capacity++;
     next->entries = mem_alloc(s->mem, next->capacity * sizeof *next->entries);
     for (struct cursor in = meta_users_open(record); ok && meta_users_next(&in, &stored);)
-        if (bytes_compare(stored.name, META_USER_DEFAULT) < 0)
-            ok = add_stored(s, next, stored);
+        if (bytes_compare(stored.name, META_USER_DEFAULT) < 0) ok = add_stored(s, next, stored);
     ok = ok && add(next, (struct user_entry){.user = default_of(s, record)});
     for (struct cursor in = meta_users_open(record); ok && meta_users_next(&in, &stored);)
-        if (bytes_compare(stored.name, META_USER_DEFAULT) > 0)
-            ok = add_stored(s, next, stored);
+        if (bytes_compare(stored.name, META_USER_DEFAULT) > 0) ok = add_stored(s, next, stored);
     return ok;
 }
 

@@ -13,8 +13,7 @@ static inline bool user_may_have_globs(const struct acl_user *user)
 {
     const struct acl_selector *root = &user->selectors[0];
 
-    return user->n_selectors > 1 || root->keys.globs != NULL ||
-           root->channels.globs != NULL;
+    return user->n_selectors > 1 || root->keys.globs != NULL || root->channels.globs != NULL;
 }
 
 /* Works like acl_check(), and counts the matching toward the iteration's time limit. */
@@ -31,21 +30,18 @@ static inline bool users_check_globs(const struct server *s, const struct acl_us
 
 /* Works like acl_check(), including the rule for numbered databases. */
 static inline bool users_check(const struct server *s, const struct acl_user *user,
-                               const struct command *c, const struct bytes *args,
-                               uint32_t n_args, struct acl_denial *denial)
+                               const struct command *c, const struct bytes *args, uint32_t n_args,
+                               struct acl_denial *denial)
 {
-    if (!(UNLIKELY(user_may_have_globs(user))
-              ? users_check_globs(s, user, c, args, n_args, denial)
-              : acl_check(user, c, args, n_args, denial)))
+    if (!(UNLIKELY(user_may_have_globs(user)) ? users_check_globs(s, user, c, args, n_args, denial)
+                                              : acl_check(user, c, args, n_args, denial)))
         return false;
     if (LIKELY(c->flags & CF_SHARD)) return true;
 
     uint32_t access;
     const uint32_t at = acl_keyspace_argument(c, &access);
-    const struct meta_keyspace *k = at != 0 ? meta_keyspace_named(&s->meta, args[at])
-                                            : NULL;
-    if (k == NULL || !k->policy.numbered ||
-        acl_check_with_key(user, c, args, n_args, NULL, access))
+    const struct meta_keyspace *k = at != 0 ? meta_keyspace_named(&s->meta, args[at]) : NULL;
+    if (k == NULL || !k->policy.numbered || acl_check_with_key(user, c, args, n_args, NULL, access))
         return true;
     *denial = (struct acl_denial){ACL_DENIED_KEY, BYTES_OF("*"), ACL_ALL_KEYS};
     return false;

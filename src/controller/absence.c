@@ -68,8 +68,7 @@ void absence_report(struct server *s)
         const struct server_id to = s->meta.servers[i]->id;
         size_t start;
         if (peer_way(s, to).v == 0) continue;
-        struct buf *body = peer_say(s, to, (struct group_id){META_GROUP}, MESSAGE_ABSENCE,
-                                    &start);
+        struct buf *body = peer_say(s, to, (struct group_id){META_GROUP}, MESSAGE_ABSENCE, &start);
         if (body == NULL) continue;
         buf_put(body, rows.at, rows.len);
         peer_said(s, to, start);
@@ -82,8 +81,7 @@ bool absence_message(struct server *s, const struct heard *heard)
     struct controller *st = s->controller;
     const size_t len = heard->body.len;
 
-    if (len == 0 || len % ROW_BYTES != 0 || len / ROW_BYTES > META_SERVERS_MAX)
-        return false;
+    if (len == 0 || len % ROW_BYTES != 0 || len / ROW_BYTES > META_SERVERS_MAX) return false;
     /* Only the meta leader sends reports of unreachable servers. If this server is now
      * the meta leader, the report is a late one from the previous leader, so ignore the
      * report. */

@@ -53,8 +53,8 @@ static bool is_blocked(const struct server *s, const struct group_state *gs,
 }
 
 /* Returns whether the command was sent. */
-static bool send_command(struct server *s, struct group_state *gs,
-                         const struct meta_shard *record, enum meta_command_kind kind)
+static bool send_command(struct server *s, struct group_state *gs, const struct meta_shard *record,
+                         enum meta_command_kind kind)
 {
     struct integrity *in = integrity_of(s, gs);
     const struct meta_command command = {.kind = kind,
@@ -67,20 +67,16 @@ static bool send_command(struct server *s, struct group_state *gs,
     return true;
 }
 
-void blocked_change_step(struct server *s, struct group_state *gs,
-                         const struct meta_shard *record)
+void blocked_change_step(struct server *s, struct group_state *gs, const struct meta_shard *record)
 {
-    const bool is_postponed = record->is_postponed &&
-                              meta_server_has(record, s->identity.server);
+    const bool is_postponed = record->is_postponed && meta_server_has(record, s->identity.server);
 
     if (is_postponed) group_state_watch(s, gs);
-    if (gs->shard == NULL || gs->controller->retiring != RETIRE_NOT ||
-        s->phase != PHASE_RUNNING)
+    if (gs->shard == NULL || gs->controller->retiring != RETIRE_NOT || s->phase != PHASE_RUNNING)
         return;
     if (is_postponed && integrity_local(s, gs) == INTEGRITY_HEALTHY)
         (void)send_command(s, gs, record, META_COMMAND_RESUME);
-    if (!is_blocked(s, gs, record) || !send_command(s, gs, record, META_COMMAND_POSTPONE))
-        return;
+    if (!is_blocked(s, gs, record) || !send_command(s, gs, record, META_COMMAND_POSTPONE)) return;
     /* The operator needs all corrupt keys in the log. */
     if (!shard_is_scrubbing(gs->shard)) shard_scrub_start(gs->shard);
     group_state_touch(s, gs);

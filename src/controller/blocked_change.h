@@ -11,5 +11,4 @@
 #include "controller/controller.h"
 
 /* Sends POSTPONE or RESUME if that is due. Call this periodically while the group is watched. */
-void blocked_change_step(struct server *s, struct group_state *gs,
-                         const struct meta_shard *record);
+void blocked_change_step(struct server *s, struct group_state *gs, const struct meta_shard *record);

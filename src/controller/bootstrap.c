@@ -53,9 +53,8 @@ struct bootstrap {
     struct instant empty_since;
     uint32_t joins; /* Counts the choices of a member, so that each member is tried. */
     char problem[PROBE_TEXT_MAX]; /* What needs an operator's attention, or empty. */
-    char
-        refusal[PROBE_TEXT_MAX]; /* The cluster's last reason not to admit this server. */
-    char status[STATUS_MAX];     /* The text that s->waits_for points to. */
+    char refusal[PROBE_TEXT_MAX]; /* The cluster's last reason not to admit this server. */
+    char status[STATUS_MAX];      /* The text that s->waits_for points to. */
 };
 
 static struct bootstrap *state_of(struct server *s)
@@ -74,13 +73,12 @@ void bootstrap_free(struct server *s)
 /* ---- evaluating a round ---- */
 
 /* Appends "ADDRESS what detail" to a list of problems. A full list ends with "...". */
-static void add_problem(char list[PROBE_TEXT_MAX], const struct probe *p,
-                        const char *what, const char *detail)
+static void add_problem(char list[PROBE_TEXT_MAX], const struct probe *p, const char *what,
+                        const char *detail)
 {
     const size_t len = strlen(list);
-    const int added = snprintf(list + len, PROBE_TEXT_MAX - len, "%s%.*s %s%s",
-                               len > 0 ? "; " : "", (int)p->address.len,
-                               (const char *)p->address.at, what, detail);
+    const int added = snprintf(list + len, PROBE_TEXT_MAX - len, "%s%.*s %s%s", len > 0 ? "; " : "",
+                               (int)p->address.len, (const char *)p->address.at, what, detail);
 
     if (len + (size_t)added >= PROBE_TEXT_MAX)
         memcpy(list + PROBE_TEXT_MAX - sizeof "...", "...", sizeof "...");
@@ -89,8 +87,7 @@ static void add_problem(char list[PROBE_TEXT_MAX], const struct probe *p,
 static bool repeats_name(const struct probes *all, const struct probe *p)
 {
     for (const struct probe *other = all->at; other < p; other++)
-        if (other->result == PROBE_EMPTY && strcmp(other->name, p->name) == 0)
-            return true;
+        if (other->result == PROBE_EMPTY && strcmp(other->name, p->name) == 0) return true;
     return false;
 }
 
@@ -105,8 +102,7 @@ static void list_problems(const struct server *s, struct probes *all)
         } else if (p->result == PROBE_OBJECTS && s->identity.server.v == 0) {
             add_problem(all->problem, p, "", p->text);
         } else if (p->result == PROBE_EMPTY && repeats_name(all, p)) {
-            add_problem(all->problem, p,
-                        "has the same server name as another address: ", p->name);
+            add_problem(all->problem, p, "has the same server name as another address: ", p->name);
         }
     }
 }
@@ -140,8 +136,7 @@ static bool is_founder(const struct server *s, const struct probes *all)
 
 /* Records a round that found all servers empty. Returns whether an earlier round found
  * the same processes empty, long enough before this round began. */
-static bool confirms_empty(const struct server *s, struct bootstrap *b,
-                           const struct probes *all)
+static bool confirms_empty(const struct server *s, struct bootstrap *b, const struct probes *all)
 {
     uint64_t processes = 0;
 
@@ -209,8 +204,7 @@ static bool is_joining(const struct server *s)
     return s->identity.server.v == 0 && all->member.len > 0;
 }
 
-static void describe(const struct server *s, const struct bootstrap *b,
-                     char out[STATUS_MAX])
+static void describe(const struct server *s, const struct bootstrap *b, char out[STATUS_MAX])
 {
     const char *separator = b->problem[0] != 0 ? "; " : "";
 
@@ -220,8 +214,7 @@ static void describe(const struct server *s, const struct bootstrap *b,
                  "replicas%s%s",
                  s->meta.cluster.forming, separator, b->problem);
     else if (s->identity.server.v != 0)
-        snprintf(out, STATUS_MAX, "waiting for the cluster metadata%s%s", separator,
-                 b->problem);
+        snprintf(out, STATUS_MAX, "waiting for the cluster metadata%s%s", separator, b->problem);
     else if (is_joining(s))
         snprintf(out, STATUS_MAX, "waiting to join the existing cluster%s%s",
                  b->refusal[0] != 0 ? ": " : "", b->refusal);
@@ -230,8 +223,8 @@ static void describe(const struct server *s, const struct bootstrap *b,
                  "waiting for a cluster: this server has no data. If the cluster is new, "
                  "start all servers in --join and run `sennit cluster init --server "
                  "%.*s`%s%s",
-                 (int)s->config.advertise_client.len,
-                 (const char *)s->config.advertise_client.at, separator, b->problem);
+                 (int)s->config.advertise_client.len, (const char *)s->config.advertise_client.at,
+                 separator, b->problem);
 }
 
 /* Updates s->waits_for, and logs a new text. A refused join request is logged by

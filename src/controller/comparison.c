@@ -43,8 +43,8 @@ void comparison_free(struct server *s, struct integrity *in)
 
 /* ---- each member ---- */
 
-static enum raft_verdict verdict_of(const struct integrity_compare *request,
-                                    uint64_t hash, enum raft_verdict before)
+static enum raft_verdict verdict_of(const struct integrity_compare *request, uint64_t hash,
+                                    enum raft_verdict before)
 {
     if (request->outcome == OUTCOME_MAJORITY)
         return hash == request->hash ? RAFT_VERDICT_NONE : RAFT_VERDICT_DIVERGED;
@@ -61,8 +61,8 @@ static bool has_other_members(const struct group_state *gs)
 }
 
 /* Executes a COMPARE for the local replica. */
-static struct integrity_digest serve(struct server *s, struct group_state *gs,
-                                     uint64_t id, const struct integrity_compare *request)
+static struct integrity_digest serve(struct server *s, struct group_state *gs, uint64_t id,
+                                     const struct integrity_compare *request)
 {
     struct integrity *in = gs->controller->integrity;
     struct integrity_digest digest = {0};
@@ -75,8 +75,8 @@ static struct integrity_digest serve(struct server *s, struct group_state *gs,
     digest.progress = shard_digest_progress(gs->shard, &digest.hash);
     if (request->outcome == OUTCOME_PENDING) return digest;
     if (in->compared_id == id && digest.progress == DIGEST_KNOWN) {
-        shard_set_verdict(gs->shard, verdict_of(request, digest.hash,
-                                                raft_verdict(shard_raft(gs->shard))));
+        shard_set_verdict(gs->shard,
+                          verdict_of(request, digest.hash, raft_verdict(shard_raft(gs->shard))));
         if (request->outcome == OUTCOME_MAJORITY && digest.hash == request->hash &&
             has_other_members(gs))
             shard_confirm_digest(gs->shard);
@@ -102,13 +102,10 @@ void comparison_message(struct server *s, struct group_state *gs, struct server_
 
     if (m->kind == INTEGRITY_DIGEST) {
         for (uint32_t i = 0; c != NULL && c->id == m->id && i < c->n; i++)
-            if (c->members[i].id.v == from.v)
-                take_digest(s, c, &c->members[i], m->digest);
+            if (c->members[i].id.v == from.v) take_digest(s, c, &c->members[i], m->digest);
     } else if (!shard_is_site(gs->shard) && from.v == shard_leader(gs->shard).v) {
         const struct integrity_message reply = {
-            .kind = INTEGRITY_DIGEST,
-            .id = m->id,
-            .digest = serve(s, gs, m->id, &m->compare)};
+            .kind = INTEGRITY_DIGEST, .id = m->id, .digest = serve(s, gs, m->id, &m->compare)};
         integrity_send(s, from, gs->group, &reply);
     }
 }
@@ -125,10 +122,10 @@ static void start(struct server *s, struct group_state *gs, uint32_t attempts)
     c->request.index = info.last.v;
     c->attempts = attempts + 1;
     for (c->n = 0; c->n < n; c->n++)
-        c->members[c->n] = (struct member){
-            .id = c->n < members->n_voters ? members->voters[c->n]
-                                           : members->learners[c->n - members->n_voters],
-            .heard = s->now};
+        c->members[c->n] = (struct member){.id = c->n < members->n_voters
+                                                     ? members->voters[c->n]
+                                                     : members->learners[c->n - members->n_voters],
+                                           .heard = s->now};
     comparison_free(s, gs->controller->integrity);
     gs->controller->integrity->comparison = c;
 }
@@ -137,9 +134,8 @@ static void start(struct server *s, struct group_state *gs, uint32_t attempts)
 static bool waits_for(const struct server *s, const struct comparison *c,
                       const struct member *member)
 {
-    const enum integrity_progress open = c->request.outcome == OUTCOME_PENDING
-                                             ? DIGEST_PENDING
-                                             : DIGEST_KNOWN;
+    const enum integrity_progress open = c->request.outcome == OUTCOME_PENDING ? DIGEST_PENDING
+                                                                               : DIGEST_KNOWN;
 
     return member->digest.progress == open &&
            (member->id.v == s->identity.server.v ||
@@ -177,8 +173,7 @@ static uint32_t count_equal(const struct comparison *c, uint64_t hash)
     uint32_t n = 0;
 
     for (uint32_t i = 0; i < c->n; i++)
-        n += c->members[i].digest.progress == DIGEST_KNOWN &&
-             c->members[i].digest.hash == hash;
+        n += c->members[i].digest.progress == DIGEST_KNOWN && c->members[i].digest.hash == hash;
     return n;
 }
 
@@ -236,9 +231,8 @@ static bool needs_recount(const struct server *s, struct group_state *gs)
 {
     const struct integrity *in = gs->controller->integrity;
 
-    return in->status.is_blocked && s->now.ns >= in->recount_at.ns &&
-           group_state_leads(gs) && !shard_is_site(gs->shard) &&
-           store_corruption(shard_store(gs->shard)).lacks_records &&
+    return in->status.is_blocked && s->now.ns >= in->recount_at.ns && group_state_leads(gs) &&
+           !shard_is_site(gs->shard) && store_corruption(shard_store(gs->shard)).lacks_records &&
            has_other_members(gs);
 }
 
@@ -246,8 +240,7 @@ void comparison_look(struct server *s, struct group_state *gs)
 {
     struct integrity *in = gs->controller->integrity;
 
-    if (in->comparison == NULL && (in->wants_comparison || needs_recount(s, gs)) &&
-        may_start(gs)) {
+    if (in->comparison == NULL && (in->wants_comparison || needs_recount(s, gs)) && may_start(gs)) {
         in->wants_comparison = false;
         in->status.comparisons_started++;
         start(s, gs, 0);

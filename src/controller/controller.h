@@ -148,8 +148,7 @@ struct controller {
     uint64_t closings_seen;
     struct instant closings_at;
     /* Receives the replies to KEYSPACE CHECK (admin/check.c). NULL before the first. */
-    void (*on_status)(struct server *s, struct server_id from,
-                      const struct integrity_message *m);
+    void (*on_status)(struct server *s, struct server_id from, const struct integrity_message *m);
 };
 
 /* ---- reconcile.c ---- */
@@ -188,8 +187,7 @@ void reconcile_begin(struct server *s);
 bool reconcile_tell(struct server *s, const struct meta_command *order);
 /* Returns the policy of the shard's keyspace, or NULL if there is none, as for the meta
  * shard. */
-const struct policy *reconcile_policy(const struct server *s,
-                                      const struct meta_shard *shard);
+const struct policy *reconcile_policy(const struct server *s, const struct meta_shard *shard);
 
 /* ---- meta_leader.c ---- */
 /* If this server is the meta leader, proposes the next change of the metadata. */
@@ -198,9 +196,8 @@ void meta_leader_plan(struct server *s);
  * client's KEYSPACE, SERVER or FUNCTION command, or a meta command from server `from`
  * (wire/meta_command.def). Writes the effects to replicate into `change`, and the reply
  * into `reply`. */
-void meta_leader_evaluate(struct server *s, struct server_id from,
-                          const struct bytes *args, uint32_t n_args,
-                          struct meta_change *change, struct reply *reply);
+void meta_leader_evaluate(struct server *s, struct server_id from, const struct bytes *args,
+                          uint32_t n_args, struct meta_change *change, struct reply *reply);
 
 /* ---- membership.c ---- */
 /* If this server leads the shard, takes the next step to change the shard's Raft
@@ -235,13 +232,11 @@ void admit_join(struct server *s, struct conn_id way, struct incarnation incarna
 /* ---- keyspace.c ---- */
 /* Runs KEYSPACE CREATE, ALTER, CANCEL or DROP for a client, and replies when the change is
  * complete. */
-void keyspace_change(struct server *s, struct client_ctx *c,
-                     const struct command *command, const struct bytes *args,
-                     uint32_t n_args);
+void keyspace_change(struct server *s, struct client_ctx *c, const struct command *command,
+                     const struct bytes *args, uint32_t n_args);
 /* Runs SWAPDB for a client, and replies when the other servers have applied the
  * change. */
-void keyspace_swap(struct server *s, struct client_ctx *c,
-                   const struct meta_command *order);
+void keyspace_swap(struct server *s, struct client_ctx *c, const struct meta_command *order);
 /* Records a refused keyspace creation, if the metadata effect `e` that was just applied
  * contains one. */
 void keyspaces_note(struct server *s, const struct effect *e);
@@ -253,8 +248,7 @@ void keyspaces_note(struct server *s, const struct effect *e);
 bool closings_on_iteration(struct server *s);
 /* Records on the meta leader that a shard on server `from` has stopped accepting the keys
  * of a keyspace that is being created or dropped (META_COMMAND_CLOSED). */
-void closings_report(struct server *s, struct server_id from,
-                     const struct meta_command *o);
+void closings_report(struct server *s, struct server_id from, const struct meta_command *o);
 /* Completes the creation or drop of one keyspace, once all affected shards have reported
  * that they no longer accept its keys. Returns true if effects were written to
  * `change`. */
@@ -279,8 +273,7 @@ void functions_follow(struct server *s);
 
 /* ---- paxos_change.c ---- */
 /* Gives the local MODE paxos replica the member list of `record`, after a pause if needed. */
-void paxos_change_follow(struct server *s, struct group_state *gs,
-                         const struct meta_shard *record);
+void paxos_change_follow(struct server *s, struct group_state *gs, const struct meta_shard *record);
 /* Continues that pause, if there is one. */
 void paxos_change_step(struct server *s, struct group_state *gs);
 /* Handles MESSAGE_PAUSED. */
@@ -290,22 +283,18 @@ heard_fn paxos_change_message;
 /* Passes the keyspace's policy and the list of replicas from the shard's metadata
  * `record` to this server's replica (site) of a MODE multi or MODE paxos shard. Called
  * when the record changes or the replica is created. */
-void sites_follow(struct server *s, struct group_state *gs,
-                  const struct meta_shard *record);
+void sites_follow(struct server *s, struct group_state *gs, const struct meta_shard *record);
 /* Decides whether this server's replica (site) of a MODE multi or MODE paxos shard may
  * serve requests. Sets gs->withheld if the replica is still receiving its data or is
  * leaving the shard. */
-void sites_look(struct server *s, struct group_state *gs,
-                const struct meta_shard *record);
+void sites_look(struct server *s, struct group_state *gs, const struct meta_shard *record);
 /* Logs a message if this server's replica of a MODE multi shard refused a write from
  * another replica, because the write is malformed or has a timestamp far in the
  * future. */
-void sites_refused(struct server *s, const struct group_state *gs,
-                   const struct shard_out *out);
+void sites_refused(struct server *s, const struct group_state *gs, const struct shard_out *out);
 /* Returns whether the membership change of a MODE multi or MODE paxos shard is complete,
  * as far as this server's replica (site) can see. */
-bool sites_have_settled(struct server *s, struct group_state *gs,
-                        const struct meta_shard *record);
+bool sites_have_settled(struct server *s, struct group_state *gs, const struct meta_shard *record);
 
 /* ---- retire.c ---- */
 /* Starts removing the local replica of the group. */
@@ -326,12 +315,10 @@ void retire_step(struct server *s, struct group_state *gs);
 /* Handles a finished read of the write-ahead log for a replica that is being removed.
  * Saves the entries that were read in a file in rollback/, and continues removing the
  * replica. */
-void retire_loaded(struct server *s, struct group_state *gs,
-                   const struct wal_read_done *done);
+void retire_loaded(struct server *s, struct group_state *gs, const struct wal_read_done *done);
 /* Continues removing the group's local replica after the storage job `job` has finished.
  * Returns false if `job` is not part of that removal. */
-bool retire_job_done(struct server *s, struct group_state *gs, struct kv_job *job,
-                     int error);
+bool retire_job_done(struct server *s, struct group_state *gs, struct kv_job *job, int error);
 /* Handles a STATUS message. Returns false if the message is malformed. */
 heard_fn retire_message;
 /* Periodically finds local replicas that the metadata no longer places here, and starts
@@ -351,20 +338,17 @@ void retire_free(struct server *s, struct group_state *gs);
  * lines in a file in rollback/. gs->controller->n_keeping is raised by one until the file
  * has been written. Unless `lost_from` is 0, the entries from that index on are certainly
  * lost. */
-void rollback_keep(struct server *s, struct group_state *gs,
-                   const struct raft_entry *entries, uint32_t n,
-                   struct log_index lost_from);
+void rollback_keep(struct server *s, struct group_state *gs, const struct raft_entry *entries,
+                   uint32_t n, struct log_index lost_from);
 /* Saves the entries of out->discarded, if there are any. */
-void rollback_keep_discarded(struct server *s, struct group_state *gs,
-                             const struct shard_out *out);
+void rollback_keep_discarded(struct server *s, struct group_state *gs, const struct shard_out *out);
 /* Saves the command entries after log index `from` that the shard may lack according to
  * `c`. For entries that are no longer in memory, only sets keep_from and keep_upto, so that
  * retire.c reads those entries from disk and saves them. */
 void rollback_keep_behind(struct server *s, struct group_state *gs, struct log_index from,
                           struct log_comparison c);
 /* Saves the uncommitted entries that a snapshot replaces and does not contain. */
-void rollback_keep_replaced(struct server *s, struct group_state *gs,
-                            struct log_comparison c);
+void rollback_keep_replaced(struct server *s, struct group_state *gs, struct log_comparison c);
 
 /* ---- failover.c ---- */
 /* Runs FAILOVER for a client, and replies when the failover has finished. */
@@ -376,23 +360,22 @@ const struct meta_server *failover_server(const struct server *s, struct bytes t
 /* ---- force.c ---- */
 /* Runs FAILOVER ... FORCE, which gives a keyspace new leaders without involving the old
  * ones. If `to` is 0, the replica with the longest log leads each shard. */
-void force_begin(struct server *s, struct client_ctx *c,
-                 const struct meta_keyspace *keyspace, struct server_id to);
+void force_begin(struct server *s, struct client_ctx *c, const struct meta_keyspace *keyspace,
+                 struct server_id to);
 /* Runs FAILOVER ... TO REGION ... FORCE. */
-void force_to_region(struct server *s, struct client_ctx *c,
-                     const struct meta_keyspace *keyspace, struct bytes region);
+void force_to_region(struct server *s, struct client_ctx *c, const struct meta_keyspace *keyspace,
+                     struct bytes region);
 /* Moves the single voter of a keyspace with FAILOVER manual to server `to`. */
-void force_move(struct server *s, struct client_ctx *c,
-                const struct meta_keyspace *keyspace, struct server_id to);
+void force_move(struct server *s, struct client_ctx *c, const struct meta_keyspace *keyspace,
+                struct server_id to);
 /* Evaluates META_COMMAND_FORCE, META_COMMAND_MOVE or META_COMMAND_HOME on the meta
  * leader, and writes the reply. */
-void force_evaluate(struct server *s, const struct meta_command *o,
-                    struct meta_change *change, struct reply *reply);
+void force_evaluate(struct server *s, const struct meta_command *o, struct meta_change *change,
+                    struct reply *reply);
 /* Records on the meta leader where the log of the replica on server `from` ends (one row
  * of META_COMMAND_FENCED). A replica sends this report during a forced failover, once it
  * is fenced, which means that it refuses messages from the old leader. */
-void force_report(struct server *s, struct server_id from,
-                  const struct meta_command_row *row);
+void force_report(struct server *s, struct server_id from, const struct meta_command_row *row);
 /* Chooses the new leader of one shard in a forced failover, if enough of the shard's
  * replicas have reported where their logs end. Returns true if effects were written to
  * `change`. */

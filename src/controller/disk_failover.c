@@ -38,10 +38,8 @@ static bool is_multi(const struct server *s, const struct meta_shard *record)
 
 static uint32_t quorum_rank(const struct server *s, const struct meta_shard *record)
 {
-    const struct raft_rules rules = meta_rules(reconcile_policy(s, record),
-                                               record->n_voters);
-    const uint32_t needed = is_multi(s, record) ? 1
-                                                : quorum_needed(&rules, record->n_voters);
+    const struct raft_rules rules = meta_rules(reconcile_policy(s, record), record->n_voters);
+    const uint32_t needed = is_multi(s, record) ? 1 : quorum_needed(&rules, record->n_voters);
     uint32_t n[RANKS] = {0};
 
     for (uint32_t i = 0; i < record->n_voters; i++)
@@ -50,8 +48,7 @@ static uint32_t quorum_rank(const struct server *s, const struct meta_shard *rec
     return n[RANK_WORKS] + n[RANK_DELETES] >= needed ? RANK_DELETES : RANK_NOTHING;
 }
 
-bool disk_failover_avoids(const struct server *s, const struct group_state *gs,
-                          struct server_id id)
+bool disk_failover_avoids(const struct server *s, const struct group_state *gs, struct server_id id)
 {
     if (disk_state_of(s, id) < DISK_FULL) return false;
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);
@@ -67,8 +64,7 @@ bool disk_failover_is_unfit(const void *server, struct server_id id)
  * full disk would complete the quorum (D4). */
 static bool quorum_is_full(const struct server *s, const struct meta_shard *record)
 {
-    const struct raft_rules rules = meta_rules(reconcile_policy(s, record),
-                                               record->n_voters);
+    const struct raft_rules rules = meta_rules(reconcile_policy(s, record), record->n_voters);
     const uint32_t needed = quorum_with_leader(&rules, record->n_voters);
     uint32_t with_space = 0, responding = 0;
 
@@ -90,9 +86,7 @@ static uint32_t leader_cost(const struct server *s, const struct meta_shard *rec
                             struct server_id id)
 {
     const struct policy *policy = reconcile_policy(s, record);
-    const uint32_t row = policy == NULL
-                             ? 0
-                             : regions_row(policy, meta_region_of(&s->meta, id));
+    const uint32_t row = policy == NULL ? 0 : regions_row(policy, meta_region_of(&s->meta, id));
 
     return rank_of(s, id) << 24 | (uint32_t)clocks_off(s, id) << 23 | row << 1 |
            (id.v != record->lead.v);
@@ -109,11 +103,9 @@ static void leave_leadership(struct server *s, struct group_state *gs,
     if (info.role != RAFT_LEADER || info.transferring) return;
     const uint32_t rank_max = quorum_rank(s, record);
     for (uint32_t i = 0; i < info.config.n_voters; i++) {
-        const struct server_id id =
-            info.config.voters[(i + gs->group.v) % info.config.n_voters];
+        const struct server_id id = info.config.voters[(i + gs->group.v) % info.config.n_voters];
         if (rank_of(s, id) > rank_max || !membership_is_caught_up(s, gs, id)) continue;
-        if (best.v == 0 || leader_cost(s, record, id) < leader_cost(s, record, best))
-            best = id;
+        if (best.v == 0 || leader_cost(s, record, id) < leader_cost(s, record, best)) best = id;
     }
     if (best.v == 0) return;
     shard_transfer(gs->shard, best, s->now);
@@ -162,8 +154,7 @@ static bool others_have_received_all(struct server *s, struct group_state *gs)
 
 /* Returns whether a withheld MODE multi replica lacks writes that its clients have seen at
  * another replica. Only a replica with more writes counts, so one replica always serves. */
-static bool is_behind(struct server *s, struct group_state *gs,
-                      const struct meta_shard *record)
+static bool is_behind(struct server *s, struct group_state *gs, const struct meta_shard *record)
 {
     const bool receives = s->route->disks.own < DISK_FULL;
     struct causal_site site;
@@ -199,9 +190,8 @@ static void update_withholding(struct server *s, struct group_state *gs,
                              quorum_rank(s, record) == RANK_WORKS &&
                              has_working_replica(s, gs, record) &&
                              s->config.mutant != MUTANT_failed_disk_serves;
-    d->is_withheld = d->is_withheld
-                         ? d->has_better_replicas || is_behind(s, gs, record)
-                         : d->has_better_replicas && others_have_received_all(s, gs);
+    d->is_withheld = d->is_withheld ? d->has_better_replicas || is_behind(s, gs, record)
+                                    : d->has_better_replicas && others_have_received_all(s, gs);
     sites_look(s, gs, record);
 }
 

@@ -59,8 +59,8 @@ static bool names_region(const struct server *s, const struct bytes *args, uint3
 }
 
 /* Parses the options TO and FORCE. Returns an error text, or NULL on success. */
-static const char *read_options(const struct server *s, const struct bytes *args,
-                                uint32_t n_args, struct options *o)
+static const char *read_options(const struct server *s, const struct bytes *args, uint32_t n_args,
+                                struct options *o)
 {
     for (uint32_t i = 2; i < n_args; i++) {
         if (bytes_equal_nocase(args[i], "force")) {
@@ -94,26 +94,20 @@ static bool can_lead_all(struct server *s, struct client_ctx *c,
 {
     const struct meta_shard *shard;
 
-    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, keyspace->id, i)) != NULL;
-         i++) {
-        const bool avoided = disk_failover_avoids(s, server_group_state(s, shard->group),
-                                                  to);
+    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, keyspace->id, i)) != NULL; i++) {
+        const bool avoided = disk_failover_avoids(s, server_group_state(s, shard->group), to);
         if (to.v == 0 ? shard->n_voters > 1 : is_voter(shard, to) && !avoided) continue;
         struct reply r = pending_reply_now(c);
         if (to.v == 0)
-            reply_errorf(
-                &r,
-                "ERR shard %u has only one voter, so leadership cannot be transferred",
-                shard->group.v);
+            reply_errorf(&r, "ERR shard %u has only one voter, so leadership cannot be transferred",
+                         shard->group.v);
         else if (avoided)
-            reply_errorf(
-                &r, "ERR server '%s' cannot lead: its disk is full or does not respond",
-                meta_server_name(&s->meta, to));
+            reply_errorf(&r, "ERR server '%s' cannot lead: its disk is full or does not respond",
+                         meta_server_name(&s->meta, to));
         else
-            reply_errorf(
-                &r,
-                "ERR server '%s' is not a voter of shard %u; SHARD LIST shows the voters",
-                meta_server(&s->meta, to)->name.at, shard->group.v);
+            reply_errorf(&r,
+                         "ERR server '%s' is not a voter of shard %u; SHARD LIST shows the voters",
+                         meta_server(&s->meta, to)->name.at, shard->group.v);
         pending_reply_now_done(s, c);
         return false;
     }
@@ -144,8 +138,7 @@ static void prefer(struct server *s, struct failover *f, uint32_t lead)
     task_call(s, &f->task, request_meta_command(s, 2, &order));
 }
 
-static void hand_over(struct server *s, struct failover *f,
-                      const struct meta_shard *shard)
+static void hand_over(struct server *s, struct failover *f, const struct meta_shard *shard)
 {
     uint8_t to[4];
 
@@ -167,8 +160,7 @@ static bool refused(struct task *t)
     struct reply reply = {&t->answer->bytes, t->resp};
 
     if (t->last.outcome == ERROR_NONE) return task_pass(t);
-    reply_errorf(&reply, "%s (shard %u)", error_row(t->last.outcome)->text,
-                 t->last.group.v);
+    reply_errorf(&reply, "%s (shard %u)", error_row(t->last.outcome)->text, t->last.group.v);
     return true;
 }
 
@@ -198,15 +190,13 @@ static bool failover_step(struct server *s, struct task *t)
     return false;
 }
 
-static const struct task_kind failover = {.size = sizeof(struct failover),
-                                          .step = failover_step};
+static const struct task_kind failover = {.size = sizeof(struct failover), .step = failover_step};
 
 /* ---- TO REGION ---- */
 
 /* Returns the voter in the home region that should lead `shard`: the preferred leader, or
  * another one if that server is down. Returns 0 if no such voter is reachable. */
-static struct server_id leader_at_home(const struct server *s,
-                                       const struct meta_shard *shard)
+static struct server_id leader_at_home(const struct server *s, const struct meta_shard *shard)
 {
     const struct policy *policy = reconcile_policy(s, shard);
     struct server_id found = {0};
@@ -274,8 +264,8 @@ static bool home_step(struct server *s, struct task *t)
     return false;
 }
 
-static void move_home(struct server *s, struct client_ctx *c,
-                      const struct meta_keyspace *keyspace, struct bytes region)
+static void move_home(struct server *s, struct client_ctx *c, const struct meta_keyspace *keyspace,
+                      struct bytes region)
 {
     static const struct task_kind kind = {
         .size = sizeof(struct failover), .step = home_step, .too_late = home_too_late};
@@ -320,8 +310,7 @@ void failover_begin(struct server *s, struct client_ctx *c, const struct bytes *
 
     if (keyspace == NULL) {
         wrong = error_row(ERROR_NOKEYSPACE)->text;
-    } else if (keyspace->policy.mode != MODE_RAFT &&
-               keyspace->policy.mode != MODE_PRIMARY) {
+    } else if (keyspace->policy.mode != MODE_RAFT && keyspace->policy.mode != MODE_PRIMARY) {
         wrong = keyspace_error(ERROR_NEEDS_LEADER, "failover", keyspace, text);
     }
     if (wrong != NULL) {
@@ -338,8 +327,8 @@ void failover_begin(struct server *s, struct client_ctx *c, const struct bytes *
         force_begin(s, c, keyspace, to);
         return;
     }
-    if (keyspace->policy.mode == MODE_PRIMARY &&
-        keyspace->policy.failover == FAILOVER_MANUAL && to.v != 0) {
+    if (keyspace->policy.mode == MODE_PRIMARY && keyspace->policy.failover == FAILOVER_MANUAL &&
+        to.v != 0) {
         force_move(s, c, keyspace, to);
         return;
     }

@@ -48,8 +48,7 @@ struct force {
 
 /* ---- on every server: fencing, reporting and taking leadership ---- */
 
-static void begin_epoch(struct server *s, struct group_state *gs,
-                        const struct meta_shard *shard)
+static void begin_epoch(struct server *s, struct group_state *gs, const struct meta_shard *shard)
 {
     struct raft_config config = {.version = shard->version, .n_voters = 1};
 
@@ -61,8 +60,7 @@ static void begin_epoch(struct server *s, struct group_state *gs,
     for (uint8_t i = 0; i < shard->n_learners; i++)
         if (shard->learners[i].v != s->identity.server.v)
             config.learners[config.n_learners++] = shard->learners[i];
-    server_log(s, LOG_WARNING,
-               "forced failover: this server will lead shard %u in epoch %u",
+    server_log(s, LOG_WARNING, "forced failover: this server will lead shard %u in epoch %u",
                shard->group.v, shard->epoch);
     shard_decree(gs->shard, shard->epoch, &config, s->now);
     group_state_touch(s, gs);
@@ -72,8 +70,7 @@ static void begin_epoch(struct server *s, struct group_state *gs,
  * the replica refuse messages from the old leader, and later takes leadership if this
  * server was chosen. Returns true if `row` was filled with the end of the replica's log,
  * for the caller to report to the meta leader. */
-static bool look_at(struct server *s, const struct meta_shard *shard,
-                    struct meta_command_row *row)
+static bool look_at(struct server *s, const struct meta_shard *shard, struct meta_command_row *row)
 {
     struct group_state *gs = server_group_state_find(s, shard->group);
 
@@ -85,14 +82,12 @@ static bool look_at(struct server *s, const struct meta_shard *shard,
         group_state_touch(s, gs);
         return false;
     }
-    if (!info.state_durable || !raft_may_begin(shard_raft(gs->shard), shard->epoch))
-        return false;
+    if (!info.state_durable || !raft_may_begin(shard_raft(gs->shard), shard->epoch)) return false;
     if (shard->decree == DECREE_NAMED && shard->named.v == s->identity.server.v)
         begin_epoch(s, gs, shard);
     if (shard->decree != DECREE_FENCED) return false;
     *row = (struct meta_command_row){.group = shard->group,
-                                     .epoch = shard->epoch |
-                                              (info.needs_repair ? row_doubtful : 0),
+                                     .epoch = shard->epoch | (info.needs_repair ? row_doubtful : 0),
                                      .last_term = info.last_term,
                                      .last = info.last};
     return true;
@@ -112,8 +107,7 @@ void force_on_iteration(struct server *s)
 
 /* ---- the meta leader ---- */
 
-void force_report(struct server *s, struct server_id from,
-                  const struct meta_command_row *row)
+void force_report(struct server *s, struct server_id from, const struct meta_command_row *row)
 {
     const uint32_t epoch = row->epoch & ~row_doubtful;
     const struct meta_shard *shard = meta_shard(&s->meta, row->group);
@@ -128,8 +122,7 @@ void force_report(struct server *s, struct server_id from,
     if (gs->controller->fenced == NULL)
         gs->controller->fenced = mem_zero(s->mem, sizeof *gs->controller->fenced);
     struct force_reports *reports = gs->controller->fenced;
-    if (reports->epoch != epoch)
-        *reports = (struct force_reports){.epoch = epoch, .since = s->now};
+    if (reports->epoch != epoch) *reports = (struct force_reports){.epoch = epoch, .since = s->now};
     for (uint32_t i = 0; i < reports->n; i++)
         if (reports->at[i].id.v == from.v) {
             reports->at[i] = report;
@@ -140,19 +133,17 @@ void force_report(struct server *s, struct server_id from,
     reports->newest = s->now;
 }
 
-void force_evaluate(struct server *s, const struct meta_command *o,
-                    struct meta_change *change, struct reply *reply)
+void force_evaluate(struct server *s, const struct meta_command *o, struct meta_change *change,
+                    struct reply *reply)
 {
     const struct meta_judge judge = reconcile_judge(s);
 
     if (o->kind == META_COMMAND_HOME) {
-        meta_move_home(&s->meta, &judge, o->keyspace, o->region, o->force != 0, change,
-                       reply);
+        meta_move_home(&s->meta, &judge, o->keyspace, o->region, o->force != 0, change, reply);
         return;
     }
-    if (o->kind == META_COMMAND_FORCE
-            ? meta_force(&s->meta, o->keyspace, o->server, change)
-            : meta_move_voter(&s->meta, o->keyspace, o->server, change)) {
+    if (o->kind == META_COMMAND_FORCE ? meta_force(&s->meta, o->keyspace, o->server, change)
+                                      : meta_move_voter(&s->meta, o->keyspace, o->server, change)) {
         /* A forced leader may lack the seal, or writes that the destinations have. The
          * restart is in the same log entry, so that no cutover can come between. */
         if (o->kind == META_COMMAND_FORCE && meta_reshard_is_copying(&s->meta) &&
@@ -297,8 +288,7 @@ static void order(struct server *s, struct client_ctx *c, const struct meta_comm
     task_start(s, &w->task);
 }
 
-static const struct meta_shard *shard_without(const struct server *s,
-                                              const struct meta_keyspace *k,
+static const struct meta_shard *shard_without(const struct server *s, const struct meta_keyspace *k,
                                               struct server_id id)
 {
     const struct meta_shard *shard;
@@ -308,17 +298,16 @@ static const struct meta_shard *shard_without(const struct server *s,
     return NULL;
 }
 
-static bool is_member(struct server *s, struct client_ctx *c,
-                      const struct meta_keyspace *keyspace, struct server_id to)
+static bool is_member(struct server *s, struct client_ctx *c, const struct meta_keyspace *keyspace,
+                      struct server_id to)
 {
     const struct meta_shard *shard = shard_without(s, keyspace, to);
     char text[160];
 
     if (shard == NULL) return true;
-    snprintf(
-        text, sizeof text,
-        "ERR server '%.64s' has no replica of shard %u; SHARD LIST shows the replicas",
-        meta_server(&s->meta, to)->name.at, shard->group.v);
+    snprintf(text, sizeof text,
+             "ERR server '%.64s' has no replica of shard %u; SHARD LIST shows the replicas",
+             meta_server(&s->meta, to)->name.at, shard->group.v);
     client_ctx_error(s, c, text);
     return false;
 }
@@ -327,8 +316,7 @@ static bool is_member(struct server *s, struct client_ctx *c,
  * started, and replies with an error if not. Each initial voter creates its group
  * independently from the metadata, so the voters must not change before the group has
  * started. */
-static bool has_begun(struct server *s, struct client_ctx *c,
-                      const struct meta_keyspace *keyspace)
+static bool has_begun(struct server *s, struct client_ctx *c, const struct meta_keyspace *keyspace)
 {
     if (!meta_has_unborn(&s->meta, keyspace->id)) return true;
 
@@ -336,8 +324,8 @@ static bool has_begun(struct server *s, struct client_ctx *c,
     return false;
 }
 
-void force_begin(struct server *s, struct client_ctx *c,
-                 const struct meta_keyspace *keyspace, struct server_id to)
+void force_begin(struct server *s, struct client_ctx *c, const struct meta_keyspace *keyspace,
+                 struct server_id to)
 {
     const struct meta_command o = {
         .kind = META_COMMAND_FORCE, .keyspace = keyspace->id, .server = to};
@@ -345,19 +333,17 @@ void force_begin(struct server *s, struct client_ctx *c,
     if (is_member(s, c, keyspace, to)) order(s, c, &o);
 }
 
-void force_to_region(struct server *s, struct client_ctx *c,
-                     const struct meta_keyspace *keyspace, struct bytes region)
+void force_to_region(struct server *s, struct client_ctx *c, const struct meta_keyspace *keyspace,
+                     struct bytes region)
 {
-    const struct meta_command o = {.kind = META_COMMAND_HOME,
-                                   .keyspace = keyspace->id,
-                                   .force = 1,
-                                   .region = region};
+    const struct meta_command o = {
+        .kind = META_COMMAND_HOME, .keyspace = keyspace->id, .force = 1, .region = region};
 
     order(s, c, &o);
 }
 
-void force_move(struct server *s, struct client_ctx *c,
-                const struct meta_keyspace *keyspace, struct server_id to)
+void force_move(struct server *s, struct client_ctx *c, const struct meta_keyspace *keyspace,
+                struct server_id to)
 {
     const struct meta_command o = {
         .kind = META_COMMAND_MOVE, .keyspace = keyspace->id, .server = to};

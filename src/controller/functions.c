@@ -24,8 +24,7 @@ static bool change_step(struct server *s, struct task *t)
      * another server. */
     if (t->deadline.ns == 0) t->deadline.ns = s->now.ns + server_request_timeout_ns(s);
     if (s->config.mutant == MUTANT_function_unheard) return task_pass(t);
-    if (reconcile_known(s).v < t->last.index.v ||
-        !propagation_is_done(s, &c->propagation))
+    if (reconcile_known(s).v < t->last.index.v || !propagation_is_done(s, &c->propagation))
         return false;
     return task_pass(t);
 }
@@ -67,11 +66,9 @@ void functions_follow(struct server *s)
 {
     if (LIKELY(!s->scripts->functions_stale)) return;
 
-    const struct group_state *meta = server_group_state_find(
-        s, (struct group_id){META_GROUP});
+    const struct group_state *meta = server_group_state_find(s, (struct group_id){META_GROUP});
     if (meta == NULL || meta->shard == NULL || !shard_regained(meta->shard)) return;
     s->scripts->functions_stale = false;
     for (uint32_t i = 0; i < s->n_slots; i++)
-        if (s->all_groups[i]->route->request_queues != NULL)
-            group_state_retry(s, s->all_groups[i]);
+        if (s->all_groups[i]->route->request_queues != NULL) group_state_retry(s, s->all_groups[i]);
 }

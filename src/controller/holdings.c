@@ -9,8 +9,7 @@
 enum { REFUSAL_BYTES_MAX = 12000 };
 
 /* Appends the holdings of the local replica, if the replica knows them. */
-static void put_holdings(const struct group_state *gs, struct server_id to,
-                         struct buf *out)
+static void put_holdings(const struct group_state *gs, struct server_id to, struct buf *out)
 {
     if (gs == NULL || gs->shard == NULL || gs->controller->retiring != RETIRE_NOT ||
         shard_is_acceptor(gs->shard))
@@ -38,8 +37,8 @@ static bool note_holdings(struct server *s, struct group_state *gs, struct serve
 
 /* ---- within the cluster ---- */
 
-static void send_status(struct server *s, struct server_id to, struct group_id group,
-                        uint8_t kind, struct bytes rest)
+static void send_status(struct server *s, struct server_id to, struct group_id group, uint8_t kind,
+                        struct bytes rest)
 {
     size_t start;
     struct buf *body = peer_say(s, to, group, MESSAGE_STATUS, &start);

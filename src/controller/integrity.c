@@ -52,8 +52,7 @@ enum integrity_state integrity_local(const struct server *s, const struct group_
 
     if (integrity_needs_repair(state)) return state;
     if (record != NULL && meta_is_withdrawn(record, self)) return INTEGRITY_REBUILDING;
-    if (record != NULL && meta_server_has(record, self) && in != NULL &&
-        in->is_rebuilding)
+    if (record != NULL && meta_server_has(record, self) && in != NULL && in->is_rebuilding)
         return INTEGRITY_REBUILDING;
     if (state == INTEGRITY_ABSENT || shard_applied(gs->shard).v == 0 ||
         !shard_sites_ready(gs->shard, &self, 1))
@@ -74,12 +73,11 @@ uint32_t integrity_count_unhealthy(const struct server *s)
 
 static bool is_current(const struct server *s, const struct integrity_note *note)
 {
-    return note->state != INTEGRITY_HEALTHY &&
-           s->now.ns < note->at.ns + integrity_patience_ns(s);
+    return note->state != INTEGRITY_HEALTHY && s->now.ns < note->at.ns + integrity_patience_ns(s);
 }
 
-enum integrity_state integrity_of_peer(const struct server *s,
-                                       const struct group_state *gs, struct server_id id)
+enum integrity_state integrity_of_peer(const struct server *s, const struct group_state *gs,
+                                       struct server_id id)
 {
     const struct integrity *in = gs->controller->integrity;
 
@@ -89,12 +87,10 @@ enum integrity_state integrity_of_peer(const struct server *s,
     return INTEGRITY_HEALTHY;
 }
 
-enum integrity_state integrity_of_server(const struct server *s,
-                                         const struct group_state *gs,
+enum integrity_state integrity_of_server(const struct server *s, const struct group_state *gs,
                                          struct server_id id)
 {
-    return id.v == s->identity.server.v ? integrity_local(s, gs)
-                                        : integrity_of_peer(s, gs, id);
+    return id.v == s->identity.server.v ? integrity_local(s, gs) : integrity_of_peer(s, gs, id);
 }
 
 /* Remembers the state of the replica on server `id`. Takes the place of that server's
@@ -105,14 +101,12 @@ static void note_peer(struct server *s, struct integrity *in, struct server_id i
     struct integrity_note *note = &in->notes[0];
 
     for (uint32_t i = 1; i < META_REPLICAS_MAX && note->server.v != id.v; i++)
-        if (in->notes[i].server.v == id.v || in->notes[i].at.ns < note->at.ns)
-            note = &in->notes[i];
+        if (in->notes[i].server.v == id.v || in->notes[i].at.ns < note->at.ns) note = &in->notes[i];
     if (note->server.v == id.v || state != INTEGRITY_HEALTHY)
         *note = (struct integrity_note){id, state, s->now};
 }
 
-void integrity_probe_update(struct integrity_probe *probe,
-                            const struct integrity_status *status)
+void integrity_probe_update(struct integrity_probe *probe, const struct integrity_status *status)
 {
     if (probe->incarnation != status->incarnation)
         *probe = (struct integrity_probe){.incarnation = status->incarnation,
@@ -126,17 +120,13 @@ static void report(struct server *s, const struct group_state *gs, bool is_probl
                    const char *text)
 {
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);
-    const struct meta_keyspace *k = record == NULL
-                                        ? NULL
-                                        : meta_keyspace(&s->meta, record->keyspace);
+    const struct meta_keyspace *k = record == NULL ? NULL
+                                                   : meta_keyspace(&s->meta, record->keyspace);
     /* The keyspace is unknown while the cluster metadata awaits repair. */
-    const char *name = k != NULL                   ? k->name.at
-                       : gs->group.v == META_GROUP ? "(meta)"
-                                                   : "(unknown)";
+    const char *name = k != NULL ? k->name.at : gs->group.v == META_GROUP ? "(meta)" : "(unknown)";
 
     server_log(s, is_problem ? LOG_ERROR : LOG_INFO, "%s: shard %u of keyspace %s: %s",
-               is_problem ? "integrity problem" : "integrity restored", gs->group.v, name,
-               text);
+               is_problem ? "integrity problem" : "integrity restored", gs->group.v, name, text);
     event_log_add(s, is_problem ? CLUSTER_EVENT_CORRUPT : CLUSTER_EVENT_REPAIRED,
                   bytes_of_str(s->identity.name), bytes_of_str(k == NULL ? "" : name),
                   "Shard %u of %s on %s: %s", gs->group.v, name, s->identity.name, text);
@@ -182,8 +172,8 @@ void integrity_send(struct server *s, struct server_id to, struct group_id group
     peer_said(s, to, start);
 }
 
-static void ask_each(struct server *s, const struct group_state *gs,
-                     const struct server_id *ids, uint32_t n)
+static void ask_each(struct server *s, const struct group_state *gs, const struct server_id *ids,
+                     uint32_t n)
 {
     const struct integrity *in = gs->controller->integrity;
 
@@ -224,8 +214,7 @@ struct integrity_status integrity_serve(struct server *s, struct group_state *gs
     struct integrity *in = integrity_of(s, gs);
     struct integrity_status *status = &in->status;
 
-    if (ask->scrubs > status->scrubs_started &&
-        status->scrubs_started == status->scrubs_ended) {
+    if (ask->scrubs > status->scrubs_started && status->scrubs_started == status->scrubs_ended) {
         status->scrubs_started++;
         if (has_replica(gs)) shard_scrub_start(gs->shard);
         group_state_touch(s, gs);
@@ -235,9 +224,7 @@ struct integrity_status integrity_serve(struct server *s, struct group_state *gs
     status->state = integrity_local(s, gs);
     status->incarnation = s->incarnation.v;
     status->leads = may_compare(s, gs);
-    status->corrupt_records = has_replica(gs)
-                                  ? store_corruption(shard_store(gs->shard)).count
-                                  : 0;
+    status->corrupt_records = has_replica(gs) ? store_corruption(shard_store(gs->shard)).count : 0;
     /* The leader repairs a corrupt Raft log without this module. */
     if (status->state == INTEGRITY_HEALTHY && raft_is_damaged(shard_raft(gs->shard))) {
         status->state = INTEGRITY_CORRUPT;
@@ -251,11 +238,9 @@ static void on_ask(struct server *s, struct group_state *gs, struct server_id fr
 {
     struct integrity_message reply = {.kind = INTEGRITY_STATUS, .id = m->id};
 
-    if (m->id == 0)
-        note_peer(s, integrity_of(s, gs), from, (enum integrity_state)m->ask.state);
+    if (m->id == 0) note_peer(s, integrity_of(s, gs), from, (enum integrity_state)m->ask.state);
     if (m->ask.snapshot_index != 0 && has_replica(gs)) {
-        shard_send_snapshot(gs->shard, from, (struct log_index){m->ask.snapshot_index},
-                            s->now);
+        shard_send_snapshot(gs->shard, from, (struct log_index){m->ask.snapshot_index}, s->now);
         group_state_touch(s, gs);
     }
     reply.status = integrity_serve(s, gs, &m->ask);
@@ -283,8 +268,7 @@ bool integrity_message(struct server *s, const struct heard *heard)
 
     if (!integrity_decode(heard->body, &m)) return false;
     if (m.kind == INTEGRITY_STATUS && m.id != 0) {
-        if (s->controller->on_status != NULL)
-            s->controller->on_status(s, heard->from, &m);
+        if (s->controller->on_status != NULL) s->controller->on_status(s, heard->from, &m);
     } else if (gs == NULL || !s->wal_open) {
         return true;
     } else if (m.kind == INTEGRITY_ASK) {

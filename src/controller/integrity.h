@@ -55,15 +55,13 @@ struct integrity {
     bool wants_comparison;
     struct comparison *comparison; /* The comparison that this server runs, or NULL. */
     uint64_t compared_id;          /* The comparison that the local digest belongs to. */
-    struct instant
-        recount_at; /* The earliest time to compare in order to recount keys. */
+    struct instant recount_at;     /* The earliest time to compare in order to recount keys. */
 
     struct verification *verification; /* The state of survivors.c, or NULL. */
 
     /* ---- blocked_change.c ---- */
     struct refused_transfers refused;
-    struct instant
-        postponement_at; /* The earliest time for the next POSTPONE or RESUME. */
+    struct instant postponement_at; /* The earliest time for the next POSTPONE or RESUME. */
 
     /* ---- repair.c, in MODE multi and MODE paxos ---- */
     struct server_id source; /* The healthy replica that `probe` verifies, or 0. */
@@ -90,14 +88,12 @@ struct integrity_status integrity_serve(struct server *s, struct group_state *gs
 void integrity_send(struct server *s, struct server_id to, struct group_id group,
                     const struct integrity_message *m);
 /* Returns the state of the local replica. */
-enum integrity_state integrity_local(const struct server *s,
-                                     const struct group_state *gs);
+enum integrity_state integrity_local(const struct server *s, const struct group_state *gs);
 /* Returns the state of the replica on another server, as far as this server knows. */
-enum integrity_state integrity_of_peer(const struct server *s,
-                                       const struct group_state *gs, struct server_id id);
+enum integrity_state integrity_of_peer(const struct server *s, const struct group_state *gs,
+                                       struct server_id id);
 /* Returns integrity_local() or integrity_of_peer(), whichever applies to server `id`. */
-enum integrity_state integrity_of_server(const struct server *s,
-                                         const struct group_state *gs,
+enum integrity_state integrity_of_server(const struct server *s, const struct group_state *gs,
                                          struct server_id id);
 /* Returns whether a replica in this state has data that must be replaced. */
 static inline bool integrity_needs_repair(enum integrity_state state)
@@ -105,8 +101,7 @@ static inline bool integrity_needs_repair(enum integrity_state state)
     return state >= INTEGRITY_CORRUPT && state <= INTEGRITY_DIVERGED;
 }
 /* Updates `probe` with a status from the server that it verifies. */
-void integrity_probe_update(struct integrity_probe *probe,
-                            const struct integrity_status *status);
+void integrity_probe_update(struct integrity_probe *probe, const struct integrity_status *status);
 /* Returns how long to wait for the next message of a server that is being polled. */
 uint64_t integrity_patience_ns(const struct server *s);
 /* Returns the number of local replicas that need repair, are being rebuilt or are

@@ -3,8 +3,8 @@
  * that server. */
 #include "controller/controller.h"
 
-static void admitted(struct server *s, struct request *r,
-                     const struct forward_reply *reply, enum error_code o)
+static void admitted(struct server *s, struct request *r, const struct forward_reply *reply,
+                     enum error_code o)
 {
     struct joined j;
     if (o == ERROR_NONE && joined_decode(reply->bytes, &j)) {
@@ -12,8 +12,7 @@ static void admitted(struct server *s, struct request *r,
         peer_joined_reply(s, r->client, &j);
         return;
     }
-    const char *why = o == ERROR_NONE ? "cannot decode the cluster's reply"
-                                      : error_row(o)->text;
+    const char *why = o == ERROR_NONE ? "cannot decode the cluster's reply" : error_row(o)->text;
     if (o == ERROR_NOLEADER || o == ERROR_NOQUORUM)
         why = "no majority of the cluster is reachable, and joining requires a majority: "
               "start the other servers; if their data is permanently lost, run sennit "
@@ -25,11 +24,9 @@ static void admitted(struct server *s, struct request *r,
 void admit_join(struct server *s, struct conn_id way, struct incarnation incarnation,
                 const struct join *j)
 {
-    const bool replaces = j->replace_lost &&
-                          s->meta.cluster.feature >= META_FEATURE_BOOTSTRAP;
+    const bool replaces = j->replace_lost && s->meta.cluster.feature >= META_FEATURE_BOOTSTRAP;
     /* At a lower feature level, the new member reports its region after the upgrade. */
-    const bool has_region = j->region.len > 0 &&
-                            s->meta.cluster.feature >= META_FEATURE_REGIONS;
+    const bool has_region = j->region.len > 0 && s->meta.cluster.feature >= META_FEATURE_REGIONS;
     const struct meta_command order = {.kind = has_region ? META_COMMAND_JOIN_REGION
                                                : replaces ? META_COMMAND_REJOIN
                                                           : META_COMMAND_JOIN,

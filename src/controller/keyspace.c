@@ -76,21 +76,19 @@ static const struct keyspace_refused *refusal_of(const struct server *s, uint32_
     return NULL;
 }
 
-static void created(struct server *s, const struct change *w,
-                    const struct meta_keyspace *k, struct reply *reply)
+static void created(struct server *s, const struct change *w, const struct meta_keyspace *k,
+                    struct reply *reply)
 {
     const struct keyspace_refused *refused = refusal_of(s, w->keyspace);
 
     if (k != NULL)
         reply_ok(reply);
     else if (refused != NULL)
-        reply_errorf(reply, error_row(ERROR_KEYSEXIST)->text,
-                     (unsigned long long)refused->keys);
+        reply_errorf(reply, error_row(ERROR_KEYSEXIST)->text, (unsigned long long)refused->keys);
     else
-        reply_error(
-            reply,
-            "UNCERTAIN the keyspace does not exist: either keys in keyspace 'default' "
-            "have its name as their prefix, or it has already been dropped");
+        reply_error(reply,
+                    "UNCERTAIN the keyspace does not exist: either keys in keyspace 'default' "
+                    "have its name as their prefix, or it has already been dropped");
 }
 
 static bool all_settled(const struct server *s, uint32_t keyspace)
@@ -118,8 +116,7 @@ static bool has_ended(struct server *s, struct change *w, const struct meta_keys
         /* The keyspace has been created. Wait until the Raft groups of its shards have
          * started, but only until the command's timeout, because a shard may lack a
          * majority. */
-        return !meta_has_unborn(&s->meta, w->keyspace) ||
-               s->now.ns >= w->task.deadline.ns;
+        return !meta_has_unborn(&s->meta, w->keyspace) || s->now.ns >= w->task.deadline.ns;
     case ALTER:
         if (k == NULL) return true;
         /* Leaving a region can take several membership changes. */
@@ -140,12 +137,10 @@ static bool has_resharding_failed(const struct server *s, const struct change *w
     const struct meta_reshard *r = &s->meta.reshard;
 
     if (r->id != w->resharding)
-        reply_error(reply,
-                    "UNCERTAIN the resharding has ended and another one has begun; "
-                    "KEYSPACE INFO shows the result");
+        reply_error(reply, "UNCERTAIN the resharding has ended and another one has begun; "
+                           "KEYSPACE INFO shows the result");
     else if (r->cancelled)
-        reply_errorf(reply,
-                     "%s the resharding was cancelled, because %s; no keys were moved",
+        reply_errorf(reply, "%s the resharding was cancelled, because %s; no keys were moved",
                      r->failure == RESHARD_FAILURE_NO_SPACE ? "FULL" : "ERR",
                      reshard_failure_text(r->failure));
     else
@@ -214,16 +209,15 @@ static void change_too_late(struct server *s, struct task *t)
     struct reply reply = {&t->answer->bytes, 2};
 
     (void)s;
-    reply_error(
-        &reply,
-        w->resharding != 0 ? "UNCERTAIN the resharding has not finished yet; it "
-                             "continues, and KEYSPACE INFO shows its progress"
-        : w->kind == ALTER
-            ? "UNCERTAIN the change is committed but not yet in effect in every shard; "
-              "it continues, and the stricter rules apply until it completes; if a "
-              "shard's voters are permanently lost, use FAILOVER ... FORCE"
-            : "UNCERTAIN not all shards confirmed the change in time; it continues, and "
-              "KEYSPACE INFO shows the result");
+    reply_error(&reply,
+                w->resharding != 0 ? "UNCERTAIN the resharding has not finished yet; it "
+                                     "continues, and KEYSPACE INFO shows its progress"
+                : w->kind == ALTER
+                    ? "UNCERTAIN the change is committed but not yet in effect in every shard; "
+                      "it continues, and the stricter rules apply until it completes; if a "
+                      "shard's voters are permanently lost, use FAILOVER ... FORCE"
+                    : "UNCERTAIN not all shards confirmed the change in time; it continues, and "
+                      "KEYSPACE INFO shows the result");
 }
 
 static void change_end(struct server *s, struct task *t)
@@ -244,8 +238,7 @@ static const struct task_kind change_kind = {
     .end = change_end,
 };
 
-void keyspace_swap(struct server *s, struct client_ctx *c,
-                   const struct meta_command *order)
+void keyspace_swap(struct server *s, struct client_ctx *c, const struct meta_command *order)
 {
     struct change *w = task_new(s, c, &change_kind);
 
@@ -256,9 +249,8 @@ void keyspace_swap(struct server *s, struct client_ctx *c,
     task_start(s, &w->task);
 }
 
-void keyspace_change(struct server *s, struct client_ctx *c,
-                     const struct command *command, const struct bytes *args,
-                     uint32_t n_args)
+void keyspace_change(struct server *s, struct client_ctx *c, const struct command *command,
+                     const struct bytes *args, uint32_t n_args)
 {
     if (warnings_dry_run(s, c, command, args, n_args)) return;
 

@@ -73,8 +73,7 @@ struct settling {
 
 /* ---- reports, at the shard's leader ---- */
 
-static struct closing *closing_find(struct server *s, uint32_t keyspace,
-                                    struct group_id group)
+static struct closing *closing_find(struct server *s, uint32_t keyspace, struct group_id group)
 {
     struct closing *c = s->controller->closings;
 
@@ -83,8 +82,8 @@ static struct closing *closing_find(struct server *s, uint32_t keyspace,
     return c;
 }
 
-static void report_done(struct server *s, struct request *r,
-                        const struct forward_reply *reply, enum error_code o)
+static void report_done(struct server *s, struct request *r, const struct forward_reply *reply,
+                        enum error_code o)
 {
     struct closing *c = s->controller->closings;
 
@@ -142,20 +141,18 @@ static void close_shard(struct server *s, struct closing *c, struct bytes name,
  * finished in this shard. For a CREATE, a transaction that was prepared before the shard
  * closed the new prefix could still add a key with that prefix. For a DROP, all
  * transactions must be resolved, because other shards cannot query a dropped shard. */
-static bool are_transactions_over(const struct shard *shard,
-                                  const struct shard_closed *closed, bool creating)
+static bool are_transactions_over(const struct shard *shard, const struct shard_closed *closed,
+                                  bool creating)
 {
     uint32_t prepared;
 
-    return creating ? shard_settled(shard, closed->change)
-                    : shard_n_open(shard, &prepared) == 0;
+    return creating ? shard_settled(shard, closed->change) : shard_n_open(shard, &prepared) == 0;
 }
 
 /* Takes the next step to make one shard stop accepting the keys of keyspace `k`, which is
  * being created or dropped, and to report that to the meta leader. Returns true if more
  * work is ready. */
-static bool closing_step(struct server *s, struct closing *c,
-                         const struct meta_keyspace *k)
+static bool closing_step(struct server *s, struct closing *c, const struct meta_keyspace *k)
 {
     const bool creating = k->state == KEYSPACE_CREATING;
     const struct bytes name = {(const uint8_t *)k->name.at, creating ? k->name.len : 0};
@@ -229,8 +226,7 @@ static bool closings_step(struct server *s)
  * has not yet assigned does not count as deleted. */
 static bool is_gone(const struct server *s, uint32_t keyspace)
 {
-    return keyspace < s->meta.cluster.next_keyspace &&
-           meta_keyspace(&s->meta, keyspace) == NULL;
+    return keyspace < s->meta.cluster.next_keyspace && meta_keyspace(&s->meta, keyspace) == NULL;
 }
 
 struct opened {
@@ -248,8 +244,7 @@ static bool open_step(struct server *s, struct group_state *gs)
     struct bytes name;
     uint32_t n = 0, skip = 0;
 
-    while (n < OPENED_AT_ONCE &&
-           shard_closed_next(gs->shard, &place, &skip, &name, &closed)) {
+    while (n < OPENED_AT_ONCE && shard_closed_next(gs->shard, &place, &skip, &name, &closed)) {
         if (!is_gone(s, closed.keyspace) || name.len == 0) continue;
         found[n].len = (uint8_t)name.len;
         memcpy(found[n++].name, name.at, name.len);
@@ -264,8 +259,7 @@ static bool open_step(struct server *s, struct group_state *gs)
 
 /* ---- following the metadata ---- */
 
-static void closing_begin(struct server *s, const struct meta_keyspace *k,
-                          struct group_state *gs)
+static void closing_begin(struct server *s, const struct meta_keyspace *k, struct group_state *gs)
 {
     if (closing_find(s, k->id, gs->group) != NULL) return;
     struct closing *c = mem_zero(s->mem, sizeof *c);
@@ -301,8 +295,7 @@ static void look(struct server *s)
         while (of != 0 && (gs = led_here(s, of, &i)) != NULL)
             closing_begin(s, keyspace, gs);
     }
-    const struct meta_keyspace *whole = meta_keyspace_named(&s->meta,
-                                                            BYTES_OF("default"));
+    const struct meta_keyspace *whole = meta_keyspace_named(&s->meta, BYTES_OF("default"));
     uint32_t i = 0;
     while (whole != NULL && (gs = led_here(s, whole->id, &i)) != NULL) {
         const struct term term = shard_term(gs->shard);
@@ -367,8 +360,7 @@ static struct closing_report *report_of(struct settling *t, struct group_id grou
 /* Ignores a report unless the current cluster metadata says that the shard must close for
  * that keyspace. The meta leader therefore stores at most one report per closing shard,
  * or one per replica (site) of a leaderless shard. */
-void closings_report(struct server *s, struct server_id from,
-                     const struct meta_command *o)
+void closings_report(struct server *s, struct server_id from, const struct meta_command *o)
 {
     const struct meta_keyspace *k = meta_keyspace(&s->meta, o->keyspace);
     const struct meta_shard *shard = meta_shard(&s->meta, o->group);
@@ -401,8 +393,7 @@ bool closings_can_commit(const struct server *s, const struct policy *policy,
 {
     const bool alone = shard->n_voters == 1;
     const uint32_t voters = alive(s, shard->voters, shard->n_voters);
-    const uint32_t all = voters +
-                         (alone ? alive(s, shard->learners, shard->n_learners) : 0);
+    const uint32_t all = voters + (alone ? alive(s, shard->learners, shard->n_learners) : 0);
     const uint32_t members = shard->n_voters + (alone ? shard->n_learners : 0u);
 
     if (voters <= shard->n_voters / 2u) return false;
@@ -430,20 +421,18 @@ static bool all_sites_closed(const struct server *s, struct settling *t,
  * meta_closed_fn). A shard that cannot commit writes would never report that, so a DROP
  * skips the shard after PASS_OVER_MS. Such a shard accepts no writes, except from clients
  * on its side of a partition. */
-static bool is_closed(void *ctx, const struct meta_keyspace *k,
-                      const struct meta_shard *shard, uint64_t *keys)
+static bool is_closed(void *ctx, const struct meta_keyspace *k, const struct meta_shard *shard,
+                      uint64_t *keys)
 {
     struct server *s = ctx;
     struct settling *t = settling_of(s, k);
-    const bool patient = s->now.ns <=
-                         t->since.ns + server_timeout_ns(s, PASS_OVER_MS, 32);
+    const bool patient = s->now.ns <= t->since.ns + server_timeout_ns(s, PASS_OVER_MS, 32);
 
     if (meta_has_sites(&s->meta, shard)) return all_sites_closed(s, t, shard, patient);
     const struct closing_report *r = report_of(t, shard->group, (struct server_id){0});
     if (r != NULL) *keys = r->keys;
     if (r != NULL) return true;
-    return k->state == KEYSPACE_DROPPING && !closings_can_commit(s, &k->policy, shard) &&
-           !patient;
+    return k->state == KEYSPACE_DROPPING && !closings_can_commit(s, &k->policy, shard) && !patient;
 }
 
 bool closings_settle(struct server *s, struct meta_change *change)

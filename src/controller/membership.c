@@ -40,8 +40,7 @@ static bool learners_are_filled(const struct server *s, const struct group_state
         const bool known = raft_peer_of(shard_raft(gs->shard), id, &peer);
         if (known && peer.filling) return false;
         if (!reconcile_alive(s, id)) continue;
-        if (!known || peer.snapshotting || peer.match.v < info->config_index.v)
-            return false;
+        if (!known || peer.snapshotting || peer.match.v < info->config_index.v) return false;
     }
     return true;
 }
@@ -63,8 +62,7 @@ static void target_of(const struct server *s, const struct meta_shard *record,
 /* Returns whether this server leads the group and the Raft membership matches the one
  * that the metadata `record` asks for. The replicas on all other servers are then no
  * longer needed. */
-static bool has_arrived(struct server *s, struct group_state *gs,
-                        const struct meta_shard *record)
+static bool has_arrived(struct server *s, struct group_state *gs, const struct meta_shard *record)
 {
     struct meta_target target;
     if (!group_state_leads(gs)) return false;
@@ -72,9 +70,9 @@ static bool has_arrived(struct server *s, struct group_state *gs,
     target_of(s, record, &info, &target);
     return !info.joint && info.config_committed &&
            meta_config_is(&target, reconcile_policy(s, record), &info.config) &&
-           (meta_has_sites(&s->meta, record) ? sites_have_settled(s, gs, record) &&
-                                                   survivors_are_verified(s, gs, record)
-                                             : learners_are_filled(s, gs, &info));
+           (meta_has_sites(&s->meta, record)
+                ? sites_have_settled(s, gs, record) && survivors_are_verified(s, gs, record)
+                : learners_are_filled(s, gs, &info));
 }
 
 void membership_report_settled(struct server *s)
@@ -105,8 +103,7 @@ static bool has_entered_epoch(const struct catching *c, struct log_index match)
 {
     const struct shard *shard = c->gs->shard;
 
-    return term_epoch(raft_term_at(shard_raft(shard), match)) ==
-               term_epoch(shard_term(shard)) ||
+    return term_epoch(raft_term_at(shard_raft(shard), match)) == term_epoch(shard_term(shard)) ||
            c->server->config.mutant == MUTANT_promoted_before_epoch;
 }
 
@@ -117,9 +114,8 @@ static bool caught_up(void *ctx, struct server_id id)
     struct raft_peer peer;
     const struct raft_info info = shard_status(c->gs->shard);
     return raft_peer_of(shard_raft(c->gs->shard), id, &peer) && peer.active &&
-           !integrity_needs_repair(integrity_of_peer(c->server, c->gs, id)) &&
-           !peer.needs_repair && !peer.snapshotting && peer.match.v > 0 &&
-           has_entered_epoch(c, peer.match) &&
+           !integrity_needs_repair(integrity_of_peer(c->server, c->gs, id)) && !peer.needs_repair &&
+           !peer.snapshotting && peer.match.v > 0 && has_entered_epoch(c, peer.match) &&
            peer.match.v + rtt_window(CAUGHT_UP_ENTRIES, RAFT_APPENDS_PER_SECOND,
                                      peer_rtt_ns(c->server, id)) >=
                info.last.v;
@@ -142,8 +138,8 @@ static bool filling(void *ctx, struct server_id id)
 /* If the `target` membership does not have this leader as a voter, transfers leadership
  * to a caught-up voter that stays. Returns whether a transfer was started. If no voter is
  * ready, the remaining voters elect a leader after this server has left. */
-static bool leave_lead(struct server *s, struct group_state *gs,
-                       const struct meta_target *target, const struct raft_info *info)
+static bool leave_lead(struct server *s, struct group_state *gs, const struct meta_target *target,
+                       const struct raft_info *info)
 {
     struct catching c = {s, gs};
     for (uint32_t i = 0; i < target->n_voters; i++)
@@ -160,8 +156,7 @@ static bool leave_lead(struct server *s, struct group_state *gs,
 }
 
 /* Returns whether the configuration `next` removes a replica that is leaving the shard. */
-static bool removes_replica(const struct meta_shard *record,
-                            const struct raft_members *now,
+static bool removes_replica(const struct meta_shard *record, const struct raft_members *now,
                             const struct raft_config *next)
 {
     for (uint8_t i = 0; i < record->n_old; i++) {
@@ -199,8 +194,7 @@ void membership_step(struct server *s, struct group_state *gs)
     const struct meta_seen seen = {caught_up, filling, &c};
     if (!meta_next_config(&target, policy, &info.config, &seen, &next)) return;
     if (leave_lead(s, gs, &target, &info)) return;
-    if (removes_replica(record, &info.config, &next) &&
-        !survivors_are_verified(s, gs, record)) {
+    if (removes_replica(record, &info.config, &next) && !survivors_are_verified(s, gs, record)) {
         if (!meta_next_rules(policy, &info.config, &next)) return;
     }
     shard_change_config(gs->shard, &next, s->now);
@@ -217,16 +211,14 @@ static bool can_lead(const struct server *s, const struct group_state *gs,
 
     if (disk_state_of(s, id) != DISK_OK && s->config.mutant != MUTANT_failed_disk_regains)
         return false;
-    return p != NULL && p->way != NULL && !clocks_off(s, id) &&
-           !departure_is_announced(s, id) &&
+    return p != NULL && p->way != NULL && !clocks_off(s, id) && !departure_is_announced(s, id) &&
            s->now.ns >= peer_way_since(p).ns + LEAD_STEADY_MS * MS_NS &&
            raft_members_has_voter(&info->config, id) && caught_up(&c, id);
 }
 
 /* Returns the voter that is ready to lead and is in the earliest region of REGIONS, if that
  * region comes before this server's. Otherwise returns 0. This needs no meta leader. */
-static struct server_id lead_in_earlier_region(const struct server *s,
-                                               const struct group_state *gs,
+static struct server_id lead_in_earlier_region(const struct server *s, const struct group_state *gs,
                                                const struct raft_info *info,
                                                const struct policy *policy)
 {
@@ -256,8 +248,7 @@ static struct server_id better_lead(const struct server *s, const struct group_s
     const struct raft_info info = shard_status(gs->shard);
     if (info.joint || info.transferring) return none;
     /* A new leader of a source would restart the resharding. */
-    if (meta_reshard_role(&s->meta, gs->group) == RESHARD_ROLE_SOURCE &&
-        !clocks_off(s, self))
+    if (meta_reshard_role(&s->meta, gs->group) == RESHARD_ROLE_SOURCE && !clocks_off(s, self))
         return none;
     if (can_lead(s, gs, &info, target->lead)) return target->lead;
     for (uint32_t i = 0; i < info.config.n_voters && clocks_off(s, self); i++)

@@ -20,8 +20,7 @@ static uint32_t feature_level_of(void *ctx, struct server_id id)
 {
     const struct server *s = ctx;
     const uint32_t its = peer_feature(s, id);
-    if (s->config.mutant == MUTANT_absent_is_upgraded && its == 0)
-        return s->config.feature;
+    if (s->config.mutant == MUTANT_absent_is_upgraded && its == 0) return s->config.feature;
     return its;
 }
 
@@ -40,8 +39,7 @@ static void found_cluster(struct server *s, struct meta_change *change)
     text_set(&self.client, s->config.advertise_client);
     text_set(&self.peer, s->config.advertise_peer);
     text_set(&self.zone, s->config.zone);
-    if (s->config.feature >= META_FEATURE_REGIONS)
-        text_set(&self.region, s->config.region);
+    if (s->config.feature >= META_FEATURE_REGIONS) text_set(&self.region, s->config.region);
     const struct probes *list = probes_of(s);
     const bool forms = list != NULL && s->config.mutant != MUTANT_init_serves_early;
     meta_found(change, s->identity.cluster, s->config.feature, forms ? list->n : 0, &self,
@@ -66,16 +64,14 @@ void meta_leader_plan(struct server *s)
     if (!s->meta.founded)
         found_cluster(s, &change);
     else if (!closings_settle(s, &change) && !force_plan(s, &change) &&
-             !reshard_leader_plan(s, &change) &&
-             !meta_former_prune(&s->meta, &judge, &change) &&
+             !reshard_leader_plan(s, &change) && !meta_former_prune(&s->meta, &judge, &change) &&
              !meta_finish_forming(&s->meta, &judge, &change) &&
              !meta_returned(&s->meta, &judge, &change) &&
              !meta_raise(&s->meta, feature_level_of, s, &change))
         (void)meta_plan(&s->meta, &judge, &s->controller->planner, &change);
     if (effects.len > 0) {
         struct shard_reply_condition condition;
-        if (shard_propose_effects(gs->shard, buf_bytes(&effects), &condition) ==
-            SHARD_TAKEN)
+        if (shard_propose_effects(gs->shard, buf_bytes(&effects), &condition) == SHARD_TAKEN)
             group_state_touch(s, gs);
     }
     buf_free(&effects);
@@ -118,9 +114,8 @@ static void evaluate_join(struct server *s, const struct meta_command *o,
     if (j.ok) {
         j.cluster = s->identity.cluster;
         j.server = id;
-        server_log(s, LOG_INFO, "server '%.*s' is joining from %.*s with id %u",
-                   (int)o->name.len, (const char *)o->name.at, (int)o->peer.len,
-                   (const char *)o->peer.at, id.v);
+        server_log(s, LOG_INFO, "server '%.*s' is joining from %.*s with id %u", (int)o->name.len,
+                   (const char *)o->name.at, (int)o->peer.len, (const char *)o->peer.at, id.v);
     }
     j.text = buf_bytes(&why);
     joined_encode(reply->out, &j);
@@ -137,15 +132,14 @@ static void evaluate_command(struct server *s, const struct bytes *args, uint32_
     else if (bytes_equal_nocase(args[0], "function"))
         meta_function_command(&s->meta, s->scripts, args, n_args, change, reply);
     else if (bytes_equal_nocase(args[0], "acl"))
-        meta_users_command(&s->meta, buf_bytes(&s->users->committed),
-                           s->config.password.len > 0, args, n_args, change, reply);
+        meta_users_command(&s->meta, buf_bytes(&s->users->committed), s->config.password.len > 0,
+                           args, n_args, change, reply);
     else
         meta_command(&s->meta, &judge, args, n_args, change, reply);
 }
 
-void meta_leader_evaluate(struct server *s, struct server_id from,
-                          const struct bytes *args, uint32_t n_args,
-                          struct meta_change *change, struct reply *reply)
+void meta_leader_evaluate(struct server *s, struct server_id from, const struct bytes *args,
+                          uint32_t n_args, struct meta_change *change, struct reply *reply)
 {
     const struct meta_judge judge = reconcile_judge(s);
     struct meta_command o;
@@ -166,22 +160,16 @@ void meta_leader_evaluate(struct server *s, struct server_id from,
     case META_COMMAND_SWAP_MIRROR:
         meta_database_swap(&s->meta, o.databases, o.name, change, reply);
         return;
-    case META_COMMAND_EVICT:
-        meta_default_eviction_set(&s->meta, o.evict, change, reply);
-        return;
+    case META_COMMAND_EVICT: meta_default_eviction_set(&s->meta, o.evict, change, reply); return;
     case META_COMMAND_FORCE:
     case META_COMMAND_HOME:
     case META_COMMAND_MOVE: force_evaluate(s, &o, change, reply); return;
     case META_COMMAND_MOVED:
         (void)meta_update_self(&s->meta, o.server, o.client, o.peer, o.zone, change);
         break;
-    case META_COMMAND_REGION:
-        (void)meta_update_region(&s->meta, o.server, o.region, change);
-        break;
+    case META_COMMAND_REGION: (void)meta_update_region(&s->meta, o.server, o.region, change); break;
     case META_COMMAND_SETTLED: settled_receive(s, &o, change); break;
-    case META_COMMAND_PREFER:
-        (void)meta_prefer(&s->meta, o.group, o.server, change);
-        break;
+    case META_COMMAND_PREFER: (void)meta_prefer(&s->meta, o.group, o.server, change); break;
     case META_COMMAND_WITHDRAW:
         (void)meta_withdraw(&s->meta, o.group, o.server, o.version,
                             s->config.mutant == MUTANT_partner_waits, change);
@@ -192,9 +180,7 @@ void meta_leader_evaluate(struct server *s, struct server_id from,
     case META_COMMAND_POSTPONE:
         (void)meta_postpone(&s->meta, o.group, o.server, o.version, change);
         break;
-    case META_COMMAND_RESUME:
-        (void)meta_resume(&s->meta, o.group, o.version, change);
-        break;
+    case META_COMMAND_RESUME: (void)meta_resume(&s->meta, o.group, o.version, change); break;
     case META_COMMAND_CLOSED:
         closings_report(s, from, &o);
         (void)closings_settle(s, change);
@@ -203,9 +189,7 @@ void meta_leader_evaluate(struct server *s, struct server_id from,
         for (uint32_t i = 0; i < o.n_rows; i++)
             force_report(s, o.server, &o.rows[i]);
         break;
-    case META_COMMAND_RESHARD_REPORT:
-        reshard_leader_receive(s, o.reports, change, reply);
-        return;
+    case META_COMMAND_RESHARD_REPORT: reshard_leader_receive(s, o.reports, change, reply); return;
     case META_COMMAND_KIND_END: check(false);
     }
     reply_ok(reply);

@@ -5,8 +5,8 @@
 #include <stddef.h>
 
 /* The row does not compile unless `field` is a bool in struct shard_config. */
-#define SETS(name, field)                                                                \
-    [MUTANT_##name] = _Generic((struct shard_config){0}.field, bool                      \
+#define SETS(name, field)                                                                          \
+    [MUTANT_##name] = _Generic((struct shard_config){0}.field, bool                                \
                                : offsetof(struct shard_config, field))
 
 static_assert(offsetof(struct shard_config, rate) == 0, "offset 0 means no setting");
@@ -187,6 +187,5 @@ static const enum paxos_rule paxos_rules[MUTANT_END] = {
 void mutant_settings_apply(struct shard_config *config, enum mutant mutant)
 {
     config->paxos.without = paxos_rules[mutant];
-    if (flag_offsets[mutant] != 0)
-        *(bool *)((char *)config + flag_offsets[mutant]) = true;
+    if (flag_offsets[mutant] != 0) *(bool *)((char *)config + flag_offsets[mutant]) = true;
 }

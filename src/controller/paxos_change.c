@@ -60,18 +60,16 @@ static bool have_members_paused(struct server *s, struct group_state *gs,
     return all;
 }
 
-static void take_members(struct server *s, struct group_state *gs,
-                         const struct meta_shard *record)
+static void take_members(struct server *s, struct group_state *gs, const struct meta_shard *record)
 {
     gs->controller->paxos_change = (struct paxos_change){0};
-    shard_members(gs->shard, epoch_of(record), record->voters, record->n_voters,
-                  record->old, count_old(record));
+    shard_members(gs->shard, epoch_of(record), record->voters, record->n_voters, record->old,
+                  count_old(record));
     peers_tell(s, gs->shard);
     group_state_retry(s, gs);
 }
 
-void paxos_change_follow(struct server *s, struct group_state *gs,
-                         const struct meta_shard *record)
+void paxos_change_follow(struct server *s, struct group_state *gs, const struct meta_shard *record)
 {
     struct paxos_change *change = &gs->controller->paxos_change;
 

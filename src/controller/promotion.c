@@ -13,10 +13,8 @@ bool promotion_check_begin(struct server *s, struct promotion_check *c, uint8_t 
     bool promotes = false;
 
     for (uint32_t i = 3; i + 1 < n_args; i += 2)
-        promotes |= bytes_equal_nocase(args[i], "mirror") &&
-                    bytes_equal_nocase(args[i + 1], "no");
-    if (!promotes || k == NULL || k->state != KEYSPACE_ACTIVE || !k->policy.mirror)
-        return false;
+        promotes |= bytes_equal_nocase(args[i], "mirror") && bytes_equal_nocase(args[i + 1], "no");
+    if (!promotes || k == NULL || k->state != KEYSPACE_ACTIVE || !k->policy.mirror) return false;
     *c = (struct promotion_check){request_to_meta(s, resp, args, n_args), k->id, 0};
     return true;
 }
@@ -27,11 +25,10 @@ static struct request *status_request(struct server *s, struct group_id group)
     const struct bytes args[] = {BYTES_OF("MIRROR"), BYTES_OF("STATUS"), BYTES_OF("")};
     struct request *r = request_new(s, FORWARD_COMMANDS, group, 2);
 
-    forward_encode(&r->body,
-                   &(struct forward){.kind = FORWARD_COMMANDS,
-                                     .resp = 2,
-                                     .adoption_round = cutover_adoption_round(&s->meta),
-                                     .n_commands = 1});
+    forward_encode(&r->body, &(struct forward){.kind = FORWARD_COMMANDS,
+                                               .resp = 2,
+                                               .adoption_round = cutover_adoption_round(&s->meta),
+                                               .n_commands = 1});
     forward_put_command(&r->body, args, 3);
     r->reads_only = r->at_leader = true;
     r->read = READ_LINEARIZABLE;

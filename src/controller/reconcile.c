@@ -44,16 +44,15 @@ static void note_changed_shard(struct server *s, const struct effect *e)
     struct buf *changed = &s->controller->changed_shards;
     struct record_key key;
 
-    if (changed->len < CHANGED_SHARDS_MAX * sizeof key.id &&
-        record_key_decode(e->key, &key) && key.kind == RECORD_SHARD)
+    if (changed->len < CHANGED_SHARDS_MAX * sizeof key.id && record_key_decode(e->key, &key) &&
+        key.kind == RECORD_SHARD)
         buf_put_u32(changed, key.id);
 }
 
 static void apply_effect(struct server *s, const struct effect *e)
 {
     if (users_apply_effect(s, e)) return;
-    if (!meta_apply(&s->meta, e) || !meta_function_apply(s->scripts, e))
-        reconcile_refuse_newer(s);
+    if (!meta_apply(&s->meta, e) || !meta_function_apply(s->scripts, e)) reconcile_refuse_newer(s);
     keyspaces_note(s, e);
     note_changed_shard(s, e);
 }
@@ -120,8 +119,7 @@ void reconcile_rebuild(struct server *s)
 
 struct log_index reconcile_known(const struct server *s)
 {
-    const struct group_state *gs = server_group_state_find(s,
-                                                           (struct group_id){META_GROUP});
+    const struct group_state *gs = server_group_state_find(s, (struct group_id){META_GROUP});
 
     if (gs == NULL || gs->shard == NULL) return (struct log_index){0};
     return shard_applied(gs->shard);
@@ -239,8 +237,7 @@ static bool placed_here(const struct server *s, const struct meta_shard *target)
     return meta_server_has(target, s->identity.server);
 }
 
-const struct policy *reconcile_policy(const struct server *s,
-                                      const struct meta_shard *target)
+const struct policy *reconcile_policy(const struct server *s, const struct meta_shard *target)
 {
     const struct meta_keyspace *k = meta_keyspace(&s->meta, target->keyspace);
     return k == NULL ? NULL : &k->policy;
@@ -248,8 +245,7 @@ const struct policy *reconcile_policy(const struct server *s,
 
 /* Returns the initial Raft membership of a new group. In MODE multi and MODE paxos, this
  * server is the only member. */
-static struct raft_config first_config(const struct server *s,
-                                       const struct meta_shard *target)
+static struct raft_config first_config(const struct server *s, const struct meta_shard *target)
 {
     const bool alone = meta_has_sites(&s->meta, target);
     struct raft_config c = {.n_voters = alone ? 1 : target->n_voters};
@@ -269,8 +265,7 @@ static bool begins(const struct server *s, const struct meta_shard *target)
            is_in(target->voters, target->n_voters, s->identity.server);
 }
 
-static void make_replica(struct server *s, struct group_id group,
-                         const struct meta_shard *target)
+static void make_replica(struct server *s, struct group_id group, const struct meta_shard *target)
 {
     struct group_state *gs = server_group_state(s, group);
     if (gs->shard != NULL) return;
@@ -304,8 +299,7 @@ static void learn_servers(struct server *s, const struct meta *view)
  * then is a server that is missing from the metadata known not to be a member. */
 static bool view_is_whole(const struct server *s)
 {
-    const struct group_state *gs = server_group_state_find(s,
-                                                           (struct group_id){META_GROUP});
+    const struct group_state *gs = server_group_state_find(s, (struct group_id){META_GROUP});
     if (gs == NULL || gs->shard == NULL || !s->meta.founded) return false;
     const struct raft_info info = shard_status(gs->shard);
     return info.applied.v == info.last.v;
@@ -379,8 +373,7 @@ static void follow_shards(struct server *s, uint64_t seen)
                 follow_shard(s, target);
         }
         const struct meta_shard *former;
-        for (uint32_t i = 0;
-             (former = meta_shard_of(&s->meta, KEYSPACE_FORMER, i)) != NULL; i++)
+        for (uint32_t i = 0; (former = meta_shard_of(&s->meta, KEYSPACE_FORMER, i)) != NULL; i++)
             follow_shard(s, former);
     }
     buf_free(changed);
@@ -430,8 +423,7 @@ static void learn_from_log(struct server *s, const struct group_state *gs)
     for (uint64_t i = info.applied.v + 1; i <= info.last.v; i++) {
         struct raft_entry entry;
         struct effect e;
-        if (!raft_entry_at(shard_raft(gs->shard), (struct log_index){i}, &entry))
-            continue;
+        if (!raft_entry_at(shard_raft(gs->shard), (struct log_index){i}, &entry)) continue;
         if (entry.kind != RAFT_COMMAND) continue;
         struct cursor in = entry_effects(entry.payload, NULL);
         while (effect_decode(&in, &e) == EFFECT_OK)
@@ -547,16 +539,14 @@ static void tell_moved(struct server *s)
 {
     struct buf effects = buf_new(s->mem);
     struct meta_change change = {&effects};
-    const bool moved = meta_update_self(
-        &s->meta, s->identity.server, s->config.advertise_client,
-        s->config.advertise_peer, s->config.zone, &change);
-    const bool region_differs = meta_update_region(&s->meta, s->identity.server,
-                                                   s->config.region, &change);
+    const bool moved = meta_update_self(&s->meta, s->identity.server, s->config.advertise_client,
+                                        s->config.advertise_peer, s->config.zone, &change);
+    const bool region_differs = meta_update_region(&s->meta, s->identity.server, s->config.region,
+                                                   &change);
     buf_free(&effects);
     if (!moved && !region_differs) return;
 
-    const struct meta_command order = {.kind = moved ? META_COMMAND_MOVED
-                                                     : META_COMMAND_REGION,
+    const struct meta_command order = {.kind = moved ? META_COMMAND_MOVED : META_COMMAND_REGION,
                                        .server = s->identity.server,
                                        .client = s->config.advertise_client,
                                        .peer = s->config.advertise_peer,

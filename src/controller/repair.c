@@ -37,9 +37,8 @@ static bool awaits_removal(const struct server *s, const struct group_state *gs,
 {
     const struct meta_server *server = meta_server(&s->meta, id);
 
-    return gs->group.v == META_GROUP && server != NULL &&
-           server->state == SERVER_LEAVING && departure_is_announced(s, id) &&
-           peer_reachable(s, id);
+    return gs->group.v == META_GROUP && server != NULL && server->state == SERVER_LEAVING &&
+           departure_is_announced(s, id) && peer_reachable(s, id);
 }
 
 /* Returns the state of another replica, or INTEGRITY_ABSENT if its server cannot help. */
@@ -55,10 +54,9 @@ static enum integrity_state state_of(const struct server *s, const struct group_
 /* ---- MODE raft, MODE primary and the meta shard ---- */
 
 /* Returns the best replica among `ids` to take over from a leader in `state`, or 0. */
-static struct server_id find_successor(const struct server *s,
-                                       const struct group_state *gs,
-                                       enum integrity_state state,
-                                       const struct server_id *ids, uint32_t n)
+static struct server_id find_successor(const struct server *s, const struct group_state *gs,
+                                       enum integrity_state state, const struct server_id *ids,
+                                       uint32_t n)
 {
     const struct raft *raft = shard_raft(gs->shard);
     struct server_id best = {0};
@@ -66,8 +64,7 @@ static struct server_id find_successor(const struct server *s,
 
     for (uint32_t i = 0; i < n; i++) {
         const enum integrity_state other = state_of(s, gs, ids[i]);
-        if (rank_of(other) >= rank_of(state) || !raft_peer_of(raft, ids[i], &peer))
-            continue;
+        if (rank_of(other) >= rank_of(state) || !raft_peer_of(raft, ids[i], &peer)) continue;
         if (!peer.active || peer.needs_repair || peer.snapshotting || peer.match.v == 0 ||
             peer.match.v + CAUGHT_UP_ENTRIES < raft_last(raft).v)
             continue;
@@ -81,8 +78,7 @@ static struct server_id find_successor(const struct server *s,
 /* Exchanges the roles of this leader and a learner. The next leader restores the roles
  * from the shard's record once this replica is healthy (membership.c). */
 static void swap_with_learner(struct server *s, struct group_state *gs,
-                              const struct raft_members *members,
-                              struct server_id learner)
+                              const struct raft_members *members, struct server_id learner)
 {
     struct raft_config next;
 
@@ -95,16 +91,15 @@ static void swap_with_learner(struct server *s, struct group_state *gs,
 }
 
 /* Gives up leadership. Returns false if no better replica can take over. */
-static bool leave_leadership(struct server *s, struct group_state *gs,
-                             enum integrity_state state, const struct raft_info *info)
+static bool leave_leadership(struct server *s, struct group_state *gs, enum integrity_state state,
+                             const struct raft_info *info)
 {
     const struct raft_members *m = &info->config;
     struct integrity *in = gs->controller->integrity;
 
     if (s->config.mutant == MUTANT_corrupt_leader_stays) return false;
     const struct server_id voter = find_successor(s, gs, state, m->voters, m->n_voters);
-    const struct server_id learner = find_successor(s, gs, state, m->learners,
-                                                    m->n_learners);
+    const struct server_id learner = find_successor(s, gs, state, m->learners, m->n_learners);
     if (voter.v == 0 && learner.v == 0) return false;
     /* Act at the pace of the announcements, so that the successor knows this state. */
     if (info->transferring || s->now.ns < in->ask_at.ns) return true;
@@ -118,8 +113,7 @@ static bool leave_leadership(struct server *s, struct group_state *gs,
 }
 
 /* Returns whether a healthier replica serves the shard, or is about to. */
-static bool repair_member(struct server *s, struct group_state *gs,
-                          enum integrity_state state)
+static bool repair_member(struct server *s, struct group_state *gs, enum integrity_state state)
 {
     const struct raft_info info = shard_status(gs->shard);
     const bool has_source = info.role != RAFT_LEADER && info.leader.v != 0 &&
@@ -129,8 +123,7 @@ static bool repair_member(struct server *s, struct group_state *gs,
     /* No other data is left, for example after `sennit recover`. */
     if (state == INTEGRITY_DIVERGED && info.config.n_voters + info.config.n_learners == 1)
         shard_set_verdict(gs->shard, RAFT_VERDICT_NONE);
-    return has_source ||
-           (info.role == RAFT_LEADER && leave_leadership(s, gs, state, &info));
+    return has_source || (info.role == RAFT_LEADER && leave_leadership(s, gs, state, &info));
 }
 
 /* ---- MODE multi and MODE paxos ---- */
@@ -165,8 +158,7 @@ static bool has_old_majority(const struct server *s, const struct group_state *g
 }
 
 /* Chooses in->source. Returns whether the shard can work without its corrupt replicas. */
-static bool choose_source(struct server *s, struct group_state *gs,
-                          const struct meta_shard *record)
+static bool choose_source(struct server *s, struct group_state *gs, const struct meta_shard *record)
 {
     struct integrity *in = gs->controller->integrity;
     const struct server_id partner = s->config.mutant == MUTANT_partner_ignored
@@ -178,8 +170,7 @@ static bool choose_source(struct server *s, struct group_state *gs,
 
     for (uint8_t i = 0; i < record->n_voters; i++) {
         const struct server_id id = record->voters[i];
-        if (id.v == s->identity.server.v || (partner.v != 0 && id.v != partner.v))
-            continue;
+        if (id.v == s->identity.server.v || (partner.v != 0 && id.v != partner.v)) continue;
         staying += !integrity_needs_repair(integrity_of_peer(s, gs, id));
         if (!can_take_over(s, gs, id)) continue;
         healthy++;
@@ -193,8 +184,7 @@ static bool choose_source(struct server *s, struct group_state *gs,
 
 static bool may_change_metadata(const struct server *s)
 {
-    const struct group_state *meta = server_group_state_find(
-        s, (struct group_id){META_GROUP});
+    const struct group_state *meta = server_group_state_find(s, (struct group_id){META_GROUP});
 
     return s->meta.cluster.feature >= META_FEATURE_REPAIR && s->phase == PHASE_RUNNING &&
            meta->shard != NULL && shard_leader(meta->shard).v != 0;
@@ -309,8 +299,7 @@ static bool is_replaced_during_recovery(struct server *s, struct group_state *gs
 
 /* ---- all modes ---- */
 
-static void set_service(struct server *s, struct group_state *gs,
-                        enum shard_service service)
+static void set_service(struct server *s, struct group_state *gs, enum shard_service service)
 {
     if (service == shard_service(gs->shard)) return;
     shard_set_service(gs->shard, service);
@@ -328,9 +317,8 @@ void repair_look(struct server *s, struct group_state *gs, enum integrity_state 
         in->source.v = 0;
         if (state == INTEGRITY_REBUILDING) continue_rebuild(s, gs);
         if (gs->shard != NULL && shard_is_recovering(gs->shard)) {
-            set_service(s, gs,
-                        is_replaced_during_recovery(s, gs) ? SERVICE_WITHHELD
-                                                           : SERVICE_LAST_RESORT);
+            set_service(
+                s, gs, is_replaced_during_recovery(s, gs) ? SERVICE_WITHHELD : SERVICE_LAST_RESORT);
             return;
         }
         if (gs->shard == NULL || shard_service(gs->shard) == SERVICE_NORMAL) return;
@@ -343,8 +331,7 @@ void repair_look(struct server *s, struct group_state *gs, enum integrity_state 
     const bool is_replaced = is_site ? in->source.v != 0 : proceeds;
     const bool has_spare = is_site && survivors_have_spare(s, gs);
     if (!proceeds && !has_spare) accept_orphan_pages(s, gs);
-    in->status.is_blocked = !(proceeds || has_spare) ||
-                            (is_site && !may_change_metadata(s));
+    in->status.is_blocked = !(proceeds || has_spare) || (is_site && !may_change_metadata(s));
     set_service(s, gs,
                 is_replaced || state == INTEGRITY_DIVERGED ? SERVICE_WITHHELD
                 : has_spare                                ? SERVICE_NORMAL

@@ -54,8 +54,7 @@ struct tombstone_job {
 static int tombstone_run(struct kv_job *job, struct kv_txn *txn)
 {
     struct tombstone_job *j = (struct tombstone_job *)(void *)job;
-    return job->ops->put(txn, (struct bytes){j->key, sizeof j->key},
-                         buf_bytes(&j->promises));
+    return job->ops->put(txn, (struct bytes){j->key, sizeof j->key}, buf_bytes(&j->promises));
 }
 
 bool retire_return(const struct server *s, struct group_state *gs)
@@ -84,8 +83,7 @@ static void tombstone_free(struct server *s, struct kv_job *job)
 static void write_tombstone(struct server *s, struct group_state *gs)
 {
     struct tombstone_job *j = mem_zero(s->mem, sizeof *j);
-    j->job = (struct kv_job){
-        .run = tombstone_run, .writes = true, .ops = s->config.kv.ops};
+    j->job = (struct kv_job){.run = tombstone_run, .writes = true, .ops = s->config.kv.ops};
     tombstone_key(gs->group, j->key);
     j->promises = buf_new(s->mem);
     shard_promises(gs->shard, &j->promises);
@@ -104,8 +102,7 @@ static void end(struct server *s, struct group_state *gs)
     s->controller->n_retired++;
     gs->controller->retiring = RETIRE_NOT;
     gs->withheld = gs->is_site_learner = false;
-    gs->controller->keep_from.v = gs->controller->keep_upto.v =
-        gs->controller->released.v = 0;
+    gs->controller->keep_from.v = gs->controller->keep_upto.v = gs->controller->released.v = 0;
     gs->controller->epoch = 0;
     gs->controller->comparison = (struct log_comparison){0};
     gs->route->hint.v = 0;
@@ -116,8 +113,7 @@ static void end(struct server *s, struct group_state *gs)
     /* Force a new comparison of the local replicas with the cluster metadata, because the
      * shard may have been assigned to this server again during the removal. */
     s->controller->meta_seen = 0;
-    server_log(s, LOG_INFO, "removed the replica of shard %u from this server",
-               gs->group.v);
+    server_log(s, LOG_INFO, "removed the replica of shard %u from this server", gs->group.v);
 }
 
 /* Continues removing a replica. Reads the next log entries that must be saved in
@@ -137,15 +133,13 @@ static void keep_more(struct server *s, struct group_state *gs)
     }
     gs->controller->retiring = RETIRE_KEEP;
     gs->loading = true;
-    wal_read(s->wal, gs->group.v, gs->group, gs->controller->keep_from,
-             gs->controller->keep_upto, KEEP_BYTES);
+    wal_read(s->wal, gs->group.v, gs->group, gs->controller->keep_from, gs->controller->keep_upto,
+             KEEP_BYTES);
 }
 
-void retire_loaded(struct server *s, struct group_state *gs,
-                   const struct wal_read_done *done)
+void retire_loaded(struct server *s, struct group_state *gs, const struct wal_read_done *done)
 {
-    struct raft_entry *entries = mem_alloc(s->mem,
-                                           (done->n_records + 1) * sizeof *entries);
+    struct raft_entry *entries = mem_alloc(s->mem, (done->n_records + 1) * sizeof *entries);
     struct raft_entry e;
     uint32_t n = 0;
 
@@ -226,8 +220,7 @@ static void keep_unreplicated(struct server *s, struct group_state *gs)
         tell_unknown(s, gs, (first.v > oldest.v ? first.v : oldest.v) - 1);
     if (first.v < oldest.v) first = oldest;
     if (first.v <= shard_status(gs->shard).last.v)
-        rollback_keep_behind(s, gs, (struct log_index){first.v - 1},
-                             (struct log_comparison){0});
+        rollback_keep_behind(s, gs, (struct log_index){first.v - 1}, (struct log_comparison){0});
     if (n_orphans > 0) rollback_keep(s, gs, orphans, n_orphans, (struct log_index){0});
 }
 
@@ -255,8 +248,7 @@ static void keep_unconfirmed(struct server *s, struct group_state *gs)
 
     if (is_left_behind(gs, &info)) {
         /* The entry at index 1 is the same on all replicas of a group. */
-        if (info.base.v > 1 && c.held_upto.v < info.base.v)
-            tell_unknown(s, gs, info.base.v);
+        if (info.base.v > 1 && c.held_upto.v < info.base.v) tell_unknown(s, gs, info.base.v);
         rollback_keep_behind(s, gs, info.base, c);
     } else if (has_unconfirmed(gs, &info)) {
         rollback_keep_behind(s, gs, info.commit, c);
@@ -310,8 +302,7 @@ static void stop(struct server *s, struct group_state *gs)
 
 /* Stops the replica, and saves its writes that a shard in `epoch` may lack. If `may_ask`
  * is set, first waits for the members' holdings. */
-static void stop_and_keep(struct server *s, struct group_state *gs, uint32_t epoch,
-                          bool may_ask)
+static void stop_and_keep(struct server *s, struct group_state *gs, uint32_t epoch, bool may_ask)
 {
     const struct raft_info info = shard_status(gs->shard);
     struct controller_group *c = gs->controller;
@@ -409,8 +400,7 @@ void retire_all(struct server *s)
                     "empty data directory and --join");
 }
 
-bool retire_job_done(struct server *s, struct group_state *gs, struct kv_job *job,
-                     int error)
+bool retire_job_done(struct server *s, struct group_state *gs, struct kv_job *job, int error)
 {
     if (gs->controller->retire_job != job) return false;
     gs->controller->retire_job = NULL;
@@ -474,8 +464,7 @@ static bool status_decode(struct bytes body, struct status *out)
     *out = (struct status){0};
     if (!get_u8(&in, &out->kind) || !get_u64(&in, &out->index.v)) return false;
     if (cursor_left(&in) == 0) return true;
-    return get_u64(&in, &out->last.v) && get_u64(&in, &out->last_term.v) &&
-           cursor_left(&in) == 0;
+    return get_u64(&in, &out->last.v) && get_u64(&in, &out->last_term.v) && cursor_left(&in) == 0;
 }
 
 static void answer_ask(struct server *s, struct group_state *gs, struct server_id from,
@@ -506,8 +495,7 @@ static void answer_ask(struct server *s, struct group_state *gs, struct server_i
 bool retire_message(struct server *s, const struct heard *heard)
 {
     const uint8_t kind = heard->body.len > 0 ? heard->body.at[0] : 0;
-    if (kind == STATUS_ASK_HOLDINGS || kind == STATUS_HOLDINGS)
-        return holdings_message(s, heard);
+    if (kind == STATUS_ASK_HOLDINGS || kind == STATUS_HOLDINGS) return holdings_message(s, heard);
     const struct server_id from = heard->from;
     const struct group_id group = heard->group;
     struct status m;
@@ -549,8 +537,7 @@ static void ask(struct server *s, struct group_state *gs, const struct meta_shar
 
 /* Removes a site that the shard's record no longer lists. A site whose writes may be lost
  * stays until a member has replied, however long that takes. */
-static void retire_site(struct server *s, struct group_state *gs,
-                        const struct meta_shard *target)
+static void retire_site(struct server *s, struct group_state *gs, const struct meta_shard *target)
 {
     if (s->meta.cluster.feature >= META_FEATURE_HOLDINGS && awaits_holdings(s, gs))
         holdings_ask(s, target);
@@ -563,8 +550,7 @@ static void retire_site(struct server *s, struct group_state *gs,
  * server, and must not be used to remove replicas. */
 static bool view_is_regained(const struct server *s)
 {
-    const struct group_state *meta = server_group_state_find(
-        s, (struct group_id){META_GROUP});
+    const struct group_state *meta = server_group_state_find(s, (struct group_id){META_GROUP});
 
     return meta != NULL && meta->shard != NULL && shard_regained(meta->shard);
 }

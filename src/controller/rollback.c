@@ -94,17 +94,14 @@ static void put_field(struct buf *out, const struct effect *e)
     if (e->kind == EFFECT_CUT) {
         put_text(out, "from", e->field);
         put_text(out, "to",
-                 part == PART_DUE ? (struct bytes){e->value.at, FIELD_TTL_BOUND_BYTES}
-                                  : e->value);
+                 part == PART_DUE ? (struct bytes){e->value.at, FIELD_TTL_BOUND_BYTES} : e->value);
         return;
     }
     put_text(out, "field",
-             part == PART_FIELDS || part == PART_SCORES || is_deadline
-                 ? part_member(e->field)
-                 : e->field);
+             part == PART_FIELDS || part == PART_SCORES || is_deadline ? part_member(e->field)
+                                                                       : e->field);
     if (is_deadline)
-        buf_putf(out, ",\"deadline_ms\":%lld",
-                 has_value ? (long long)load_u64be(e->value.at) : 0);
+        buf_putf(out, ",\"deadline_ms\":%lld", has_value ? (long long)load_u64be(e->value.at) : 0);
     else if (has_value && e->type == ITEM_ZSET && !isfinite(score_load(e->value.at)))
         /* JSON has no number for infinity or NaN, so write such a score as a string. */
         buf_putf(out, ",\"score\":\"%g\"", score_load(e->value.at));
@@ -114,13 +111,12 @@ static void put_field(struct buf *out, const struct effect *e)
         put_text(out, "value", e->value);
 }
 
-static void put_effect(struct buf *out, uint32_t shard,
-                       const struct rollback_entry *entry, const struct effect *e)
+static void put_effect(struct buf *out, uint32_t shard, const struct rollback_entry *entry,
+                       const struct effect *e)
 {
     const struct term t = entry->term;
 
-    buf_putf(out,
-             "{\"shard\":%u,\"epoch\":%u,\"term\":%llu,\"index\":%llu,\"change\":\"%s\"",
+    buf_putf(out, "{\"shard\":%u,\"epoch\":%u,\"term\":%llu,\"index\":%llu,\"change\":\"%s\"",
              shard, term_epoch(t), (unsigned long long)term_number(t),
              (unsigned long long)entry->index.v, change_name(e));
     put_text(out, "key", e->key);
@@ -130,15 +126,14 @@ static void put_effect(struct buf *out, uint32_t shard,
         put_text(out, "value", e->value);
     if (e->kind == EFFECT_RENAME) put_text(out, "to", e->value);
     if (e->kind == EFFECT_ADD) buf_putf(out, ",\"delta\":%lld", (long long)e->delta);
-    if (e->deadline_ms != 0)
-        buf_putf(out, ",\"deadline_ms\":%lld", (long long)e->deadline_ms);
+    if (e->deadline_ms != 0) buf_putf(out, ",\"deadline_ms\":%lld", (long long)e->deadline_ms);
     buf_putf(out, ",\"outcome\":\"%s\"}\n", entry->is_lost ? "discarded" : "unknown");
 }
 
 /* Appends one line for an effect, or one line for each element of a batch. Appends nothing
  * if `out` is NULL. Returns the number of lines. */
-static uint64_t put_lines(struct buf *out, uint32_t shard,
-                          const struct rollback_entry *entry, const struct effect *e)
+static uint64_t put_lines(struct buf *out, uint32_t shard, const struct rollback_entry *entry,
+                          const struct effect *e)
 {
     struct batch_walk walk;
     struct effect one;
@@ -160,8 +155,8 @@ bool server_rollback_entry(struct cursor *in, struct rollback_entry *out)
     uint8_t is_lost;
     uint32_t len;
 
-    if (!get_u64(in, &out->term.v) || !get_u64(in, &out->index.v) ||
-        !get_u8(in, &is_lost) || !get_u32(in, &len))
+    if (!get_u64(in, &out->term.v) || !get_u64(in, &out->index.v) || !get_u8(in, &is_lost) ||
+        !get_u32(in, &len))
         return false;
     out->is_lost = is_lost != 0;
     return get_bytes(in, len, &out->payload);
@@ -190,8 +185,7 @@ static uint64_t count_changes(struct bytes payload)
     return n;
 }
 
-static void add_event(struct server *s, struct group_id group, uint64_t changes,
-                      const char *file)
+static void add_event(struct server *s, struct group_id group, uint64_t changes, const char *file)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, group);
     /* A shard that a resharding has replaced no longer names its keyspace. */
@@ -203,17 +197,15 @@ static void add_event(struct server *s, struct group_id group, uint64_t changes,
     else if (shard != NULL)
         k = meta_keyspace(&s->meta, shard->keyspace);
     if (changes == 0 || k == NULL) return;
-    event_log_add(s, CLUSTER_EVENT_WRITES_DISCARDED, bytes_of_str(s->identity.name),
-                  bytes_of_str(k->name.at),
-                  "%s discarded %llu change%s to %s that the other replicas may lack; "
-                  "see rollback/%s",
-                  s->identity.name, (unsigned long long)changes, changes == 1 ? "" : "s",
-                  k->name.at, file);
+    event_log_add(
+        s, CLUSTER_EVENT_WRITES_DISCARDED, bytes_of_str(s->identity.name), bytes_of_str(k->name.at),
+        "%s discarded %llu change%s to %s that the other replicas may lack; "
+        "see rollback/%s",
+        s->identity.name, (unsigned long long)changes, changes == 1 ? "" : "s", k->name.at, file);
 }
 
-void rollback_keep(struct server *s, struct group_state *gs,
-                   const struct raft_entry *entries, uint32_t n,
-                   struct log_index lost_from)
+void rollback_keep(struct server *s, struct group_state *gs, const struct raft_entry *entries,
+                   uint32_t n, struct log_index lost_from)
 {
     struct buf raw = buf_new(s->mem);
     const uint64_t discarded_before = s->stats.discarded_entries;
@@ -232,15 +224,13 @@ void rollback_keep(struct server *s, struct group_state *gs,
         keyspace_stats_of_group(s, gs->group)->discarded_writes += changes;
     }
     snprintf(name, sizeof name, "shard-%u-term-%llu-%llu-%llu.jsonl", gs->group.v,
-             (unsigned long long)entries[n - 1].term.v,
-             (unsigned long long)entries[0].index.v,
+             (unsigned long long)entries[n - 1].term.v, (unsigned long long)entries[0].index.v,
              (unsigned long long)entries[n - 1].index.v);
     struct server_action *a = server_act(s, SERVER_ROLLBACK);
     a->group = gs->group;
     a->bytes = server_keep(s, buf_bytes(&raw));
-    a->text = (const char *)server_keep(
-                  s, (struct bytes){(const uint8_t *)name, strlen(name) + 1})
-                  .at;
+    a->text =
+        (const char *)server_keep(s, (struct bytes){(const uint8_t *)name, strlen(name) + 1}).at;
     gs->controller->n_keeping++;
     server_log(s, LOG_WARNING,
                "discarding %u log entries of shard %u that the other replicas may lack: "
@@ -250,8 +240,7 @@ void rollback_keep(struct server *s, struct group_state *gs,
     buf_free(&raw);
 }
 
-void rollback_keep_discarded(struct server *s, struct group_state *gs,
-                             const struct shard_out *out)
+void rollback_keep_discarded(struct server *s, struct group_state *gs, const struct shard_out *out)
 {
     if (out->n_discarded > 0)
         rollback_keep(s, gs, out->discarded, out->n_discarded,
@@ -282,8 +271,7 @@ void rollback_keep_behind(struct server *s, struct group_state *gs, struct log_i
     mem_free(s->mem, entries, bytes);
 }
 
-void rollback_keep_replaced(struct server *s, struct group_state *gs,
-                            struct log_comparison c)
+void rollback_keep_replaced(struct server *s, struct group_state *gs, struct log_comparison c)
 {
     if (s->config.mutant == MUTANT_rollback_uncompared)
         c = (struct log_comparison){.lost_from = {1}};

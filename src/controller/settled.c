@@ -21,8 +21,7 @@ static void put_collected(struct server *s, struct meta_change *change)
         (void)meta_arrived(&s->meta, (struct group_id){(uint32_t)group},
                            (uint64_t)(uintptr_t)version - 1, change);
     hmap_free(&c->settled);
-    c->settled_at.ns = s->now.ns +
-                       (uint64_t)s->meta.n_servers * PAUSE_US_PER_SERVER * 1000;
+    c->settled_at.ns = s->now.ns + (uint64_t)s->meta.n_servers * PAUSE_US_PER_SERVER * 1000;
 }
 
 void settled_receive(struct server *s, const struct meta_command *report,
@@ -32,8 +31,7 @@ void settled_receive(struct server *s, const struct meta_command *report,
         const struct meta_command_row *row = &report->rows[i];
         const struct meta_shard *shard = meta_shard(&s->meta, row->group);
         if (shard == NULL || shard->settled || shard->version != row->version) continue;
-        hmap_put(&s->controller->settled, row->group.v,
-                 (void *)(uintptr_t)(row->version + 1));
+        hmap_put(&s->controller->settled, row->group.v, (void *)(uintptr_t)(row->version + 1));
     }
     if (is_due(s)) put_collected(s, change);
 }

@@ -38,8 +38,7 @@ static void note_site_left(struct server *s, struct group_state *gs)
 static void note_last_durable_write(struct server *s, struct group_state *gs)
 {
     if (shard_is_acceptor(gs->shard)) return;
-    const struct shard_position last = shard_position_at(gs->shard,
-                                                         (struct log_index){0});
+    const struct shard_position last = shard_position_at(gs->shard, (struct log_index){0});
     if (last.index.v > gs->route->site_left.index.v) gs->route->site_left = last;
     s->route->any_site_left = true;
 }
@@ -58,14 +57,13 @@ void sites_look(struct server *s, struct group_state *gs, const struct meta_shar
     if (gs->shard == NULL || gs->controller->retiring != RETIRE_NOT) return;
     gs->is_site_learner = meta_server_has(record, self) && !is_voter(record, self);
     const bool ready = shard_sites_ready(gs->shard, &self, 1);
-    const bool withheld = !meta_server_has(record, self) || !ready ||
-                          gs->is_site_learner || gs->route->disks.is_withheld ||
+    const bool withheld = !meta_server_has(record, self) || !ready || gs->is_site_learner ||
+                          gs->route->disks.is_withheld ||
                           shard_service(gs->shard) == SERVICE_WITHHELD;
     if (!withheld) gs->route->site_left = (struct shard_position){0};
     if (gs->route->disks.is_withheld) note_last_durable_write(s, gs);
     if (gs->withheld == withheld) return;
-    if (withheld && ready && !gs->route->disks.is_withheld &&
-        meta_server_may_have(record, self))
+    if (withheld && ready && !gs->route->disks.is_withheld && meta_server_may_have(record, self))
         note_site_left(s, gs);
     /* A replica that is still receiving its data, or is leaving the shard, must not serve
      * requests. While `withheld` is set, requests go to a replica on another server. */
@@ -73,8 +71,7 @@ void sites_look(struct server *s, struct group_state *gs, const struct meta_shar
     group_state_retry(s, gs);
 }
 
-void sites_follow(struct server *s, struct group_state *gs,
-                  const struct meta_shard *record)
+void sites_follow(struct server *s, struct group_state *gs, const struct meta_shard *record)
 {
     struct server_id ids[2 * META_REPLICAS_MAX];
     uint32_t n = 0;
@@ -99,8 +96,7 @@ void sites_follow(struct server *s, struct group_state *gs,
     sites_look(s, gs, record);
 }
 
-void sites_refused(struct server *s, const struct group_state *gs,
-                   const struct shard_out *out)
+void sites_refused(struct server *s, const struct group_state *gs, const struct shard_out *out)
 {
     char name[META_LABEL_MAX];
 
@@ -111,11 +107,10 @@ void sites_refused(struct server *s, const struct group_state *gs,
                      "correct the wrong clock (see docs/operations/troubleshooting.md)",
                      meta_server_label(&s->meta, out->early, name));
     if (out->malformed.v != 0)
-        notice_event(
-            s, NOTICE_SENSELESS, out->malformed.v, LOG_ERROR,
-            "malformed write from server %s in shard %u: this replica applies neither "
-            "that write nor any later write from that server; please report this bug",
-            meta_server_label(&s->meta, out->malformed, name), gs->group.v);
+        notice_event(s, NOTICE_SENSELESS, out->malformed.v, LOG_ERROR,
+                     "malformed write from server %s in shard %u: this replica applies neither "
+                     "that write nor any later write from that server; please report this bug",
+                     meta_server_label(&s->meta, out->malformed, name), gs->group.v);
 }
 
 static bool is_given_up(const struct server *s, struct server_id id)
@@ -138,8 +133,7 @@ static bool acceptors_have_settled(struct server *s, struct group_state *gs,
     if (gs->controller->paxos_change.epoch != 0) return false;
     for (uint8_t i = 0; i < record->n_voters && sweeper.v == 0; i++) {
         const struct server_id id = record->voters[i];
-        if (outage_hears(s, id) &&
-            !integrity_needs_repair(integrity_of_server(s, gs, id)))
+        if (outage_hears(s, id) && !integrity_needs_repair(integrity_of_server(s, gs, id)))
             sweeper = id;
     }
     if (sweeper.v != s->identity.server.v) return false;
@@ -153,18 +147,15 @@ static bool acceptors_have_settled(struct server *s, struct group_state *gs,
     return false;
 }
 
-bool sites_have_settled(struct server *s, struct group_state *gs,
-                        const struct meta_shard *record)
+bool sites_have_settled(struct server *s, struct group_state *gs, const struct meta_shard *record)
 {
     struct server_id there[META_REPLICAS_MAX];
     uint32_t n = 0;
 
-    if (s->config.mutant == MUTANT_withdrawal_undrained && record->n_withdrawn > 0)
-        return true;
+    if (s->config.mutant == MUTANT_withdrawal_undrained && record->n_withdrawn > 0) return true;
     if (shard_is_acceptor(gs->shard)) return acceptors_have_settled(s, gs, record);
     for (uint8_t i = 0; i < record->n_old; i++)
-        if (!shard_has_all_of(gs->shard, record->old[i]) &&
-            !is_given_up(s, record->old[i]))
+        if (!shard_has_all_of(gs->shard, record->old[i]) && !is_given_up(s, record->old[i]))
             return false;
     for (uint8_t i = 0; i < record->n_voters; i++)
         if (outage_hears(s, record->voters[i])) there[n++] = record->voters[i];

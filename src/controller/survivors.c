@@ -54,8 +54,7 @@ static bool is_spare(const struct server *s, const struct group_state *gs,
 
     if (meta_keeps_data(&s->meta, record, id) || server == NULL) return false;
     if (server->state == SERVER_LEAVING && !outage_hears(s, id)) return false;
-    return !shard_is_site(gs->shard) ||
-           !integrity_needs_repair(integrity_of_peer(s, gs, id));
+    return !shard_is_site(gs->shard) || !integrity_needs_repair(integrity_of_peer(s, gs, id));
 }
 
 /* Returns whether at most SURVIVORS_MAX servers stay in the cluster, and a reachable server that
@@ -66,12 +65,10 @@ static bool has_spare_metadata(const struct server *s)
     uint32_t staying = 0;
 
     for (uint32_t i = 0; i < m->n_servers; i++)
-        if (m->servers[i]->state == SERVER_ACTIVE && ++staying > SURVIVORS_MAX)
-            return false;
+        if (m->servers[i]->state == SERVER_ACTIVE && ++staying > SURVIVORS_MAX) return false;
     for (uint32_t i = 0; i < m->n_servers; i++) {
         const struct server_id id = m->servers[i]->id;
-        if (m->servers[i]->state != SERVER_ACTIVE && outage_hears(s, id) &&
-            meta_held(m, id) == 0)
+        if (m->servers[i]->state != SERVER_ACTIVE && outage_hears(s, id) && meta_held(m, id) == 0)
             return true;
     }
     return false;
@@ -82,8 +79,7 @@ static bool must_verify(const struct server *s, const struct group_state *gs,
 {
     if (record->group.v == META_GROUP)
         return s->meta.cluster.feature >= META_FEATURE_REPAIR && has_spare_metadata(s);
-    if (!meta_leaves_few(&s->meta, record) ||
-        s->meta.cluster.feature < META_FEATURE_REPAIR)
+    if (!meta_leaves_few(&s->meta, record) || s->meta.cluster.feature < META_FEATURE_REPAIR)
         return false;
     for (uint8_t i = 0; i < record->n_old; i++)
         if (is_spare(s, gs, record, record->old[i])) return true;
@@ -95,8 +91,7 @@ bool survivors_have_spare(const struct server *s, const struct group_state *gs)
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);
 
     if (record == NULL || !must_verify(s, gs, record) ||
-        !meta_keeps_data(&s->meta, record, s->identity.server) ||
-        shard_is_stranded(gs->shard))
+        !meta_keeps_data(&s->meta, record, s->identity.server) || shard_is_stranded(gs->shard))
         return false;
     for (uint8_t i = 0; i < record->n_old; i++)
         if (is_spare(s, gs, record, record->old[i]) && outage_may_ask(s, record->old[i]))
@@ -160,8 +155,7 @@ static enum integrity_state scrubbed_state(struct server *s, struct group_state 
 
     while (r < v->replicas + v->n && r->id.v != id.v)
         r++;
-    if (r == v->replicas + v->n)
-        v->replicas[v->n++] = (struct verified_replica){.id = id};
+    if (r == v->replicas + v->n) v->replicas[v->n++] = (struct verified_replica){.id = id};
     const struct integrity_message m = {
         .kind = INTEGRITY_ASK,
         .ask = {.state = gs->controller->integrity->logged, .scrubs = r->probe.scrubs}};
@@ -202,8 +196,7 @@ static uint32_t list_survivors(const struct meta *m, const struct meta_shard *re
 /* Returns the worst scrubbed_state() of the reachable survivors, or INTEGRITY_ABSENT if
  * there is none. */
 static enum integrity_state worst_survivor(struct server *s, struct group_state *gs,
-                                           struct verification *v,
-                                           const struct meta_shard *record)
+                                           struct verification *v, const struct meta_shard *record)
 {
     enum integrity_state worst = INTEGRITY_HEALTHY;
     struct server_id ids[SURVIVORS_MAX];
@@ -236,16 +229,14 @@ static void compare(struct server *s, struct group_state *gs, struct verificatio
         in->wants_comparison = true;
         group_state_touch(s, gs);
     }
-    if (in->status.comparisons_ended < v->comparison && s->now.ns < v->compare_until.ns)
-        return;
+    if (in->status.comparisons_ended < v->comparison && s->now.ns < v->compare_until.ns) return;
     v->has_compared = true;
     for (uint32_t i = 0; i < v->n; i++)
         v->replicas[i].state = INTEGRITY_ABSENT;
 }
 
 static enum integrity_state verify_members(struct server *s, struct group_state *gs,
-                                           struct verification *v,
-                                           const struct meta_shard *record)
+                                           struct verification *v, const struct meta_shard *record)
 {
     const enum integrity_state worst = worst_survivor(s, gs, v, record);
 
@@ -258,8 +249,7 @@ static enum integrity_state verify_members(struct server *s, struct group_state 
 
 /* Withdraws the corrupt local survivor once a scrub has shown a leaving replica to be
  * healthy. */
-static void cancel_change(struct server *s, struct group_state *gs,
-                          const struct meta_shard *record)
+static void cancel_change(struct server *s, struct group_state *gs, const struct meta_shard *record)
 {
     struct verification *v = verification_of(s, gs, record);
     const struct meta_command withdraw = {.kind = META_COMMAND_WITHDRAW,
@@ -281,8 +271,7 @@ static void cancel_change(struct server *s, struct group_state *gs,
 bool survivors_are_verified(struct server *s, struct group_state *gs,
                             const struct meta_shard *record)
 {
-    if (!must_verify(s, gs, record) || s->config.mutant == MUTANT_survivor_unverified)
-        return true;
+    if (!must_verify(s, gs, record) || s->config.mutant == MUTANT_survivor_unverified) return true;
     struct verification *v = verification_of(s, gs, record);
     if (v->has_ended) return true;
     enum integrity_state state = shard_is_site(gs->shard)
@@ -301,8 +290,7 @@ bool survivors_are_verified(struct server *s, struct group_state *gs,
     return state == INTEGRITY_HEALTHY;
 }
 
-void survivors_step(struct server *s, struct group_state *gs,
-                    const struct meta_shard *record)
+void survivors_step(struct server *s, struct group_state *gs, const struct meta_shard *record)
 {
     /* The operator may stop a drained server before removing it, so do not wait for the removal. */
     if (gs->group.v == META_GROUP && record != NULL && group_state_leads(gs))
@@ -312,8 +300,7 @@ void survivors_step(struct server *s, struct group_state *gs,
     const bool is_needed = gs->shard != NULL && gs->controller->retiring == RETIRE_NOT &&
                            record != NULL && must_verify(s, gs, record);
     if (is_needed && shard_is_site(gs->shard) &&
-        integrity_needs_repair(shard_integrity(gs->shard)) &&
-        survivors_have_spare(s, gs)) {
+        integrity_needs_repair(shard_integrity(gs->shard)) && survivors_have_spare(s, gs)) {
         cancel_change(s, gs, record);
     } else if (in->verification != NULL) {
         if (!in->verification->has_ended) group_state_watch(s, gs);

@@ -27,8 +27,7 @@ bool survivors_are_verified(struct server *s, struct group_state *gs,
                             const struct meta_shard *record);
 /* Ends an outdated verification, and continues the work of a corrupt MODE multi or MODE
  * paxos survivor. `record` may be NULL. Call this periodically while the group is watched. */
-void survivors_step(struct server *s, struct group_state *gs,
-                    const struct meta_shard *record);
+void survivors_step(struct server *s, struct group_state *gs, const struct meta_shard *record);
 /* Returns whether the local MODE multi or MODE paxos replica is a survivor, and a leaving
  * replica is reachable and may be healthy. */
 bool survivors_have_spare(const struct server *s, const struct group_state *gs);

@@ -33,8 +33,8 @@ static bool is_saved(struct server *s, struct group_state *meta)
 
     if (store_base(shard_store(meta->shard)).index.v >= u->saving_index.v) return true;
     if (u->enforced.len == 0) return false;
-    const bool is_logged = shard_commit_is_logged(meta->shard, u->saving_index,
-                                                  s->durable, &must_step);
+    const bool is_logged = shard_commit_is_logged(meta->shard, u->saving_index, s->durable,
+                                                  &must_step);
     if (must_step) group_state_touch(s, meta);
     return is_logged;
 }
@@ -44,8 +44,7 @@ static void enforce_if_saved(struct server *s, struct group_state *meta)
     struct users *u = s->users;
 
     if (u->saving.len == 0) return;
-    if (!is_saved(s, meta) && s->store_lacks == 0 &&
-        s->config.mutant != MUTANT_users_unsaved)
+    if (!is_saved(s, meta) && s->store_lacks == 0 && s->config.mutant != MUTANT_users_unsaved)
         return;
     if (!users_enforce(s, buf_bytes(&u->saving))) {
         reconcile_refuse_newer(s);
@@ -100,8 +99,7 @@ static bool has_caught_up(struct server *s)
         request_submit(s, r);
     }
     return s->now.ns >= u->catch_up_began.ns + server_timeout_ns(s, CATCH_UP_MS, 8) ||
-           (u->catch_up == CATCH_UP_ANSWERED &&
-            u->enforced_index.v >= u->catch_up_index.v);
+           (u->catch_up == CATCH_UP_ANSWERED && u->enforced_index.v >= u->catch_up_index.v);
 }
 
 static bool knows_users(struct server *s, const struct shard *meta)

@@ -14,8 +14,7 @@
 
 /* Returns this server's part of the activity of a keyspace. A `prefix` that is not empty
  * restricts the locks and requests to that key prefix. */
-static struct status_activity measure(struct server *s, uint32_t keyspace,
-                                      struct bytes prefix)
+static struct status_activity measure(struct server *s, uint32_t keyspace, struct bytes prefix)
 {
     const struct keyspace_stats *stats = keyspace_stats_of(s, keyspace);
     struct status_activity a = {
@@ -27,18 +26,15 @@ static struct status_activity measure(struct server *s, uint32_t keyspace,
     const struct meta_shard *shard;
 
     for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, keyspace, i)) != NULL; i++) {
-        struct shard *replica = group_state_replica(
-            server_group_state_find(s, shard->group));
+        struct shard *replica = group_state_replica(server_group_state_find(s, shard->group));
         if (replica == NULL || !shard_leads(replica) || shard_is_site(replica)) continue;
         a.uses_locks |= lock_was_granted(replica);
-        a.locks += prefix.len > 0 ? lock_count_prefix(replica, prefix)
-                                  : shard_locks(replica);
+        a.locks += prefix.len > 0 ? lock_count_prefix(replica, prefix) : shard_locks(replica);
     }
     return a;
 }
 
-void warnings_put_activity(struct server *s, const struct report *request,
-                           struct buf *out)
+void warnings_put_activity(struct server *s, const struct report *request, struct buf *out)
 {
     struct cursor in = cursor_of(request->records);
     struct status_record record;
@@ -59,8 +55,8 @@ static void add_activity(struct keyspace_activity *sum, const struct status_acti
     sum->is_feed_read |= a->feed_requests > 0;
 }
 
-void warning_check_begin(struct server *s, struct warning_check *c,
-                         const struct bytes *args, uint32_t n_args)
+void warning_check_begin(struct server *s, struct warning_check *c, const struct bytes *args,
+                         uint32_t n_args)
 {
     const struct keyspace_transition *t = &c->transition;
     struct status_record request = {.kind = STATUS_RECORD_ACTIVITY};
@@ -69,8 +65,7 @@ void warning_check_begin(struct server *s, struct warning_check *c,
     *c = (struct warning_check){.text = buf_new(s->mem)};
     if (!warnings_of_command(&s->meta, args, n_args, &c->transition, &c->text)) return;
     const bool is_new = t->kind == TRANSITION_CREATE || t->kind == TRANSITION_ADOPT;
-    request.as.activity = (struct status_activity){.prefix = is_new ? args[2]
-                                                                    : BYTES_OF("")};
+    request.as.activity = (struct status_activity){.prefix = is_new ? args[2] : BYTES_OF("")};
     status_record_put(&records, &request);
     c->gather = gather_open_with(s, REPORT_ASK_ACTIVITY, t->source, buf_bytes(&records));
     buf_free(&records);
@@ -85,8 +80,7 @@ bool warning_check_is_ready(struct server *s, struct warning_check *c)
 }
 
 /* Adds the keys and the data size of the largest replica of each shard. */
-static void add_sizes(const struct server *s, const struct gather *g,
-                      struct keyspace_activity *sum)
+static void add_sizes(const struct server *s, const struct gather *g, struct keyspace_activity *sum)
 {
     const struct meta_shard *shard;
 
@@ -136,12 +130,11 @@ void warning_check_log(struct server *s, struct warning_check *c)
     finish(s, c);
     for (struct bytes rest = buf_bytes(&c->text); next_warning(&rest, &line);) {
         const char *text = (const char *)line.at;
-        server_log(s, LOG_WARNING, "side effect of an administrative command: %.*s",
-                   (int)line.len, text);
+        server_log(s, LOG_WARNING, "side effect of an administrative command: %.*s", (int)line.len,
+                   text);
         event_log_add(s, CLUSTER_EVENT_SIDE_EFFECT, BYTES_OF(""),
                       bytes_of_str(c->transition.name.at),
-                      "Side effect of an administrative command: %.*s", (int)line.len,
-                      text);
+                      "Side effect of an administrative command: %.*s", (int)line.len, text);
     }
     warning_check_free(s, c);
 }
@@ -185,8 +178,7 @@ static void dry_run_end(struct server *s, struct task *t)
 
 /* Evaluates the command on this server's metadata, and discards the change. If the command
  * fails, appends the error reply to `out`. */
-static void validate(struct server *s, const struct bytes *args, uint32_t n_args,
-                     struct buf *out)
+static void validate(struct server *s, const struct bytes *args, uint32_t n_args, struct buf *out)
 {
     struct buf effects = buf_new(s->mem);
     struct meta_change change = {&effects};
@@ -200,9 +192,8 @@ static void validate(struct server *s, const struct bytes *args, uint32_t n_args
     buf_free(&effects);
 }
 
-bool warnings_dry_run(struct server *s, struct client_ctx *c,
-                      const struct command *command, const struct bytes *args,
-                      uint32_t n_args)
+bool warnings_dry_run(struct server *s, struct client_ctx *c, const struct command *command,
+                      const struct bytes *args, uint32_t n_args)
 {
     static const struct task_kind kind = {
         .size = sizeof(struct dry_run), .step = dry_run_step, .end = dry_run_end};

@@ -17,13 +17,13 @@
 struct warning_check {
     struct buf text; /* The warnings that have been found. */
     struct keyspace_transition transition;
-    struct gather *gather; /* The outstanding request for the activity, or NULL. */
+    struct gather *gather;             /* The outstanding request for the activity, or NULL. */
     struct keyspace_activity activity; /* This server's part, from the start. */
 };
 
 /* Starts to check a KEYSPACE or SERVER command. Call this before the command is sent. */
-void warning_check_begin(struct server *s, struct warning_check *c,
-                         const struct bytes *args, uint32_t n_args);
+void warning_check_begin(struct server *s, struct warning_check *c, const struct bytes *args,
+                         uint32_t n_args);
 /* Returns whether all servers have replied or timed out. */
 bool warning_check_is_ready(struct server *s, struct warning_check *c);
 /* Logs the warnings that are known by now, and frees the check. */
@@ -32,9 +32,7 @@ void warning_check_log(struct server *s, struct warning_check *c);
 void warning_check_free(struct server *s, struct warning_check *c);
 
 /* If the client's command has DRYRUN, replies with its warnings and returns true. */
-bool warnings_dry_run(struct server *s, struct client_ctx *c,
-                      const struct command *command, const struct bytes *args,
-                      uint32_t n_args);
+bool warnings_dry_run(struct server *s, struct client_ctx *c, const struct command *command,
+                      const struct bytes *args, uint32_t n_args);
 /* Appends this server's reply to the REPORT_ASK_ACTIVITY `request`, as a status record. */
-void warnings_put_activity(struct server *s, const struct report *request,
-                           struct buf *out);
+void warnings_put_activity(struct server *s, const struct report *request, struct buf *out);

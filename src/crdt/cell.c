@@ -30,9 +30,8 @@ static int64_t version_until(const struct cell *c, const struct version *v)
 
 static int64_t row_own_until(const struct cell *c, const struct counter_row *row)
 {
-    return counter_row_is_empty(row)
-               ? INT64_MIN
-               : deadlines_longest(&c->row_times, counter_row_dot(row));
+    return counter_row_is_empty(row) ? INT64_MIN
+                                     : deadlines_longest(&c->row_times, counter_row_dot(row));
 }
 
 /* Returns the expiry time of the value version or counter row (one writer's sum of
@@ -98,13 +97,11 @@ struct name {
     int64_t extended_ms; /* write.extended_ms, which is tagged like a rule. */
 };
 
-static void put_dot(struct buf *out, const struct write *w, enum name_kind kind,
-                    struct dot d)
+static void put_dot(struct buf *out, const struct write *w, enum name_kind kind, struct dot d)
 {
     const bool other = d.writer != w->dot.writer;
 
-    buf_put_varint(out,
-                   (other ? d.n : w->dot.n - d.n) << 3 | (uint64_t)kind << 1 | other);
+    buf_put_varint(out, (other ? d.n : w->dot.n - d.n) << 3 | (uint64_t)kind << 1 | other);
     if (other) buf_put_u64(out, d.writer);
 }
 
@@ -181,8 +178,7 @@ bool write_is_sound(const struct write *w, bool lww)
 
     for (; cursor_left(&in) > 0; n++) {
         if (!get_name(&in, w, &x) || !(may >> x.kind & 1)) return false;
-        if (w->kind == WRITE_PUT && x.kind == NAME_DEADLINE &&
-            n != (x.extended_ms != 0 ? 1 : 0))
+        if (w->kind == WRITE_PUT && x.kind == NAME_DEADLINE && n != (x.extended_ms != 0 ? 1 : 0))
             return false;
         if (w->kind == WRITE_ADD && (NAME_ROWS >> x.kind & 1) != (n == 0)) return false;
     }
@@ -258,8 +254,7 @@ static struct dot part_to_follow(const struct cell *c, struct dot row, int64_t u
 
         if (dot_equal(counter_row_dot(other), row)) {
             if (other->follows.n > 0) return other->follows;
-        } else if (row_own_until(c, other) == until &&
-                   (found.n == 0 || other->follows.n == 0)) {
+        } else if (row_own_until(c, other) == until && (found.n == 0 || other->follows.n == 0)) {
             found = counter_row_dot(other);
         }
     }
@@ -279,8 +274,7 @@ static void see_new_row(struct buf *seen, const struct cell *c, const struct wri
     for (uint32_t i = 0; i < c->counter.n && n < CELL_KEPT_MAX; i++) {
         const struct counter_row *row = &c->counter.at[i];
 
-        if (row->all.writer != w->dot.writer || !keeps(w, row_until(c, row), now_ms))
-            continue;
+        if (row->all.writer != w->dot.writer || !keeps(w, row_until(c, row), now_ms)) continue;
         put_dot(seen, w, NAME_VERSION, counter_row_dot(row));
         n++;
     }
@@ -289,8 +283,8 @@ static void see_new_row(struct buf *seen, const struct cell *c, const struct wri
     if (follows.n > 0) put_dot(seen, w, NAME_DEADLINE, follows);
 }
 
-static void see_row(struct buf *seen, const struct cell *c, struct write *w,
-                    struct amount more, int64_t now_ms)
+static void see_row(struct buf *seen, const struct cell *c, struct write *w, struct amount more,
+                    int64_t now_ms)
 {
     const struct dot dot = w->dot;
     struct tally t = {dot.writer, dot.n, dot.n, more};
@@ -306,22 +300,20 @@ static void see_row(struct buf *seen, const struct cell *c, struct write *w,
             t = counter_next(row, dot, more);
     }
     w->deadline_ms = 0;
-    if (t.since == t.n && cell_shown(c, now_ms, &shown))
-        w->deadline_ms = shown.deadline_ms;
+    if (t.since == t.n && cell_shown(c, now_ms, &shown)) w->deadline_ms = shown.deadline_ms;
     put_row(seen, w, &t);
     if (t.since == t.n && w->keeps_from_ms != 0) see_new_row(seen, c, w, now_ms);
 }
 
-static void see_part(struct buf *seen, const struct write *w, enum name_kind kind,
-                     struct dot part, const struct deadlines *d)
+static void see_part(struct buf *seen, const struct write *w, enum name_kind kind, struct dot part,
+                     const struct deadlines *d)
 {
     put_dot(seen, w, kind, part);
     for (uint32_t i = 0; i < d->n; i++)
         if (dot_equal(d->at[i].of, part)) put_dot(seen, w, NAME_DEADLINE, d->at[i].dot);
 }
 
-static void see_alive(struct buf *seen, const struct cell *c, const struct write *w,
-                      int64_t now_ms)
+static void see_alive(struct buf *seen, const struct cell *c, const struct write *w, int64_t now_ms)
 {
     for (uint32_t i = 0; i < c->reg.n; i++) {
         const struct version *v = &c->reg.at[i];
@@ -366,8 +358,7 @@ void cell_see_resets(struct buf *seen, const struct cell *c, const struct write 
 {
     for (uint32_t i = 0; i < c->counter.n; i++) {
         const struct counter_row *row = &c->counter.at[i];
-        const struct tally gone = {row->all.writer, row->all.since, row->gone_n,
-                                   row->gone};
+        const struct tally gone = {row->all.writer, row->all.since, row->gone_n, row->gone};
 
         if (is_partly_reset(row)) put_row(seen, w, &gone);
     }
@@ -413,8 +404,7 @@ struct bytes write_rule(const struct write *w)
     /* If the write has a rule for combining concurrent values, the rule is the first
      * element of w->seen, tagged with the kind NAME_DEADLINE in the first byte. Checking
      * that byte saves parsing the list for a plain SET, which has no rule. */
-    if (w->kind != WRITE_PUT || w->seen.len == 0 ||
-        (w->seen.at[0] >> 1 & 3) != NAME_DEADLINE)
+    if (w->kind != WRITE_PUT || w->seen.len == 0 || (w->seen.at[0] >> 1 & 3) != NAME_DEADLINE)
         return (struct bytes){NULL, 0};
     return get_name(&in, w, &x) ? x.rule : (struct bytes){NULL, 0};
 }
@@ -428,8 +418,7 @@ int64_t write_extended_ms(const struct write *w)
     return get_name(&in, w, &next) ? next.extended_ms : 0;
 }
 
-uint32_t write_kept_rows(const struct write *w, struct dot kept[CELL_KEPT_MAX],
-                         struct dot *follows)
+uint32_t write_kept_rows(const struct write *w, struct dot kept[CELL_KEPT_MAX], struct dot *follows)
 {
     struct cursor in = cursor_of(w->seen);
     struct name x;
@@ -447,16 +436,15 @@ uint32_t write_kept_rows(const struct write *w, struct dot kept[CELL_KEPT_MAX],
  * conflicts with an existing value that the writing replica had not seen. A value that
  * had expired by the time of the write is not a conflict, because the writing replica may
  * have seen and already removed that value. */
-static void find_clash(const struct cell *c, const struct write *w,
-                       const struct version *v, struct clash *clash)
+static void find_clash(const struct cell *c, const struct write *w, const struct version *v,
+                       struct clash *clash)
 {
     for (uint32_t i = 0; i < c->reg.n; i++) {
         const struct version *old = &c->reg.at[i];
         const bool late = c->reg.lww && version_is_later(old, v);
         const bool both_stay = !c->reg.lww || (v->rule.len > 0 && old->rule.len > 0);
 
-        if (late ? v->gone && old->gone : w->time / 1000 > version_until(c, old))
-            continue;
+        if (late ? v->gone && old->gone : w->time / 1000 > version_until(c, old)) continue;
         if (dot_equal(old->dot, w->dot) || write_names(w, old->dot)) continue;
         clash->any = true;
         if (late ? !both_stay : !both_stay && clash->lost.dot.n == 0)
@@ -475,8 +463,8 @@ static void find_clash(const struct cell *c, const struct write *w,
  * case. */
 static void take(struct cell *c, const struct write *w, const struct tally *seen)
 {
-    const struct counter_row *row = counter_row_at(
-        &c->counter, (struct dot){seen->writer, seen->since});
+    const struct counter_row *row = counter_row_at(&c->counter,
+                                                   (struct dot){seen->writer, seen->since});
 
     if (row == NULL || (seen->writer == w->dot.writer && row->all.n > w->dot.n)) return;
     counter_take(&c->counter, seen, 1);
@@ -522,8 +510,8 @@ static void replace(struct cell *c, const struct write *w, struct clash *clash)
     reg_deadline(&c->reg, &d, NULL, 0);
 }
 
-static void set_row_deadline(struct cell *c, const struct deadline *d,
-                             const struct dot *replaced, uint32_t n_replaced)
+static void set_row_deadline(struct cell *c, const struct deadline *d, const struct dot *replaced,
+                             uint32_t n_replaced)
 {
     if (has_row(c, d->of)) deadlines_put(&c->row_times, d, replaced, n_replaced);
 }
@@ -625,8 +613,7 @@ int64_t cell_until(const struct cell *c, struct dot part)
 {
     const struct counter_row *row = counter_row_at(&c->counter, part);
 
-    return row != NULL && !counter_row_is_empty(row) ? row_until(c, row)
-                                                     : own_until(c, part);
+    return row != NULL && !counter_row_is_empty(row) ? row_until(c, row) : own_until(c, part);
 }
 
 bool cell_is_key(const struct cell *c)
@@ -737,8 +724,7 @@ uint64_t cell_digest(const struct cell *c, struct cell_digest *d)
     for (uint32_t i = 0; i < c->counter.n; i++) {
         const struct counter_row *row = &c->counter.at[i];
         if (!stays(d, row_until(c, row))) continue;
-        const uint64_t words[] = {row->all.writer, row->all.since, row->all.n,
-                                  row->gone_n};
+        const uint64_t words[] = {row->all.writer, row->all.since, row->all.n, row->gone_n};
         h = hash_amount(row->gone, hash_amount(row->all.sum, hash_words(words, 4, h)));
         h = hash_times(&c->row_times, counter_row_dot(row), h);
     }
@@ -764,8 +750,7 @@ static uint64_t hash_sum(const struct cell *c, int64_t now_ms)
     return h;
 }
 
-void cell_put_result(struct buf *out, const struct cell *c, int64_t now_ms,
-                     struct bytes result)
+void cell_put_result(struct buf *out, const struct cell *c, int64_t now_ms, struct bytes result)
 {
     buf_put_u64(out, hash_sum(c, now_ms));
     buf_put(out, result.at, result.len);
@@ -811,8 +796,7 @@ struct bytes cell_encode(struct buf *meta, struct buf *room, const struct cell *
     const size_t before = meta->len;
 
     room->len = 0;
-    if (LIKELY(c->counter.n == 0 && c->reg.n <= 1))
-        return reg_encode(meta, room, &c->reg, w);
+    if (LIKELY(c->counter.n == 0 && c->reg.n <= 1)) return reg_encode(meta, room, &c->reg, w);
 
     for (uint32_t i = 0; i < c->reg.n; i++)
         check(c->reg.at[i].value.at != NULL || c->reg.at[i].value.len == 0);
@@ -841,8 +825,7 @@ static bool get_row_times(struct cursor *in, const struct writers *w, struct cel
         const struct counter_row *row = counter_row(&out->counter, writer);
         if (row == NULL) return false;
         struct dot of = counter_row_dot(row);
-        if (has_several_rows(out, writer) &&
-            (!get_varint(in, &of.n) || !has_row(out, of)))
+        if (has_several_rows(out, writer) && (!get_varint(in, &of.n) || !has_row(out, of)))
             return false;
         if (!deadlines_decode(in, of, w, &out->row_times)) return false;
     }
@@ -854,20 +837,16 @@ static bool get_all(struct bytes value, const struct writers *w, struct cell *ou
     struct cursor in = cursor_of(value);
     struct bytes meta;
 
-    if (!counter_decode(&in, w, &out->counter) || !get_row_times(&in, w, out))
-        return false;
+    if (!counter_decode(&in, w, &out->counter) || !get_row_times(&in, w, out)) return false;
     if (!get_blob(&in, &meta)) return false;
-    if (!reg_decode(meta, (struct bytes){in.at, cursor_left(&in)}, w, &out->reg))
-        return false;
+    if (!reg_decode(meta, (struct bytes){in.at, cursor_left(&in)}, w, &out->reg)) return false;
     return out->counter.n > 0 ? !out->reg.lww : out->reg.n > 1;
 }
 
-bool cell_decode(struct bytes meta, struct bytes value, const struct writers *w,
-                 struct cell *out)
+bool cell_decode(struct bytes meta, struct bytes value, const struct writers *w, struct cell *out)
 {
     out->counter.n = out->row_times.n = 0;
-    if (LIKELY(meta.len > 0 || value.len == 0))
-        return reg_decode(meta, value, w, &out->reg);
+    if (LIKELY(meta.len > 0 || value.len == 0)) return reg_decode(meta, value, w, &out->reg);
 
     if (get_all(value, w, out)) return true;
     out->reg.n = out->reg.deadlines.n = out->counter.n = out->row_times.n = 0;

@@ -236,8 +236,7 @@ int64_t cell_until(const struct cell *c, struct dot part);
  * Floating-point sums depend on the order of additions, so adding up the per-writer sums
  * can give a different result than the client received. Reads return the stored `result`
  * instead, until another write changes the hash. */
-void cell_put_result(struct buf *out, const struct cell *c, int64_t now_ms,
-                     struct bytes result);
+void cell_put_result(struct buf *out, const struct cell *c, int64_t now_ms, struct bytes result);
 /* Returns the exact result stored by cell_put_result() if its hash matches the cell's
  * current state, or else empty bytes. */
 struct bytes cell_result(const struct cell *c, int64_t now_ms);

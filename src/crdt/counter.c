@@ -37,8 +37,7 @@ static struct counter_row *row_at(const struct counter *c, struct dot since)
 {
     const uint32_t i = place_after(c, since);
 
-    return i > 0 && dot_equal(counter_row_dot(&c->at[i - 1]), since) ? &c->at[i - 1]
-                                                                     : NULL;
+    return i > 0 && dot_equal(counter_row_dot(&c->at[i - 1]), since) ? &c->at[i - 1] : NULL;
 }
 
 const struct counter_row *counter_row_at(const struct counter *c, struct dot since)
@@ -73,8 +72,7 @@ static double finite(double v)
 
 struct amount amount_plus(struct amount a, struct amount b)
 {
-    return (struct amount){(whole_t)((bits_t)a.whole + (bits_t)b.whole),
-                           finite(a.part + b.part)};
+    return (struct amount){(whole_t)((bits_t)a.whole + (bits_t)b.whole), finite(a.part + b.part)};
 }
 
 struct amount counter_row_sum(const struct counter_row *row)
@@ -102,15 +100,13 @@ int64_t amount_bound(struct amount a, bool *bounded)
 
 /* ---- writes ---- */
 
-struct tally counter_next(const struct counter_row *row, struct dot dot,
-                          struct amount more)
+struct tally counter_next(const struct counter_row *row, struct dot dot, struct amount more)
 {
     /* Begin a new sum if the writer has none, or if a SET or DEL has reset all of the old
      * one. Other replicas may already have removed such a sum (K3 in counter.h). */
     if (row == NULL || counter_row_is_empty(row))
         return (struct tally){dot.writer, dot.n, dot.n, more};
-    return (struct tally){dot.writer, row->all.since, dot.n,
-                          amount_plus(row->all.sum, more)};
+    return (struct tally){dot.writer, row->all.since, dot.n, amount_plus(row->all.sum, more)};
 }
 
 static bool has_later_write(const struct counter *c, const struct tally *t)
@@ -120,8 +116,8 @@ static bool has_later_write(const struct counter *c, const struct tally *t)
     return false;
 }
 
-struct counter_row *counter_add(struct counter *c, const struct tally *t,
-                                const struct dot *kept, uint32_t n_kept)
+struct counter_row *counter_add(struct counter *c, const struct tally *t, const struct dot *kept,
+                                uint32_t n_kept)
 {
     struct counter_row *row = row_at(c, (struct dot){t->writer, t->since});
     uint32_t left = 0;
@@ -139,8 +135,7 @@ struct counter_row *counter_add(struct counter *c, const struct tally *t,
     for (uint32_t i = 0; i < c->n; i++) {
         const struct dot old = counter_row_dot(&c->at[i]);
 
-        if (old.writer != t->writer ||
-            (old.n < t->since && dot_is_among(old, kept, n_kept)))
+        if (old.writer != t->writer || (old.n < t->since && dot_is_among(old, kept, n_kept)))
             c->at[left++] = c->at[i];
     }
     c->n = left;
@@ -168,8 +163,7 @@ void counter_forget(struct counter *c, struct dot last)
     for (uint32_t i = 0; i < c->n; i++) {
         const struct counter_row *row = &c->at[i];
 
-        if (row->all.writer != last.writer || row->all.n != last.n ||
-            row->gone_n != last.n)
+        if (row->all.writer != last.writer || row->all.n != last.n || row->gone_n != last.n)
             c->at[left++] = *row;
     }
     c->n = left;
@@ -177,8 +171,7 @@ void counter_forget(struct counter *c, struct dot last)
 
 /* ---- merging ---- */
 
-static struct counter_row join_rows(const struct counter_row *a,
-                                    const struct counter_row *b)
+static struct counter_row join_rows(const struct counter_row *a, const struct counter_row *b)
 {
     struct counter_row joined = a->all.n >= b->all.n ? *a : *b;
     const struct counter_row *more = a->gone_n >= b->gone_n ? a : b;
@@ -192,12 +185,11 @@ static struct counter_row join_rows(const struct counter_row *a,
  * another replica's counter `other`. `seen_other` is that replica's version vector. If
  * the other replica has seen a row's last increment but lacks the row, that replica has
  * removed or replaced the row, so the row is dropped. */
-static void keep_rows(struct counter *out, const struct counter *of,
-                      const struct counter *other, const struct vector *seen_other)
+static void keep_rows(struct counter *out, const struct counter *of, const struct counter *other,
+                      const struct vector *seen_other)
 {
     for (uint32_t i = 0; i < of->n; i++) {
-        const struct counter_row *row = &of->at[i],
-                                 *same = row_at(other, counter_row_dot(row));
+        const struct counter_row *row = &of->at[i], *same = row_at(other, counter_row_dot(row));
         const struct dot last = {row->all.writer, row->all.n};
 
         if (row_at(out, counter_row_dot(row)) != NULL) continue;
@@ -207,9 +199,8 @@ static void keep_rows(struct counter *out, const struct counter *of,
     }
 }
 
-void counter_join(struct counter *out, const struct counter *a,
-                  const struct vector *seen_a, const struct counter *b,
-                  const struct vector *seen_b)
+void counter_join(struct counter *out, const struct counter *a, const struct vector *seen_a,
+                  const struct counter *b, const struct vector *seen_b)
 {
     check(out != a && out != b);
 
@@ -287,8 +278,7 @@ static void put_extras(struct buf *out, const struct counter_row *row, struct wr
  * source of an inherited TTL, and `result`, the exact result of a floating-point
  * increment. The caller has read the 0 byte that introduces them. Returns false if they
  * are malformed. */
-static bool get_extras(struct cursor *in, const struct writers *w,
-                       struct counter_row *out)
+static bool get_extras(struct cursor *in, const struct writers *w, struct counter_row *out)
 {
     uint64_t place;
 
@@ -307,8 +297,8 @@ void counter_encode(struct buf *out, const struct counter *c, struct writers *w)
         const struct tally *all = &row->all;
         const bool parts = has_parts(row), gone = row->gone_n > 0;
 
-        buf_put_varint(out, (uint64_t)writers_place(w, all->writer) * 4 +
-                                (gone ? ROW_GONE : 0) + (parts ? ROW_PARTS : 0));
+        buf_put_varint(out, (uint64_t)writers_place(w, all->writer) * 4 + (gone ? ROW_GONE : 0) +
+                                (parts ? ROW_PARTS : 0));
         put_extras(out, row, w);
         buf_put_varint(out, all->since);
         buf_put_varint(out, all->n - all->since);
@@ -327,8 +317,7 @@ static bool get_row(struct cursor *in, const struct writers *w, struct counter_r
     *out = (struct counter_row){0};
     if (!get_varint(in, &head) || !writers_at(w, head / 4, &all->writer)) return false;
     if (!get_varint(in, &all->since)) return false;
-    if (all->since == 0 && (!get_extras(in, w, out) || !get_varint(in, &all->since)))
-        return false;
+    if (all->since == 0 && (!get_extras(in, w, out) || !get_varint(in, &all->since))) return false;
     if (all->since == 0) return false;
     if (!get_varint(in, &more) || more > UINT64_MAX - all->since) return false;
     all->n = all->since + more;

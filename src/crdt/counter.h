@@ -118,15 +118,14 @@ const struct counter_row *counter_row_at(const struct counter *c, struct dot sin
 /* Returns the new state of a writer's sum of increments after the write `dot` adds
  * `more`. `row` is the writer's current sum. If `row` is NULL or fully reset, the result
  * starts a new sum. */
-struct tally counter_next(const struct counter_row *row, struct dot dot,
-                          struct amount more);
+struct tally counter_next(const struct counter_row *row, struct dot dot, struct amount more);
 /* Applies an increment by storing `t`, the new sum of one writer's increments, and
  * returns the record (row) that holds the sum. Returns NULL if the counter already has a
  * later write of that writer. If `t` begins a new sum, its row replaces the writer's
  * older rows, except those whose ids are listed in `kept` (K4 at the top of this
  * file). */
-struct counter_row *counter_add(struct counter *c, const struct tally *t,
-                                const struct dot *kept, uint32_t n_kept);
+struct counter_row *counter_add(struct counter *c, const struct tally *t, const struct dot *kept,
+                                uint32_t n_kept);
 /* Applies a reset (SET or DEL). `seen` lists the per-writer sums as the resetting replica
  * had seen them. The increments in those sums no longer count, but later increments
  * do. */
@@ -138,9 +137,8 @@ void counter_take(struct counter *c, const struct tally *seen, uint32_t n_seen);
 void counter_forget(struct counter *c, struct dot last);
 /* Merges the counters `a` and `b`, given the version vectors of their replicas. The
  * result replaces the contents of `out`, which must be a third counter. */
-void counter_join(struct counter *out, const struct counter *a,
-                  const struct vector *seen_a, const struct counter *b,
-                  const struct vector *seen_b);
+void counter_join(struct counter *out, const struct counter *a, const struct vector *seen_a,
+                  const struct counter *b, const struct vector *seen_b);
 
 /* Returns a + b. The integer component wraps, and the floating-point component is clamped
  * to a finite value. */
@@ -175,5 +173,4 @@ MUST_USE bool amount_decode(struct cursor *in, bool part, struct amount *out);
 void counter_encode(struct buf *out, const struct counter *c, struct writers *w);
 /* Decodes a counter into the initialized counter `out`, replacing its contents. Returns
  * false and leaves `out` empty if the input is malformed. */
-MUST_USE bool counter_decode(struct cursor *in, const struct writers *w,
-                             struct counter *out);
+MUST_USE bool counter_decode(struct cursor *in, const struct writers *w, struct counter *out);

@@ -32,8 +32,8 @@ static void insert(struct deadlines *d, const struct deadline *one)
     d->at[i] = *one;
 }
 
-void deadlines_put(struct deadlines *d, const struct deadline *one,
-                   const struct dot *replaced, uint32_t n_replaced)
+void deadlines_put(struct deadlines *d, const struct deadline *one, const struct dot *replaced,
+                   uint32_t n_replaced)
 {
     uint32_t kept = 0;
 
@@ -78,8 +78,8 @@ static bool has(const struct deadlines *d, const struct deadline *one)
     return false;
 }
 
-static void keep(struct deadlines *out, const struct deadlines *of,
-                 const struct deadlines *other, const struct vector *seen_other)
+static void keep(struct deadlines *out, const struct deadlines *of, const struct deadlines *other,
+                 const struct vector *seen_other)
 {
     for (uint32_t i = 0; i < of->n; i++) {
         const struct deadline *d = &of->at[i];
@@ -89,9 +89,8 @@ static void keep(struct deadlines *out, const struct deadlines *of,
     }
 }
 
-void deadlines_join(struct deadlines *out, const struct deadlines *a,
-                    const struct vector *seen_a, const struct deadlines *b,
-                    const struct vector *seen_b)
+void deadlines_join(struct deadlines *out, const struct deadlines *a, const struct vector *seen_a,
+                    const struct deadlines *b, const struct vector *seen_b)
 {
     check(out != a && out != b);
 

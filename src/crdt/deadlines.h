@@ -46,8 +46,8 @@ void deadlines_free(struct deadlines *d);
 
 /* Adds the expiry time `one`. Also removes the expiry times of the same value version or
  * counter row (one->of) that were set by the writes listed in `replaced`. */
-void deadlines_put(struct deadlines *d, const struct deadline *one,
-                   const struct dot *replaced, uint32_t n_replaced);
+void deadlines_put(struct deadlines *d, const struct deadline *one, const struct dot *replaced,
+                   uint32_t n_replaced);
 /* Removes all expiry times of the data with the id `of`, which is a written value or one
  * writer's sum of increments. */
 void deadlines_drop(struct deadlines *d, struct dot of);
@@ -60,9 +60,8 @@ int64_t deadlines_longest(const struct deadlines *d, struct dot of);
  * has not seen the write that set it. The result replaces the contents of `out`, which
  * must be a third set. The caller must then drop the expiry times of values that did not
  * survive their own merge. */
-void deadlines_join(struct deadlines *out, const struct deadlines *a,
-                    const struct vector *seen_a, const struct deadlines *b,
-                    const struct vector *seen_b);
+void deadlines_join(struct deadlines *out, const struct deadlines *a, const struct vector *seen_a,
+                    const struct deadlines *b, const struct vector *seen_b);
 
 /* Appends the expiry time `d` to `out`, without d->of. The encoding is: varint index of
  * d->dot.writer in the table `w`, varint d->dot.n, i64 d->time, i64 d->ms. */

@@ -112,8 +112,7 @@ static bool has_seen(const struct history *h, uint32_t server, int64_t time)
 static bool has_seen_dropped(const struct history *h, const struct history *other)
 {
     for (uint8_t i = 0; i < other->n_editors; i++)
-        if (!has_seen(h, other->editors[i].server, other->editors[i].dropped))
-            return false;
+        if (!has_seen(h, other->editors[i].server, other->editors[i].dropped)) return false;
     return true;
 }
 
@@ -136,8 +135,7 @@ struct merge {
 static bool can_join(const struct merge *m, const struct history *h)
 {
     for (const struct history *x = m->histories; x < m->histories + m->n; x++)
-        if (x->base != h->base || !has_seen_dropped(x, h) || !has_seen_dropped(h, x))
-            return false;
+        if (x->base != h->base || !has_seen_dropped(x, h) || !has_seen_dropped(h, x)) return false;
     return true;
 }
 
@@ -244,8 +242,7 @@ void edits_merge(struct buf *out, struct edited versions)
     buf_free(&m.room);
 }
 
-static bool edits_conflict(const struct merge *m, const struct edit *a,
-                           const struct edit *b)
+static bool edits_conflict(const struct merge *m, const struct edit *a, const struct edit *b)
 {
     return overlap(a->bits, b->bits) && !(a->bits.only_sets && b->bits.only_sets) &&
            !has_seen(&m->histories[a->version], b->server, b->time) &&
@@ -297,8 +294,7 @@ static void add_edit(struct merge *m, struct edit e)
          * change that clears bits, a merge of concurrent bitmaps would then replay only
          * the older change and could undo `e`. Clear `only_sets` to prevent that. */
         if (!old.bits.only_sets && overlap(old.bits, e.bits)) e.bits.only_sets = false;
-        if (old.server != e.server || old.bits.from != e.bits.from ||
-            old.bits.n != e.bits.n)
+        if (old.server != e.server || old.bits.from != e.bits.from || old.bits.n != e.bits.n)
             m->edits[n++] = old;
     }
     m->n_edits = n;
@@ -323,8 +319,7 @@ static uint32_t drop_oldest(struct merge *m, struct history *h)
         const struct edit e = m->edits[i];
 
         if (first < m->n_edits && is_same_edit(&e, &m->edits[first])) continue;
-        if (e.bits.only_sets ? sets++ < EDITS_SETS_MAX
-                             : others++ < EDITS_MAX - EDITS_SETS_MAX)
+        if (e.bits.only_sets ? sets++ < EDITS_SETS_MAX : others++ < EDITS_MAX - EDITS_SETS_MAX)
             m->edits[--first] = e;
         else if (!e.bits.only_sets)
             (void)raise_editor(h, (struct editor){e.server, e.time, e.time});
@@ -379,8 +374,7 @@ void edits_put_rule(struct buf *rule, struct edited versions, const struct versi
         for (uint8_t k = 0; k < m.histories[i].n_editors; k++)
             fits = fits && raise_editor(&h, m.histories[i].editors[k]);
     for (uint32_t i = 0; i < n_ranges; i++)
-        add_edit(&m,
-                 (struct edit){.server = server, .time = next->time, .bits = ranges[i]});
+        add_edit(&m, (struct edit){.server = server, .time = next->time, .bits = ranges[i]});
     if (fits) put_history(rule, &m, &h);
     buf_free(&m.room);
 }

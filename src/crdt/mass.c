@@ -54,8 +54,7 @@ static bool remove_parts(const struct mass_write *w, struct cell *c)
     for (uint32_t i = 0; i < c->counter.n; i++) {
         const struct counter_row row = c->counter.at[i];
 
-        if (counter_row_is_empty(&row) ||
-            !mass_covers(w, counter_row_dot(&row), row.all.n))
+        if (counter_row_is_empty(&row) || !mass_covers(w, counter_row_dot(&row), row.all.n))
             continue;
         counter_take(&c->counter, &row.all, 1);
         changed = true;

@@ -81,8 +81,7 @@ static void apply_lww(struct reg *r)
     struct version last = {.dot.n = 0};
 
     for (uint32_t i = 0; i < r->n; i++)
-        if (r->at[i].rule.len == 0 &&
-            (last.dot.n == 0 || version_is_later(&r->at[i], &last)))
+        if (r->at[i].rule.len == 0 && (last.dot.n == 0 || version_is_later(&r->at[i], &last)))
             last = r->at[i];
     for (uint32_t i = r->n; last.dot.n > 0 && i-- > 0;) {
         const struct dot dot = r->at[i].dot;
@@ -124,8 +123,7 @@ void reg_deadline(struct reg *r, const struct deadline *d, const struct dot *rep
 
     if (of == NULL || of->gone) return;
     for (uint32_t i = 0; r->lww && i < r->deadlines.n; i++)
-        if (dot_equal(r->deadlines.at[i].of, d->of) &&
-            is_later_deadline(&r->deadlines.at[i], d))
+        if (dot_equal(r->deadlines.at[i].of, d->of) && is_later_deadline(&r->deadlines.at[i], d))
             return;
     if (r->lww) deadlines_drop(&r->deadlines, d->of);
     deadlines_put(&r->deadlines, d, replaced, n_replaced);
@@ -253,12 +251,10 @@ static void put_head(struct buf *out, const struct reg *r, const struct version 
     store_u64le(at, (uint64_t)v->time);
     out->len -= HEAD_MAX - (size_t)(at + sizeof(uint64_t) - from);
     for (uint32_t i = 0; i < r->deadlines.n; i++)
-        if (dot_equal(r->deadlines.at[i].of, v->dot))
-            deadline_encode(out, &r->deadlines.at[i], w);
+        if (dot_equal(r->deadlines.at[i].of, v->dot)) deadline_encode(out, &r->deadlines.at[i], w);
 }
 
-struct bytes reg_encode(struct buf *meta, struct buf *room, const struct reg *r,
-                        struct writers *w)
+struct bytes reg_encode(struct buf *meta, struct buf *room, const struct reg *r, struct writers *w)
 {
     const size_t from = room->len, before = meta->len;
 
@@ -272,8 +268,7 @@ struct bytes reg_encode(struct buf *meta, struct buf *room, const struct reg *r,
         buf_put_blob(room, r->at[i].value);
         meta->len = before;
     }
-    return r->n > 0 ? (struct bytes){room->at + from, room->len - from}
-                    : (struct bytes){0};
+    return r->n > 0 ? (struct bytes){room->at + from, room->len - from} : (struct bytes){0};
 }
 
 static bool get_version(struct bytes head, struct bytes value, const struct writers *w,
@@ -319,8 +314,7 @@ static bool get_versions(struct bytes value, const struct writers *w, struct reg
     struct bytes head, one;
 
     while (cursor_left(&in) > 0)
-        if (!get_blob(&in, &head) || !get_blob(&in, &one) ||
-            !get_version(head, one, w, out))
+        if (!get_blob(&in, &head) || !get_blob(&in, &one) || !get_version(head, one, w, out))
             return false;
     if (out->lww && !satisfies_lww(out)) return false;
     /* Reject a list with exactly one version. reg_encode() never uses the list format for
@@ -328,12 +322,10 @@ static bool get_versions(struct bytes value, const struct writers *w, struct reg
     return out->n != 1;
 }
 
-bool reg_decode(struct bytes meta, struct bytes value, const struct writers *w,
-                struct reg *out)
+bool reg_decode(struct bytes meta, struct bytes value, const struct writers *w, struct reg *out)
 {
     clear(out);
-    if (LIKELY(meta.len > 0) ? get_version(meta, value, w, out)
-                             : get_versions(value, w, out))
+    if (LIKELY(meta.len > 0) ? get_version(meta, value, w, out) : get_versions(value, w, out))
         return true;
     clear(out);
     return false;

@@ -126,8 +126,7 @@ int64_t reg_deadline_ms(const struct reg *r, struct dot of);
  *
  * A header without a rule or expiry times takes at most 15 bytes, for up to 8192 writers
  * with 2^35 writes each. */
-struct bytes reg_encode(struct buf *meta, struct buf *room, const struct reg *r,
-                        struct writers *w);
+struct bytes reg_encode(struct buf *meta, struct buf *room, const struct reg *r, struct writers *w);
 /* Decodes the output of reg_encode() into the initialized register `out`, replacing its
  * contents. Returns false and leaves `out` empty if the input is malformed. */
 MUST_USE bool reg_decode(struct bytes meta, struct bytes value, const struct writers *w,

@@ -10,8 +10,8 @@
 /* Opens a gap for one element of `size` bytes at position `i` of the array `at`, and
  * increments *n. Doubles the capacity *cap if the array is full. Returns the array's
  * address, which may have changed. */
-static inline void *rows_open(struct mem *mem, void *at, uint32_t *n, uint32_t *cap,
-                              uint32_t i, size_t size)
+static inline void *rows_open(struct mem *mem, void *at, uint32_t *n, uint32_t *cap, uint32_t i,
+                              size_t size)
 {
     if (*n == *cap) {
         const uint32_t more = *cap > 0 ? *cap * 2 : 4;

@@ -18,8 +18,7 @@ static const uint8_t magic[MAGIC_BYTES] = "SNTCOPY";
 
 /* Sets *sum to a checksum of the collection in a DUMP payload. Only the checksum of a list
  * depends on the order of the elements. Returns false if the payload is invalid. */
-static bool sum_elements(struct bytes payload, struct wall now, struct mem *mem,
-                         uint64_t *sum)
+static bool sum_elements(struct bytes payload, struct wall now, struct mem *mem, uint64_t *sum)
 {
     struct undumped u = {.now = now, .value = buf_new(mem)};
     struct bytes field, value;
@@ -34,8 +33,7 @@ static bool sum_elements(struct bytes payload, struct wall now, struct mem *mem,
     return is_valid;
 }
 
-bool backup_is_same_value(struct bytes a, struct bytes b, struct wall now,
-                          struct mem *mem)
+bool backup_is_same_value(struct bytes a, struct bytes b, struct wall now, struct mem *mem)
 {
     uint64_t sum_a, sum_b;
 
@@ -87,8 +85,7 @@ void backup_put_beside(struct backup_writer *w, struct buf *out, uint64_t values
     w->beside = values;
 }
 
-void backup_put_part(struct backup_writer *w, struct buf *out,
-                     struct backup_key_part part)
+void backup_put_part(struct backup_writer *w, struct buf *out, struct backup_key_part part)
 {
     const size_t at = record_begin(out, BACKUP_PART);
 
@@ -99,8 +96,7 @@ void backup_put_part(struct backup_writer *w, struct buf *out,
 }
 
 void backup_put_key(struct backup_writer *w, struct buf *out, enum item_type type,
-                    int64_t deadline_ms, struct bytes key, uint64_t length,
-                    struct bytes value)
+                    int64_t deadline_ms, struct bytes key, uint64_t length, struct bytes value)
 {
     check(key.len <= KEY_MAX && length <= VALUE_MAX);
     check(value.len == (length <= BACKUP_PIECE_BYTES ? length : 0));
@@ -148,8 +144,7 @@ static enum backup_result head_read(struct backup_reader *r, struct cursor c,
         return BACKUP_FOREIGN;
     if (!get_u8(&c, &format) || format == 0) return BACKUP_BROKEN;
     if (format > BACKUP_FORMAT) return BACKUP_NEWER;
-    if (!get_u32(&c, &out->of.group.v) || !get_u64(&c, &out->of.term.v))
-        return BACKUP_BROKEN;
+    if (!get_u32(&c, &out->of.group.v) || !get_u64(&c, &out->of.term.v)) return BACKUP_BROKEN;
     if (!get_u64(&c, &out->of.index.v) || cursor_left(&c) != 0) return BACKUP_BROKEN;
     r->headed = true;
     return BACKUP_READ;
@@ -174,8 +169,7 @@ static enum backup_result part_read(struct backup_reader *r, struct cursor c,
         return BACKUP_BROKEN;
     r->part = true;
     r->more = out->part.before > 0;
-    if (out->part.before >= out->part.all || (r->more && r->keys == 0))
-        return BACKUP_BROKEN;
+    if (out->part.before >= out->part.all || (r->more && r->keys == 0)) return BACKUP_BROKEN;
     return BACKUP_READ;
 }
 
@@ -185,10 +179,8 @@ static enum backup_result key_read(struct backup_reader *r, struct cursor c,
     uint8_t type;
     uint64_t deadline;
 
-    if (r->left != 0 || !get_u8(&c, &type) || !get_u64(&c, &deadline))
-        return BACKUP_BROKEN;
-    if (type == ITEM_NONE || type == ITEM_CHUNKS || type >= ITEM_TYPE_END)
-        return BACKUP_BROKEN;
+    if (r->left != 0 || !get_u8(&c, &type) || !get_u64(&c, &deadline)) return BACKUP_BROKEN;
+    if (type == ITEM_NONE || type == ITEM_CHUNKS || type >= ITEM_TYPE_END) return BACKUP_BROKEN;
     if (!get_blob(&c, &out->key) || out->key.len > KEY_MAX) return BACKUP_BROKEN;
     if (!get_varint(&c, &out->length) || out->length > VALUE_MAX) return BACKUP_BROKEN;
     out->value = (struct bytes){c.at, cursor_left(&c)};
@@ -260,8 +252,8 @@ static bool is_foreign(struct bytes in)
     return memcmp(in.at + before, magic, seen) != 0;
 }
 
-enum backup_result backup_read(struct backup_reader *r, struct bytes in,
-                               struct backup_record *out, size_t *used)
+enum backup_result backup_read(struct backup_reader *r, struct bytes in, struct backup_record *out,
+                               size_t *used)
 {
     if (r->ended) return BACKUP_DONE;
     if (!r->headed && is_foreign(in)) return BACKUP_FOREIGN;

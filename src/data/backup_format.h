@@ -89,8 +89,7 @@ struct backup_record {
 bool backup_is_timed(uint8_t kind);
 /* Returns whether two DUMP payloads hold the same collection, in any encoding. Ignores the
  * order of a hash's fields, and the fields that have expired at `now`. */
-bool backup_is_same_value(struct bytes a, struct bytes b, struct wall now,
-                          struct mem *mem);
+bool backup_is_same_value(struct bytes a, struct bytes b, struct wall now, struct mem *mem);
 
 /* ---- Writing ---- */
 
@@ -113,13 +112,11 @@ void backup_put_head(struct backup_writer *w, struct buf *out, struct group_id g
  * concurrent values (siblings) of one key. */
 void backup_put_beside(struct backup_writer *w, struct buf *out, uint64_t values);
 /* Appends a PART record. The KEY record with the part's elements must follow. */
-void backup_put_part(struct backup_writer *w, struct buf *out,
-                     struct backup_key_part part);
+void backup_put_part(struct backup_writer *w, struct buf *out, struct backup_key_part part);
 /* Appends a KEY record. If `length` exceeds BACKUP_PIECE_BYTES, `value` must be empty and
  * the caller must append the whole value with backup_put_piece(). */
 void backup_put_key(struct backup_writer *w, struct buf *out, enum item_type type,
-                    int64_t deadline_ms, struct bytes key, uint64_t length,
-                    struct bytes value);
+                    int64_t deadline_ms, struct bytes key, uint64_t length, struct bytes value);
 /* Appends a PIECE record with the next bytes of a long value. */
 void backup_put_piece(struct backup_writer *w, struct buf *out, struct bytes piece);
 /* Appends the TRAILER record, which ends the stream. */

@@ -19,8 +19,8 @@ struct caller {
     bool (*may_run)(const struct caller *caller, const struct command *command,
                     const struct bytes *args, uint32_t n_args, struct buf *why);
     /* Returns whether the reply to `command` may reveal the name or the value of `key`. */
-    bool (*may_see)(const struct caller *caller, const struct command *command,
-                    struct bytes key, enum key_exposure exposure);
+    bool (*may_see)(const struct caller *caller, const struct command *command, struct bytes key,
+                    enum key_exposure exposure);
     /* Returns whether the call may read `key` in addition to the keys in its arguments. */
     bool (*may_also_read)(const struct caller *caller, const struct command_call *call,
                           struct bytes key);
@@ -36,9 +36,8 @@ static inline bool command_asks_caller(const struct command *c)
 
 /* Returns whether the reply to `command` may reveal the name or the value of `key`. `caller`
  * is NULL for an unrestricted user. */
-static inline bool caller_may_see(const struct caller *caller,
-                                  const struct command *command, struct bytes key,
-                                  enum key_exposure exposure)
+static inline bool caller_may_see(const struct caller *caller, const struct command *command,
+                                  struct bytes key, enum key_exposure exposure)
 {
     return caller == NULL || caller->may_see(caller, command, key, exposure);
 }

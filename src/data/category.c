@@ -118,7 +118,6 @@ uint32_t command_categories(const struct command *c)
     const uint32_t set = command_denying_categories(c);
 
     /* KEYSPACE FLUSH is the FLUSHDB of a keyspace, and needs write access to its keys. */
-    if (!command_is_own(c) || (set & IN(ADMIN)) == 0 || c->id == COMMAND_KEYSPACE_FLUSH)
-        return set;
+    if (!command_is_own(c) || (set & IN(ADMIN)) == 0 || c->id == COMMAND_KEYSPACE_FLUSH) return set;
     return set & (IN(ADMIN) | IN(DANGEROUS) | IN(SLOW));
 }

@@ -9,20 +9,20 @@
 #include "data/eval.h"
 
 static const struct command rows[COMMAND_END] = {
-#define COMMAND(id_, name_, arity_, keys_, eval_, flags_, group_, since_, complexity_,   \
-                arguments_, summary_)                                                    \
-    [COMMAND_##id_] = {                                                                  \
-        .id = COMMAND_##id_,                                                             \
-        .name = name_,                                                                   \
-        .arity = arity_,                                                                 \
-        keys_,                                                                           \
-        .eval = eval_,                                                                   \
-        .flags = flags_,                                                                 \
-        .group = group_,                                                                 \
-        .since = since_,                                                                 \
-        .complexity = complexity_,                                                       \
-        .arguments = arguments_,                                                         \
-        .summary = summary_,                                                             \
+#define COMMAND(id_, name_, arity_, keys_, eval_, flags_, group_, since_, complexity_, arguments_, \
+                summary_)                                                                          \
+    [COMMAND_##id_] = {                                                                            \
+        .id = COMMAND_##id_,                                                                       \
+        .name = name_,                                                                             \
+        .arity = arity_,                                                                           \
+        keys_,                                                                                     \
+        .eval = eval_,                                                                             \
+        .flags = flags_,                                                                           \
+        .group = group_,                                                                           \
+        .since = since_,                                                                           \
+        .complexity = complexity_,                                                                 \
+        .arguments = arguments_,                                                                   \
+        .summary = summary_,                                                                       \
     },
 #include "data/command.def"
 #undef COMMAND
@@ -132,8 +132,7 @@ bool command_may_grow(const struct command *c, const struct bytes *args, uint32_
     case COMMAND_GEORADIUS:
     case COMMAND_GEORADIUSBYMEMBER:
         return has_word(args, n_args, "store") || has_word(args, n_args, "storedist");
-    case COMMAND_BITFIELD:
-        return has_word(args, n_args, "set") || has_word(args, n_args, "incrby");
+    case COMMAND_BITFIELD: return has_word(args, n_args, "set") || has_word(args, n_args, "incrby");
     case COMMAND_HEXPIRE:
     case COMMAND_HPEXPIRE:
     case COMMAND_HEXPIREAT:

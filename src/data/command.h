@@ -96,8 +96,7 @@ struct outbox {
     void *ctx;
 };
 /* Appends a message to the `said` buffer of an outbox. */
-void outbox_put(struct buf *said, enum channel_kind kind, struct bytes name,
-                struct bytes message);
+void outbox_put(struct buf *said, enum channel_kind kind, struct bytes name, struct bytes message);
 
 struct command {
     enum command_id id;
@@ -261,8 +260,7 @@ static inline struct wall call_expiry_time(const struct command_call *call)
 
 /* Returns the current size of the reply in bytes. The size includes a large value that
  * `far` refers to and that is not copied into the reply buffer. */
-static inline uint64_t command_reply_bytes(const struct reply *reply,
-                                           const struct far *far)
+static inline uint64_t command_reply_bytes(const struct reply *reply, const struct far *far)
 {
     return reply->out->len + (far != NULL ? far->len : 0);
 }

@@ -81,8 +81,7 @@ static void reply_names(struct reply *r, const struct names *names)
 static bool asks_too_many(struct reply *r, uint32_t n_args)
 {
     if (n_args - 2 <= ASKED_MAX) return false;
-    reply_errorf(r, "ERR too many command names: at most %d; split the request",
-                 ASKED_MAX);
+    reply_errorf(r, "ERR too many command names: at most %d; split the request", ASKED_MAX);
     return true;
 }
 
@@ -158,8 +157,7 @@ static void reply_key_specs(struct reply *r, const struct command *c)
     const uint32_t target_flags = CF_KEY_OW |
                                   (c->flags & (uint32_t)(CF_KEY_UPDATE | CF_KEY_INSERT));
     const struct key_spec others = {
-        .flags = key_flag_names(has_target ? target_flags : CF_KEY_RO | CF_KEY_ACCESS,
-                                true),
+        .flags = key_flag_names(has_target ? target_flags : CF_KEY_RO | CF_KEY_ACCESS, true),
         .index = c->first_key + 1,
         .last = last < 0 ? last : 0,
         .step = 1,
@@ -385,8 +383,7 @@ void eval_help(const struct command_call *call)
     reply_line(r, &line);
     /* HELP is the first subcommand in the command table, but is printed last. */
     for (uint32_t i = 1; i <= subs; i++) {
-        const struct command *c = command_row(
-            (enum command_id)(container->id + i % subs + 1));
+        const struct command *c = command_row((enum command_id)(container->id + i % subs + 1));
         upper_put(&line, c->name + name_len);
         buf_putf(&line, "%s%s", c->arguments[0] != 0 ? " " : "", c->arguments);
         reply_line(r, &line);

@@ -18,8 +18,7 @@ static bool flags_fit(enum effect_kind kind, uint8_t flags)
     case EFFECT_CLEAR:
         if ((flags & ~EFFECT_ELEMENTS) == EFFECT_EVICTED) return true;
         if ((flags & EFFECT_EXPIRED) != 0 && (flags & EFFECT_ABSENT) != 0) return false;
-        return (flags &
-                ~(EFFECT_EXPIRED | EFFECT_SYSTEM | EFFECT_ABSENT | EFFECT_ELEMENTS)) == 0;
+        return (flags & ~(EFFECT_EXPIRED | EFFECT_SYSTEM | EFFECT_ABSENT | EFFECT_ELEMENTS)) == 0;
     case EFFECT_SWEEP: return flags == EFFECT_SYSTEM;
     case EFFECT_CUT:
     case EFFECT_RENAME:
@@ -36,9 +35,8 @@ static bool system_sound(const struct effect *e)
     if ((e->flags & EFFECT_SYSTEM) == 0) return true;
     if (e->key.len == 0 || e->key.len > SYSTEM_KEY_MAX) return false;
     const size_t meta_max = e->key.at[0] == SYSTEM_AGREED ? SYSTEM_META_MAX : 0;
-    return e->meta.len <= meta_max && e->field.len == 0 &&
-           e->value.len <= SYSTEM_VALUE_MAX && e->deadline_ms == 0 &&
-           (e->flags & EFFECT_EXPIRED) == 0;
+    return e->meta.len <= meta_max && e->field.len == 0 && e->value.len <= SYSTEM_VALUE_MAX &&
+           e->deadline_ms == 0 && (e->flags & EFFECT_EXPIRED) == 0;
 }
 
 /* The value is not examined, because effect_encode_head() may not have its bytes. */
@@ -205,9 +203,8 @@ struct cursor entry_effects(struct bytes payload, struct bytes *meta)
     struct cursor behind = in;
     struct bytes found = {NULL, 0};
     uint8_t kind;
-    const bool any = get_u8(&behind, &kind) && kind == ENTRY_META &&
-                     get_blob(&behind, &found) && found.len > 0 &&
-                     found.len <= ITEM_META_MAX;
+    const bool any = get_u8(&behind, &kind) && kind == ENTRY_META && get_blob(&behind, &found) &&
+                     found.len > 0 && found.len <= ITEM_META_MAX;
 
     if (meta != NULL) *meta = any ? found : (struct bytes){NULL, 0};
     return any ? behind : in;

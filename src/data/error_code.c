@@ -8,8 +8,7 @@
 #include "base/check.h"
 
 static const struct error_row rows[ERROR_END] = {
-#define ERROR_CODE(name, code, retry, text)                                              \
-    [ERROR_##name] = {code, code " " text, ERROR_##retry},
+#define ERROR_CODE(name, code, retry, text) [ERROR_##name] = {code, code " " text, ERROR_##retry},
 #include "data/error_code.def"
 #undef ERROR_CODE
 };
@@ -52,8 +51,8 @@ static size_t put_command(char *out, size_t len, const char *name)
     return len;
 }
 
-const char *error_format(enum error_code o, const char *command,
-                         struct error_keyspace keyspace, char out[ERROR_FORMAT_MAX])
+const char *error_format(enum error_code o, const char *command, struct error_keyspace keyspace,
+                         char out[ERROR_FORMAT_MAX])
 {
     const char *text = error_row(o)->text;
     size_t len = 0;
@@ -115,8 +114,7 @@ bool error_is_reply(enum error_code o, struct bytes reply)
     if (reply.len == 0 || reply.at[0] != '-') return false;
     if (starts_with_error(reply, error_row(o)->text)) return true;
     for (size_t i = 0; i < N_RELEASED; i++)
-        if (released[i].code == o && starts_with_error(reply, released[i].text))
-            return true;
+        if (released[i].code == o && starts_with_error(reply, released[i].text)) return true;
     return false;
 }
 

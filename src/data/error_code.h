@@ -39,8 +39,8 @@ enum { ERROR_FORMAT_MAX = 512 }; /* Buffer size for error_format(). */
 /* Writes the text of the error `o` to `out`, with <command>, <keyspace> and <mode> filled
  * in, and returns `out`. `command` is a name from the command table, so "lock|acquire"
  * appears as LOCK. It may be NULL if the text has no <command>. */
-const char *error_format(enum error_code o, const char *command,
-                         struct error_keyspace keyspace, char out[ERROR_FORMAT_MAX]);
+const char *error_format(enum error_code o, const char *command, struct error_keyspace keyspace,
+                         char out[ERROR_FORMAT_MAX]);
 /* Returns the table row for `o`, which must not be ERROR_NONE. */
 const struct error_row *error_row(enum error_code o);
 /* Returns whether the RESP `reply` is the error `o`. Both the current text and the texts

@@ -15,8 +15,8 @@ static uint8_t clear_flags(enum item_type type)
     return item_has_fields(type) ? EFFECT_ELEMENTS : 0;
 }
 
-static void emit_expiry(const struct view *view, struct bytes key,
-                        const struct item *item, struct wall now)
+static void emit_expiry(const struct view *view, struct bytes key, const struct item *item,
+                        struct wall now)
 {
     const struct effect e = {
         .kind = EFFECT_CLEAR,
@@ -30,8 +30,7 @@ static void emit_expiry(const struct view *view, struct bytes key,
 
 /* Records a lookup for eviction. As in Redis, the commands that only inspect a key do not
  * count, and CLIENT NO-TOUCH affects neither TOUCH nor the creation of a key. */
-static NOT_INLINED void record_access(const struct command_call *call, struct bytes key,
-                                      bool found)
+static NOT_INLINED void record_access(const struct command_call *call, struct bytes key, bool found)
 {
     const enum command_id id = call->command->id;
 
@@ -127,12 +126,11 @@ bool eval_is_string(const struct command_call *call, const struct item *item)
 
 uint64_t eval_value_len(const struct command_call *call, const struct item *item)
 {
-    return UNLIKELY(item->type == ITEM_CHUNKS) ? edit_chunks_len(call, item)
-                                               : item->value.len;
+    return UNLIKELY(item->type == ITEM_CHUNKS) ? edit_chunks_len(call, item) : item->value.len;
 }
 
-void eval_value_put(const struct command_call *call, struct bytes key,
-                    const struct item *item, uint64_t from, uint64_t len, struct buf *out)
+void eval_value_put(const struct command_call *call, struct bytes key, const struct item *item,
+                    uint64_t from, uint64_t len, struct buf *out)
 {
     if (len == 0) return;
     if (UNLIKELY(item->type == ITEM_CHUNKS)) {
@@ -182,15 +180,14 @@ enum error_code eval_reply_room(const struct command_call *call, uint64_t bytes)
 
 static bool may_be_far(const struct command_call *call, const struct item *item)
 {
-    return call->far != NULL && call->far->block == NULL &&
-           item->value.len >= BLOCK_BYTES_MIN;
+    return call->far != NULL && call->far->block == NULL && item->value.len >= BLOCK_BYTES_MIN;
 }
 
 /* Adds a large value to the reply by reference instead of copying it. The value must be
  * in a reference-counted block, or the view must be able to load it into such a block.
  * Returns false if the caller has to copy the value, or to stop because `*waits` is set. */
-static bool reply_far(const struct command_call *call, struct bytes key,
-                      const struct item *item, bool *waits)
+static bool reply_far(const struct command_call *call, struct bytes key, const struct item *item,
+                      bool *waits)
 {
     struct far f = {.len = item->value.len};
 
@@ -217,9 +214,8 @@ enum error_code eval_reply_put(const struct command_call *call, struct bytes key
      * refers to that buffer, the reply needs no extra memory. Check only the reply size
      * limit then. */
     const bool is_there = item->block != NULL && may_be_far(call, item);
-    const enum error_code o = is_there && !reply_too_long(call, len)
-                                  ? ERROR_NONE
-                                  : eval_reply_room(call, len);
+    const enum error_code o = is_there && !reply_too_long(call, len) ? ERROR_NONE
+                                                                     : eval_reply_room(call, len);
     bool waits = false;
 
     if (UNLIKELY(o != ERROR_NONE)) return o;
@@ -235,8 +231,7 @@ enum error_code eval_reply_put(const struct command_call *call, struct bytes key
     return ERROR_NONE;
 }
 
-bool eval_reply_value(const struct command_call *call, struct bytes key,
-                      const struct item *item)
+bool eval_reply_value(const struct command_call *call, struct bytes key, const struct item *item)
 {
     const enum error_code o = eval_reply_put(call, key, item);
 
@@ -251,9 +246,8 @@ struct bytes eval_text(const struct item *item)
                                                                : (struct bytes){NULL, 0};
 }
 
-static void key_put(const struct command_call *call, struct bytes key,
-                    const struct item *old, struct bytes value, struct block *block,
-                    int64_t deadline_ms)
+static void key_put(const struct command_call *call, struct bytes key, const struct item *old,
+                    struct bytes value, struct block *block, int64_t deadline_ms)
 {
     bool created = old->type == ITEM_NONE;
 
@@ -276,8 +270,8 @@ static void key_put(const struct command_call *call, struct bytes key,
     call->view->emit(call->view->ctx, &e);
 }
 
-void eval_key_put(const struct command_call *call, struct bytes key,
-                  const struct item *old, struct bytes value, int64_t deadline_ms)
+void eval_key_put(const struct command_call *call, struct bytes key, const struct item *old,
+                  struct bytes value, int64_t deadline_ms)
 {
     key_put(call, key, old, value, NULL, deadline_ms);
 }
@@ -293,9 +287,8 @@ struct buf eval_value_new(const struct command_call *call, struct bytes key, uin
     return bytes;
 }
 
-void eval_key_give(const struct command_call *call, struct bytes key,
-                   const struct item *old, struct buf *bytes, size_t at,
-                   int64_t deadline_ms)
+void eval_key_give(const struct command_call *call, struct bytes key, const struct item *old,
+                   struct buf *bytes, size_t at, int64_t deadline_ms)
 {
     const struct bytes value = {bytes->at + at, bytes->len - at};
 
@@ -310,26 +303,21 @@ void eval_key_give(const struct command_call *call, struct bytes key,
     block_unref(block);
 }
 
-void eval_key_clear(const struct command_call *call, struct bytes key,
-                    enum item_type type)
+void eval_key_clear(const struct command_call *call, struct bytes key, enum item_type type)
 {
-    const struct effect e = {
-        .kind = EFFECT_CLEAR, .flags = clear_flags(type), .key = key};
+    const struct effect e = {.kind = EFFECT_CLEAR, .flags = clear_flags(type), .key = key};
     call->view->emit(call->view->ctx, &e);
 }
 
-void eval_key_deadline(const struct command_call *call, struct bytes key,
-                       int64_t deadline_ms)
+void eval_key_deadline(const struct command_call *call, struct bytes key, int64_t deadline_ms)
 {
-    const struct effect e = {
-        .kind = EFFECT_DEADLINE, .key = key, .deadline_ms = deadline_ms};
+    const struct effect e = {.kind = EFFECT_DEADLINE, .key = key, .deadline_ms = deadline_ms};
     call->view->emit(call->view->ctx, &e);
 }
 
 void eval_refuse(const struct command_call *call, enum error_code o)
 {
-    if (o == ERROR_FULL_MEMORY || o == ERROR_REPLY_MEMORY)
-        (void)eval_awaits_memory(call, false);
+    if (o == ERROR_FULL_MEMORY || o == ERROR_REPLY_MEMORY) (void)eval_awaits_memory(call, false);
     const struct view *view = call->view;
     struct error_keyspace keyspace = {NULL, NULL};
     char text[ERROR_FORMAT_MAX];
@@ -390,8 +378,8 @@ bool eval_limit(const struct command_call *call, uint32_t at, uint64_t *most)
     return true;
 }
 
-enum error_code eval_mpop_read(const struct bytes *args, uint32_t n_args,
-                               enum item_type type, struct mpop *out)
+enum error_code eval_mpop_read(const struct bytes *args, uint32_t n_args, enum item_type type,
+                               struct mpop *out)
 {
     int64_t keys, count = 1;
 
@@ -411,8 +399,7 @@ enum error_code eval_mpop_read(const struct bytes *args, uint32_t n_args,
 
 /* Returns the next key index in "numkeys key [key ...]", where numkeys is argument
  * `at`. */
-static uint32_t next_behind(uint32_t after, const struct bytes *args, uint32_t n_args,
-                            uint32_t at)
+static uint32_t next_behind(uint32_t after, const struct bytes *args, uint32_t n_args, uint32_t at)
 {
     const uint32_t next = after <= at ? at + 1 : after + 1;
     int64_t n;
@@ -447,8 +434,7 @@ bool eval_room(const struct command_call *call, uint64_t bytes)
     const struct mem *mem = call->reply->out->mem;
 
     /* The write throttle has already allowed for a small amount. */
-    if (mem_room(mem, bytes) ||
-        (bytes <= REPLY_BYTES_FREE && bytes < mem_limit(mem) / 16))
+    if (mem_room(mem, bytes) || (bytes <= REPLY_BYTES_FREE && bytes < mem_limit(mem) / 16))
         return true;
     eval_refuse(call, ERROR_FULL_MEMORY);
     return false;

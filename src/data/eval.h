@@ -12,8 +12,7 @@
 
 /* Calls run(arg) through view->guard, if there is one. Returns false if a corrupt record has
  * cut the call short. */
-static inline bool view_run(const struct view *view, void (*run)(const void *arg),
-                            const void *arg)
+static inline bool view_run(const struct view *view, void (*run)(const void *arg), const void *arg)
 {
     if (view != NULL && view->guard != NULL) return view->guard(view->ctx, run, arg);
     run(arg);
@@ -33,17 +32,15 @@ bool eval_is_string(const struct command_call *call, const struct item *item);
 uint64_t eval_value_len(const struct command_call *call, const struct item *item);
 /* Appends `len` bytes of a string to `out`, starting at offset `from`. The string may be
  * in memory, on disk or in chunks. */
-void eval_value_put(const struct command_call *call, struct bytes key,
-                    const struct item *item, uint64_t from, uint64_t len,
-                    struct buf *out);
+void eval_value_put(const struct command_call *call, struct bytes key, const struct item *item,
+                    uint64_t from, uint64_t len, struct buf *out);
 /* Appends a string value to the reply. If the reply would become too large, writes
  * nothing and returns the error code. */
 enum error_code eval_reply_put(const struct command_call *call, struct bytes key,
                                const struct item *item);
 /* Replies with a string value. Returns false after replying with an error; the caller
  * must then emit no effects. */
-bool eval_reply_value(const struct command_call *call, struct bytes key,
-                      const struct item *item);
+bool eval_reply_value(const struct command_call *call, struct bytes key, const struct item *item);
 /* Returns ERROR_NONE if the reply may grow by `bytes`, or the error for the size or
  * memory limit that would be exceeded. */
 enum error_code eval_reply_room(const struct command_call *call, uint64_t bytes);
@@ -54,8 +51,8 @@ struct bytes eval_text(const struct item *item);
 
 /* Emits the effects that set `key` to a string. `old` is the result of eval_key_find()
  * for the key, and determines whether the key is created or changes its type. */
-void eval_key_put(const struct command_call *call, struct bytes key,
-                  const struct item *old, struct bytes value, int64_t deadline_ms);
+void eval_key_put(const struct command_call *call, struct bytes key, const struct item *old,
+                  struct bytes value, int64_t deadline_ms);
 /* Returns a buffer in which to build a new value of `len` bytes. The value starts at
  * offset *at; the bytes before that are reserved for the effect's header. Pass the buffer
  * to eval_key_give(). */
@@ -64,15 +61,12 @@ struct buf eval_value_new(const struct command_call *call, struct bytes key, uin
 /* Sets `key` to a string, like eval_key_put(). The value is in `bytes`, a buffer from
  * eval_value_new(), and starts at offset `at`. Takes ownership of the buffer, so that a
  * large value is not copied. */
-void eval_key_give(const struct command_call *call, struct bytes key,
-                   const struct item *old, struct buf *bytes, size_t at,
-                   int64_t deadline_ms);
+void eval_key_give(const struct command_call *call, struct bytes key, const struct item *old,
+                   struct buf *bytes, size_t at, int64_t deadline_ms);
 /* Emits the effect that deletes a key, whose current type is `type`. */
-void eval_key_clear(const struct command_call *call, struct bytes key,
-                    enum item_type type);
+void eval_key_clear(const struct command_call *call, struct bytes key, enum item_type type);
 /* Emits the effect that sets a key's expiry time, or removes its TTL if the time is 0. */
-void eval_key_deadline(const struct command_call *call, struct bytes key,
-                       int64_t deadline_ms);
+void eval_key_deadline(const struct command_call *call, struct bytes key, int64_t deadline_ms);
 /* Returns the flag for the EXPIRE option NX, XX, GT or LT, or 0 for any other word. */
 unsigned eval_expire_condition(struct bytes word);
 /* Returns whether the conditions in `flags` allow changing an expiry time to `when_ms`.
@@ -92,8 +86,8 @@ static inline bool eval_refused(const struct command_call *call, enum error_code
 void eval_refuse_name(const struct command_call *call, enum error_code o);
 /* Returns ERROR_NONE if the shard can store a collection of this type with `n` elements,
  * and otherwise the reason for refusing the command. */
-static inline enum error_code eval_may_store(const struct command_call *call,
-                                             enum item_type type, uint64_t n)
+static inline enum error_code eval_may_store(const struct command_call *call, enum item_type type,
+                                             uint64_t n)
 {
     if (UNLIKELY(call->view->page == NULL)) return ERROR_TYPES_VERSION;
     if (LIKELY(!call->view->in_paxos)) return ERROR_NONE;
@@ -123,8 +117,8 @@ struct mpop {
     uint64_t count;
 };
 /* Parses the arguments of LMPOP or ZMPOP. Returns an error code without replying. */
-enum error_code eval_mpop_read(const struct bytes *args, uint32_t n_args,
-                               enum item_type type, struct mpop *out);
+enum error_code eval_mpop_read(const struct bytes *args, uint32_t n_args, enum item_type type,
+                               struct mpop *out);
 
 /* Returns true if the server can allocate `bytes` more within its memory limit. Otherwise
  * replies with a FULL error and returns false. */
@@ -151,8 +145,7 @@ static inline void eval_spend(const struct command_call *call, uint64_t bytes)
 static inline void eval_merge_by(const struct command_call *call, enum merge_rule rule,
                                  const struct bit_range *bits)
 {
-    if (UNLIKELY(call->view->many != NULL))
-        call->view->many->merge_by(call->view->ctx, rule, bits);
+    if (UNLIKELY(call->view->many != NULL)) call->view->many->merge_by(call->view->ctx, rule, bits);
 }
 
 /* Returns the allocator for memory that the command frees before it returns. */
@@ -177,8 +170,7 @@ uint32_t eval_next_key(uint32_t after, const struct bytes *args, uint32_t n_args
  * the STORE key. */
 uint32_t eval_next_sorted(uint32_t after, const struct bytes *args, uint32_t n_args);
 uint32_t eval_next_radius(uint32_t after, const struct bytes *args, uint32_t n_args);
-uint32_t eval_next_radius_member(uint32_t after, const struct bytes *args,
-                                 uint32_t n_args);
+uint32_t eval_next_radius_member(uint32_t after, const struct bytes *args, uint32_t n_args);
 /* Returns the index of the next key argument after args[after], or 0 if there is none,
  * for commands that take "numkeys key [key ...]". */
 uint32_t eval_next_counted(uint32_t after, const struct bytes *args, uint32_t n_args);
@@ -195,7 +187,6 @@ uint32_t eval_next_stream(uint32_t after, const struct bytes *args, uint32_t n_a
 /* Declares the function that implements each command in the command table (command.def),
  * such as eval_del(). Similar commands share a function. */
 
-#define COMMAND(id_, name_, arity_, keys_, eval_, ...)                                   \
-    void eval_(const struct command_call *call);
+#define COMMAND(id_, name_, arity_, keys_, eval_, ...) void eval_(const struct command_call *call);
 #include "data/command.def"
 #undef COMMAND

@@ -65,8 +65,7 @@ void event_flags_text(uint64_t flags, char out[sizeof EVENT_LETTERS])
 
 struct events events_new(struct mem *mem)
 {
-    return (struct events){
-        .out = buf_new(mem), .changes = buf_new(mem), .keys = buf_new(mem)};
+    return (struct events){.out = buf_new(mem), .changes = buf_new(mem), .keys = buf_new(mem)};
 }
 
 void events_free(struct events *all)
@@ -121,8 +120,7 @@ static const struct change *other_change(const struct events *all, const struct 
     return n_changes(all) == 2 ? change_at(all, c == change_at(all, 0)) : NULL;
 }
 
-static void put(struct events *all, enum event_flag class, const char *name,
-                struct bytes key)
+static void put(struct events *all, enum event_flag class, const char *name, struct bytes key)
 {
     if ((all->flags & class) == 0) return;
     buf_put_blob(&all->out, bytes_of_str(name));
@@ -230,8 +228,7 @@ static void timed(struct events *all, const struct row *row, const struct change
 
 /* Produces the keyspace events of HEXPIRE and its variants. An expiry time in the past
  * deletes the fields, and the event is then "hdel". */
-static void fields_timed(struct events *all, const struct row *row,
-                         const struct change *c)
+static void fields_timed(struct events *all, const struct row *row, const struct change *c)
 {
     tell(all, row->class, c->has_shrunk ? "hdel" : row->name, c);
 }
@@ -317,8 +314,7 @@ static void popped(struct events *all, const struct row *row, const struct chang
     tell(all, row->class, name, c);
 }
 
-static void member_moved(struct events *all, const struct row *row,
-                         const struct change *c)
+static void member_moved(struct events *all, const struct row *row, const struct change *c)
 {
     const struct change *target = other_change(all, c);
 
@@ -330,8 +326,7 @@ static void member_moved(struct events *all, const struct row *row,
 /* Produces the push and pop keyspace events of LMOVE, RPOPLPUSH and their blocking forms,
  * which take "source destination [<LEFT | RIGHT> <LEFT | RIGHT>]". Source and destination
  * may be the same list. */
-static void element_moved(struct events *all, const struct row *row,
-                          const struct change *c)
+static void element_moved(struct events *all, const struct row *row, const struct change *c)
 {
     const struct command_call *call = all->call;
     const struct change *target = other_change(all, c);
@@ -380,15 +375,13 @@ void event_next_command(struct events *all)
     const struct command *container;
     struct bytes name;
 
-    all->origin = get_blob(&all->origins, &name) ? command_find(&name, 1, &container)
-                                                 : NULL;
+    all->origin = get_blob(&all->origins, &name) ? command_find(&name, 1, &container) : NULL;
 }
 
 static void tell_change(struct events *all, const struct change *c)
 {
     const enum command_id id = all->call->command->id;
-    const struct row *origin =
-        &rows[all->origin != NULL ? all->origin->id : COMMAND_NONE];
+    const struct row *origin = &rows[all->origin != NULL ? all->origin->id : COMMAND_NONE];
 
     if (origin->rule != NULL && (id == COMMAND_RESTORE || id == COMMAND_DEL))
         carried(all, origin, c);

@@ -6,8 +6,7 @@
 #include <math.h>
 #include <string.h>
 
-static_assert(LDBL_MANT_DIG >= 64 && LDBL_MAX_EXP >= 16384,
-              "long double holds a float80");
+static_assert(LDBL_MANT_DIG >= 64 && LDBL_MAX_EXP >= 16384, "long double holds a float80");
 
 __extension__ typedef unsigned __int128 wide_t;
 
@@ -28,16 +27,13 @@ static struct float80 round_to_64_bits(bool is_negative, wide_t v, int32_t expon
     if (v == 0) return (struct float80){0};
     /* NOLINTNEXTLINE(clang-analyzer-core.*): the analyzer may forget that v has 128 bits. */
     const uint64_t high = (uint64_t)(v >> 64);
-    const int zeros = high != 0 ? __builtin_clzll(high)
-                                : 64 + __builtin_clzll((uint64_t)v);
+    const int zeros = high != 0 ? __builtin_clzll(high) : 64 + __builtin_clzll((uint64_t)v);
     const uint64_t half = UINT64_C(1) << 63, rest = (uint64_t)(v << zeros);
-    struct float80 out = {is_negative, exponent + 64 - zeros,
-                          (uint64_t)(v << zeros >> 64)};
+    struct float80 out = {is_negative, exponent + 64 - zeros, (uint64_t)(v << zeros >> 64)};
 
     if (rest < half || (rest == half && out.significand % 2 == 0)) return out;
     out.significand++;
-    return out.significand != 0 ? out
-                                : (struct float80){is_negative, out.exponent + 1, half};
+    return out.significand != 0 ? out : (struct float80){is_negative, out.exponent + 1, half};
 }
 
 struct float80 float80_from_integer(whole_t v)
@@ -63,12 +59,10 @@ struct float80 float80_add(struct float80 a, struct float80 b)
                                                       : a.significand > b.significand;
     const struct float80 large = is_a_larger ? a : b, small = is_a_larger ? b : a;
     const int32_t gap = large.exponent - small.exponent, shift = gap < 127 ? gap : 127;
-    const wide_t x = (wide_t)large.significand << 63,
-                 exact = (wide_t)small.significand << 63;
+    const wide_t x = (wide_t)large.significand << 63, exact = (wide_t)small.significand << 63;
     const wide_t y = exact >> shift | (exact >> shift << shift != exact);
 
-    return round_to_64_bits(large.is_negative,
-                            a.is_negative == b.is_negative ? x + y : x - y,
+    return round_to_64_bits(large.is_negative, a.is_negative == b.is_negative ? x + y : x - y,
                             large.exponent - 63);
 }
 
@@ -134,8 +128,7 @@ static void read_number(struct cursor in, struct long_number *v)
     uint32_t digits = 0, factor = 1; /* The digits that are not in `v` yet. */
     bool is_fraction = false;
 
-    for (in.at += is_hex ? 2 : 0; in.at < in.end && (*in.at | 0x20u) != exponent_mark;
-         in.at++) {
+    for (in.at += is_hex ? 2 : 0; in.at < in.end && (*in.at | 0x20u) != exponent_mark; in.at++) {
         const uint32_t c = *in.at | 0x20u;
         is_fraction |= c == '.';
         if (c == '.') continue;

@@ -6,19 +6,13 @@
 #include "base/check.h"
 #include "base/hash.h"
 
-enum {
-    PLACE_HASH_BITS = 48,
-    SYSTEM_BIT = 62,
-    SYSTEM_KIND_BIT = 54,
-    AGREED_HASH_BITS = 40
-};
+enum { PLACE_HASH_BITS = 48, SYSTEM_BIT = 62, SYSTEM_KIND_BIT = 54, AGREED_HASH_BITS = 40 };
 
 struct key_place key_place_of(struct bytes key)
 {
     const uint64_t slot = key_slot(key);
 
-    return (struct key_place){slot << PLACE_HASH_BITS |
-                              hash64(key) >> (64 - PLACE_HASH_BITS)};
+    return (struct key_place){slot << PLACE_HASH_BITS | hash64(key) >> (64 - PLACE_HASH_BITS)};
 }
 
 struct key_place system_kind_place(uint8_t kind)
@@ -30,8 +24,8 @@ struct key_place system_kind_place(uint8_t kind)
 
 struct key_place system_agreed_place(uint32_t bucket)
 {
-    return (struct key_place){system_kind_place(SYSTEM_AGREED).v |
-                              (uint64_t)bucket << AGREED_HASH_BITS};
+    return (struct key_place){system_kind_place(SYSTEM_AGREED).v | (uint64_t)bucket
+                                                                       << AGREED_HASH_BITS};
 }
 
 struct key_place system_place_of(struct bytes key)

@@ -213,8 +213,7 @@ struct view {
     uint64_t (*count)(void *ctx);
     /* Appends `len` bytes, starting at offset `from`, of a large value that the last
      * find() of this key did not load. */
-    void (*read)(void *ctx, struct bytes key, uint64_t from, uint64_t len,
-                 struct buf *out);
+    void (*read)(void *ctx, struct bytes key, uint64_t from, uint64_t len, struct buf *out);
     /* Returns node (page) `number` of the tree `id`, which stores a collection that
      * find() has returned. If `number` instead names a large element value that is stored
      * outside the tree (tree/tree.h), the bytes may be left unloaded; read_page() then
@@ -239,8 +238,7 @@ struct view {
      * may be filled later, with the value as it is now. Returns NULL if the caller has to
      * use read() instead. Also returns NULL, and sets `*waits`, if the command must stop and
      * will be evaluated again. */
-    struct block *(*share)(void *ctx, struct bytes key, const struct item *item,
-                           bool *waits);
+    struct block *(*share)(void *ctx, struct bytes key, const struct item *item, bool *waits);
     /* Returns the number of the shard's database. If this callback is NULL, the database
      * is 0. */
     uint8_t (*database)(void *ctx);
@@ -260,8 +258,8 @@ struct view {
      * `glob` is NULL. Returns ERROR_NONE, or the reason for refusing. Sets [*begin, *end)
      * to the range of the shard's iteration order that holds all matching keys. If this
      * callback is NULL, listing is always allowed. */
-    enum error_code (*may_list)(void *ctx, const struct bytes *glob,
-                                struct key_place *begin, struct key_place *end);
+    enum error_code (*may_list)(void *ctx, const struct bytes *glob, struct key_place *begin,
+                                struct key_place *end);
     /* Returns whether a resharding is moving the two keys to different shards. RENAME must
      * then copy a collection's elements. May be NULL. */
     bool (*will_separate)(void *ctx, struct bytes a, struct bytes b);
@@ -279,8 +277,7 @@ struct view {
     void (*record)(void *ctx, struct bytes key, bool despite_no_touch);
     /* Gets a key's access frequency or idle time in seconds, or with `sets` replaces it.
      * Returns false if the keyspace's policy does not record that value. */
-    bool (*access)(void *ctx, struct bytes key, bool frequency, bool sets,
-                   uint64_t *value);
+    bool (*access)(void *ctx, struct bytes key, bool frequency, bool sets, uint64_t *value);
     /* The shard is in MODE paxos, which limits the size of collections, and has no
      * streams and no strings in chunks. */
     bool in_paxos;

@@ -34,8 +34,7 @@ void eval_unwatch(const struct command_call *call)
 
 /* ---- PUBLISH, SPUBLISH ---- */
 
-void outbox_put(struct buf *said, enum channel_kind kind, struct bytes name,
-                struct bytes message)
+void outbox_put(struct buf *said, enum channel_kind kind, struct bytes name, struct bytes message)
 {
     buf_put_u8(said, (uint8_t)kind);
     buf_put_blob(said, name);

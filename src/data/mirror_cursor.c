@@ -24,9 +24,8 @@ static uint32_t tag_for(uint32_t first_slot, uint32_t last_slot)
     }
 }
 
-struct bytes mirror_cursor_name(char out[MIRROR_NAME_MAX], struct bytes keyspace,
-                                uint32_t n_shards, uint32_t first_slot,
-                                uint32_t last_slot)
+struct bytes mirror_cursor_name(char out[MIRROR_NAME_MAX], struct bytes keyspace, uint32_t n_shards,
+                                uint32_t first_slot, uint32_t last_slot)
 {
     snprintf(out, MIRROR_NAME_MAX, "%.*s:{%u" NAME_MIDDLE "%u", (int)keyspace.len,
              (const char *)keyspace.at, tag_for(first_slot, last_slot), n_shards);

@@ -13,9 +13,8 @@ enum { MIRROR_NAME_MAX = 96, MIRROR_CURSOR_MAX = 255 };
 
 /* Writes the cursor name of a shard to `out`, and returns the name. The shard is one of
  * `n_shards`, and has the hash slots from `first_slot` to `last_slot`. */
-struct bytes mirror_cursor_name(char out[MIRROR_NAME_MAX], struct bytes keyspace,
-                                uint32_t n_shards, uint32_t first_slot,
-                                uint32_t last_slot);
+struct bytes mirror_cursor_name(char out[MIRROR_NAME_MAX], struct bytes keyspace, uint32_t n_shards,
+                                uint32_t first_slot, uint32_t last_slot);
 /* Returns the number of shards in a cursor name, or 0 if `name` is not a cursor name. */
 uint32_t mirror_cursor_name_shards(struct bytes name);
 /* Returns whether the cursor is inside a snapshot, so that the shard may lack keys. The last

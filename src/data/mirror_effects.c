@@ -89,8 +89,7 @@ static bool fits_stream(const struct effect *e)
 static bool fits_element(const struct checker *k, const struct effect *e)
 {
     const bool puts = e->kind == EFFECT_PUT;
-    const bool is_named = is_part(e->field, PART_FIELDS) &&
-                          e->field.len <= PART_NAME_AT + NAME_MAX;
+    const bool is_named = is_part(e->field, PART_FIELDS) && e->field.len <= PART_NAME_AT + NAME_MAX;
 
     switch ((int)k->type) {
     case ITEM_HASH:
@@ -130,8 +129,7 @@ static const uint8_t *score_of(struct bytes key, struct bytes value)
 /* Returns the amount by which an added element of a sorted set changes the balance. */
 static uint64_t weight_of(const struct checker *k, struct bytes key, struct bytes value)
 {
-    const uint64_t score = hash64_seed((struct bytes){score_of(key, value), SCORE_BYTES},
-                                       k->seed);
+    const uint64_t score = hash64_seed((struct bytes){score_of(key, value), SCORE_BYTES}, k->seed);
     const uint64_t hash = hash64_seed(part_member(key), score);
 
     return is_part(key, PART_SCORES) ? hash : 0 - hash;
@@ -147,10 +145,8 @@ static bool fits_members(struct checker *k, const struct effect *batch)
 
     if (k->c.tree.count > 0 && !k->c.both) return false;
     for (; batch_next(batch, &in, &one); previous = one.field) {
-        if (!is_part(one.field, PART_SCORES) && !is_part(one.field, PART_FIELDS))
-            return false;
-        if (bytes_compare(previous, one.field) >= 0 ||
-            part_member(one.field).len > NAME_MAX ||
+        if (!is_part(one.field, PART_SCORES) && !is_part(one.field, PART_FIELDS)) return false;
+        if (bytes_compare(previous, one.field) >= 0 || part_member(one.field).len > NAME_MAX ||
             !is_valid_score(score_of(one.field, one.value)) ||
             tree_find(&k->c.tree, one.field, &old))
             return false;
@@ -207,8 +203,7 @@ static bool fits_names(struct checker *k, const struct effect *e)
 
 static bool fits_range(struct checker *k, const struct effect *e)
 {
-    const struct effect cut = {.field = {e->field.at + 1, e->field.len - 1},
-                               .value = e->value};
+    const struct effect cut = {.field = {e->field.at + 1, e->field.len - 1}, .value = e->value};
     struct tree_walk w;
     struct element element;
 
@@ -247,8 +242,7 @@ static enum error_code emit_element(struct checker *k, const struct effect *e)
     struct item item;
 
     if (e->kind == EFFECT_ADD) return ERROR_EFFECTS_INVALID;
-    if (k->view->find(k->view->ctx, e->key, &item) == creates)
-        return ERROR_EFFECTS_CONFLICT;
+    if (k->view->find(k->view->ctx, e->key, &item) == creates) return ERROR_EFFECTS_CONFLICT;
     if (creates) item = (struct item){.type = e->type};
     if (!item_has_fields(item.type) || (e->kind == EFFECT_PUT && e->type != item.type))
         return ERROR_EFFECTS_CONFLICT;
@@ -301,8 +295,7 @@ static enum error_code emit_whole_key(struct checker *k, struct effect e)
         if (!found) return ERROR_EFFECTS_CONFLICT;
         break;
     case EFFECT_RENAME:
-        if (!is_collection || view->find(view->ctx, e.value, &item))
-            return ERROR_EFFECTS_CONFLICT;
+        if (!is_collection || view->find(view->ctx, e.value, &item)) return ERROR_EFFECTS_CONFLICT;
         break;
     default: return ERROR_EFFECTS_INVALID;
     }
@@ -313,8 +306,7 @@ static enum error_code emit_whole_key(struct checker *k, struct effect e)
 static enum error_code emit_effect(struct checker *k, const struct effect *e)
 {
     const struct view *view = k->view;
-    const bool is_same_key = k->in_run && e->kind != EFFECT_WIPE &&
-                             bytes_equal(k->run_key, e->key);
+    const bool is_same_key = k->in_run && e->kind != EFFECT_WIPE && bytes_equal(k->run_key, e->key);
 
     if ((e->flags & (EFFECT_SYSTEM | EFFECT_ENDED)) != 0 || e->meta.len > 0 ||
         e->kind == EFFECT_IMPORT)
@@ -345,8 +337,7 @@ static enum error_code resolve_conflict(struct checker *k, struct effect e)
         if (found && !merges) eval_key_clear(k->m->call, e.key, item.type);
         e.flags = merges ? 0 : e.flags | EFFECT_CREATED;
     } else if (e.kind == EFFECT_RENAME && found) {
-        if (view->find(view->ctx, e.value, &item))
-            eval_key_clear(k->m->call, e.value, item.type);
+        if (view->find(view->ctx, e.value, &item)) eval_key_clear(k->m->call, e.value, item.type);
     } else {
         return ERROR_NONE;
     }

@@ -25,5 +25,4 @@ struct mirror_effects {
 
 /* Emits the encoded `effects` into the call's view. On an error, some effects may already
  * have been emitted, and the caller must undo the request. */
-MUST_USE enum error_code mirror_effects_emit(struct mirror_effects *m,
-                                             struct bytes effects);
+MUST_USE enum error_code mirror_effects_emit(struct mirror_effects *m, struct bytes effects);

@@ -57,8 +57,7 @@ bool number_parse(struct bytes b, long double *out)
     }
     if (!copy_text(b, text)) return false;
     const long double v = strtold(text, &end);
-    if (end != text + b.len || isnan(v) || is_out_of_range(text, fpclassify(v)))
-        return false;
+    if (end != text + b.len || isnan(v) || is_out_of_range(text, fpclassify(v))) return false;
     *out = v;
     return true;
 }
@@ -123,8 +122,8 @@ bool number_put_sum(struct buf *out, struct bytes base, struct amount sum)
     if (!isinf(v)) {
         struct float80 start = {0};
         if (base.len > 0 && !float80_parse(base, &start)) return false;
-        v = float80_value(float80_add(start, float80_add(float80_from_integer(sum.whole),
-                                                         float80_from_double(sum.part))));
+        v = float80_value(float80_add(
+            start, float80_add(float80_from_integer(sum.whole), float80_from_double(sum.part))));
     }
     buf_put(out, parts, number_format(parts, v));
     return true;

@@ -90,8 +90,7 @@ static void alternative_end(struct reader *r)
 {
     struct frame *f = &r->frames[r->depth];
 
-    if (items_count(r->s, f->alternative) > 1)
-        items_wrap(r->s, f->alternative, SYNOPSIS_BLOCK);
+    if (items_count(r->s, f->alternative) > 1) items_wrap(r->s, f->alternative, SYNOPSIS_BLOCK);
     f->alternatives++;
     f->alternative = r->s->n;
 }
@@ -109,8 +108,7 @@ static bool repeat_fold(struct synopsis *s, uint32_t from, uint32_t group)
     if (n_group > group - from) return false;
     const uint32_t start = group - n_group;
     for (uint32_t i = 0; i < n_group; i++)
-        if (!bytes_equal(s->nodes[start + i].name, s->nodes[first + i].name))
-            return false;
+        if (!bytes_equal(s->nodes[start + i].name, s->nodes[first + i].name)) return false;
 
     s->n = group;
     if (k > 1) items_wrap(s, start, SYNOPSIS_BLOCK);
@@ -123,8 +121,7 @@ static void group_open(struct reader *r, struct bytes token)
     check(r->depth + 1 < DEPTH_MAX);
     r->at++;
     skip_spaces(r);
-    r->frames[++r->depth] = (struct frame){
-        .from = r->s->n, .alternative = r->s->n, .token = token};
+    r->frames[++r->depth] = (struct frame){.from = r->s->n, .alternative = r->s->n, .token = token};
 }
 
 static void group_close(struct reader *r, bool optional)

@@ -8,15 +8,14 @@
 
 enum { ID_BYTES_MAX = 256 << 10 }; /* An id of MODE multi contains a version vector. */
 
-static void reply_mode_error(struct server *s, struct client_ctx *c,
-                             struct bytes keyspace)
+static void reply_mode_error(struct server *s, struct client_ctx *c, struct bytes keyspace)
 {
     char text[ERROR_FORMAT_MAX];
     const struct meta_keyspace *k = meta_keyspace_named(&s->meta, keyspace);
 
-    client_ctx_error(s, c,
-                     error_format(ERROR_FEED_MODE, NULL,
-                                  (struct error_keyspace){k->name.at, "paxos"}, text));
+    client_ctx_error(
+        s, c,
+        error_format(ERROR_FEED_MODE, NULL, (struct error_keyspace){k->name.at, "paxos"}, text));
 }
 
 void feed_list_streams(struct server *s, struct client_ctx *c, struct bytes keyspace)
@@ -71,17 +70,14 @@ enum error_code feed_stream_open(const struct server *s, const struct client_ctx
     if (feed_name_is_foreign(&s->meta, name)) return ERROR_FEED_FOREIGN;
     *shard = feed_name_shard(&s->meta, name);
     if (*shard == NULL)
-        return feed_name_is_resharded(&s->meta, name) ? ERROR_FEED_RESHARDED
-                                                      : ERROR_FEED_UNKNOWN;
+        return feed_name_is_resharded(&s->meta, name) ? ERROR_FEED_RESHARDED : ERROR_FEED_UNKNOWN;
     const struct meta_keyspace *k = meta_keyspace_named(&s->meta, name->keyspace);
     if (k->policy.mode == MODE_PAXOS) return ERROR_FEED_MODE;
     if (name->is_raw && k->policy.mode == MODE_MULTI) return ERROR_FEED_RAW_MODE;
-    return name->is_raw && !may_read_keyspace(c, command, k) ? ERROR_FEED_RAW_DENIED
-                                                             : ERROR_NONE;
+    return name->is_raw && !may_read_keyspace(c, command, k) ? ERROR_FEED_RAW_DENIED : ERROR_NONE;
 }
 
-static enum error_code parse_option(struct bytes name, struct bytes value,
-                                    struct feed_call *call)
+static enum error_code parse_option(struct bytes name, struct bytes value, struct feed_call *call)
 {
     int64_t count;
 
@@ -96,8 +92,8 @@ static enum error_code parse_option(struct bytes name, struct bytes value,
 }
 
 /* Parses XREAD, whose first key is the argument `first`. */
-static enum error_code parse_read(const struct bytes *args, uint32_t n_args,
-                                  uint32_t first, struct feed_call *call)
+static enum error_code parse_read(const struct bytes *args, uint32_t n_args, uint32_t first,
+                                  struct feed_call *call)
 {
     for (uint32_t at = 1; at + 1 < first; at += 2) {
         const enum error_code o = parse_option(args[at], args[at + 1], call);
@@ -107,14 +103,12 @@ static enum error_code parse_read(const struct bytes *args, uint32_t n_args,
     call->ids = call->names + call->n_streams;
     for (uint32_t i = 0; i < call->n_streams; i++)
         if (call->ids[i].len > ID_BYTES_MAX) return ERROR_FEED_ID;
-    return call->n_streams > 1 && call->block_ms != FEED_BLOCK_NOT ? ERROR_FEED_BLOCK
-                                                                   : ERROR_NONE;
+    return call->n_streams > 1 && call->block_ms != FEED_BLOCK_NOT ? ERROR_FEED_BLOCK : ERROR_NONE;
 }
 
 /* Returns whether the client's user may read the feed, and replies with NOPERM if not. */
-static bool check_permission(struct server *s, struct client_ctx *c,
-                             const struct command *command, const struct bytes *args,
-                             uint32_t n_args)
+static bool check_permission(struct server *s, struct client_ctx *c, const struct command *command,
+                             const struct bytes *args, uint32_t n_args)
 {
     if (!c->restricted) return true;
     struct buf text = buf_new(s->mem);
@@ -140,17 +134,15 @@ void feed_command(struct server *s, struct client_ctx *c, const struct command *
                              .n_streams = 1,
                              .count = UINT32_MAX,
                              .block_ms = FEED_BLOCK_NOT};
-    enum error_code o = command->id == COMMAND_XREAD
-                            ? parse_read(args, n_args, first, &call)
-                        : n_args > first + 1 ? ERROR_SYNTAX
-                                             : ERROR_NONE;
+    enum error_code o = command->id == COMMAND_XREAD ? parse_read(args, n_args, first, &call)
+                        : n_args > first + 1         ? ERROR_SYNTAX
+                                                     : ERROR_NONE;
     const struct meta_shard *shard = NULL;
     struct feed_name name = {0};
 
     for (uint32_t i = 0; o == ERROR_NONE && i < call.n_streams; i++)
         o = feed_stream_open(s, c, command, call.names[i], &name, &shard);
-    if (o == ERROR_NONE && shard != NULL)
-        keyspace_stats_of_group(s, shard->group)->feed_requests++;
+    if (o == ERROR_NONE && shard != NULL) keyspace_stats_of_group(s, shard->group)->feed_requests++;
     if (o == ERROR_NONE)
         feed_read_start(s, c, &call);
     else if (o == ERROR_FEED_MODE)

@@ -47,9 +47,7 @@ static bool on_message(struct server *s, const struct heard *heard)
         feed_job_start(s, heard->from, m.serial, heard->group, &m.query);
         break;
     case FEED_MESSAGE_RESULT: on_result(s, heard, &m); break;
-    case FEED_MESSAGE_CANCEL:
-        feed_job_cancel(s, heard->from, m.serial, heard->group);
-        break;
+    case FEED_MESSAGE_CANCEL: feed_job_cancel(s, heard->from, m.serial, heard->group); break;
     case FEED_MESSAGE_WORKING: feed_read_on_working(s, m.serial); break;
     case FEED_MESSAGE_END: check(false);
     }

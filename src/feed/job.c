@@ -144,13 +144,11 @@ static bool enter(struct server *s, struct feed_job *job)
     job->gs = server_group_state_find(s, job->group);
     job->shard = group_state_replica(job->gs);
     job->record = meta_shard(&s->meta, job->group);
-    if (job->shard == NULL || job->record == NULL || job->group.v == META_GROUP)
-        return false;
+    if (job->shard == NULL || job->record == NULL || job->group.v == META_GROUP) return false;
     if (shard_reshard_is_importing(job->shard)) return false;
     if ((job->query.flags & FEED_QUERY_ANY_REPLICA) == 0) {
         if (job->term.v == 0) job->term = shard_term(job->shard);
-        if (!shard_leads(job->shard) || shard_term(job->shard).v != job->term.v)
-            return false;
+        if (!shard_leads(job->shard) || shard_term(job->shard).v != job->term.v) return false;
     }
     if (job->query.caller.len > 0)
         job->filter = (struct feed_filter){
@@ -187,8 +185,7 @@ static enum feed_step step(struct server *s, struct feed_job *job)
 
 static void report_working(struct server *s, struct feed_job *job)
 {
-    const struct feed_message m = {.kind = FEED_MESSAGE_WORKING,
-                                   .serial = job->asker_serial};
+    const struct feed_message m = {.kind = FEED_MESSAGE_WORKING, .serial = job->asker_serial};
 
     if (is_local(s, job) || s->now.ns < job->working_at.ns + WORKING_MS * MS_NS) return;
     job->working_at = s->now;
@@ -220,8 +217,7 @@ void feed_on_iteration(struct server *s)
     struct heap_node *node;
 
     f->budget = BUDGET_BYTES;
-    while (f->budget > 0 && (node = heap_min(&f->timers)) != NULL &&
-           node->key <= s->now.ns) {
+    while (f->budget > 0 && (node = heap_min(&f->timers)) != NULL && node->key <= s->now.ns) {
         run(s, job_of_timer(node));
         f->budget -= f->budget < STEP_COST_BYTES ? f->budget : STEP_COST_BYTES;
     }
@@ -255,7 +251,5 @@ struct instant feed_wake(const struct server *s)
 {
     const struct heap_node *node = heap_min(&s->feed->timers);
 
-    return (struct instant){node == NULL            ? 0
-                            : node->key < s->now.ns ? s->now.ns
-                                                    : node->key};
+    return (struct instant){node == NULL ? 0 : node->key < s->now.ns ? s->now.ns : node->key};
 }

@@ -59,11 +59,9 @@ void feed_log_on_load(struct feed_job *job, const struct wal_read_done *done)
 }
 
 /* Returns the last log entry that readers may receive. */
-static struct log_index last_deliverable(const struct server *s,
-                                         const struct feed_job *job)
+static struct log_index last_deliverable(const struct server *s, const struct feed_job *job)
 {
-    if (s->config.mutant == MUTANT_feed_before_commit)
-        return shard_status(job->shard).last;
+    if (s->config.mutant == MUTANT_feed_before_commit) return shard_status(job->shard).last;
     return shard_applied(job->shard);
 }
 
@@ -145,8 +143,7 @@ static void put_entry(struct feed_job *job)
     const struct bytes changes = buf_bytes(&t->changes);
     struct block *block = changes.len >= BLOCK_BYTES_MIN ? block_take(&t->changes) : NULL;
     feed_job_put_entry(job, feed_id_format(t->id, id),
-                       block != NULL ? buf_bytes(&block->bytes) : changes, block,
-                       &fields);
+                       block != NULL ? buf_bytes(&block->bytes) : changes, block, &fields);
     block_unref(block);
 }
 
@@ -158,8 +155,7 @@ static bool end_entry(struct server *s, struct feed_job *job)
 
     feed_encoder_end(&t->encoder, &t->changes);
     if (!fits(job, t->changes.len)) return false;
-    if (is_last || t->encoder.n_changes > 0 ||
-        feed_transaction_is_found(&t->transaction)) {
+    if (is_last || t->encoder.n_changes > 0 || feed_transaction_is_found(&t->transaction)) {
         put_entry(job);
         if (UNLIKELY(s->feed->snapshots != NULL))
             feed_snapshots_follow(s, job, t->cursor.index, t->id.index);
@@ -181,12 +177,10 @@ static enum feed_step load(struct server *s, struct feed_job *job)
     const uint64_t wanted = t->reader.next.v - 1 +
                             (count > LOAD_ENTRIES_MIN ? count : LOAD_ENTRIES_MIN);
 
-    if (job->n > 0 || t->reader.load == LOAD_FAILED)
-        return feed_job_pass_on(job, FEED_LOG_SHORT);
+    if (job->n > 0 || t->reader.load == LOAD_FAILED) return feed_job_pass_on(job, FEED_LOG_SHORT);
     if (log_reader_wants_load(&t->reader))
         wal_read(s->wal, FEED_READ_TAG | job->serial, job->group, t->reader.next,
-                 (struct log_index){wanted < t->upto.v ? wanted : t->upto.v},
-                 FEED_REPLY_BYTES / 2);
+                 (struct log_index){wanted < t->upto.v ? wanted : t->upto.v}, FEED_REPLY_BYTES / 2);
     return FEED_STEP_WAITS;
 }
 
@@ -206,21 +200,18 @@ static enum feed_step read_entries(struct server *s, struct feed_job *job)
             begin_entry(s, job);
         }
         const enum feed_result result = encode(s, job);
-        const enum error_code o = result == FEED_GAP ? ERROR_FEED_GAP
-                                  : result == FEED_MALFORMED
-                                      ? ERROR_FEED_CORRUPT
-                                      : feed_size_error(s, &t->changes);
+        const enum error_code o = result == FEED_GAP         ? ERROR_FEED_GAP
+                                  : result == FEED_MALFORMED ? ERROR_FEED_CORRUPT
+                                                             : feed_size_error(s, &t->changes);
         if (o != ERROR_NONE) return feed_job_fail(job, o);
         if (result == FEED_DONE && !end_entry(s, job)) return FEED_STEP_DONE;
     }
     return FEED_STEP_MORE;
 }
 
-static enum feed_step start_reading(struct server *s, struct feed_job *job,
-                                    struct feed_id cursor)
+static enum feed_step start_reading(struct server *s, struct feed_job *job, struct feed_id cursor)
 {
-    if (!mem_room(s->mem, 2 * FEED_REPLY_BYTES))
-        return feed_job_fail(job, ERROR_FEED_MEMORY);
+    if (!mem_room(s->mem, 2 * FEED_REPLY_BYTES)) return feed_job_fail(job, ERROR_FEED_MEMORY);
     struct feed_tail *t = job->tail = mem_zero(s->mem, sizeof *t);
 
     t->cursor = cursor;
@@ -238,8 +229,7 @@ static enum feed_step start_reading(struct server *s, struct feed_job *job,
  * leader may have missed that command, and may itself be the leader that was replaced. */
 static bool may_be_forced(const struct server *s, struct group_id group, uint32_t epoch)
 {
-    const struct group_state *meta = server_group_state_find(
-        s, (struct group_id){META_GROUP});
+    const struct group_state *meta = server_group_state_find(s, (struct group_id){META_GROUP});
 
     return epoch <= meta_shard(&s->meta, group)->epoch ||
            (meta != NULL && meta->shard != NULL && shard_leader(meta->shard).v == 0);
@@ -247,8 +237,7 @@ static bool may_be_forced(const struct server *s, struct group_id group, uint32_
 
 /* Handles a cursor that names no applied entry of this leader. The cursor was either rolled
  * back, or never issued. */
-static enum feed_step reject(struct server *s, struct feed_job *job,
-                             struct feed_id cursor)
+static enum feed_step reject(struct server *s, struct feed_job *job, struct feed_id cursor)
 {
     const uint32_t epoch = term_epoch(job->term), cursor_epoch = term_epoch(cursor.term);
 
@@ -261,19 +250,16 @@ static enum feed_step reject(struct server *s, struct feed_job *job,
     return feed_job_fail(job, is_future ? ERROR_FEED_FUTURE : ERROR_FEED_LOST);
 }
 
-static enum feed_step read_after(struct server *s, struct feed_job *job,
-                                 struct feed_id cursor)
+static enum feed_step read_after(struct server *s, struct feed_job *job, struct feed_id cursor)
 {
     const struct log_index applied = last_deliverable(s, job);
     const struct term term = feed_id_at(job->shard, cursor.index).term;
     const bool term_matches = term.v == cursor.term.v ||
-                              (term.v != 0 &&
-                               s->config.mutant == MUTANT_feed_ignores_term);
+                              (term.v != 0 && s->config.mutant == MUTANT_feed_ignores_term);
     const bool is_valid = cursor.index.v <= applied.v && term_matches;
 
     if (is_valid && cursor.index.v < applied.v) return start_reading(s, job, cursor);
-    if (job->query.flags & FEED_QUERY_ANY_REPLICA)
-        return feed_job_pass_on(job, FEED_LOG_SHORT);
+    if (job->query.flags & FEED_QUERY_ANY_REPLICA) return feed_job_pass_on(job, FEED_LOG_SHORT);
     if (is_valid) return FEED_STEP_IDLE;
     if (cursor.index.v <= applied.v && term.v == 0 && cursor.term.v <= job->term.v)
         return feed_job_pass_on(job, FEED_LOG_SHORT);
@@ -287,8 +273,8 @@ static enum feed_step read_from_now(struct server *s, struct feed_job *job)
 
     if (!feed_job_is_confirmed(s, job)) return FEED_STEP_WAITS;
     if (feed_reshard_has_ended(job)) return feed_job_fail(job, ERROR_FEED_RESHARDED);
-    feed_job_put_empty(
-        job, feed_id_format(feed_id_at(job->shard, last_deliverable(s, job)), id), NULL);
+    feed_job_put_empty(job, feed_id_format(feed_id_at(job->shard, last_deliverable(s, job)), id),
+                       NULL);
     return FEED_STEP_DONE;
 }
 

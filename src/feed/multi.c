@@ -58,8 +58,7 @@ static enum feed_step send_when_durable(struct server *s, struct feed_job *job)
     if (entry->begins_snapshot) feed_fields_add(&fields, "snapshot", BYTES_OF("begin"));
     if (entry->ends_snapshot) feed_fields_add(&fields, "snapshot", BYTES_OF("end"));
     if (entry->is_current) feed_fields_add(&fields, "current", BYTES_OF("1"));
-    feed_job_put_entry(job, buf_bytes(&entry->id), buf_bytes(&entry->changes), NULL,
-                       &fields);
+    feed_job_put_entry(job, buf_bytes(&entry->id), buf_bytes(&entry->changes), NULL, &fields);
     return FEED_STEP_DONE;
 }
 

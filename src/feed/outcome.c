@@ -43,8 +43,7 @@ void feed_job_put_entry(struct feed_job *job, struct bytes id, struct bytes chan
 void feed_job_put_empty(struct feed_job *job, struct bytes id,
                         const struct feed_entry_fields *fields)
 {
-    const struct bytes none = feed_job_form(job) == FEED_RAW ? BYTES_OF("")
-                                                             : BYTES_OF("[]");
+    const struct bytes none = feed_job_form(job) == FEED_RAW ? BYTES_OF("") : BYTES_OF("[]");
 
     feed_job_put_entry(job, id, none, NULL, fields);
 }

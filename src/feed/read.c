@@ -83,13 +83,11 @@ static struct server_id choose_leader(struct server *s, struct feed_read *r,
 {
     const struct group_state *gs = server_group_state(s, shard->group);
     const struct shard *replica = group_state_replica(gs);
-    const struct server_id known = replica != NULL ? shard_leader(replica)
-                                                   : gs->route->hint;
+    const struct server_id known = replica != NULL ? shard_leader(replica) : gs->route->hint;
 
     if (group_state_leads(gs)) return s->identity.server;
     if (may_ask(s, r->hint)) return r->hint;
-    if (r->tries == 0 && known.v != s->identity.server.v && may_ask(s, known))
-        return known;
+    if (r->tries == 0 && known.v != s->identity.server.v && may_ask(s, known)) return known;
     const uint32_t first = nearby_first_voter(s, shard) + r->tries;
     for (uint32_t i = 0; i < shard->n_voters; i++) {
         const struct server_id voter = shard->voters[(first + i) % shard->n_voters];
@@ -108,9 +106,8 @@ static struct server_id choose_replica(const struct server *s, const struct feed
     *any = false;
     for (uint32_t i = 0; i < n && r->n_short < 2 * META_REPLICAS_MAX; i++) {
         const uint32_t at = (i + r->tries) % n;
-        const struct server_id id = at < shard->n_voters
-                                        ? shard->voters[at]
-                                        : shard->learners[at - shard->n_voters];
+        const struct server_id id = at < shard->n_voters ? shard->voters[at]
+                                                         : shard->learners[at - shard->n_voters];
         uint32_t k = 0;
         while (k < r->n_short && r->short_logs[k].v != id.v)
             k++;
@@ -151,29 +148,26 @@ static void cancel_query(struct server *s, struct feed_read *r)
 static struct feed_query query_of(struct server *s, struct feed_read *r, bool is_raw)
 {
     const struct client_ctx *c = r->task.answer->client_ctx;
-    const uint64_t left_ns = r->block_end.ns > s->now.ns ? r->block_end.ns - s->now.ns
-                                                         : 0;
+    const uint64_t left_ns = r->block_end.ns > s->now.ns ? r->block_end.ns - s->now.ns : 0;
     const bool is_filtered = !is_raw && c->restricted &&
                              !acl_feed_is_unfiltered(c->user, r->command, BYTES_OF(""));
 
     r->renews = left_ns > WAIT_MS_MAX * MS_NS;
     return (struct feed_query){
-        .flags = (uint8_t)((is_raw ? FEED_QUERY_RAW : 0) |
-                           (is_info(r) ? FEED_QUERY_INFO : 0) |
+        .flags = (uint8_t)((is_raw ? FEED_QUERY_RAW : 0) | (is_info(r) ? FEED_QUERY_INFO : 0) |
                            (r->n_short > 0 ? FEED_QUERY_ANY_REPLICA : 0) |
                            (r->renews ? FEED_QUERY_RENEWS : 0)),
         .count = r->count,
         .wait_ms = r->renews ? WAIT_MS_MAX : (uint32_t)((left_ns + MS_NS - 1) / MS_NS),
         .id = current_stream(r).id,
-        .caller = is_filtered ? caller_encode_keys(s, c, r->command,
-                                                   command_row(COMMAND_KEYSPACE_FEED))
-                              : BYTES_OF(""),
+        .caller = is_filtered
+                      ? caller_encode_keys(s, c, r->command, command_row(COMMAND_KEYSPACE_FEED))
+                      : BYTES_OF(""),
     };
 }
 
 /* Sends the query for the current stream to r->target. Returns false if that is impossible. */
-static bool send_query(struct server *s, struct feed_read *r,
-                       const struct feed_name *name)
+static bool send_query(struct server *s, struct feed_read *r, const struct feed_name *name)
 {
     const struct feed_message m = {.kind = FEED_MESSAGE_QUERY,
                                    .serial = ++s->feed->serial,
@@ -188,8 +182,7 @@ static bool send_query(struct server *s, struct feed_read *r,
     r->way = peer_way(s, r->target);
     r->term = local_term(s, r->group);
     r->asked_at = s->now;
-    r->deadline.ns = s->now.ns + m.query.wait_ms * MS_NS +
-                     2 * server_request_timeout_ns(s);
+    r->deadline.ns = s->now.ns + m.query.wait_ms * MS_NS + 2 * server_request_timeout_ns(s);
     hmap_put(&s->feed->queries, r->serial, r);
     return true;
 }
@@ -219,8 +212,7 @@ static bool fail(struct feed_read *r, enum error_code o)
     return task_fail(&r->task, o);
 }
 
-static void append_outcome(struct pending_reply *a, struct bytes bytes,
-                           const struct far *far)
+static void append_outcome(struct pending_reply *a, struct bytes bytes, const struct far *far)
 {
     const size_t start = a->bytes.len;
 
@@ -245,8 +237,7 @@ static void take_entries(struct feed_read *r, const struct feed_outcome *outcome
     const struct bytes text = current_stream(r).name;
     struct feed_name name;
 
-    if (r->n_replied > 0 &&
-        answer_len(a) + outcome->bytes.len + far->len > STREAMS_BYTES_MAX) {
+    if (r->n_replied > 0 && answer_len(a) + outcome->bytes.len + far->len > STREAMS_BYTES_MAX) {
         r->is_complete = true;
         return;
     }
@@ -298,8 +289,8 @@ static void next_stream(struct feed_read *r)
     r->hint.v = r->n_short = r->tries = 0;
 }
 
-void feed_read_on_outcome(struct server *s, uint64_t serial,
-                          const struct feed_outcome *outcome, const struct far *far)
+void feed_read_on_outcome(struct server *s, uint64_t serial, const struct feed_outcome *outcome,
+                          const struct far *far)
 {
     struct feed_read *r = hmap_find(&s->feed->queries, serial);
 
@@ -400,8 +391,7 @@ void feed_read_start(struct server *s, struct client_ctx *c, const struct feed_c
     r->count = call->count;
     r->blocks = call->block_ms != FEED_BLOCK_NOT;
     if (r->blocks)
-        r->block_end.ns = ms == FEED_BLOCK_FOREVER ||
-                                  ms >= (UINT64_MAX - s->now.ns) / MS_NS
+        r->block_end.ns = ms == FEED_BLOCK_FOREVER || ms >= (UINT64_MAX - s->now.ns) / MS_NS
                               ? UINT64_MAX
                               : s->now.ns + ms * MS_NS;
     r->streams = buf_new(s->mem);
@@ -418,8 +408,7 @@ bool feed_unblock(struct server *s, struct client_ctx *c, enum unblock why)
 {
     struct feed_read *r = c->feed_read;
 
-    if (r == NULL || (why != UNBLOCK_GONE && (!r->blocks || r->is_complete)))
-        return false;
+    if (r == NULL || (why != UNBLOCK_GONE && (!r->blocks || r->is_complete))) return false;
     r->unblock = why;
     cancel_query(s, r);
     task_wake(s, &r->task);
@@ -432,11 +421,9 @@ void feed_authorize(struct server *s, struct client_ctx *c)
 
     if (r == NULL || r->is_complete) return;
     const struct stream stream = current_stream(r);
-    const struct bytes read[] = {BYTES_OF("XREAD"), BYTES_OF("STREAMS"), stream.name,
-                                 stream.id};
+    const struct bytes read[] = {BYTES_OF("XREAD"), BYTES_OF("STREAMS"), stream.name, stream.id};
     const struct bytes info[] = {BYTES_OF("XINFO"), BYTES_OF("STREAM"), stream.name};
-    if (!authorize_feed(s, c, r->command, is_info(r) ? info : read, is_info(r) ? 3 : 4,
-                        NULL))
+    if (!authorize_feed(s, c, r->command, is_info(r) ? info : read, is_info(r) ? 3 : 4, NULL))
         (void)task_fail(&r->task, ERROR_FEED_REVOKED);
     cancel_query(s, r);
     task_wake(s, &r->task);
@@ -448,8 +435,7 @@ static bool is_query_lost(const struct server *s, const struct feed_read *r)
 {
     if (r->target.v == s->identity.server.v) return false;
     return !outage_may_ask(s, r->target) || peer_way(s, r->target).v != r->way.v ||
-           local_term(s, r->group).v != r->term.v ||
-           meta_shard(&s->meta, r->group) == NULL;
+           local_term(s, r->group).v != r->term.v || meta_shard(&s->meta, r->group) == NULL;
 }
 
 void feed_reads_sweep(struct server *s)

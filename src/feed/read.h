@@ -18,12 +18,11 @@ struct feed_call {
 
 /* ---- read.c ---- */
 /* Starts the read, which pauses the client. */
-void feed_read_start(struct server *s, struct client_ctx *c,
-                     const struct feed_call *call);
+void feed_read_start(struct server *s, struct client_ctx *c, const struct feed_call *call);
 /* Takes the outcome of the query `serial`. far->block is NULL, or holds a section of the
  * outcome's bytes. */
-void feed_read_on_outcome(struct server *s, uint64_t serial,
-                          const struct feed_outcome *outcome, const struct far *far);
+void feed_read_on_outcome(struct server *s, uint64_t serial, const struct feed_outcome *outcome,
+                          const struct far *far);
 /* Extends the timeout of the query `serial`. */
 void feed_read_on_working(struct server *s, uint64_t serial);
 /* Schedules the reads whose query will get no outcome. */

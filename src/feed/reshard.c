@@ -34,8 +34,8 @@ struct log_index feed_reshard_last(const struct feed_job *job)
 
 /* Replaces the cursor 1-0. Returns false after setting `step` if the job ends instead. If no
  * entry follows the start, the reader gets the start's own id, as for the id $. */
-static bool find_start(const struct server *s, struct feed_job *job,
-                       struct feed_id *cursor, enum feed_step *step)
+static bool find_start(const struct server *s, struct feed_job *job, struct feed_id *cursor,
+                       enum feed_step *step)
 {
     struct log_index start;
     char text[FEED_ID_MAX];
@@ -44,8 +44,7 @@ static bool find_start(const struct server *s, struct feed_job *job,
         *step = feed_job_fail(job, ERROR_FEED_LOST);
         return false;
     }
-    if (s->config.mutant == MUTANT_feed_destination_late &&
-        start.v < shard_applied(job->shard).v)
+    if (s->config.mutant == MUTANT_feed_destination_late && start.v < shard_applied(job->shard).v)
         start.v++;
     *cursor = feed_id_at(job->shard, start);
     if (cursor->term.v == 0) {
@@ -58,22 +57,20 @@ static bool find_start(const struct server *s, struct feed_job *job,
     return false;
 }
 
-bool feed_reshard_check_cursor(struct server *s, struct feed_job *job,
-                               struct feed_id *cursor, enum feed_step *step)
+bool feed_reshard_check_cursor(struct server *s, struct feed_job *job, struct feed_id *cursor,
+                               enum feed_step *step)
 {
     const struct log_index final = shard_reshard_final(job->shard);
     struct reshard_origin origin;
 
     if (bytes_equal(job->query.id, BYTES_OF(START_ID)) &&
-        meta_reshard_origin(&s->meta, job->group, &origin) &&
-        !find_start(s, job, cursor, step))
+        meta_reshard_origin(&s->meta, job->group, &origin) && !find_start(s, job, cursor, step))
         return false;
     if (feed_reshard_first(job, cursor->index).v > cursor->index.v) {
         *step = feed_job_fail(job, ERROR_FEED_GONE);
         return false;
     }
-    if (final.v == 0 || final.v > shard_applied(job->shard).v ||
-        cursor->index.v < final.v)
+    if (final.v == 0 || final.v > shard_applied(job->shard).v || cursor->index.v < final.v)
         return true;
     /* The term is 0 if the log no longer has the final entry. */
     const struct term term = feed_id_at(job->shard, final).term;
@@ -95,8 +92,8 @@ static void put_name(struct buf *out, struct feed_name name, struct group_id gro
 }
 
 /* Appends the JSON object for the stream `name`, a destination of the cutover `c`. */
-static void put_destination(struct buf *out, const struct meta *m,
-                            const struct meta_cutover *c, const struct feed_name *name)
+static void put_destination(struct buf *out, const struct meta *m, const struct meta_cutover *c,
+                            const struct feed_name *name)
 {
     const uint32_t i = name->group.v - c->destinations.first.v, n = c->destinations.n;
     struct reshard_origin origin;
@@ -104,8 +101,7 @@ static void put_destination(struct buf *out, const struct meta *m,
     check(meta_reshard_origin(m, name->group, &origin));
     buf_putf(out, "{\"stream\":");
     put_name(out, *name, name->group);
-    buf_putf(out,
-             ",\"id\":\"" START_ID "\",\"first_slot\":%u,\"last_slot\":%u,\"after\":[",
+    buf_putf(out, ",\"id\":\"" START_ID "\",\"first_slot\":%u,\"last_slot\":%u,\"after\":[",
              i * SLOTS / n, (i + 1) * SLOTS / n - 1);
     for (uint32_t k = 0; k < origin.sources.n; k++) {
         if (k > 0) buf_put_u8(out, ',');
@@ -114,12 +110,10 @@ static void put_destination(struct buf *out, const struct meta *m,
     buf_putf(out, "]}");
 }
 
-enum feed_step feed_reshard_put_next(struct server *s, struct feed_job *job,
-                                     struct feed_id id)
+enum feed_step feed_reshard_put_next(struct server *s, struct feed_job *job, struct feed_id id)
 {
     const struct meta_cutover *c = meta_reshard_cutover_from(&s->meta, job->group);
-    const struct meta_keyspace *k = c != NULL ? meta_keyspace(&s->meta, c->keyspace)
-                                              : NULL;
+    const struct meta_keyspace *k = c != NULL ? meta_keyspace(&s->meta, c->keyspace) : NULL;
 
     /* This server's metadata may be older than the final entry. */
     if (k == NULL) return feed_job_pass_on(job, FEED_REFUSED);

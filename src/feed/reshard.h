@@ -23,5 +23,4 @@ struct log_index feed_reshard_last(const struct feed_job *job);
 MUST_USE bool feed_reshard_check_cursor(struct server *s, struct feed_job *job,
                                         struct feed_id *cursor, enum feed_step *step);
 /* Ends the job with the entry `id`, which has the field `next`. */
-enum feed_step feed_reshard_put_next(struct server *s, struct feed_job *job,
-                                     struct feed_id id);
+enum feed_step feed_reshard_put_next(struct server *s, struct feed_job *job, struct feed_id id);

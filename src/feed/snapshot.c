@@ -56,8 +56,7 @@ static struct shard *leader_of(const struct server *s, const struct feed_snapsho
 {
     const struct group_state *gs = server_group_state_find(s, p->group);
 
-    return group_state_leads(gs) && shard_term(gs->shard).v == p->term.v ? gs->shard
-                                                                         : NULL;
+    return group_state_leads(gs) && shard_term(gs->shard).v == p->term.v ? gs->shard : NULL;
 }
 
 /* Makes the group's replica retain the log that its snapshots need. */
@@ -113,37 +112,32 @@ static void limit_snapshots(struct server *s)
     uint32_t n = 0;
 
     for (struct feed_snapshot *p = s->feed->snapshots; p != NULL; p = p->next, n++)
-        if (p->source == NULL && (oldest == NULL || p->used.ns <= oldest->used.ns))
-            oldest = p;
+        if (p->source == NULL && (oldest == NULL || p->used.ns <= oldest->used.ns)) oldest = p;
     if (n >= SNAPSHOTS_MAX && oldest != NULL) snapshot_free(s, oldest);
 }
 
-static struct feed_snapshot *find(const struct server *s, const struct feed_job *job,
-                                  uint64_t n)
+static struct feed_snapshot *find(const struct server *s, const struct feed_job *job, uint64_t n)
 {
     struct feed_snapshot *p = s->feed->snapshots;
 
-    while (p != NULL && (p->base_id != (n & ~(uint64_t)CHUNK_LAST) ||
-                         p->group.v != job->group.v || p->term.v != job->term.v))
+    while (p != NULL && (p->base_id != (n & ~(uint64_t)CHUNK_LAST) || p->group.v != job->group.v ||
+                         p->term.v != job->term.v))
         p = p->next;
     return p;
 }
 
 /* Returns a new base for ids above `requested`. A requested id that is far ahead of the clock
  * does not affect later snapshots. */
-static uint64_t next_base_id(struct server *s, const struct feed_job *job,
-                             uint64_t requested)
+static uint64_t next_base_id(struct server *s, const struct feed_job *job, uint64_t requested)
 {
     const int64_t clock = s->wall.ms / 1000 - EPOCH_2020_S;
     const uint64_t now = clock > 0 ? (uint64_t)clock : 0;
-    const uint64_t term_hash = (job->term.v + UINT64_C(101) * term_epoch(job->term)) %
-                               256;
+    const uint64_t term_hash = (job->term.v + UINT64_C(101) * term_epoch(job->term)) % 256;
     uint64_t second = requested >> 32;
 
     if (second < s->feed->snapshot_second) second = s->feed->snapshot_second;
     if (second < now) second = now;
-    const bool is_near = second - s->feed->snapshot_second < DAY_S ||
-                         second - now < DAY_S;
+    const bool is_near = second - s->feed->snapshot_second < DAY_S || second - now < DAY_S;
     do
         second++;
     while (find(s, job, second << 32 | term_hash << CHUNK_BITS) != NULL);
@@ -151,8 +145,7 @@ static uint64_t next_base_id(struct server *s, const struct feed_job *job,
     return second << 32 | term_hash << CHUNK_BITS;
 }
 
-static void snapshot_new(struct server *s, struct feed_job *job,
-                         struct store_export *source)
+static void snapshot_new(struct server *s, struct feed_job *job, struct store_export *source)
 {
     const struct store_base base = store_export_base(source);
 
@@ -186,11 +179,9 @@ static bool has_checkpoint(struct server *s, struct feed_job *job)
     struct store *store = shard_store(job->shard);
     struct term term;
 
-    if (store_base(store).index.v >= job->barrier.index.v &&
-        store_mixed(store, &term).v == 0)
+    if (store_base(store).index.v >= job->barrier.index.v && store_mixed(store, &term).v == 0)
         return true;
-    if (shard_busy(job->shard) ||
-        s->now.ns < job->checkpoint_at.ns + CHECKPOINT_AGAIN_MS * MS_NS)
+    if (shard_busy(job->shard) || s->now.ns < job->checkpoint_at.ns + CHECKPOINT_AGAIN_MS * MS_NS)
         return false;
     job->checkpoint_at = s->now;
     shard_want_checkpoint(job->shard);
@@ -203,20 +194,16 @@ static enum feed_step start(struct server *s, struct feed_job *job)
 {
     const uint64_t waited_ns = s->now.ns - job->started.ns;
 
-    if (job->chunk_id >> 32 >= UINT32_MAX - DAY_S)
-        return feed_job_fail(job, ERROR_FEED_FUTURE);
-    if (shard_integrity(job->shard) >= INTEGRITY_CORRUPT)
-        return feed_job_end_corrupt(s, job);
+    if (job->chunk_id >> 32 >= UINT32_MAX - DAY_S) return feed_job_fail(job, ERROR_FEED_FUTURE);
+    if (shard_integrity(job->shard) >= INTEGRITY_CORRUPT) return feed_job_end_corrupt(s, job);
     if (!feed_job_is_confirmed(s, job)) return FEED_STEP_WAITS;
     if (feed_reshard_has_ended(job)) return feed_job_fail(job, ERROR_FEED_RESHARDED);
     if (s->n_backups >= BACKUPS_MAX)
-        return waited_ns < server_request_timeout_ns(s)
-                   ? FEED_STEP_WAITS
-                   : feed_job_fail(job, ERROR_FEED_SNAPSHOTS);
+        return waited_ns < server_request_timeout_ns(s) ? FEED_STEP_WAITS
+                                                        : feed_job_fail(job, ERROR_FEED_SNAPSHOTS);
     if (!has_checkpoint(s, job))
-        return waited_ns < BACKUP_GRACE_MS * MS_NS
-                   ? FEED_STEP_WAITS
-                   : feed_job_fail(job, ERROR_FEED_CHECKPOINT);
+        return waited_ns < BACKUP_GRACE_MS * MS_NS ? FEED_STEP_WAITS
+                                                   : feed_job_fail(job, ERROR_FEED_CHECKPOINT);
     struct store_export *source = shard_export(job->shard);
     if (source == NULL) return feed_job_fail(job, ERROR_FEED_SNAPSHOTS);
     snapshot_new(s, job, source);
@@ -228,8 +215,8 @@ static enum feed_step start(struct server *s, struct feed_job *job)
 static enum error_code read_piece(struct server *s, struct feed_snapshot *p)
 {
     const enum export_effects result = store_export_effects(
-        p->source, s->config.limits.feed_chunk_bytes / PIECES_PER_CHUNK + 1,
-        &s->feed->budget, &p->piece);
+        p->source, s->config.limits.feed_chunk_bytes / PIECES_PER_CHUNK + 1, &s->feed->budget,
+        &p->piece);
 
     if (result == EXPORT_EFFECTS_CORRUPT) return ERROR_FEED_CORRUPT;
     if (result == EXPORT_EFFECTS_MORE) return feed_size_error(s, &p->piece);
@@ -255,8 +242,7 @@ static void end_chunk(struct server *s, struct feed_snapshot *p)
 static enum error_code encode_piece(struct server *s, struct feed_snapshot *p)
 {
     const size_t before = p->changes.len;
-    const enum feed_result result = feed_encoder_step(&p->encoder, &s->feed->budget,
-                                                      &p->changes);
+    const enum feed_result result = feed_encoder_step(&p->encoder, &s->feed->budget, &p->changes);
 
     if (result != FEED_DONE && result != FEED_MORE) return ERROR_FEED_CORRUPT;
     p->given_bytes += p->changes.len - before;
@@ -295,8 +281,8 @@ static void put_chunk(struct feed_job *job, const struct feed_snapshot *p)
     char id[FEED_ID_MAX];
 
     if (p->n_chunks == 1) feed_fields_add(&fields, "snapshot", BYTES_OF("begin"));
-    feed_job_put_entry(job, feed_id_format(chunk, id), buf_bytes(&p->last->bytes),
-                       p->last, &fields);
+    feed_job_put_entry(job, feed_id_format(chunk, id), buf_bytes(&p->last->bytes), p->last,
+                       &fields);
 }
 
 static void put_end(struct server *s, struct feed_job *job, const struct feed_snapshot *p)
@@ -311,17 +297,14 @@ static void put_end(struct server *s, struct feed_job *job, const struct feed_sn
     feed_encoder_put_snapshot_end(&encoder, &changes);
     feed_encoder_end(&encoder, &changes);
     feed_fields_add(&fields, "snapshot", BYTES_OF("end"));
-    if (s->config.mutant == MUTANT_feed_tail_late &&
-        position.index.v < shard_applied(job->shard).v)
+    if (s->config.mutant == MUTANT_feed_tail_late && position.index.v < shard_applied(job->shard).v)
         position = feed_id_at(job->shard, (struct log_index){position.index.v + 1});
-    feed_job_put_entry(job, feed_id_format(position, id), buf_bytes(&changes), NULL,
-                       &fields);
+    feed_job_put_entry(job, feed_id_format(position, id), buf_bytes(&changes), NULL, &fields);
     buf_free(&changes);
 }
 
 /* Returns whether the snapshot can supply what follows its chunk number `after`. */
-static bool can_continue(const struct feed_snapshot *p, const struct feed_job *job,
-                         uint32_t after)
+static bool can_continue(const struct feed_snapshot *p, const struct feed_job *job, uint32_t after)
 {
     return p != NULL && p->form == feed_job_form(job) &&
            bytes_equal(buf_bytes(&p->caller), job->query.caller) &&
@@ -329,8 +312,8 @@ static bool can_continue(const struct feed_snapshot *p, const struct feed_job *j
 }
 
 /* Frees a snapshot whose next chunk has failed with the error `o`, and ends the job. */
-static enum feed_step abandon(struct server *s, struct feed_job *job,
-                              struct feed_snapshot *p, enum error_code o)
+static enum feed_step abandon(struct server *s, struct feed_job *job, struct feed_snapshot *p,
+                              enum error_code o)
 {
     struct bytes ekey;
     const bool is_corrupt = store_export_failed(p->source, &ekey);
@@ -351,14 +334,12 @@ enum feed_step feed_snapshot_step(struct server *s, struct feed_job *job, uint64
     if (after == p->n_chunks && p->source != NULL) {
         if (p->phase == CHUNK_NEW && !mem_room(s->mem, 2 * FEED_REPLY_BYTES))
             return feed_job_fail(job, ERROR_FEED_MEMORY);
-        const enum error_code o = after == CHUNK_LAST ? ERROR_FEED_LONG
-                                                      : encode_chunk(s, job, p);
+        const enum error_code o = after == CHUNK_LAST ? ERROR_FEED_LONG : encode_chunk(s, job, p);
         if (o != ERROR_NONE) return abandon(s, job, p, o);
         if (after == p->n_chunks) return FEED_STEP_MORE;
     }
     if (after < p->n_chunks) put_chunk(job, p);
-    if (p->source == NULL && job->n < job->query.count &&
-        job->far.len < FEED_REPLY_BYTES) {
+    if (p->source == NULL && job->n < job->query.count && job->far.len < FEED_REPLY_BYTES) {
         put_end(s, job, p);
         p->has_ended = true;
         p->has_caught_up |= p->position.index.v == shard_applied(job->shard).v;
@@ -371,8 +352,8 @@ enum feed_step feed_snapshot_step(struct server *s, struct feed_job *job, uint64
 
 /* Readers are anonymous, so a cursor may belong to the reader of another snapshot of the same
  * checkpoint. To be safe, a cursor advances the retention of only one snapshot. */
-void feed_snapshots_follow(struct server *s, const struct feed_job *job,
-                           struct log_index cursor, struct log_index delivered)
+void feed_snapshots_follow(struct server *s, const struct feed_job *job, struct log_index cursor,
+                           struct log_index delivered)
 {
     struct feed_snapshot *found = NULL;
 
@@ -395,12 +376,10 @@ void feed_snapshots_follow(struct server *s, const struct feed_job *job,
 
 static bool is_too_slow(const struct server *s, const struct feed_snapshot *p)
 {
-    const uint64_t due_ns = p->given_bytes / BACKUP_RATE_BYTES_S * SEC_NS +
-                            BACKUP_GRACE_MS * MS_NS;
+    const uint64_t due_ns = p->given_bytes / BACKUP_RATE_BYTES_S * SEC_NS + BACKUP_GRACE_MS * MS_NS;
 
     if (s->now.ns - p->used.ns > BACKUP_IDLE_MS * MS_NS) return true;
-    return p->source != NULL ? s->now.ns - p->opened.ns > due_ns
-                             : s->now.ns > p->expires.ns;
+    return p->source != NULL ? s->now.ns - p->opened.ns > due_ns : s->now.ns > p->expires.ns;
 }
 
 void feed_snapshots_sweep(struct server *s)
@@ -416,9 +395,8 @@ void feed_snapshots_sweep(struct server *s)
                                 store_base(shard_store(leader)).index.v > p->floor.v;
         if (leader != NULL && !blocks_log && !is_too_slow(s, p)) continue;
         if (leader != NULL && p->source != NULL)
-            server_log(
-                s, LOG_WARNING, "feed snapshot of shard %u aborted: %s", p->group.v,
-                blocks_log ? "the disk is full" : "the reader was idle or too slow");
+            server_log(s, LOG_WARNING, "feed snapshot of shard %u aborted: %s", p->group.v,
+                       blocks_log ? "the disk is full" : "the reader was idle or too slow");
         snapshot_free(s, p);
     }
 }

@@ -19,7 +19,7 @@ struct feed {
     struct hmap jobs;    /* Maps feed_job.serial to the job. */
     struct hmap waiting; /* Maps a group id to the first of its jobs. */
     struct heap timers;  /* Every job, ordered by the time of its next step. */
-    size_t budget; /* The work that jobs may still do in this iteration, in bytes. */
+    size_t budget;       /* The work that jobs may still do in this iteration, in bytes. */
 
     struct feed_snapshot *snapshots; /* Newest first (snapshot.h). */
     uint32_t snapshot_second;        /* The time part of the newest snapshot's ids. */

@@ -44,8 +44,8 @@ bool feed_transaction_step(struct feed_transaction *t, size_t *budget)
 
     while (*budget > 0 && !t->is_found && effect_decode(&t->effects, &e) == EFFECT_OK) {
         *budget -= *budget < EFFECT_COST_BYTES ? *budget : EFFECT_COST_BYTES;
-        if (UNLIKELY(e.flags & EFFECT_SYSTEM) && e.kind == EFFECT_PUT &&
-            e.value.len > 0 && txn_read_key(e.key, &t->id, &part))
+        if (UNLIKELY(e.flags & EFFECT_SYSTEM) && e.kind == EFFECT_PUT && e.value.len > 0 &&
+            txn_read_key(e.key, &t->id, &part))
             take_part(t, e.value, part);
     }
     return *budget > 0;
@@ -74,11 +74,10 @@ void feed_transaction_add_fields(struct feed_transaction *t, struct group_id sel
 
     if (!t->is_found || !txn_read_done(buf_bytes(&t->record), &groups)) return;
     t->texts.len = 0;
-    buf_putf(&t->texts, "%u-%016llx-%llu", t->id.server.v,
-             (unsigned long long)t->id.incarnation.v, (unsigned long long)t->id.number);
+    buf_putf(&t->texts, "%u-%016llx-%llu", t->id.server.v, (unsigned long long)t->id.incarnation.v,
+             (unsigned long long)t->id.number);
     const size_t id_len = t->texts.len;
     put_shards(&t->texts, groups, self);
     feed_fields_add(fields, "txn", (struct bytes){t->texts.at, id_len});
-    feed_fields_add(fields, "shards",
-                    (struct bytes){t->texts.at + id_len, t->texts.len - id_len});
+    feed_fields_add(fields, "shards", (struct bytes){t->texts.at + id_len, t->texts.len - id_len});
 }

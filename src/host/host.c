@@ -87,12 +87,11 @@ static void raise_descriptors(struct host *h)
 
     const uint64_t room = limit.rlim_cur > reserved ? limit.rlim_cur - reserved : 0;
     h->clients_max = room < CLIENTS_MIN ? CLIENTS_MIN : (uint32_t)room;
-    log_linef(
-        &h->log, LOG_WARNING,
-        "client limit lowered: at most %u clients instead of %llu, because this process "
-        "may open only %llu files; raise `ulimit -n`, or LimitNOFILE in the systemd unit",
-        h->clients_max, (unsigned long long)h->config->clients_max,
-        (unsigned long long)limit.rlim_cur);
+    log_linef(&h->log, LOG_WARNING,
+              "client limit lowered: at most %u clients instead of %llu, because this process "
+              "may open only %llu files; raise `ulimit -n`, or LimitNOFILE in the systemd unit",
+              h->clients_max, (unsigned long long)h->config->clients_max,
+              (unsigned long long)limit.rlim_cur);
 }
 
 /* Logs the memory limit and where it came from. */
@@ -109,11 +108,10 @@ static void log_memory_limit(const struct host *h)
     else if (c->sources[SETTING_MEMORY].origin != CONFIG_FROM_DEFAULT)
         log_linef(&h->log, LOG_INFO, "memory limit: %llu MB (%s)", mb, where);
     else if (available->limit_file[0] != 0)
-        log_linef(&h->log, LOG_INFO, "memory limit: %llu MB (half of the limit in %s)",
-                  mb, available->limit_file);
+        log_linef(&h->log, LOG_INFO, "memory limit: %llu MB (half of the limit in %s)", mb,
+                  available->limit_file);
     else
-        log_linef(&h->log, LOG_INFO,
-                  "memory limit: %llu MB (half of the machine's memory)", mb);
+        log_linef(&h->log, LOG_INFO, "memory limit: %llu MB (half of the machine's memory)", mb);
 }
 
 /* ---- CONFIG and INFO values that the host owns ---- */
@@ -160,8 +158,7 @@ static bool cpu_text(bool of_kernel, char *out, size_t out_bytes)
 }
 
 /* Writes a figure of the storage engine. Returns false if `name` is not one. */
-static bool store_text(const struct host *h, const char *name, char *out,
-                       size_t out_bytes)
+static bool store_text(const struct host *h, const char *name, char *out, size_t out_bytes)
 {
     if (strncmp(name, "store_", strlen("store_")) != 0) return false;
     const struct kv_rocksdb_stats stats = kv_rocksdb_stats(h->engine);
@@ -175,15 +172,13 @@ static bool store_text(const struct host *h, const char *name, char *out,
 
     for (size_t i = 0; i < sizeof figures / sizeof figures[0]; i++)
         if (strcmp(name, figures[i].name) == 0)
-            return snprintf(out, out_bytes, "%llu",
-                            (unsigned long long)figures[i].value) > 0;
+            return snprintf(out, out_bytes, "%llu", (unsigned long long)figures[i].value) > 0;
     return false;
 }
 
 /* Writes the value of an INFO field about the process or the machine. Returns false if
  * the field is unknown or unavailable. */
-static bool process_text(const struct host *h, const char *name, char *out,
-                         size_t out_bytes)
+static bool process_text(const struct host *h, const char *name, char *out, size_t out_bytes)
 {
     if (strcmp(name, "os") == 0) return system_text(out, out_bytes);
     if (strcmp(name, "used_memory_rss") == 0) return rss_text(out, out_bytes);
@@ -198,15 +193,13 @@ static bool process_text(const struct host *h, const char *name, char *out,
 
 /* Writes a value of this server's profile (struct status_profile). Returns false if the
  * value is unknown or unavailable. */
-static bool profile_text(const struct config *c, const char *name, char *out,
-                         size_t out_bytes)
+static bool profile_text(const struct config *c, const char *name, char *out, size_t out_bytes)
 {
     char path[PATH_MAX];
 
     if (strcmp(name, "launch") == 0) return launch_describe(out, out_bytes);
     if (strcmp(name, "usable_memory") == 0)
-        return snprintf(out, out_bytes, "%llu",
-                        (unsigned long long)c->available_memory.bytes) > 0;
+        return snprintf(out, out_bytes, "%llu", (unsigned long long)c->available_memory.bytes) > 0;
     return strcmp(name, "data_directory") == 0 && realpath(c->data, path) != NULL &&
            (size_t)snprintf(out, out_bytes, "%s", path) < out_bytes;
 }
@@ -233,8 +226,8 @@ static bool config_get(void *ctx, const char *name, char *out, size_t out_bytes)
     else if (at == &settings[SETTING_PROTECTED_MODE])
         snprintf(out, out_bytes, "%s", h->config->insecure ? "no" : "yes");
     else if (at->is_flag)
-        config_value(reload_config(loop_reload(h->loop)),
-                     (enum setting_id)(at - settings), out, out_bytes);
+        config_value(reload_config(loop_reload(h->loop)), (enum setting_id)(at - settings), out,
+                     out_bytes);
     else
         return false;
     return true;
@@ -246,8 +239,7 @@ static void config_set(void *ctx, const char *name, const char *value)
     const struct setting *at = setting_find(bytes_of_str(name));
     uint64_t level;
 
-    if (at == &settings[SETTING_LOG_LEVEL] &&
-        setting_read(at, bytes_of_str(value), &level))
+    if (at == &settings[SETTING_LOG_LEVEL] && setting_read(at, bytes_of_str(value), &level))
         h->log.level = (enum server_log_level)level;
     config_rewrite_note(h->rewrite, (enum setting_id)(at - settings), value);
 }
@@ -288,10 +280,9 @@ static uint64_t boot_id_or_warn(const struct host *h)
     const uint64_t boot = entropy_boot();
 
     if (boot == 0)
-        log_line(
-            &h->log, LOG_WARNING,
-            "boot id unavailable (/proc/sys/kernel/random/boot_id): keyspaces with "
-            "DURABILITY memory treat every restart of this server as a power failure");
+        log_line(&h->log, LOG_WARNING,
+                 "boot id unavailable (/proc/sys/kernel/random/boot_id): keyspaces with "
+                 "DURABILITY memory treat every restart of this server as a power failure");
     return boot;
 }
 
@@ -316,8 +307,8 @@ static void restart_process(void)
 
 static int serve(struct host *h, struct server *server)
 {
-    struct secret_files *files = secret_files_new(loop_reload(h->loop), server,
-                                                  h->secrets, &h->log);
+    struct secret_files *files = secret_files_new(loop_reload(h->loop), server, h->secrets,
+                                                  &h->log);
     struct tls_reload *tls = h->tls != NULL ? tls_reload_new(h->loop, h->tls) : NULL;
     const int code = loop_run(h->loop, server);
 
@@ -343,11 +334,10 @@ static const char *join_addresses(const struct host *h)
     if (c->join[0] != 0 || h->members == NULL || h->dir.n_wal_files > 0) return c->join;
     const char *addresses = members_file_addresses(h->members);
     if (addresses[0] != 0)
-        log_linef(
-            &h->log, LOG_WARNING,
-            "rejoining the cluster at %s: this server has no data, but %s shows that "
-            "it was a member; to create a new cluster instead, remove that file",
-            addresses, c->members_file);
+        log_linef(&h->log, LOG_WARNING,
+                  "rejoining the cluster at %s: this server has no data, but %s shows that "
+                  "it was a member; to create a new cluster instead, remove that file",
+                  addresses, c->members_file);
     return addresses;
 }
 
@@ -427,9 +417,8 @@ static int run_engine(struct host *h, const char *version)
     const struct store_dir_config config = {
         .dir = &h->dir,
         .log = &h->log,
-        .memory_bytes = h->config->memory_bytes != 0
-                            ? h->config->memory_bytes
-                            : h->config->available_memory.bytes / 2,
+        .memory_bytes = h->config->memory_bytes != 0 ? h->config->memory_bytes
+                                                     : h->config->available_memory.bytes / 2,
         .files_max = h->store_files_max,
         .waits_for_space = true};
     struct data_dir_error why;
@@ -461,8 +450,7 @@ static int run_audited(struct host *h, const char *version)
 static int run_with_members_file(struct host *h, const char *version)
 {
     if (h->config->members_file[0] == 0) return run_audited(h, version);
-    h->members = members_file_open(h->config->members_file, h->dir.n_wal_files > 0,
-                                   &h->log);
+    h->members = members_file_open(h->config->members_file, h->dir.n_wal_files > 0, &h->log);
     if (h->members == NULL) return 2;
     const int code = run_audited(h, version);
     members_file_close(h->members);
@@ -496,8 +484,8 @@ int host_run(const struct config *config, const struct config_secrets *secrets,
     };
     struct data_dir_error why;
 
-    log_linef(&h.log, LOG_INFO, "sennit %s, process %ld, data in %s", version,
-              (long)getpid(), config->data);
+    log_linef(&h.log, LOG_INFO, "sennit %s, process %ld, data in %s", version, (long)getpid(),
+              config->data);
     for (unsigned i = 0; i < warnings->n_listed; i++)
         log_line(&h.log, LOG_WARNING, warnings->listed[i].text);
     log_memory_limit(&h);
@@ -505,8 +493,7 @@ int host_run(const struct config *config, const struct config_secrets *secrets,
     if (!data_dir_open(&h.dir, config->data, &why)) return fail_data(&h, &why);
     if (h.dir.is_new)
         log_linef(&h.log, LOG_WARNING,
-                  "created a new data directory, %s: this server starts without data",
-                  h.dir.path);
+                  "created a new data directory, %s: this server starts without data", h.dir.path);
     h.rewrite = config_rewrite_new(config, &h.log);
     const int code = run_with_members_file(&h, version);
     config_rewrite_free(h.rewrite);

@@ -39,8 +39,7 @@ uint32_t loop_fds_reserved(const struct config *config)
     return FDS_RESERVED + FDS_PER_IO_THREAD * ((uint32_t)config->io_threads - 1);
 }
 
-bool loop_thread_text(const struct loop *loop, const char *name, char *out,
-                      size_t out_bytes)
+bool loop_thread_text(const struct loop *loop, const char *name, char *out, size_t out_bytes)
 {
     static const char prefix[] = "io_thread_", cpu_prefix[] = "io_thread_cpu_";
     const bool is_cpu = strncmp(name, cpu_prefix, strlen(cpu_prefix)) == 0;
@@ -52,10 +51,10 @@ bool loop_thread_text(const struct loop *loop, const char *name, char *out,
     if (number > 0 && (loop->io == NULL || !io_proxy_usage(loop->io, number - 1, &usage)))
         return false;
     if (clock_gettime(usage.cpu_clock, &cpu) != 0) return false;
-    const int len =
-        is_cpu ? 0 : snprintf(out, out_bytes, "clients=%u,cpu_seconds=", usage.n_clients);
-    return snprintf(out + len, out_bytes - (size_t)len, "%lld.%06ld",
-                    (long long)cpu.tv_sec, cpu.tv_nsec / 1000) > 0;
+    const int len = is_cpu ? 0
+                           : snprintf(out, out_bytes, "clients=%u,cpu_seconds=", usage.n_clients);
+    return snprintf(out + len, out_bytes - (size_t)len, "%lld.%06ld", (long long)cpu.tv_sec,
+                    cpu.tv_nsec / 1000) > 0;
 }
 
 /* ---- iterations ---- */
@@ -82,8 +81,7 @@ bool loop_event(struct loop *loop, const char *what, uint64_t a, uint64_t b)
     /* The loop may have slept long before the iteration's first event. A later event may
      * have arrived during a long command, and must not see the time before that command:
      * a lease would look valid after its end. */
-    if (!loop->iteration_open ||
-        coarse_ns - loop->time_passed_ns >= TIME_AGAIN_MS * MS_NS)
+    if (!loop->iteration_open || coarse_ns - loop->time_passed_ns >= TIME_AGAIN_MS * MS_NS)
         pass_time(loop, coarse_ns);
     loop->iteration_open = loop->soon = true;
     stopwatch_step(&loop->watch, what, coarse_ns);
@@ -147,8 +145,7 @@ static void log_stall(struct loop *loop, uint64_t now_ns, bool flush)
 
     if (!stall_log_take(&loop->stalls, now_ns, flush, &stall)) return;
     if (stall.count > 1)
-        snprintf(others, sizeof others, "; the worst of %u since last logged",
-                 stall.count);
+        snprintf(others, sizeof others, "; the worst of %u since last logged", stall.count);
     log_linef(loop->log, LOG_INFO,
               "slow event loop iteration: %llu ms (slowest step: %s, about %llu ms)%s",
               (unsigned long long)(stall.took_ns / MS_NS), stall.step,
@@ -215,11 +212,10 @@ static void on_rollback_again(uv_timer_t *timer)
 static void rollback_failed(struct loop *loop, const struct job_done *done)
 {
     if (!rollback_is_late(done->job))
-        log_linef(
-            loop->log, LOG_ERROR,
-            "cannot write rollback/%s: %s; retrying every second. Fix this before you "
-            "stop the server: writes that a snapshot replaced exist only in memory",
-            rollback_name(done->job), strerror(done->error));
+        log_linef(loop->log, LOG_ERROR,
+                  "cannot write rollback/%s: %s; retrying every second. Fix this before you "
+                  "stop the server: writes that a snapshot replaced exist only in memory",
+                  rollback_name(done->job), strerror(done->error));
     rollback_put(&loop->rollback_late, done->job);
     if (!loop->exiting)
         uv_timer_start(&loop->rollback_again, on_rollback_again, ROLLBACK_AGAIN_MS, 0);
@@ -237,8 +233,7 @@ static void rollback_done(struct loop *loop, const struct job_done *done)
         log_linef(loop->log, LOG_INFO, "wrote rollback/%s after retrying",
                   rollback_name(done->job));
     rollback_free(done->job);
-    if (loop_event(loop, "rollback", group.v, 0))
-        server_rollback_done(loop->server, group);
+    if (loop_event(loop, "rollback", group.v, 0)) server_rollback_done(loop->server, group);
 }
 
 static void perform(struct loop *loop, const struct server_action *a)
@@ -261,16 +256,13 @@ static void perform(struct loop *loop, const struct server_action *a)
         else if (loop->io != NULL)
             io_proxy_pause(loop->io, a->conn, a->kind == SERVER_PAUSE);
         break;
-    case SERVER_DIAL:
-        dial_begin(conn_new(&loop->net, a->conn, CONN_PEER), a->text);
-        break;
+    case SERVER_DIAL: dial_begin(conn_new(&loop->net, a->conn, CONN_PEER), a->text); break;
     /* submit_wal_ops() has already submitted this iteration's WAL operations. */
     case SERVER_WAL: break;
     case SERVER_JOB: job_thread_push(loop->jobs, a->job); break;
     case SERVER_FETCH: fetch_threads_push(loop->fetches, a->bytes); break;
     case SERVER_ROLLBACK:
-        job_thread_push(loop->jobs,
-                        rollback_job(loop->rollback_dir, a->group, a->text, a->bytes));
+        job_thread_push(loop->jobs, rollback_job(loop->rollback_dir, a->group, a->text, a->bytes));
         break;
     case SERVER_LOG: log_line(loop->log, a->level, a->text); break;
     case SERVER_EXIT: begin_exit(loop, a); break;
@@ -329,8 +321,7 @@ static void take_wal_done(struct loop *loop, struct wal_thread *thread)
         /* Do not warn about a slow WAL_OP_CREATE. Creating a WAL segment writes the whole
          * file, which is slow on any disk. */
         if (took_ms >= SLOW_DISK_MS && done[i].kind != WAL_OP_CREATE)
-            log_linef(loop->log, LOG_WARNING,
-                      "slow disk: a %s of the write-ahead log took %llu ms",
+            log_linef(loop->log, LOG_WARNING, "slow disk: a %s of the write-ahead log took %llu ms",
                       done[i].kind == WAL_OP_SYNC ? "sync" : "read or write",
                       (unsigned long long)took_ms);
         if (!loop_event(loop, "wal done", done[i].op, (uint64_t)done[i].error)) return;
@@ -370,9 +361,8 @@ static void record_iteration_time(struct loop *loop)
     const uint64_t took_ns = stopwatch_end(&loop->watch, now_ns, clock_coarse_ns());
 
     server_iteration_took(loop->server, took_ns);
-    stall_log_add(
-        &loop->stalls,
-        (struct stall){.took_ns = took_ns, .step = w->slowest, .step_ns = w->slowest_ns});
+    stall_log_add(&loop->stalls,
+                  (struct stall){.took_ns = took_ns, .step = w->slowest, .step_ns = w->slowest_ns});
     log_stall(loop, now_ns, false);
 }
 
@@ -448,19 +438,17 @@ static void on_stop_signal(uv_signal_t *handle, int number)
 
     if (loop->stopping) {
         if (now_ns - loop->stop_ns < SECOND_SIGNAL_MS * MS_NS || loop->exiting) return;
-        begin_exit(
-            loop,
-            &(struct server_action){
-                .code = 1,
-                .text = "second signal received: exiting without a leadership transfer"});
+        begin_exit(loop,
+                   &(struct server_action){
+                       .code = 1,
+                       .text = "second signal received: exiting without a leadership transfer"});
         return;
     }
     if (!loop_event(loop, "stop", (uint64_t)number, 0)) return;
     loop->stopping = true;
     loop->stop_ns = now_ns;
     notify_stopping(&loop->systemd);
-    log_linef(loop->log, LOG_INFO, "stopping (%s)",
-              number == SIGINT ? "SIGINT" : "SIGTERM");
+    log_linef(loop->log, LOG_INFO, "stopping (%s)", number == SIGINT ? "SIGINT" : "SIGTERM");
     server_stop(loop->server);
 }
 
@@ -611,11 +599,9 @@ static bool start_io_threads(struct loop *loop, const struct loop_config *config
 
     if (config->settings->io_threads == 1) return true;
     loop->io_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
-    if (loop->io_fd < 0 ||
-        epoll_ctl(loop->ready_fd, EPOLL_CTL_ADD, loop->io_fd, &want) != 0)
+    if (loop->io_fd < 0 || epoll_ctl(loop->ready_fd, EPOLL_CTL_ADD, loop->io_fd, &want) != 0)
         return false;
-    loop->io = io_proxy_new(loop, config->settings, config->tls, loop->io_fd,
-                            IO_MUTANT_NONE);
+    loop->io = io_proxy_new(loop, config->settings, config->tls, loop->io_fd, IO_MUTANT_NONE);
     return loop->io != NULL && io_proxy_start(loop->io);
 }
 
@@ -624,13 +610,11 @@ static bool start_threads(struct loop *loop, const struct loop_config *config,
                           char why[LOOP_ERROR_MAX])
 {
     loop->wal = wal_thread_start(config->wal_dir, false, notify, loop);
-    if (loop->wal != NULL)
-        loop->syncer = wal_thread_start(config->wal_dir, true, notify, loop);
-    if (loop->syncer != NULL)
-        loop->maker = wal_thread_start(config->wal_dir, true, notify, loop);
+    if (loop->wal != NULL) loop->syncer = wal_thread_start(config->wal_dir, true, notify, loop);
+    if (loop->syncer != NULL) loop->maker = wal_thread_start(config->wal_dir, true, notify, loop);
     if (loop->maker != NULL)
-        loop->jobs = job_thread_start((struct job_engine){kv_rocksdb_run, config->engine},
-                                      notify, loop);
+        loop->jobs = job_thread_start((struct job_engine){kv_rocksdb_run, config->engine}, notify,
+                                      loop);
     if (loop->jobs != NULL)
         loop->fetches = fetch_threads_start(
             (struct fetch_config){kv_rocksdb_fetch, config->engine, notify, loop});
@@ -654,13 +638,11 @@ static bool start_threads(struct loop *loop, const struct loop_config *config,
 
 /* Opens the peer port and the HTTP port. The client port is only bound, until the core
  * issues SERVER_READY. */
-static bool open_ports(struct loop *loop, const struct config *c,
-                       char why[LOOP_ERROR_MAX])
+static bool open_ports(struct loop *loop, const struct config *c, char why[LOOP_ERROR_MAX])
 {
     return listeners_bind(&loop->for_clients, loop, &c->client, "--client", why) &&
            listeners_bind(&loop->for_peers, loop, &c->peer, "--peer", why) &&
-           listeners_open(&loop->for_peers, accept_peer, why) &&
-           http_listener_open(loop, c, why);
+           listeners_open(&loop->for_peers, accept_peer, why) && http_listener_open(loop, c, why);
 }
 
 struct loop *loop_new(const struct loop_config *config, char why[LOOP_ERROR_MAX])
@@ -670,8 +652,7 @@ struct loop *loop_new(const struct loop_config *config, char why[LOOP_ERROR_MAX]
     exit_unless_allocated(loop);
     const int error = open_descriptors(loop);
     if (error != 0) {
-        snprintf(why, LOOP_ERROR_MAX, "cannot create the event loop: %s; %s",
-                 strerror(error),
+        snprintf(why, LOOP_ERROR_MAX, "cannot create the event loop: %s; %s", strerror(error),
                  file_error_is_transient(error)
                      ? file_error_remedy(error)
                      : "check the limits and the system call filter of this process");
@@ -697,16 +678,14 @@ struct loop *loop_new(const struct loop_config *config, char why[LOOP_ERROR_MAX]
         log_line(loop->log, LOG_INFO,
                  "io_uring is not available: using one system call for each socket read "
                  "and write");
-    if (open_ports(loop, config->settings, why) && start_threads(loop, config, why))
-        return loop;
+    if (open_ports(loop, config->settings, why) && start_threads(loop, config, why)) return loop;
     loop_free(loop);
     return NULL;
 }
 
 static bool has_sockets(const struct loop *loop)
 {
-    return loop->net.conns.count > 0 ||
-           (loop->io != NULL && io_proxy_sockets(loop->io) > 0);
+    return loop->net.conns.count > 0 || (loop->io != NULL && io_proxy_sockets(loop->io) > 0);
 }
 
 int loop_run(struct loop *loop, struct server *server)

@@ -87,12 +87,10 @@ int loop_run(struct loop *loop, struct server *server);
 struct reload *loop_reload(const struct loop *loop);
 /* Writes the value of an INFO field about TLS connections. Returns false if the field is
  * unknown, or if the server has no certificate. */
-bool loop_tls_text(const struct loop *loop, const char *name, char *out,
-                   size_t out_bytes);
+bool loop_tls_text(const struct loop *loop, const char *name, char *out, size_t out_bytes);
 /* Writes the value "io_thread_N", which is a line of INFO, or "io_thread_cpu_N", which is
  * in seconds. Thread 0 is the event loop. Returns false if there is no such value. */
-bool loop_thread_text(const struct loop *loop, const char *name, char *out,
-                      size_t out_bytes);
+bool loop_thread_text(const struct loop *loop, const char *name, char *out, size_t out_bytes);
 /* Returns the HTTP address for other machines: "host:port", "https://host:port" with TLS,
  * or "" without HTTP. */
 const char *loop_advertised_http(const struct loop *loop);

@@ -60,13 +60,10 @@ static const char *read_list(struct members_file *f)
     const bool has_more = line[len + strspn(line + len, " \t\r\n")] != 0;
     memmove(f->initial, line, len);
     f->initial[len] = 0;
-    return !has_more && is_address_list(f->initial)
-               ? NULL
-               : "it is not a list of peer addresses";
+    return !has_more && is_address_list(f->initial) ? NULL : "it is not a list of peer addresses";
 }
 
-struct members_file *members_file_open(const char *path, bool has_data,
-                                       const struct log *log)
+struct members_file *members_file_open(const char *path, bool has_data, const struct log *log)
 {
     struct members_file *f = calloc(1, sizeof *f);
 
@@ -83,8 +80,8 @@ struct members_file *members_file_open(const char *path, bool has_data,
         f->initial[0] = 0;
         return f;
     }
-    log_linef(log, LOG_ERROR, "cannot use the members file %s: %s; correct or remove it",
-              path, problem);
+    log_linef(log, LOG_ERROR, "cannot use the members file %s: %s; correct or remove it", path,
+              problem);
     free(f);
     return NULL;
 }
@@ -111,13 +108,11 @@ static int write_list(const struct members_file *f)
     char temporary[CONFIG_PATH_MAX + 8];
 
     snprintf(temporary, sizeof temporary, "%s.new", f->path);
-    const int fd = open(temporary, O_WRONLY | O_CREAT | O_TRUNC | O_NOFOLLOW | O_CLOEXEC,
-                        0600);
+    const int fd = open(temporary, O_WRONLY | O_CREAT | O_TRUNC | O_NOFOLLOW | O_CLOEXEC, 0600);
     if (fd < 0) return errno;
     const int write_error = dprintf(fd, "%s\n", f->list) < 0 ? errno : 0;
     const int sync_error = sync_and_close(fd);
-    if (write_error != 0 || sync_error != 0)
-        return write_error != 0 ? write_error : sync_error;
+    if (write_error != 0 || sync_error != 0) return write_error != 0 ? write_error : sync_error;
     if (rename(temporary, f->path) != 0) return errno;
     return sync_and_close(open(dirname(temporary), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
 }
@@ -139,11 +134,10 @@ static void join_thread(struct members_file *f)
 
 static void retry_later(struct members_file *f, uint64_t now_ns)
 {
-    log_linef(
-        f->log, LOG_WARNING,
-        "cannot write the members file %s: %s; until that is fixed, this server may "
-        "create a second cluster if it loses its data directory and has no --join",
-        f->path, strerror(f->error));
+    log_linef(f->log, LOG_WARNING,
+              "cannot write the members file %s: %s; until that is fixed, this server may "
+              "create a second cluster if it loses its data directory and has no --join",
+              f->path, strerror(f->error));
     f->error = 0;
     f->list[0] = 0;
     f->check_at_ns = now_ns + RETRY_MS * MS_NS;

@@ -17,8 +17,7 @@ struct members_file;
 /* Reads the file at `path`, which need not exist. Logs an error and returns NULL if the file
  * is unreadable or malformed, unless the server has data and so does not need the file.
  * `path` and `log` must outlive the result. */
-struct members_file *members_file_open(const char *path, bool has_data,
-                                       const struct log *log);
+struct members_file *members_file_open(const char *path, bool has_data, const struct log *log);
 /* Returns the addresses that the file had when it was opened, or "" if it did not exist. */
 const char *members_file_addresses(const struct members_file *f);
 /* Starts to rewrite the file on a thread if the members of the cluster have changed. */

@@ -41,9 +41,7 @@ static void perform(struct world *w, const struct server_action *a)
         server_wal_done(w->server, a->wal_op.id, error, got);
         return;
     }
-    case SERVER_JOB:
-        server_job_done(w->server, a->job, kv_rocksdb_run(w->engine, a->job));
-        return;
+    case SERVER_JOB: server_job_done(w->server, a->job, kv_rocksdb_run(w->engine, a->job)); return;
     /* print_action() has already printed log and exit messages, before a call into the
      * server core could invalidate their text. */
     case SERVER_LOG:
@@ -100,21 +98,19 @@ static bool remove_log(const struct data_dir *d)
     for (uint32_t i = 0; i < d->n_wal_files; i++) {
         snprintf(path, sizeof path, "%s/wal-%08x", d->wal, d->wal_files[i].file);
         if (unlink(path) != 0 && errno != ENOENT) {
-            fprintf(stderr, "sennit: cannot remove %s: %s; run sennit recover again\n",
-                    path, strerror(errno));
+            fprintf(stderr, "sennit: cannot remove %s: %s; run sennit recover again\n", path,
+                    strerror(errno));
             return false;
         }
     }
     const int fd = open(d->wal, O_RDONLY | O_CLOEXEC | O_DIRECTORY);
     const bool synced = fd >= 0 && fsync(fd) == 0;
     if (fd >= 0) close(fd);
-    if (!synced)
-        fprintf(stderr, "sennit: cannot sync %s; run sennit recover again\n", d->wal);
+    if (!synced) fprintf(stderr, "sennit: cannot sync %s; run sennit recover again\n", d->wal);
     return synced;
 }
 
-static int run_core(struct world *w, const struct data_dir *d, bool yes,
-                    const char *version)
+static int run_core(struct world *w, const struct data_dir *d, bool yes, const char *version)
 {
     struct mem mem = memory_new(0);
     const struct server_config config = {
@@ -147,10 +143,8 @@ int recover_run(const char *data, bool yes, const char *version)
         return why.exit_code;
     }
     const struct log log = {.fd = STDERR_FILENO, .level = LOG_INFO};
-    w.engine = store_dir_open(&(struct store_dir_config){.dir = &dir,
-                                                         .log = &log,
-                                                         .memory_bytes = MEMORY_BYTES},
-                              &why);
+    w.engine = store_dir_open(
+        &(struct store_dir_config){.dir = &dir, .log = &log, .memory_bytes = MEMORY_BYTES}, &why);
     if (w.engine == NULL) {
         fprintf(stderr, "sennit: %s\n", why.text);
     } else {

@@ -46,8 +46,8 @@ static void discard(void *loaded)
     free(loaded);
 }
 
-static void load_one(const struct file_pair *pair, const struct config *c,
-                     struct loaded *l, size_t i)
+static void load_one(const struct file_pair *pair, const struct config *c, struct loaded *l,
+                     size_t i)
 {
     struct stat st;
 
@@ -60,8 +60,8 @@ static void load_one(const struct file_pair *pair, const struct config *c,
         l->secrets[i] = pair->current->secrets[k];
         return;
     }
-    config_fail(&l->problems, "--%s: %.800s is not a regular file",
-                settings[pair->ids[i]].name, l->paths[i]);
+    config_fail(&l->problems, "--%s: %.800s is not a regular file", settings[pair->ids[i]].name,
+                l->paths[i]);
 }
 
 static void *load(void *ctx, const struct config *c, struct config_error *why)
@@ -105,8 +105,8 @@ static void set_passwords(struct server *s, struct bytes first, struct bytes sec
     users_passwords_changed(s);
 }
 
-static void begin(struct file_pair *pair, const struct secret_pair *secrets,
-                  struct reload *reload, const char *what)
+static void begin(struct file_pair *pair, const struct secret_pair *secrets, struct reload *reload,
+                  const char *what)
 {
     pair->current = loaded_new(pair, reload_config(reload));
     pair->current->secrets[0] = secrets->first;
@@ -116,18 +116,13 @@ static void begin(struct file_pair *pair, const struct secret_pair *secrets,
 }
 
 struct secret_files *secret_files_new(struct reload *reload, struct server *server,
-                                      const struct config_secrets *secrets,
-                                      const struct log *log)
+                                      const struct config_secrets *secrets, const struct log *log)
 {
     struct secret_files *files = malloc(sizeof *files);
 
     exit_unless_allocated(files);
     *files = (struct secret_files){
-        {{SETTING_PASSWORD_FILE, SETTING_SECOND_PASSWORD_FILE},
-         set_passwords,
-         NULL,
-         server,
-         log},
+        {{SETTING_PASSWORD_FILE, SETTING_SECOND_PASSWORD_FILE}, set_passwords, NULL, server, log},
         {{SETTING_CLUSTER_SECRET_FILE, SETTING_SECOND_CLUSTER_SECRET_FILE},
          server_set_cluster_secrets,
          NULL,

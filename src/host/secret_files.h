@@ -13,7 +13,6 @@ struct secret_files;
 
 /* Registers the reloaders for a server that has started with `secrets`. */
 struct secret_files *secret_files_new(struct reload *reload, struct server *server,
-                                      const struct config_secrets *secrets,
-                                      const struct log *log);
+                                      const struct config_secrets *secrets, const struct log *log);
 /* Erases and frees the secrets. The server and `reload` must have been freed. */
 void secret_files_free(struct secret_files *files);

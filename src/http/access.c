@@ -43,10 +43,8 @@ static bool is_safe_host(const struct server *s, struct bytes field)
     char name[META_ADDRESS_MAX + 1];
 
     snprintf(name, sizeof name, "%.*s", (int)host.len, (const char *)host.at);
-    return strspn(name, "0123456789.") == host.len ||
-           bytes_equal_nocase(host, "localhost") ||
-           has_host(s->config.advertise_http, name) ||
-           has_host(s->config.advertise_client, name);
+    return strspn(name, "0123456789.") == host.len || bytes_equal_nocase(host, "localhost") ||
+           has_host(s->config.advertise_http, name) || has_host(s->config.advertise_client, name);
 }
 
 static const char *refusal_without_password(const struct server *s,
@@ -89,8 +87,8 @@ static const struct acl_user *log_in(struct server *s, struct http_client *clien
     uint8_t hash[ACL_HASH_BYTES];
 
     if (name.len == 0) name = META_USER_DEFAULT;
-    const struct user_entry *entry =
-        is_basic ? password_check(s, name, password, is_trusted, hash) : NULL;
+    const struct user_entry *entry = is_basic ? password_check(s, name, password, is_trusted, hash)
+                                              : NULL;
     /* The dashboard polls, so only the first login of a connection is audited. */
     if (entry == NULL || !client->has_logged_in)
         audit_login(s, name, client->address, "http", entry != NULL);
@@ -119,16 +117,15 @@ bool http_access_check(struct server *s, struct http_client *client,
     /* A browser's first request has no credentials, which is not a failed login. */
     const struct acl_user *user = request->authorization.len == 0
                                       ? NULL
-                                      : log_in(s, client, request->authorization,
-                                               distrust == NULL);
+                                      : log_in(s, client, request->authorization, distrust == NULL);
     if (user != NULL && may_view(user)) return true;
     /* With the status 401, a browser asks for other credentials. */
-    http_response_text(
-        refusal, HTTP_STATUS_UNAUTHORIZED,
-        user != NULL ? "access denied: the dashboard shows key names and commands, so "
-                       "the user needs the ACL rules +info +slowlog|get %R~*"
-                     : "authentication required: log in as an ACL user, or as the "
-                       "user default with the password in the server's "
-                       "--password-file");
+    http_response_text(refusal, HTTP_STATUS_UNAUTHORIZED,
+                       user != NULL
+                           ? "access denied: the dashboard shows key names and commands, so "
+                             "the user needs the ACL rules +info +slowlog|get %R~*"
+                           : "authentication required: log in as an ACL user, or as the "
+                             "user default with the password in the server's "
+                             "--password-file");
     return false;
 }

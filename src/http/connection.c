@@ -89,8 +89,7 @@ static void set_timeout(const struct server *s, struct http_connection *c, uint6
     c->deadline.ns = s->now.ns + ms * MS_NS;
 }
 
-static void set_state(struct server *s, struct http_connection *c,
-                      enum connection_state state)
+static void set_state(struct server *s, struct http_connection *c, enum connection_state state)
 {
     struct connection_list *all = &s->http->all;
 
@@ -132,8 +131,7 @@ void http_free(struct server *s)
 
 /* ---- events ---- */
 
-void server_http_open(struct server *s, struct conn_id conn, struct bytes address,
-                      bool is_trusted)
+void server_http_open(struct server *s, struct conn_id conn, struct bytes address, bool is_trusted)
 {
     struct connection_list *all = &s->http->all;
     struct http_connection *c = mem_zero(s->mem, sizeof *c);
@@ -297,8 +295,7 @@ static void serve(struct server *s, struct http_connection *c)
     struct instant *wake = &s->http->wake;
 
     if (paid_at->ns > s->now.ns + BURST_NS) {
-        if (wake->ns == 0 || paid_at->ns - BURST_NS < wake->ns)
-            wake->ns = paid_at->ns - BURST_NS;
+        if (wake->ns == 0 || paid_at->ns - BURST_NS < wake->ns) wake->ns = paid_at->ns - BURST_NS;
         return;
     }
     const uint64_t start_ns = clock_ns(s);
@@ -343,8 +340,7 @@ static void limit_unsent(struct server *s)
         struct http_connection *c = all->at[i - 1];
         const size_t bytes = c->out.len;
 
-        if (c->is_blocked && newer_bytes > 0 &&
-            newer_bytes + bytes > HTTP_UNSENT_BYTES_MAX)
+        if (c->is_blocked && newer_bytes > 0 && newer_bytes + bytes > HTTP_UNSENT_BYTES_MAX)
             connection_close(s, c, "the HTTP client reads too slowly");
         else
             newer_bytes += bytes;

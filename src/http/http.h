@@ -30,8 +30,7 @@ enum {
 
 /* Registers a new connection. `address` is the remote address as text. `is_trusted` is
  * true if the client may see the dashboard of a server that has no password. */
-void server_http_open(struct server *s, struct conn_id conn, struct bytes address,
-                      bool is_trusted);
+void server_http_open(struct server *s, struct conn_id conn, struct bytes address, bool is_trusted);
 /* Restricts a new connection to the health checks, because its client did not present the
  * certificate that tls-auth-clients requires. Probes cannot present a certificate. */
 void server_http_lacks_certificate(struct server *s, struct conn_id conn);

@@ -13,8 +13,8 @@ static struct bytes span_bytes(struct http_span span, const uint8_t *input)
 
 /* Extends `span` to the end of a piece. The library reports a text in several pieces if
  * the text arrived in several reads. */
-static void span_extend(const struct http_reader *r, struct http_span *span,
-                        const char *at, size_t len)
+static void span_extend(const struct http_reader *r, struct http_span *span, const char *at,
+                        size_t len)
 {
     const uint32_t offset = (uint32_t)((const uint8_t *)at - r->input);
 
@@ -71,8 +71,7 @@ static int on_head_end(http_parser *parser)
     enum { SKIP_BODY = 1 };
     struct http_reader *r = parser->data;
 
-    if (parser->content_length != 0 && parser->content_length != ULLONG_MAX)
-        r->has_body = true;
+    if (parser->content_length != 0 && parser->content_length != ULLONG_MAX) r->has_body = true;
     r->keep_alive = http_should_keep_alive(parser) != 0 && !r->has_body;
     return SKIP_BODY;
 }
@@ -108,32 +107,29 @@ bool http_reader_parse(struct http_reader *r, struct bytes input)
     /* The library would take a call without bytes for the end of the stream. */
     if (r->parsed == end) return false;
     r->input = input.at;
-    r->parsed += http_parser_execute(&r->parser, &callbacks,
-                                     (const char *)input.at + r->parsed, end - r->parsed);
+    r->parsed += http_parser_execute(&r->parser, &callbacks, (const char *)input.at + r->parsed,
+                                     end - r->parsed);
     return r->parser.http_errno != HPE_OK || r->parsed == HTTP_HEAD_BYTES_MAX;
 }
 
 static struct http_request invalid(enum http_status status, const char *error)
 {
-    return (struct http_request){
-        .error = error, .error_status = status, .method = HTTP_GET};
+    return (struct http_request){.error = error, .error_status = status, .method = HTTP_GET};
 }
 
 static struct bytes field_value(struct http_span span, const uint8_t *input)
 {
     struct bytes value = span_bytes(span, input);
 
-    while (value.len > 0 &&
-           (value.at[value.len - 1] == ' ' || value.at[value.len - 1] == '\t'))
+    while (value.len > 0 && (value.at[value.len - 1] == ' ' || value.at[value.len - 1] == '\t'))
         value.len--;
     return value;
 }
 
-static struct bytes url_part(const struct http_parser_url *url,
-                             enum http_parser_url_fields part, struct bytes target)
+static struct bytes url_part(const struct http_parser_url *url, enum http_parser_url_fields part,
+                             struct bytes target)
 {
-    return (struct bytes){target.at + url->field_data[part].off,
-                          url->field_data[part].len};
+    return (struct bytes){target.at + url->field_data[part].off, url->field_data[part].len};
 }
 
 struct http_request http_reader_request(const struct http_reader *r, struct bytes input)
@@ -148,17 +144,16 @@ struct http_request http_reader_request(const struct http_reader *r, struct byte
                        "request too large: at most 16384 bytes including header fields; "
                        "in a browser, delete the cookies for this host");
     if (!r->is_complete)
-        return invalid(HTTP_STATUS_BAD_REQUEST,
-                       "invalid request: this port serves HTTP/1.1; "
-                       "Redis clients must use the client port");
+        return invalid(HTTP_STATUS_BAD_REQUEST, "invalid request: this port serves HTTP/1.1; "
+                                                "Redis clients must use the client port");
     if (r->parser.http_major != 1)
         return invalid(HTTP_STATUS_HTTP_VERSION_NOT_SUPPORTED,
                        "unsupported version: use HTTP/1.1 or HTTP/1.0");
     if (r->n_hosts > 1 || (r->n_hosts == 0 && r->parser.http_minor > 0))
         return invalid(HTTP_STATUS_BAD_REQUEST,
                        "invalid request: HTTP/1.1 requires exactly one Host field");
-    if (http_parser_parse_url((const char *)target.at, target.len,
-                              r->parser.method == HTTP_CONNECT, &url) != 0)
+    if (http_parser_parse_url((const char *)target.at, target.len, r->parser.method == HTTP_CONNECT,
+                              &url) != 0)
         return invalid(HTTP_STATUS_BAD_REQUEST, "invalid request: malformed URL");
 
     /* A request for a whole URL, as sent to a proxy, overrides the Host field. */

@@ -11,8 +11,7 @@ static const char common_fields[] =
     "Cross-Origin-Resource-Policy: same-origin\r\n"
     "Referrer-Policy: no-referrer\r\n";
 
-void http_response_text(struct http_response *response, enum http_status status,
-                        const char *text)
+void http_response_text(struct http_response *response, enum http_status status, const char *text)
 {
     response->status = status;
     response->content_type = "text/plain; charset=utf-8";
@@ -20,19 +19,17 @@ void http_response_text(struct http_response *response, enum http_status status,
     buf_putf(&response->body, "%s\n", text);
 }
 
-void http_response_write(const struct http_response *response,
-                         const struct http_request *request, struct buf *out)
+void http_response_write(const struct http_response *response, const struct http_request *request,
+                         struct buf *out)
 {
     buf_putf(out,
              "HTTP/1.1 %d %s\r\nContent-Type: %s\r\nContent-Length: %zu\r\n"
              "Connection: %s\r\n%s",
-             (int)response->status, http_status_str(response->status),
-             response->content_type, response->body.len,
-             request->keep_alive ? "keep-alive" : "close", common_fields);
+             (int)response->status, http_status_str(response->status), response->content_type,
+             response->body.len, request->keep_alive ? "keep-alive" : "close", common_fields);
     if (response->status == HTTP_STATUS_UNAUTHORIZED)
         buf_putf(out, "WWW-Authenticate: Basic realm=\"sennit\", charset=\"UTF-8\"\r\n");
-    if (response->status == HTTP_STATUS_METHOD_NOT_ALLOWED)
-        buf_putf(out, "Allow: GET, HEAD\r\n");
+    if (response->status == HTTP_STATUS_METHOD_NOT_ALLOWED) buf_putf(out, "Allow: GET, HEAD\r\n");
     buf_putf(out, "\r\n");
     if (request->method != HTTP_HEAD) buf_put(out, response->body.at, response->body.len);
 }

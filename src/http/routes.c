@@ -17,20 +17,17 @@ static void serve_live(struct server *s, struct http_exchange *x)
 }
 
 /* Sets an error response unless this server can write to the keyspace `name`. */
-static void check_keyspace(struct server *s, struct bytes name,
-                           struct http_response *response)
+static void check_keyspace(struct server *s, struct bytes name, struct http_response *response)
 {
     const struct meta_keyspace *keyspace = meta_keyspace_named(&s->meta, name);
 
     if (keyspace == NULL) {
-        http_response_text(
-            response, HTTP_STATUS_NOT_FOUND,
-            "no such keyspace; `sennit keyspace list` shows the keyspaces");
+        http_response_text(response, HTTP_STATUS_NOT_FOUND,
+                           "no such keyspace; `sennit keyspace list` shows the keyspaces");
         return;
     }
     const struct availability a = availability_of(s, keyspace);
-    if (!a.writable)
-        http_response_text(response, HTTP_STATUS_SERVICE_UNAVAILABLE, a.reason);
+    if (!a.writable) http_response_text(response, HTTP_STATUS_SERVICE_UNAVAILABLE, a.reason);
 }
 
 static void serve_ready(struct server *s, struct http_exchange *x)
@@ -44,13 +41,11 @@ static void serve_ready(struct server *s, struct http_exchange *x)
     if (s->phase == PHASE_RUNNING && http_query_next(&query, "keyspace", &name)) {
         do
             check_keyspace(s, buf_bytes(&name), &x->response);
-        while (x->response.status == HTTP_STATUS_OK &&
-               http_query_next(&query, "keyspace", &name));
+        while (x->response.status == HTTP_STATUS_OK && http_query_next(&query, "keyspace", &name));
     } else {
         reason = availability_not_ready(s);
     }
-    if (reason != NULL)
-        http_response_text(&x->response, HTTP_STATUS_SERVICE_UNAVAILABLE, reason);
+    if (reason != NULL) http_response_text(&x->response, HTTP_STATUS_SERVICE_UNAVAILABLE, reason);
     buf_free(&name);
 }
 

@@ -15,9 +15,8 @@
 
 enum { KEYSPACES_MAX = 1024, GROUPS_MAX = 16384 };
 
-void meta_found(struct meta_change *out, struct cluster_id id, uint32_t feature,
-                uint32_t forming, const struct meta_server *founder,
-                enum evict_policy evict)
+void meta_found(struct meta_change *out, struct cluster_id id, uint32_t feature, uint32_t forming,
+                const struct meta_server *founder, enum evict_policy evict)
 {
     const struct meta_cluster cluster = {
         .id = id,
@@ -99,8 +98,8 @@ static const char *not_yet(const struct meta *m, const struct policy *p)
 /* Returns whether each region that `p` lists has an active server, and writes an error
  * reply if not. A region that `old` lists too may have lost its servers, unless it becomes
  * the home region. `old` is NULL for a new keyspace. */
-static bool regions_exist(const struct meta *m, const struct policy *old,
-                          const struct policy *p, struct reply *reply)
+static bool regions_exist(const struct meta *m, const struct policy *old, const struct policy *p,
+                          struct reply *reply)
 {
     for (uint32_t i = 0; i < p->n_regions; i++) {
         const struct bytes name = bytes_of_str(p->regions[i].name);
@@ -141,9 +140,8 @@ static bool may_create(const struct meta *m, struct bytes name, struct reply *re
         return false;
     }
     if (!meta_name_good(name)) {
-        reply_error(
-            reply,
-            "ERR a keyspace name must be 1 to 64 of the characters A-Z a-z 0-9 _ . -");
+        reply_error(reply,
+                    "ERR a keyspace name must be 1 to 64 of the characters A-Z a-z 0-9 _ . -");
         return false;
     }
     if (meta_reshard_adopting(m, name) != NULL)
@@ -202,8 +200,8 @@ static bool inherit_regions(const struct meta *m, struct policy *p, struct reply
 
 /* Sets `p` to the options of a KEYSPACE CREATE. On failure, writes an error reply and
  * returns false. */
-static bool take_create_options(const struct meta *m, const struct bytes *args,
-                                uint32_t n_args, struct policy *p, struct reply *reply)
+static bool take_create_options(const struct meta *m, const struct bytes *args, uint32_t n_args,
+                                struct policy *p, struct reply *reply)
 {
     struct bytes *options = mem_alloc(m->mem, n_args * sizeof *options);
     const uint32_t n_options = without_adopt(args + 3, n_args - 3, options);
@@ -216,8 +214,8 @@ static bool take_create_options(const struct meta *m, const struct bytes *args,
            keyspace_command_has(args, n_args, "regions") || inherit_regions(m, p, reply);
 }
 
-bool keyspace_command_policy(const struct meta *m, const struct bytes *args,
-                             uint32_t n_args, struct policy *out)
+bool keyspace_command_policy(const struct meta *m, const struct bytes *args, uint32_t n_args,
+                             struct policy *out)
 {
     const struct meta_keyspace *k = meta_keyspace_named(m, args[2]);
     struct buf error = buf_new(m->mem);
@@ -241,8 +239,7 @@ static uint32_t shards_to_be(const struct meta *m)
     uint32_t n = m->n_shards;
 
     for (uint32_t i = 0; i < m->n_keyspaces; i++)
-        if (m->keyspaces[i]->state == KEYSPACE_CREATING)
-            n += m->keyspaces[i]->policy.shards;
+        if (m->keyspaces[i]->state == KEYSPACE_CREATING) n += m->keyspaces[i]->policy.shards;
     return n;
 }
 
@@ -256,17 +253,16 @@ static bool is_within_limits(const struct meta *m, uint32_t keyspaces, uint32_t 
     if (m->n_keyspaces + adopts + keyspaces <= KEYSPACES_MAX &&
         shards_to_be(m) + shards <= GROUPS_MAX)
         return true;
-    reply_errorf(
-        reply, "FULL a cluster can have at most %d keyspaces and %d shards%s",
-        KEYSPACES_MAX, GROUPS_MAX,
-        keyspaces == 0 ? "; during a resharding, the old and the new shards count" : "");
+    reply_errorf(reply, "FULL a cluster can have at most %d keyspaces and %d shards%s",
+                 KEYSPACES_MAX, GROUPS_MAX,
+                 keyspaces == 0 ? "; during a resharding, the old and the new shards count" : "");
     return false;
 }
 
 /* Starts the creation of keyspace `k`, whose name and policy are already set. Replies
  * with the new id, or with an error. */
-static void create(const struct meta *m, const struct meta_judge *judge,
-                   struct meta_keyspace *k, struct meta_change *out, struct reply *reply)
+static void create(const struct meta *m, const struct meta_judge *judge, struct meta_keyspace *k,
+                   struct meta_change *out, struct reply *reply)
 {
     struct meta_cluster cluster = m->cluster;
 
@@ -289,8 +285,7 @@ static void on_create(const struct meta *m, const struct meta_judge *judge,
 {
     struct meta_keyspace k = {.id = 0};
 
-    if (!may_create(m, args[2], reply) ||
-        !take_create_options(m, args, n_args, &k.policy, reply))
+    if (!may_create(m, args[2], reply) || !take_create_options(m, args, n_args, &k.policy, reply))
         return;
     const struct meta_keyspace *other = m->databases[k.policy.database];
     if (k.policy.numbered && other != NULL) {
@@ -329,9 +324,8 @@ void meta_alter(const struct meta *m, const struct meta_judge *judge,
     keyspace_shards_transfer(m, judge, old, now, out);
 }
 
-static void on_alter(const struct meta *m, const struct meta_judge *judge,
-                     const struct bytes *args, uint32_t n_args, struct meta_change *out,
-                     struct reply *reply)
+static void on_alter(const struct meta *m, const struct meta_judge *judge, const struct bytes *args,
+                     uint32_t n_args, struct meta_change *out, struct reply *reply)
 {
     const struct meta_keyspace *old = named(m, args[2], reply);
     if (old == NULL || meta_reshard_forbids(m, old->id, reply)) return;
@@ -348,23 +342,20 @@ static void on_alter(const struct meta *m, const struct meta_judge *judge,
             meta_reshard_begin(m, judge, RESHARD_SHARDS, &k, out, reply);
         return;
     }
-    if (keyspace_shards_must_change(&old->policy, &k.policy) &&
-        meta_has_unborn(m, k.id)) {
+    if (keyspace_shards_must_change(&old->policy, &k.policy) && meta_has_unborn(m, k.id)) {
         /* Each initial voter of a new shard creates its replica independently from the
          * metadata, and all must use the same members and quorum rules. These options
          * therefore cannot change until the shard has started. */
-        reply_errorf(
-            reply, "ERR keyspace '%.*s' has shards that have not started yet; try again",
-            shown(args[2]), (const char *)args[2].at);
+        reply_errorf(reply, "ERR keyspace '%.*s' has shards that have not started yet; try again",
+                     shown(args[2]), (const char *)args[2].at);
         return;
     }
     meta_alter(m, judge, old, &k, out);
     reply_int(reply, k.id);
 }
 
-static void on_drop(const struct meta *m, const struct meta_judge *judge,
-                    const struct bytes *args, uint32_t n_args, struct meta_change *out,
-                    struct reply *reply)
+static void on_drop(const struct meta *m, const struct meta_judge *judge, const struct bytes *args,
+                    uint32_t n_args, struct meta_change *out, struct reply *reply)
 {
     (void)judge;
     (void)n_args;
@@ -380,8 +371,8 @@ static void on_drop(const struct meta *m, const struct meta_judge *judge,
      * keyspace `default`. A DROP would appear to delete those keys but would leave
      * them. */
     if (k->state == KEYSPACE_CREATING) {
-        reply_errorf(reply, "ERR keyspace '%.*s' is still being created; try again",
-                     shown(args[2]), (const char *)args[2].at);
+        reply_errorf(reply, "ERR keyspace '%.*s' is still being created; try again", shown(args[2]),
+                     (const char *)args[2].at);
         return;
     }
 
@@ -403,20 +394,18 @@ static void on_cancel(const struct meta *m, const struct meta_judge *judge,
     if (m->reshard.phase == RESHARD_IDLE || m->reshard.keyspace != k->id) {
         reply_errorf(reply, "ERR keyspace '%s' is not being resharded", k->name.at);
     } else if (m->reshard.phase == RESHARD_CLEANING) {
-        reply_errorf(
-            reply,
-            "ERR the resharding of keyspace '%s' can't be cancelled, because the "
-            "new shards already serve its keys",
-            k->name.at);
+        reply_errorf(reply,
+                     "ERR the resharding of keyspace '%s' can't be cancelled, because the "
+                     "new shards already serve its keys",
+                     k->name.at);
     } else {
         meta_reshard_cancel(m, RESHARD_FAILURE_CANCELLED, out);
         reply_int(reply, k->id);
     }
 }
 
-static void on_list(const struct meta *m, const struct meta_judge *judge,
-                    const struct bytes *args, uint32_t n_args, struct meta_change *out,
-                    struct reply *reply)
+static void on_list(const struct meta *m, const struct meta_judge *judge, const struct bytes *args,
+                    uint32_t n_args, struct meta_change *out, struct reply *reply)
 {
     (void)judge;
     (void)args;
@@ -458,10 +447,7 @@ static void put_primary(struct reply *reply, const struct policy *p)
     char ack[8];
 
     snprintf(ack, sizeof ack, "%u", p->ack);
-    reply_pair_str(reply, "ack",
-                   p->ack == ACK_ASYNC ? "async"
-                   : p->ack == ACK_ALL ? "all"
-                                       : ack);
+    reply_pair_str(reply, "ack", p->ack == ACK_ASYNC ? "async" : p->ack == ACK_ALL ? "all" : ack);
     reply_pair_str(reply, "durability", policy_durability_name(p->durability));
     reply_pair_str(reply, "failover", policy_failover_name(p->failover));
 }
@@ -493,9 +479,8 @@ static uint64_t info_pairs(const struct policy *p)
     return p->mode == MODE_PRIMARY ? 13 : p->mode == MODE_PAXOS ? 7 : 10;
 }
 
-static void on_info(const struct meta *m, const struct meta_judge *judge,
-                    const struct bytes *args, uint32_t n_args, struct meta_change *out,
-                    struct reply *reply)
+static void on_info(const struct meta *m, const struct meta_judge *judge, const struct bytes *args,
+                    uint32_t n_args, struct meta_change *out, struct reply *reply)
 {
     (void)judge;
     (void)n_args;
@@ -507,8 +492,7 @@ static void on_info(const struct meta *m, const struct meta_judge *judge,
     const bool multi = p->mode == MODE_MULTI;
     const bool ordered = p->mode == MODE_PRIMARY || p->mode == MODE_RAFT;
     const uint8_t database = meta_database_of(m, k);
-    const bool tells_database = p->numbered ||
-                                (k->id == KEYSPACE_DEFAULT && database != 0);
+    const bool tells_database = p->numbered || (k->id == KEYSPACE_DEFAULT && database != 0);
     reply_map(reply, info_pairs(p) + tells_database + (p->n_regions > 0 ? 2 : 0) +
                          (p->evict != EVICT_NONE) + p->mirror);
     reply_bulk_str(reply, "name");
@@ -526,17 +510,15 @@ static void on_info(const struct meta *m, const struct meta_judge *judge,
     if (ordered) reply_pair_str(reply, "read", policy_read_name(p->read));
     if (ordered) reply_pair_uint(reply, "maxlag", p->maxlag_ms);
     reply_pair_uint(reply, "maxmemory", p->maxmemory_bytes);
-    if (p->evict != EVICT_NONE)
-        reply_pair_str(reply, "evict", policy_evict_name(p->evict));
+    if (p->evict != EVICT_NONE) reply_pair_str(reply, "evict", policy_evict_name(p->evict));
     if (p->mirror) reply_pair_str(reply, "mirror", "yes");
 }
 
 static const struct subcommand {
     const char *name;
     uint32_t args_min, args_max;
-    void (*run)(const struct meta *m, const struct meta_judge *judge,
-                const struct bytes *args, uint32_t n_args, struct meta_change *out,
-                struct reply *reply);
+    void (*run)(const struct meta *m, const struct meta_judge *judge, const struct bytes *args,
+                uint32_t n_args, struct meta_change *out, struct reply *reply);
 } subcommands[] = {
     {"create", 3, UINT32_MAX, on_create},
     {"alter", 3, UINT32_MAX, on_alter},
@@ -546,9 +528,8 @@ static const struct subcommand {
     {"info", 3, 3, on_info},
 };
 
-void meta_command(const struct meta *m, const struct meta_judge *judge,
-                  const struct bytes *args, uint32_t n_args, struct meta_change *out,
-                  struct reply *reply)
+void meta_command(const struct meta *m, const struct meta_judge *judge, const struct bytes *args,
+                  uint32_t n_args, struct meta_change *out, struct reply *reply)
 {
     if (n_args < 2) {
         reply_error(reply, "ERR wrong number of arguments for 'keyspace' command");
@@ -579,8 +560,8 @@ static bool is_database(const struct meta *m, uint32_t database, struct reply *r
     return false;
 }
 
-void meta_database_make(const struct meta *m, const struct meta_judge *judge,
-                        uint32_t database, struct meta_change *out, struct reply *reply)
+void meta_database_make(const struct meta *m, const struct meta_judge *judge, uint32_t database,
+                        struct meta_change *out, struct reply *reply)
 {
     char name[META_NAME_MAX];
 
@@ -626,8 +607,8 @@ static bool may_swap(const struct meta *m, uint32_t database, struct reply *repl
     return is_database(m, database, reply);
 }
 
-void meta_database_swap(const struct meta *m, const uint32_t databases[2],
-                        struct bytes first, struct meta_change *out, struct reply *reply)
+void meta_database_swap(const struct meta *m, const uint32_t databases[2], struct bytes first,
+                        struct meta_change *out, struct reply *reply)
 {
     const bool imports = first.len > 0;
 
@@ -639,8 +620,7 @@ void meta_database_swap(const struct meta *m, const uint32_t databases[2],
         reply_error(reply, error_row(imports ? ERROR_NOT_MIRROR : ERROR_MIRROR)->text);
         return;
     }
-    const bool is_done = imports &&
-                         meta_keyspace_named(m, first) != m->databases[databases[0]];
+    const bool is_done = imports && meta_keyspace_named(m, first) != m->databases[databases[0]];
     for (uint32_t i = 0; i < 2 && !is_done; i++) {
         if (m->databases[databases[i]] == NULL) continue;
         struct meta_keyspace k = *m->databases[databases[i]];

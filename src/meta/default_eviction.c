@@ -16,8 +16,7 @@ static bool has_implicit_name(const struct meta_text *name)
 {
     size_t at = 2;
 
-    while (at < name->len &&
-           ((name->at[at] >= '0' && name->at[at] <= '9') || name->at[at] == '.'))
+    while (at < name->len && ((name->at[at] >= '0' && name->at[at] <= '9') || name->at[at] == '.'))
         at++;
     return at > 2 && at == name->len && memcmp(name->at, "db", 2) == 0;
 }
@@ -25,9 +24,8 @@ static bool has_implicit_name(const struct meta_text *name)
 static bool must_change(const struct meta_keyspace *k, enum evict_policy evict)
 {
     if (k->policy.evict == evict) return false;
-    return k->id == KEYSPACE_DEFAULT ||
-           (k->policy.numbered && k->state == KEYSPACE_ACTIVE && has_leader(&k->policy) &&
-            has_implicit_name(&k->name));
+    return k->id == KEYSPACE_DEFAULT || (k->policy.numbered && k->state == KEYSPACE_ACTIVE &&
+                                         has_leader(&k->policy) && has_implicit_name(&k->name));
 }
 
 bool meta_default_eviction_differs(const struct meta *m, enum evict_policy evict)
@@ -37,8 +35,8 @@ bool meta_default_eviction_differs(const struct meta *m, enum evict_policy evict
     return false;
 }
 
-void meta_default_eviction_set(const struct meta *m, uint32_t evict,
-                               struct meta_change *out, struct reply *reply)
+void meta_default_eviction_set(const struct meta *m, uint32_t evict, struct meta_change *out,
+                               struct reply *reply)
 {
     if (m->cluster.feature < META_FEATURE_EVICT || evict >= EVICT_END) {
         reply_error(reply, "BADPOLICY this maxmemory-policy is not available until all "

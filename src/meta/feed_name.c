@@ -47,10 +47,9 @@ bool feed_name_read(struct bytes text, struct feed_name *out)
     struct cursor in = cursor_of(text);
     if (!skip_text(&in, "__feed__:{")) return false;
     out->keyspace = read_until(&in, '}');
-    if (out->keyspace.len == 0 || out->keyspace.len > META_NAME_MAX ||
-        !skip_text(&in, "}:") || !parse_i64(read_until(&in, ':'), &group) || group < 0 ||
-        group > UINT32_MAX || !skip_text(&in, ":") ||
-        !parse_cluster(read_until(&in, ':'), &out->cluster))
+    if (out->keyspace.len == 0 || out->keyspace.len > META_NAME_MAX || !skip_text(&in, "}:") ||
+        !parse_i64(read_until(&in, ':'), &group) || group < 0 || group > UINT32_MAX ||
+        !skip_text(&in, ":") || !parse_cluster(read_until(&in, ':'), &out->cluster))
         return false;
     out->group.v = (uint32_t)group;
     out->is_raw = skip_text(&in, ":raw");
@@ -62,8 +61,7 @@ static uint32_t cluster_of(const struct meta *m)
     return (uint32_t)(m->cluster.id.v >> 32);
 }
 
-struct feed_name feed_name_of(const struct meta *m, struct bytes keyspace,
-                              struct group_id group)
+struct feed_name feed_name_of(const struct meta *m, struct bytes keyspace, struct group_id group)
 {
     return (struct feed_name){keyspace, group, cluster_of(m), false};
 }
@@ -81,14 +79,12 @@ bool feed_name_is_foreign(const struct meta *m, const struct feed_name *name)
     return name->cluster != cluster_of(m);
 }
 
-const struct meta_shard *feed_name_shard(const struct meta *m,
-                                         const struct feed_name *name)
+const struct meta_shard *feed_name_shard(const struct meta *m, const struct feed_name *name)
 {
     const struct meta_keyspace *k = meta_keyspace_named(m, name->keyspace);
     const struct meta_shard *shard = meta_shard(m, name->group);
 
-    if (m->cluster.feature < META_FEATURE_FEED || feed_name_is_foreign(m, name))
-        return NULL;
+    if (m->cluster.feature < META_FEATURE_FEED || feed_name_is_foreign(m, name)) return NULL;
     if (k == NULL || shard == NULL) return NULL;
     return shard->keyspace == k->id || feed_name_is_resharded(m, name) ? shard : NULL;
 }

@@ -26,8 +26,7 @@ static void set_one_voter(struct meta_shard *s, struct server_id voter)
     for (uint8_t i = 0; i < old.n_voters; i++)
         if (old.voters[i].v != voter.v) s->learners[s->n_learners++] = old.voters[i];
     for (uint8_t i = 0; i < old.n_learners; i++)
-        if (old.learners[i].v != voter.v &&
-            !holds(old.voters, old.n_voters, old.learners[i]))
+        if (old.learners[i].v != voter.v && !holds(old.voters, old.n_voters, old.learners[i]))
             s->learners[s->n_learners++] = old.learners[i];
     s->n_old = 0;
     for (uint8_t i = 0; i < old.n_old; i++)
@@ -97,8 +96,7 @@ static uint32_t copies_of(const struct policy *policy, const struct meta_shard *
     if (policy->mode != MODE_PRIMARY) return majority;
     if (policy->failover == FAILOVER_MANUAL)
         return policy->ack == ACK_ALL ? members : policy->ack + 1u;
-    return policy->ack == ACK_ALL || policy->ack >= majority ? majority
-                                                             : policy->ack + 1u;
+    return policy->ack == ACK_ALL || policy->ack >= majority ? majority : policy->ack + 1u;
 }
 
 /* Returns how many replicas must report their log position in a forced failover, so that
@@ -116,8 +114,7 @@ uint32_t meta_force_needs(const struct policy *policy, const struct meta_shard *
 
 /* Ranks the replicas with equal logs: the leader that an operator chose comes first, then
  * the home region, then the preferred leader. */
-static uint32_t preference(const struct meta *m, const struct meta_shard *s,
-                           struct server_id id)
+static uint32_t preference(const struct meta *m, const struct meta_shard *s, struct server_id id)
 {
     const struct meta_keyspace *k = meta_keyspace(m, s->keyspace);
     const bool at_home = k != NULL && k->policy.n_regions > 0 &&
@@ -140,8 +137,7 @@ bool meta_decree(const struct meta *m, struct group_id group, uint32_t epoch,
         sound += !reports[i].needs_repair;
         const bool longer = best == NULL || is_longer(&reports[i], best);
         const bool equal = best != NULL && !is_longer(best, &reports[i]);
-        if (longer ||
-            (equal && preference(m, s, reports[i].id) > preference(m, s, best->id)))
+        if (longer || (equal && preference(m, s, reports[i].id) > preference(m, s, best->id)))
             best = &reports[i];
     }
     if (best == NULL) return false;
@@ -152,8 +148,7 @@ bool meta_decree(const struct meta *m, struct group_id group, uint32_t epoch,
     next.decree = DECREE_NAMED;
     next.named = best->id;
     next.heard = (uint8_t)(heard < META_REPLICAS_MAX ? heard : META_REPLICAS_MAX);
-    if (k != NULL && sound >= meta_force_needs(&k->policy, s))
-        next.heard |= META_HEARD_ENOUGH;
+    if (k != NULL && sound >= meta_force_needs(&k->policy, s)) next.heard |= META_HEARD_ENOUGH;
     record_put_shard(out->effects, &next, false);
     return true;
 }
@@ -163,8 +158,7 @@ bool meta_decree(const struct meta *m, struct group_id group, uint32_t epoch,
 /* Returns how many of the `n` servers `ids` are reachable. If `region` is not NULL, only
  * the servers in that region count. */
 static uint32_t count_alive(const struct meta *m, const struct meta_judge *judge,
-                            const struct server_id *ids, uint32_t n,
-                            const struct bytes *region)
+                            const struct server_id *ids, uint32_t n, const struct bytes *region)
 {
     uint32_t alive = 0;
 
@@ -177,8 +171,8 @@ static uint32_t count_alive(const struct meta *m, const struct meta_judge *judge
 /* Returns whether every shard of `k` can get a leader in `region`. If not, writes the
  * error to `why`. */
 static bool shards_can_move(const struct meta *m, const struct meta_judge *judge,
-                            const struct meta_keyspace *k, struct bytes region,
-                            bool force, struct buf *why)
+                            const struct meta_keyspace *k, struct bytes region, bool force,
+                            struct buf *why)
 {
     const struct meta_shard *s;
 
@@ -192,13 +186,11 @@ static bool shards_can_move(const struct meta *m, const struct meta_judge *judge
                      (int)region.len, (const char *)region.at, s->group.v);
         else if (!force && meta_unborn(s))
             buf_putf(why, "ERR a shard of the keyspace has not started yet; try again");
-        else if (!force &&
-                 count_alive(m, judge, s->voters, s->n_voters, NULL) <= s->n_voters / 2u)
-            buf_putf(
-                why,
-                "ERR no majority of the voters of shard %u is reachable; start them, "
-                "or add FORCE, which may lose recent writes",
-                s->group.v);
+        else if (!force && count_alive(m, judge, s->voters, s->n_voters, NULL) <= s->n_voters / 2u)
+            buf_putf(why,
+                     "ERR no majority of the voters of shard %u is reachable; start them, "
+                     "or add FORCE, which may lose recent writes",
+                     s->group.v);
         else
             continue;
         return false;
@@ -213,18 +205,16 @@ static bool set_home(struct meta_keyspace *k, struct bytes region, struct buf *w
     const uint32_t row = regions_row(&k->policy, region);
 
     if (k->policy.n_regions == 0) {
-        buf_putf(
-            why,
-            "ERR keyspace '%s' has no REGIONS option; set it with KEYSPACE ALTER, or "
-            "use FAILOVER ... TO server",
-            k->name.at);
+        buf_putf(why,
+                 "ERR keyspace '%s' has no REGIONS option; set it with KEYSPACE ALTER, or "
+                 "use FAILOVER ... TO server",
+                 k->name.at);
         return false;
     }
     if (row == k->policy.n_regions) {
-        buf_putf(
-            why, "ERR keyspace '%s' has no replicas in region '%.*s'; its REGIONS are ",
-            k->name.at, (int)(region.len < META_NAME_MAX ? region.len : META_NAME_MAX),
-            (const char *)region.at);
+        buf_putf(why, "ERR keyspace '%s' has no replicas in region '%.*s'; its REGIONS are ",
+                 k->name.at, (int)(region.len < META_NAME_MAX ? region.len : META_NAME_MAX),
+                 (const char *)region.at);
         regions_print(why, &k->policy);
         return false;
     }
@@ -242,28 +232,24 @@ static void release_leaders(const struct meta *m, uint32_t keyspace, bool force,
     for (uint32_t i = 0; (s = meta_shard_of(m, keyspace, i)) != NULL; i++) {
         struct meta_shard next = *s;
         next.pinned = false;
-        if ((force && fence(&next)) || s->pinned)
-            record_put_shard(out->effects, &next, false);
+        if ((force && fence(&next)) || s->pinned) record_put_shard(out->effects, &next, false);
     }
 }
 
-void meta_move_home(const struct meta *m, const struct meta_judge *judge,
-                    uint32_t keyspace, struct bytes region, bool force,
-                    struct meta_change *out, struct reply *reply)
+void meta_move_home(const struct meta *m, const struct meta_judge *judge, uint32_t keyspace,
+                    struct bytes region, bool force, struct meta_change *out, struct reply *reply)
 {
     const struct meta_keyspace *old = meta_keyspace(m, keyspace);
 
     if (old == NULL || old->state != KEYSPACE_ACTIVE ||
         (old->policy.mode != MODE_RAFT && old->policy.mode != MODE_PRIMARY)) {
-        reply_error(reply,
-                    "ERR the keyspace is being created or dropped; nothing was changed");
+        reply_error(reply, "ERR the keyspace is being created or dropped; nothing was changed");
         return;
     }
     if (!force && meta_reshard_forbids(m, keyspace, reply)) return;
     struct meta_keyspace k = *old;
     struct buf why = buf_new(m->mem);
-    if (!set_home(&k, region, &why) ||
-        !shards_can_move(m, judge, old, region, force, &why)) {
+    if (!set_home(&k, region, &why) || !shards_can_move(m, judge, old, region, force, &why)) {
         reply_errorf(reply, "%.*s", (int)why.len, (const char *)why.at);
         buf_free(&why);
         return;
@@ -290,9 +276,8 @@ bool meta_move_voter(const struct meta *m, uint32_t keyspace, struct server_id t
     const struct meta_keyspace *k = meta_keyspace(m, keyspace);
     const struct meta_shard *s;
 
-    if (k == NULL || k->policy.mode != MODE_PRIMARY ||
-        k->policy.failover != FAILOVER_MANUAL || meta_has_unborn(m, keyspace) ||
-        !all_have(m, keyspace, to))
+    if (k == NULL || k->policy.mode != MODE_PRIMARY || k->policy.failover != FAILOVER_MANUAL ||
+        meta_has_unborn(m, keyspace) || !all_have(m, keyspace, to))
         return false;
     for (uint32_t i = 0; (s = meta_shard_of(m, keyspace, i)) != NULL; i++) {
         struct meta_shard next = *s;

@@ -6,9 +6,8 @@
 
 struct meta_keyspace meta_former_keyspace(void)
 {
-    struct meta_keyspace k = {.id = KEYSPACE_FORMER,
-                              .state = KEYSPACE_STAGING,
-                              .policy = policy_default(MODE_RAFT)};
+    struct meta_keyspace k = {
+        .id = KEYSPACE_FORMER, .state = KEYSPACE_STAGING, .policy = policy_default(MODE_RAFT)};
 
     meta_text_set(&k.name, BYTES_OF("~former"));
     return k;
@@ -26,8 +25,7 @@ void meta_former_add(const struct meta_shard *shard, struct meta_change *out)
     record_put_shard(out->effects, &next, false);
 }
 
-void meta_former_drop(const struct meta *m, struct group_id group,
-                      struct meta_change *out)
+void meta_former_drop(const struct meta *m, struct group_id group, struct meta_change *out)
 {
     const struct meta_shard *shard = meta_shard(m, group);
 
@@ -41,8 +39,7 @@ static bool can_elect(const struct meta *m, const struct meta_judge *judge,
 
     for (uint32_t i = 0; i < shard->n_voters; i++)
         n += meta_server(m, shard->voters[i]) != NULL &&
-             (judge == NULL ||
-              judge->health(judge->ctx, shard->voters[i]) != HEALTH_LOST);
+             (judge == NULL || judge->health(judge->ctx, shard->voters[i]) != HEALTH_LOST);
     return n > shard->n_voters / 2u;
 }
 
@@ -53,8 +50,8 @@ bool meta_former_prune(const struct meta *m, const struct meta_judge *judge,
     uint32_t n_shards = 0, n_reshardings = 0;
 
     /* The loop visits the newest cutover first, and ends after the last former shard. */
-    for (uint32_t i = m->n_cutovers;
-         i > 0 && meta_shard_of(m, KEYSPACE_FORMER, n_shards) != NULL; i--) {
+    for (uint32_t i = m->n_cutovers; i > 0 && meta_shard_of(m, KEYSPACE_FORMER, n_shards) != NULL;
+         i--) {
         const struct meta_cutover *c = &m->cutovers[i - 1];
         const bool is_wanted = meta_keyspace(m, c->keyspace) != NULL &&
                                n_reshardings < FORMER_RESHARDINGS_MAX;
@@ -62,8 +59,7 @@ bool meta_former_prune(const struct meta *m, const struct meta_judge *judge,
         for (uint32_t k = 0; c->kind == RESHARD_SHARDS && k < c->sources.n; k++) {
             const struct meta_shard *shard = meta_shard(m, c->sources.at[k]);
             if (shard == NULL || !meta_is_former(shard)) continue;
-            if (++n_shards > FORMER_SHARDS_MAX || !is_wanted ||
-                !can_elect(m, judge, shard))
+            if (++n_shards > FORMER_SHARDS_MAX || !is_wanted || !can_elect(m, judge, shard))
                 record_clear_shard(out->effects, shard);
         }
         n_reshardings += n_shards > n_newer;

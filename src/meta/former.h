@@ -34,8 +34,7 @@ struct meta_keyspace meta_former_keyspace(void);
 /* Appends the update that makes the source `shard` a former shard. */
 void meta_former_add(const struct meta_shard *shard, struct meta_change *out);
 /* Appends the update that drops the shard `group`, if it is a former shard. */
-void meta_former_drop(const struct meta *m, struct group_id group,
-                      struct meta_change *out);
+void meta_former_drop(const struct meta *m, struct group_id group, struct meta_change *out);
 /* Drops the former shards that have lost their keyspace or their servers, or that exceed a
  * limit. Returns true if updates were appended to `out`. */
 bool meta_former_prune(const struct meta *m, const struct meta_judge *judge,

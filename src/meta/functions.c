@@ -27,20 +27,18 @@ static bool refuse(struct change *c, const char *text)
     return false;
 }
 
-static bool refuse_word(struct change *c, const char *before, struct bytes word,
-                        const char *after)
+static bool refuse_word(struct change *c, const char *before, struct bytes word, const char *after)
 {
-    buf_putf(&c->why, "%s%.*s%s", before,
-             word.len < SHOWN_MAX ? (int)word.len : SHOWN_MAX, (const char *)word.at,
-             after);
+    buf_putf(&c->why, "%s%.*s%s", before, word.len < SHOWN_MAX ? (int)word.len : SHOWN_MAX,
+             (const char *)word.at, after);
     return false;
 }
 
 static bool has_at_most(struct change *c, uint32_t n_args)
 {
     return c->n_args <= n_args ||
-           refuse_word(c, "unknown subcommand or wrong number of arguments for '",
-                       c->args[1], "'. Try FUNCTION HELP.");
+           refuse_word(c, "unknown subcommand or wrong number of arguments for '", c->args[1],
+                       "'. Try FUNCTION HELP.");
 }
 
 static bool read_load(struct change *c)
@@ -50,11 +48,9 @@ static bool read_load(struct change *c)
             return refuse_word(c, "Unknown option given: ", c->args[i], "");
         c->policy = REPLACE;
     }
-    if (!function_load(c->scripts, c->args[c->n_args - 1], &c->incoming, &c->why))
-        return false;
+    if (!function_load(c->scripts, c->args[c->n_args - 1], &c->incoming, &c->why)) return false;
     const struct bytes name = c->incoming.libraries[0]->name;
-    return c->policy == REPLACE ||
-           functions_library(&c->scripts->functions, name) == NULL ||
+    return c->policy == REPLACE || functions_library(&c->scripts->functions, name) == NULL ||
            refuse_word(c, "Library '", name, "' already exists");
 }
 
@@ -105,8 +101,7 @@ static bool is_incoming(const struct change *c, const struct library *l)
 
 static bool goes(const struct change *c, const struct library *l)
 {
-    return c->policy == FLUSH || l == c->deleted ||
-           (c->policy == REPLACE && is_incoming(c, l));
+    return c->policy == FLUSH || l == c->deleted || (c->policy == REPLACE && is_incoming(c, l));
 }
 
 /* Returns whether the function libraries that change `c` adds can coexist with the
@@ -120,8 +115,7 @@ static bool fits(struct change *c)
     for (uint32_t i = 0; i < now->n; i++) {
         const struct library *l = now->libraries[i];
         if (goes(c, l)) continue;
-        if (is_incoming(c, l))
-            return refuse_word(c, "Library ", l->name, " already exists");
+        if (is_incoming(c, l)) return refuse_word(c, "Library ", l->name, " already exists");
         if (!function_names_free(l->functions, &c->incoming, &c->why)) return false;
         n++;
         bytes += l->record.len;
@@ -144,9 +138,8 @@ static void put_effects(const struct change *c, struct buf *effects)
     }
 }
 
-void meta_function_command(const struct meta *m, struct scripts *s,
-                           const struct bytes *args, uint32_t n_args,
-                           struct meta_change *out, struct reply *reply)
+void meta_function_command(const struct meta *m, struct scripts *s, const struct bytes *args,
+                           uint32_t n_args, struct meta_change *out, struct reply *reply)
 {
     const struct command *container, *command = command_find(args, n_args, &container);
     const bool known = command != NULL && command_arity_ok(command, n_args);

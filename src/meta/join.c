@@ -79,8 +79,7 @@ static const char *address_in_use(const struct meta *m, const struct meta_joiner
 
 /* Returns the reason to refuse the join request permanently, or NULL. `one_more` says
  * whether the join would increase the number of servers. */
-static const char *refusal_of(const struct meta *m, const struct meta_joiner *j,
-                              bool one_more)
+static const char *refusal_of(const struct meta *m, const struct meta_joiner *j, bool one_more)
 {
     const char *why = malformed(m, j);
 
@@ -108,8 +107,7 @@ static bool is_counted_on(const struct meta *m, struct server_id id)
 /* Returns a reachable member other than `but`, or NULL. The error text for a refused join
  * suggests a command to the operator, and that command needs the address of such a
  * member. */
-static const struct meta_server *somebody(const struct meta *m,
-                                          const struct meta_judge *judge,
+static const struct meta_server *somebody(const struct meta *m, const struct meta_judge *judge,
                                           const struct meta_server *but)
 {
     for (uint32_t i = 0; i < m->n_servers; i++) {
@@ -120,14 +118,13 @@ static const struct meta_server *somebody(const struct meta *m,
 }
 
 /* Returns whether a server other than `id` is reachable and has a replica of `shard`. */
-static bool has_other_replica(const struct meta_judge *judge,
-                              const struct meta_shard *shard, struct server_id id)
+static bool has_other_replica(const struct meta_judge *judge, const struct meta_shard *shard,
+                              struct server_id id)
 {
     for (uint8_t i = 0; i < shard->n_voters; i++)
         if (shard->voters[i].v != id.v && is_alive(judge, shard->voters[i])) return true;
     for (uint8_t i = 0; i < shard->n_learners; i++)
-        if (shard->learners[i].v != id.v && is_alive(judge, shard->learners[i]))
-            return true;
+        if (shard->learners[i].v != id.v && is_alive(judge, shard->learners[i])) return true;
     return false;
 }
 
@@ -161,15 +158,13 @@ static bool has_majority(const struct meta *m, const struct meta_judge *judge)
 /* Returns whether the joining server may replace the member `old`, which has the same
  * name. If not, writes the reason to `why`. */
 static bool may_succeed(const struct meta *m, const struct meta_judge *judge,
-                        const struct meta_joiner *j, const struct meta_server *old,
-                        struct buf *why)
+                        const struct meta_joiner *j, const struct meta_server *old, struct buf *why)
 {
     const char *name = old->name.at;
     const bool same_place = bytes_equal(meta_text_bytes(&old->peer), j->peer);
     const bool automatic = j->replace_lost && !is_open(old);
 
-    if (automatic &&
-        (is_alive(judge, old->id) || j->absent_ns < REPLACE_ABSENT_MS * MS_NS)) {
+    if (automatic && (is_alive(judge, old->id) || j->absent_ns < REPLACE_ABSENT_MS * MS_NS)) {
         buf_putf(why,
                  "member '%s' is still reachable, or was a moment ago; --replace-lost "
                  "replaces only a member that is down",
@@ -191,20 +186,18 @@ static bool may_succeed(const struct meta *m, const struct meta_judge *judge,
         return false;
     }
     /* A forming cluster has no data that an operator would have to give up. */
-    if (is_open(old) || !is_counted_on(m, old->id) || m->cluster.forming != 0)
-        return true;
+    if (is_open(old) || !is_counted_on(m, old->id) || m->cluster.forming != 0) return true;
     if (automatic) {
         const struct meta_keyspace *k = stored_only_on(m, judge, old->id);
         if (k == NULL) return true;
         buf_putf(why, "keyspace '%s' has no other reachable replica, so ", k->name.at);
     }
     const struct meta_server *asked = somebody(m, judge, old);
-    buf_putf(
-        why,
-        "the cluster relies on the data of member '%s', and this server does not have "
-        "that data. If the data is permanently lost, run this command, and this server "
-        "will then join as the replacement: sennit cluster replace %s --server %s",
-        name, name, asked == NULL ? "HOST:PORT" : asked->client.at);
+    buf_putf(why,
+             "the cluster relies on the data of member '%s', and this server does not have "
+             "that data. If the data is permanently lost, run this command, and this server "
+             "will then join as the replacement: sennit cluster replace %s --server %s",
+             name, name, asked == NULL ? "HOST:PORT" : asked->client.at);
     return false;
 }
 
@@ -213,14 +206,12 @@ static bool may_succeed(const struct meta *m, const struct meta_judge *judge,
 static bool has_predecessor(const struct meta *m, struct server_id id)
 {
     for (uint32_t i = 0; i < m->n_servers; i++)
-        if (m->servers[i]->successor.v == id.v && m->servers[i]->id.v != id.v)
-            return true;
+        if (m->servers[i]->successor.v == id.v && m->servers[i]->id.v != id.v) return true;
     return false;
 }
 
-void meta_await(const struct meta *m, const struct meta_judge *judge,
-                const struct meta_server *old, struct meta_change *out,
-                struct reply *reply)
+void meta_await(const struct meta *m, const struct meta_judge *judge, const struct meta_server *old,
+                struct meta_change *out, struct reply *reply)
 {
     struct meta_server open = *old;
 
@@ -238,8 +229,7 @@ void meta_await(const struct meta *m, const struct meta_judge *judge,
     reply_ok(reply);
 }
 
-bool meta_returned(const struct meta *m, const struct meta_judge *judge,
-                   struct meta_change *out)
+bool meta_returned(const struct meta *m, const struct meta_judge *judge, struct meta_change *out)
 {
     for (uint32_t i = 0; i < m->n_servers; i++) {
         struct meta_server s = *m->servers[i];
@@ -267,11 +257,9 @@ bool meta_finish_forming(const struct meta *m, const struct meta_judge *judge,
     if (joined < cluster.forming) return false;
     for (uint32_t i = 0; i < m->n_shards; i++) {
         const struct meta_shard *shard = m->shards[i];
-        if (!shard->settled || shard->n_voters < place_voters(joined, 3, false))
-            return false;
+        if (!shard->settled || shard->n_voters < place_voters(joined, 3, false)) return false;
         /* With two servers, the second replica is a learner. */
-        if (shard->group.v != META_GROUP && shard->n_voters + shard->n_learners < 2)
-            return false;
+        if (shard->group.v != META_GROUP && shard->n_voters + shard->n_learners < 2) return false;
     }
     cluster.forming = 0;
     record_put_cluster(out->effects, &cluster, false);
@@ -297,8 +285,8 @@ static void pass_on(const struct meta *m, struct server_id from, struct server_i
 /* Retires the record of server `old`, which server `next` replaces. If no shard lists
  * `old` any more, the record is deleted. Otherwise the record stays, but without its name
  * and addresses, because those now belong to `next`. */
-static void hand_over(const struct meta *m, const struct meta_server *old,
-                      struct server_id next, struct meta_change *out)
+static void hand_over(const struct meta *m, const struct meta_server *old, struct server_id next,
+                      struct meta_change *out)
 {
     struct meta_server gone = *old;
     char name[META_NAME_MAX];
@@ -316,8 +304,8 @@ static void hand_over(const struct meta *m, const struct meta_server *old,
 }
 
 bool meta_join(const struct meta *m, const struct meta_judge *judge,
-               const struct meta_joiner *joiner, struct meta_change *out,
-               struct server_id *id, struct buf *why)
+               const struct meta_joiner *joiner, struct meta_change *out, struct server_id *id,
+               struct buf *why)
 {
     const struct meta_server *old = meta_server_named(m, joiner->name);
     const bool again = old != NULL && old->joined.v == joiner->incarnation.v;
@@ -339,8 +327,7 @@ bool meta_join(const struct meta *m, const struct meta_judge *judge,
     meta_text_set(&server.client, joiner->client);
     meta_text_set(&server.peer, joiner->peer);
     meta_text_set(&server.zone, joiner->zone);
-    if (m->cluster.feature >= META_FEATURE_REGIONS)
-        meta_text_set(&server.region, joiner->region);
+    if (m->cluster.feature >= META_FEATURE_REGIONS) meta_text_set(&server.region, joiner->region);
     if (!same_id) {
         struct meta_cluster cluster = m->cluster;
         cluster.next_server++;
@@ -383,8 +370,7 @@ bool meta_update_region(const struct meta *m, struct server_id self, struct byte
     const struct meta_server *old = meta_server(m, self);
 
     if (old == NULL || m->cluster.feature < META_FEATURE_REGIONS) return false;
-    if (!is_region_good(region) || bytes_equal(meta_text_bytes(&old->region), region))
-        return false;
+    if (!is_region_good(region) || bytes_equal(meta_text_bytes(&old->region), region)) return false;
 
     struct meta_server server = *old;
     meta_text_set(&server.region, region);

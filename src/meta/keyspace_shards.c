@@ -27,8 +27,7 @@ void keyspace_shards_create(const struct meta *m, const struct meta_judge *judge
     place_free(&place);
 }
 
-void keyspace_shards_clear(const struct meta *m, uint32_t keyspace,
-                           struct meta_change *out)
+void keyspace_shards_clear(const struct meta *m, uint32_t keyspace, struct meta_change *out)
 {
     const struct meta_shard *s;
 
@@ -39,20 +38,19 @@ void keyspace_shards_clear(const struct meta *m, uint32_t keyspace,
 bool keyspace_shards_must_change(const struct policy *a, const struct policy *b)
 {
     return a->mode != b->mode || a->ack != b->ack || a->durability != b->durability ||
-           a->failover != b->failover || a->replicas != b->replicas ||
-           a->learners != b->learners || !regions_equal(a, b) || a->mirror != b->mirror;
+           a->failover != b->failover || a->replicas != b->replicas || a->learners != b->learners ||
+           !regions_equal(a, b) || a->mirror != b->mirror;
 }
 
 void keyspace_shards_transfer(const struct meta *m, const struct meta_judge *judge,
-                              const struct meta_keyspace *old,
-                              const struct meta_keyspace *now, struct meta_change *out)
+                              const struct meta_keyspace *old, const struct meta_keyspace *now,
+                              struct meta_change *out)
 {
     const struct place_options options = place_options_of(&now->policy);
     const bool must_change = keyspace_shards_must_change(&old->policy, &now->policy);
     const bool moves_home = now->policy.n_regions > 0 &&
                             (old->policy.n_regions == 0 ||
-                             strcmp(old->policy.regions[0].name,
-                                    now->policy.regions[0].name) != 0);
+                             strcmp(old->policy.regions[0].name, now->policy.regions[0].name) != 0);
     const struct meta_shard *s;
 
     if (!must_change && old->id == now->id) return;

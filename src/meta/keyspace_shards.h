@@ -10,8 +10,7 @@
 void keyspace_shards_create(const struct meta *m, const struct meta_judge *judge,
                             const struct meta_keyspace *k, struct meta_change *out);
 /* Deletes the shards of a keyspace. */
-void keyspace_shards_clear(const struct meta *m, uint32_t keyspace,
-                           struct meta_change *out);
+void keyspace_shards_clear(const struct meta *m, uint32_t keyspace, struct meta_change *out);
 /* Returns whether changing a keyspace's options from `a` to `b` affects the Raft
  * membership or quorum rules of its shards. Such a change takes effect only after each
  * shard has changed its Raft configuration. MIRROR counts too, because the new
@@ -22,5 +21,5 @@ bool keyspace_shards_must_change(const struct policy *a, const struct policy *b)
  * new version of its target. The shard's `settled` flag is set again once its leader has
  * applied that version, which shows that the change is complete. */
 void keyspace_shards_transfer(const struct meta *m, const struct meta_judge *judge,
-                              const struct meta_keyspace *old,
-                              const struct meta_keyspace *now, struct meta_change *out);
+                              const struct meta_keyspace *old, const struct meta_keyspace *now,
+                              struct meta_change *out);

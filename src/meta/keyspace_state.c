@@ -45,8 +45,7 @@ void meta_activate(const struct meta *m, const struct meta_judge *judge,
  * prefix. One log entry marks the keyspace as refused and then deletes it. Servers
  * therefore see the refusal only while they apply that entry. That is enough for the
  * server whose client is waiting for the result of KEYSPACE CREATE. */
-static void refuse(const struct meta_keyspace *old, uint64_t keys,
-                   struct meta_change *out)
+static void refuse(const struct meta_keyspace *old, uint64_t keys, struct meta_change *out)
 {
     struct meta_keyspace k = *old;
 
@@ -56,8 +55,7 @@ static void refuse(const struct meta_keyspace *old, uint64_t keys,
     record_clear_keyspace(out->effects, &k);
 }
 
-static void clear(const struct meta *m, const struct meta_keyspace *k,
-                  struct meta_change *out)
+static void clear(const struct meta *m, const struct meta_keyspace *k, struct meta_change *out)
 {
     record_clear_keyspace(out->effects, k);
     keyspace_shards_clear(m, k->id, out);
@@ -79,8 +77,8 @@ uint32_t meta_closes(const struct meta_keyspace *k)
 /* Returns whether every affected shard has reported that it now refuses the keys of
  * keyspace `k`, which is being created or dropped. Sets `keys` to the total number of
  * such keys in those reports. */
-static bool all_closed(const struct meta *m, const struct meta_keyspace *k,
-                       meta_closed_fn *closed, void *ctx, uint64_t *keys)
+static bool all_closed(const struct meta *m, const struct meta_keyspace *k, meta_closed_fn *closed,
+                       void *ctx, uint64_t *keys)
 {
     const struct meta_shard *s;
 
@@ -93,8 +91,8 @@ static bool all_closed(const struct meta *m, const struct meta_keyspace *k,
     return true;
 }
 
-bool meta_settle(const struct meta *m, const struct meta_judge *judge,
-                 meta_closed_fn *closed, void *ctx, struct meta_change *out)
+bool meta_settle(const struct meta *m, const struct meta_judge *judge, meta_closed_fn *closed,
+                 void *ctx, struct meta_change *out)
 {
     uint64_t keys;
 

@@ -202,8 +202,7 @@ static void remove_keyspace(struct meta *m, const struct meta_keyspace *k)
     /* m->by_name holds only one keyspace per name hash. If another keyspace's name has
      * the same hash as the removed one, put that keyspace in the map. */
     for (uint32_t i = 0; i < m->n_keyspaces; i++)
-        if (name_hash(m->keyspaces[i]) == hash)
-            hmap_put(&m->by_name, hash, m->keyspaces[i]);
+        if (name_hash(m->keyspaces[i]) == hash) hmap_put(&m->by_name, hash, m->keyspaces[i]);
 }
 
 /* Returns the keyspace with this id in m->keyspaces, or NULL. */
@@ -227,8 +226,7 @@ static bool put_keyspace(struct meta *m, struct bytes name, struct bytes value)
     if (of_name != NULL && of_id == NULL) remove_keyspace(m, of_name);
 
     const uint32_t at = place_of(m->keyspaces, m->n_keyspaces, record.id);
-    const struct bytes old = of_id == NULL ? (struct bytes){NULL, 0}
-                                           : of_id->policy.script;
+    const struct bytes old = of_id == NULL ? (struct bytes){NULL, 0} : of_id->policy.script;
     record.policy.script = keep_script(m, old, record.policy.script);
     if (of_id == NULL) {
         m->keyspaces = gap_open(m->mem, m->keyspaces, m->n_keyspaces, at);
@@ -277,8 +275,7 @@ static bool put_shard(struct meta *m, uint32_t group, struct bytes value)
         list_shard(m, s);
         return true;
     }
-    const bool moved = s->keyspace != record.keyspace ||
-                       s->slot_first != record.slot_first;
+    const bool moved = s->keyspace != record.keyspace || s->slot_first != record.slot_first;
     if (moved) unlist_shard(m, s);
     *s = record;
     if (moved) list_shard(m, s);
@@ -337,8 +334,7 @@ static void index_databases(struct meta *m)
     memset(m->databases, 0, sizeof m->databases);
     for (uint32_t i = 0; i < m->n_keyspaces; i++) {
         const struct meta_keyspace *k = m->keyspaces[i];
-        if (k->policy.numbered || k->id == KEYSPACE_DEFAULT)
-            m->databases[k->policy.database] = k;
+        if (k->policy.numbered || k->id == KEYSPACE_DEFAULT) m->databases[k->policy.database] = k;
     }
 }
 
@@ -351,8 +347,7 @@ bool meta_apply(struct meta *m, const struct effect *e)
     if (e->kind != EFFECT_PUT && e->kind != EFFECT_CLEAR) return false;
     if (e->field.len > 0 || !record_key_decode(e->key, &key)) return false;
     if (e->kind == EFFECT_CLEAR) known = apply_clear(m, &key);
-    if (e->kind == EFFECT_PUT && e->type == ITEM_STRING)
-        known = apply_put(m, &key, e->value);
+    if (e->kind == EFFECT_PUT && e->type == ITEM_STRING) known = apply_put(m, &key, e->value);
     if (!known) return false;
     m->version++;
     if (key.kind != RECORD_SHARD) m->version_others = m->version;
@@ -361,8 +356,7 @@ bool meta_apply(struct meta *m, const struct effect *e)
     /* A change of version_keyspaces aborts clients' WATCHes, because keys may have moved.
      * Creating a numbered database moves no key, so leave the version unchanged in that
      * case. */
-    if (m->n_keyspaces <= n_keyspaces ||
-        !meta_keyspace_named(m, key.name)->policy.numbered)
+    if (m->n_keyspaces <= n_keyspaces || !meta_keyspace_named(m, key.name)->policy.numbered)
         m->version_keyspaces = m->version;
     return true;
 }
@@ -421,8 +415,7 @@ const char *meta_server_name(const struct meta *m, struct server_id id)
     return server == NULL ? "?" : server->name.at;
 }
 
-const char *meta_server_label(const struct meta *m, struct server_id id,
-                              char out[META_LABEL_MAX])
+const char *meta_server_label(const struct meta *m, struct server_id id, char out[META_LABEL_MAX])
 {
     const struct meta_server *server = meta_server(m, id);
 
@@ -448,8 +441,7 @@ bool meta_same_region(const struct meta *m, struct server_id a, struct server_id
 const struct meta_server *meta_server_named(const struct meta *m, struct bytes name)
 {
     for (uint32_t i = 0; i < m->n_servers; i++)
-        if (bytes_equal(meta_text_bytes(&m->servers[i]->name), name))
-            return m->servers[i];
+        if (bytes_equal(meta_text_bytes(&m->servers[i]->name), name)) return m->servers[i];
     return NULL;
 }
 
@@ -462,8 +454,7 @@ const struct meta_keyspace *meta_keyspace_named(const struct meta *m, struct byt
     /* m->by_name holds one keyspace per name hash, and returned a keyspace with a
      * different name (a hash collision). Fall back to searching all keyspaces. */
     for (uint32_t i = 0; i < m->n_keyspaces; i++)
-        if (bytes_equal(meta_text_bytes(&m->keyspaces[i]->name), name))
-            return m->keyspaces[i];
+        if (bytes_equal(meta_text_bytes(&m->keyspaces[i]->name), name)) return m->keyspaces[i];
     return NULL;
 }
 
@@ -522,15 +513,13 @@ const struct meta_keyspace *meta_keyspace_of(const struct meta *m, uint8_t datab
     return k != NULL && has_shards(k) && !k->policy.numbered ? k : rest;
 }
 
-const struct meta_shard *meta_route(const struct meta *m, uint8_t database,
-                                    struct bytes key)
+const struct meta_shard *meta_route(const struct meta *m, uint8_t database, struct bytes key)
 {
     const struct meta_keyspace *k = meta_keyspace_of(m, database, key);
     if (k == NULL) return NULL;
     const struct range_list *l = hmap_find(&m->by_keyspace, k->id);
     if (l == NULL) return NULL;
-    if (l->n_shards == 1 &&
-        l->shards[0]->slot_last - l->shards[0]->slot_first == SLOTS - 1)
+    if (l->n_shards == 1 && l->shards[0]->slot_last - l->shards[0]->slot_first == SLOTS - 1)
         return l->shards[0];
 
     const uint32_t slot = key_slot(key);
@@ -562,16 +551,14 @@ bool meta_group_has(const struct meta *m, struct group_id group, struct bytes ke
     return s != NULL && s->group.v == group.v;
 }
 
-const struct meta_shard *meta_shard_of(const struct meta *m, uint32_t keyspace,
-                                       uint32_t i)
+const struct meta_shard *meta_shard_of(const struct meta *m, uint32_t keyspace, uint32_t i)
 {
     const struct range_list *l = hmap_find(&m->by_keyspace, keyspace);
 
     return l != NULL && i < l->n_shards ? l->shards[i] : NULL;
 }
 
-void meta_target_of(const struct meta *m, const struct meta_shard *s,
-                    struct meta_target *out)
+void meta_target_of(const struct meta *m, const struct meta_shard *s, struct meta_target *out)
 {
     out->version = s->version;
     out->n_voters = s->n_voters;
@@ -620,8 +607,7 @@ bool meta_server_may_have(const struct meta_shard *s, struct server_id id)
     return meta_server_has(s, id);
 }
 
-static bool has_mode(const struct meta *m, const struct meta_shard *s,
-                     enum policy_mode mode)
+static bool has_mode(const struct meta *m, const struct meta_shard *s, enum policy_mode mode)
 {
     const struct meta_keyspace *k = meta_keyspace(m, s->keyspace);
 

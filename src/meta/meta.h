@@ -55,8 +55,8 @@ enum {
     META_FEATURE_TXN = 3,      /* Transactions that span several shards. */
     META_FEATURE_FUNCTION = 3, /* Function libraries (FUNCTION LOAD). */
     META_FEATURE_LOCK = 3,     /* The LOCK commands. */
-    META_FEATURE_DBS = 3, /* Feature level for numbered databases, as chosen by SELECT. */
-    META_FEATURE_TYPES = 3, /* Hashes, sets, sorted sets and lists. */
+    META_FEATURE_DBS = 3,      /* Feature level for numbered databases, as chosen by SELECT. */
+    META_FEATURE_TYPES = 3,    /* Hashes, sets, sorted sets and lists. */
     /* The ABSENCE message, which lists the servers that the meta shard's leader cannot
      * reach. */
     META_FEATURE_ABSENCE = 4,
@@ -113,11 +113,10 @@ enum {
     /* The INTEGRITY message, and the meta commands WITHDRAW and READMIT. */
     META_FEATURE_REPAIR = 4,
     META_FEATURE_POSTPONEMENT = 5, /* The meta commands POSTPONE and RESUME. */
-    META_FEATURE_SURVIVORS =
-        5, /* A replica reports why a removal waits (shard/repair.h). */
-    META_FEATURE_ENTRY_TIME = 4, /* Log entries have times (shard/entry_time.h). */
-    META_FEATURE_CHECKSUMS = 4,  /* Stored records have checksums. */
-    META_FEATURE_USERS = 4,      /* The record of the ACL users. */
+    META_FEATURE_SURVIVORS = 5,    /* A replica reports why a removal waits (shard/repair.h). */
+    META_FEATURE_ENTRY_TIME = 4,   /* Log entries have times (shard/entry_time.h). */
+    META_FEATURE_CHECKSUMS = 4,    /* Stored records have checksums. */
+    META_FEATURE_USERS = 4,        /* The record of the ACL users. */
     /* The region of a server, the REGIONS option, and more than
      * META_REPLICAS_LEVEL_3_MAX servers in a list of a shard's record. */
     META_FEATURE_REGIONS = 4,
@@ -338,8 +337,7 @@ const char *meta_server_name(const struct meta *m, struct server_id id);
 enum { META_LABEL_MAX = META_NAME_MAX + 3 };
 /* Formats a server for a log line: the name in quotes, or the id if the name is unknown.
  * Returns `out`. */
-const char *meta_server_label(const struct meta *m, struct server_id id,
-                              char out[META_LABEL_MAX]);
+const char *meta_server_label(const struct meta *m, struct server_id id, char out[META_LABEL_MAX]);
 /* Returns the server's index in m->servers, or m->n_servers if the id is unknown. */
 uint32_t meta_server_place(const struct meta *m, struct server_id id);
 /* Returns the region of a server. The name is empty if the server is unknown or has no
@@ -368,8 +366,7 @@ bool meta_key_prefix(struct bytes key, struct bytes *name);
 const struct meta_keyspace *meta_keyspace_of(const struct meta *m, uint8_t database,
                                              struct bytes key);
 /* Returns the shard that holds `key` in `database`, or NULL if there is none. */
-const struct meta_shard *meta_route(const struct meta *m, uint8_t database,
-                                    struct bytes key);
+const struct meta_shard *meta_route(const struct meta *m, uint8_t database, struct bytes key);
 /* Returns the database number of keyspace `k`. Keyspaces that are selected by key prefix
  * share the database of keyspace `default`, which is 0 unless SWAPDB changed the
  * number. */
@@ -381,8 +378,7 @@ uint8_t meta_group_database(const struct meta *m, struct group_id group);
 bool meta_group_has(const struct meta *m, struct group_id group, struct bytes key);
 /* Returns the i-th shard of a keyspace in hash slot order, or NULL after the last
  * shard. */
-const struct meta_shard *meta_shard_of(const struct meta *m, uint32_t keyspace,
-                                       uint32_t i);
+const struct meta_shard *meta_shard_of(const struct meta *m, uint32_t keyspace, uint32_t i);
 /* Returns whether the shard's record lists server `id` as a desired voter or learner. */
 bool meta_server_has(const struct meta_shard *s, struct server_id id);
 /* Returns whether server `id` may hold a replica of the shard: as a desired voter or
@@ -417,8 +413,7 @@ struct meta_target {
 };
 /* Fills `out` with the voters and learners that the Raft group of shard `s` should
  * have. */
-void meta_target_of(const struct meta *m, const struct meta_shard *s,
-                    struct meta_target *out);
+void meta_target_of(const struct meta *m, const struct meta_shard *s, struct meta_target *out);
 
 /* ---- changes, evaluated on the meta leader ---- */
 struct meta_joiner {
@@ -468,17 +463,15 @@ struct meta_change {
 /* Writes the first log entry of a new cluster: the cluster record, server 1, the meta
  * shard, and keyspace `default` with its shard. See meta_cluster for `forming`. `evict` is
  * the EVICT option of that keyspace. */
-void meta_found(struct meta_change *out, struct cluster_id id, uint32_t feature,
-                uint32_t forming, const struct meta_server *founder,
-                enum evict_policy evict);
+void meta_found(struct meta_change *out, struct cluster_id id, uint32_t feature, uint32_t forming,
+                const struct meta_server *founder, enum evict_policy evict);
 /* Evaluates a KEYSPACE command. CREATE, ALTER and DROP append metadata updates to `out`
  * and write a reply, or write only an error reply. Committing the updates only starts the
  * change, so the reply is the keyspace id, with which the caller watches the metadata for
  * completion. ALTER is complete when every shard of the keyspace has its `settled` flag
  * set. LIST and INFO write only a reply. */
-void meta_command(const struct meta *m, const struct meta_judge *judge,
-                  const struct bytes *args, uint32_t n_args, struct meta_change *out,
-                  struct reply *reply);
+void meta_command(const struct meta *m, const struct meta_judge *judge, const struct bytes *args,
+                  uint32_t n_args, struct meta_change *out, struct reply *reply);
 /* Stores the record `now` of a keyspace whose options were `old`, and places its shards
  * again if the options require that. */
 void meta_alter(const struct meta *m, const struct meta_judge *judge,
@@ -486,13 +479,13 @@ void meta_alter(const struct meta *m, const struct meta_judge *judge,
                 struct meta_change *out);
 /* Creates a keyspace for `database` with the policy of keyspace `default`, unless the
  * database already has one. Replies with the keyspace id, or with an error. */
-void meta_database_make(const struct meta *m, const struct meta_judge *judge,
-                        uint32_t database, struct meta_change *out, struct reply *reply);
+void meta_database_make(const struct meta *m, const struct meta_judge *judge, uint32_t database,
+                        struct meta_change *out, struct reply *reply);
 /* Evaluates SWAPDB. Replies with the id of keyspace `default`, so that the caller can
  * wait for completion in the same way as after a KEYSPACE ALTER of that keyspace. For
  * MIRROR SWAPDB, `first` names the keyspace that must be in databases[0]; else it is empty. */
-void meta_database_swap(const struct meta *m, const uint32_t databases[2],
-                        struct bytes first, struct meta_change *out, struct reply *reply);
+void meta_database_swap(const struct meta *m, const uint32_t databases[2], struct bytes first,
+                        struct meta_change *out, struct reply *reply);
 /* Appends to `out` the metadata updates that make the keyspace `old` active and create
  * its shards. The keyspace need not be in `m` yet. */
 void meta_activate(const struct meta *m, const struct meta_judge *judge,
@@ -505,14 +498,14 @@ uint32_t meta_closes(const struct meta_keyspace *k);
 /* Returns whether shard `s` has reported that it now refuses the keys of keyspace `k`,
  * which is being created or dropped. Sets `keys` to the number of keys with the prefix of
  * `k` in that shard. */
-typedef bool meta_closed_fn(void *ctx, const struct meta_keyspace *k,
-                            const struct meta_shard *s, uint64_t *keys);
+typedef bool meta_closed_fn(void *ctx, const struct meta_keyspace *k, const struct meta_shard *s,
+                            uint64_t *keys);
 /* Completes the creation or drop of one keyspace, once all affected shards have reported
  * that they refuse its keys. The keyspace becomes active or is deleted, or its creation
  * fails because keys with its prefix exist. Returns true if updates were appended to
  * `out`. */
-bool meta_settle(const struct meta *m, const struct meta_judge *judge,
-                 meta_closed_fn *closed, void *ctx, struct meta_change *out);
+bool meta_settle(const struct meta *m, const struct meta_judge *judge, meta_closed_fn *closed,
+                 void *ctx, struct meta_change *out);
 /* Evaluates a request to join the cluster. On success, appends the metadata updates to
  * `out`, sets `id` and returns true. Otherwise returns false and writes the reason for
  * the joining server to `why`. A reason that begins with "ERR " is permanent. After any
@@ -524,8 +517,8 @@ bool meta_settle(const struct meta *m, const struct meta_judge *judge,
  * if the old id was only a learner of the meta shard. Otherwise the server must wait
  * until an operator runs SERVER REPLACE, unless it has --replace-lost. */
 bool meta_join(const struct meta *m, const struct meta_judge *judge,
-               const struct meta_joiner *joiner, struct meta_change *out,
-               struct server_id *id, struct buf *why);
+               const struct meta_joiner *joiner, struct meta_change *out, struct server_id *id,
+               struct buf *why);
 /* Ends the forming of a new cluster once it has all its servers, and its shards have
  * their replicas. Returns true if an update was appended to `out`. */
 bool meta_finish_forming(const struct meta *m, const struct meta_judge *judge,
@@ -533,18 +526,16 @@ bool meta_finish_forming(const struct meta *m, const struct meta_judge *judge,
 /* Evaluates SERVER REPLACE with a single name: allows the next server that joins under
  * that name to replace the unreachable member `old`. Appends any metadata update to `out`
  * and writes a reply. */
-void meta_await(const struct meta *m, const struct meta_judge *judge,
-                const struct meta_server *old, struct meta_change *out,
-                struct reply *reply);
+void meta_await(const struct meta *m, const struct meta_judge *judge, const struct meta_server *old,
+                struct meta_change *out, struct reply *reply);
 /* Cancels the pending replacement of one server that has become reachable again with its
  * data. Returns true if an update was appended to `out`. */
-bool meta_returned(const struct meta *m, const struct meta_judge *judge,
-                   struct meta_change *out);
+bool meta_returned(const struct meta *m, const struct meta_judge *judge, struct meta_change *out);
 /* Raises the cluster's feature level to the highest level that all members support. The
  * `speaks` callback returns the level that a server supports, or 0 if that is unknown.
  * Returns true if an update was appended to `out`. */
-bool meta_raise(const struct meta *m, uint32_t (*speaks)(void *ctx, struct server_id id),
-                void *ctx, struct meta_change *out);
+bool meta_raise(const struct meta *m, uint32_t (*speaks)(void *ctx, struct server_id id), void *ctx,
+                struct meta_change *out);
 /* Updates the addresses and zone in the record of server `self`. Returns true if an
  * update was appended to `out`, and false if the record is current or missing. */
 bool meta_update_self(const struct meta *m, struct server_id self, struct bytes client,
@@ -588,8 +579,8 @@ struct meta_planner {
  * server. If the last pass over all shards found nothing and nothing has changed since,
  * the call returns immediately. Returns true if updates were appended to `out`. The
  * caller must commit and apply those updates before the next call. */
-bool meta_plan(const struct meta *m, const struct meta_judge *judge,
-               struct meta_planner *planner, struct meta_change *out);
+bool meta_plan(const struct meta *m, const struct meta_judge *judge, struct meta_planner *planner,
+               struct meta_change *out);
 /* Sets the shard's `settled` flag, after its leader reported that the Raft membership
  * matches the desired membership with this `version`. Returns true if an update was
  * appended to `out`. */
@@ -626,17 +617,16 @@ bool meta_move_voter(const struct meta *m, uint32_t keyspace, struct server_id t
 /* Evaluates FAILOVER ... TO REGION: makes `region` the home region of the keyspace, and
  * also starts a forced failover if `force` is set. Appends the metadata updates to `out`
  * and writes a reply, or writes only an error reply. */
-void meta_move_home(const struct meta *m, const struct meta_judge *judge,
-                    uint32_t keyspace, struct bytes region, bool force,
-                    struct meta_change *out, struct reply *reply);
+void meta_move_home(const struct meta *m, const struct meta_judge *judge, uint32_t keyspace,
+                    struct bytes region, bool force, struct meta_change *out, struct reply *reply);
 /* Returns how many replicas must report in a forced failover to guarantee that no
  * acknowledged write is lost. */
 uint32_t meta_force_needs(const struct policy *policy, const struct meta_shard *s);
 /* Evaluates SERVER DRAIN, REMOVE, REPLACE or ACTIVATE. On success, appends the metadata
  * updates to `out` and writes a reply. On failure, writes only an error reply. */
 void meta_server_command(const struct meta *m, const struct meta_judge *judge,
-                         const struct bytes *args, uint32_t n_args,
-                         struct meta_change *out, struct reply *reply);
+                         const struct bytes *args, uint32_t n_args, struct meta_change *out,
+                         struct reply *reply);
 /* Appends to `out` the metadata updates for `sennit recover`: a new cluster `id` whose
  * only server is `self`. The `epoch` callback returns the new epoch (the high bits of the
  * Raft term) for a shard, or 0 if `self` has no replica of the shard. Shards without a

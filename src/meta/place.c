@@ -37,8 +37,7 @@ static struct place_server *find(const struct place *p, struct server_id id)
         else
             hi = mid;
     }
-    return lo < p->n_servers && p->servers[lo].server->id.v == id.v ? &p->servers[lo]
-                                                                    : NULL;
+    return lo < p->n_servers && p->servers[lo].server->id.v == id.v ? &p->servers[lo] : NULL;
 }
 
 /* Returns the zone index of a server, which is the index of the first server in the same
@@ -80,9 +79,8 @@ struct place place_new(const struct meta *m, const struct meta_judge *judge)
     p.servers = mem_zero(p.mem, p.n_servers * sizeof *p.servers);
     p.zones = mem_zero(p.mem, p.n_servers * sizeof *p.zones);
     p.regions = mem_zero(p.mem, p.n_servers * sizeof *p.regions);
-    p.replicas_max = m->cluster.feature >= META_FEATURE_REGIONS
-                         ? META_REPLICAS_MAX
-                         : META_REPLICAS_LEVEL_3_MAX;
+    p.replicas_max = m->cluster.feature >= META_FEATURE_REGIONS ? META_REPLICAS_MAX
+                                                                : META_REPLICAS_LEVEL_3_MAX;
     if (judge != NULL) p.bugs = judge->bugs;
     for (uint32_t i = 0; i < p.n_servers; i++) {
         const struct meta_server *s = m->servers[i];
@@ -262,8 +260,7 @@ static uint32_t voters_wanted(struct place *p, const struct place_options *optio
      * such a shard would never be replaced automatically, and its server can still get a
      * replica later. */
     if (options->sites && p->begins && alive > 0) n = alive;
-    uint32_t voters = place_voters(n, options->one_voter ? 1 : options->replicas,
-                                   options->sites);
+    uint32_t voters = place_voters(n, options->one_voter ? 1 : options->replicas, options->sites);
     /* A new shard may get unreachable servers as voters. Reduce its number of voters,
      * keeping the number odd, until the reachable servers are a majority of the
      * voters. */
@@ -323,8 +320,7 @@ static bool roles_of(struct place *p, const struct place_options *options,
 static void choose(struct place *p, const struct place_options *options)
 {
     const uint32_t voters = voters_wanted(p, options);
-    uint32_t learners = options->sites ? 0
-                                       : options->replicas - voters + options->learners;
+    uint32_t learners = options->sites ? 0 : options->replicas - voters + options->learners;
 
     /* The quotas limit the learners. A stand-in does not use up a learner's place. */
     if (p->has_quotas && !options->sites) learners = p->replicas_max;
@@ -415,8 +411,7 @@ static void note_old(const struct place *p, const struct meta_shard *before, boo
 
 /* Writes the voters and learners that were chosen in `p` into the shard record `s`, as
  * its new desired membership. */
-static void put_members(struct place *p, const struct place_options *options,
-                        struct meta_shard *s)
+static void put_members(struct place *p, const struct place_options *options, struct meta_shard *s)
 {
     struct meta_shard next = *s;
 
@@ -445,8 +440,7 @@ static bool site_stays(const struct place *p, const struct place_server *but)
 {
     for (uint32_t i = 0; i < p->n_servers; i++) {
         const struct place_server *s = &p->servers[i];
-        if (s != but && s->alive && s->was == ROLE_VOTER && s->is == ROLE_VOTER)
-            return true;
+        if (s != but && s->alive && s->was == ROLE_VOTER && s->is == ROLE_VOTER) return true;
     }
     return false;
 }
@@ -489,17 +483,14 @@ bool place_is_complete(const struct place *p, const struct place_options *option
 {
     const uint32_t wanted = options->one_voter ? 1 : options->replicas;
     const uint32_t voters = place_voters(wanted, wanted, options->sites);
-    const uint32_t learners = options->sites
-                                  ? 0
-                                  : options->replicas - voters + options->learners;
+    const uint32_t learners = options->sites ? 0 : options->replicas - voters + options->learners;
 
     return options->regions == NULL && s->founder.v != 0 && s->n_voters == voters &&
            s->n_learners == learners && voters + learners <= p->replicas_max &&
            all_stay(p, s->voters, s->n_voters) && all_stay(p, s->learners, s->n_learners);
 }
 
-bool place_shard(struct place *p, const struct place_options *options,
-                 struct meta_shard *s)
+bool place_shard(struct place *p, const struct place_options *options, struct meta_shard *s)
 {
     if (options->accepts && s->founder.v != 0 && !s->settled) return false;
 
@@ -551,8 +542,7 @@ static bool is_better(const struct move *a, const struct move *b)
     if (b->to == NULL) return true;
     if (a->gain != b->gain) return a->gain > b->gain;
     if (a->zones != b->zones) return a->zones > b->zones;
-    if (a->from->replicas != b->from->replicas)
-        return a->from->replicas > b->from->replicas;
+    if (a->from->replicas != b->from->replicas) return a->from->replicas > b->from->replicas;
     return a->to->replicas < b->to->replicas;
 }
 
@@ -572,8 +562,7 @@ static bool is_useful(struct place *p, const struct meta_shard *s, struct move *
     swap_roles(p, from, to);
     if (move->gain != 0) return move->gain > 0;
     if (move->zones != zones) return move->zones > zones;
-    return to->is == ROLE_NONE && s->group.v != META_GROUP &&
-           from->replicas >= to->replicas + 2;
+    return to->is == ROLE_NONE && s->group.v != META_GROUP && from->replicas >= to->replicas + 2;
 }
 
 bool place_is_balanced(const struct place *p, const struct place_options *options,
@@ -584,8 +573,8 @@ bool place_is_balanced(const struct place *p, const struct place_options *option
     if (p->n_regions > 1 || options->regions != NULL) return false;
     for (uint32_t i = 0; i < (uint32_t)s->n_voters + s->n_learners; i++) {
         const bool votes = i < s->n_voters;
-        const struct place_server *at = find(p, votes ? s->voters[i]
-                                                      : s->learners[i - s->n_voters]);
+        const struct place_server *at = find(p,
+                                             votes ? s->voters[i] : s->learners[i - s->n_voters]);
         if (at == NULL || at->replicas > p->fewest_replicas + 1) return false;
         if (!votes) continue;
         for (uint32_t k = 0; k < i; k++)
@@ -595,8 +584,7 @@ bool place_is_balanced(const struct place *p, const struct place_options *option
     return true;
 }
 
-bool place_improve(struct place *p, const struct place_options *options,
-                   struct meta_shard *s)
+bool place_improve(struct place *p, const struct place_options *options, struct meta_shard *s)
 {
     struct move found = {.to = NULL};
 
@@ -606,8 +594,7 @@ bool place_improve(struct place *p, const struct place_options *options,
 
     for (uint32_t i = 0; i < p->n_servers; i++) {
         struct place_server *from = &p->servers[i];
-        if (from->is == ROLE_NONE || (from->is == ROLE_VOTER && options->one_voter))
-            continue;
+        if (from->is == ROLE_NONE || (from->is == ROLE_VOTER && options->one_voter)) continue;
         if (options->sites && !(from->alive && site_stays(p, from))) continue;
         for (uint32_t k = 0; k < p->n_servers; k++) {
             struct move move = {.from = from, .to = &p->servers[k]};
@@ -620,8 +607,7 @@ bool place_improve(struct place *p, const struct place_options *options,
     return true;
 }
 
-bool place_lead(struct place *p, const struct place_options *options,
-                struct meta_shard *s)
+bool place_lead(struct place *p, const struct place_options *options, struct meta_shard *s)
 {
     const struct place_server *now = NULL;
     struct place_server *least = NULL;
@@ -635,8 +621,7 @@ bool place_lead(struct place *p, const struct place_options *options,
     }
     if (least == NULL || now == least) return false;
     if (now != NULL && s->pinned) return false;
-    if (now != NULL && now->region->rank == least->region->rank &&
-        now->leads < least->leads + 2)
+    if (now != NULL && now->region->rank == least->region->rank && now->leads < least->leads + 2)
         return false;
     struct place_server *before = find(p, s->lead);
     if (before != NULL) before->leads--;

@@ -66,7 +66,7 @@ struct place_server {
     /* True if the server is the designated replacement of a draining member of the shard
      * that is being placed. */
     bool named;
-    bool leader; /* True if the server is known to lead the shard that is being placed. */
+    bool leader;       /* True if the server is known to lead the shard that is being placed. */
     uint32_t replicas; /* Number of replicas on the server, excluding the meta shard. */
     uint32_t leads;    /* Number of shards that have this server as preferred leader. */
     /* The server's zone, as an index into place.zones. A server without a configured zone
@@ -119,7 +119,7 @@ struct place {
 struct place_options {
     uint32_t replicas, learners;
     const struct policy *regions; /* The policy if it has REGIONS, or else NULL. */
-    bool one_voter; /* True for FAILOVER manual: a single voter, without elections. */
+    bool one_voter;               /* True for FAILOVER manual: a single voter, without elections. */
     bool sites;
     /* True for MODE paxos. Such a shard makes one membership change at a time. During the
      * change, meta_shard.old lists all previous voters, including those that stay. */
@@ -138,8 +138,7 @@ void place_free(struct place *p);
  * whether they changed. If s->founder is 0, the shard is new. A new shard may get
  * unreachable servers as a minority of its voters. Its founder, which starts the first
  * election, is the reachable voter that leads the fewest shards. */
-bool place_shard(struct place *p, const struct place_options *options,
-                 struct meta_shard *s);
+bool place_shard(struct place *p, const struct place_options *options, struct meta_shard *s);
 /* Returns true only if place_shard() would not change `s`. This test and the next take no
  * time for each server, and recognize the shards of an ordinary healthy cluster. */
 bool place_is_complete(const struct place *p, const struct place_options *options,
@@ -150,14 +149,12 @@ bool place_is_balanced(const struct place *p, const struct place_options *option
 /* Moves one replica in the shard record `s` to another server, if that improves the
  * spread over regions, zones or servers. Returns whether `s` changed. Never moves the single voter
  * of a FAILOVER manual keyspace. */
-bool place_improve(struct place *p, const struct place_options *options,
-                   struct meta_shard *s);
+bool place_improve(struct place *p, const struct place_options *options, struct meta_shard *s);
 /* Chooses a new preferred leader for shard `s` if the present one is not a voter or is
  * draining. Also does so if another voter is in a region of lower rank, or leads at least
  * two shards fewer, unless an operator chose that leader. Returns whether the preferred leader
  * changed. */
-bool place_lead(struct place *p, const struct place_options *options,
-                struct meta_shard *s);
+bool place_lead(struct place *p, const struct place_options *options, struct meta_shard *s);
 /* Returns the number of voters that a shard with `replicas` replicas gets when `servers`
  * servers are available. `sites` is true if every replica is a voter, as in MODE
  * multi. */

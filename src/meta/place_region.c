@@ -25,8 +25,7 @@ static const struct place_region *main_region(const struct place *p, const struc
         if (r->staying == 0) continue;
         n++;
         if (largest == NULL || r->staying > largest->staying) largest = r;
-        if (k != NULL && k->policy.n_regions > 0 && regions_row(&k->policy, r->name) == 0)
-            home = r;
+        if (k != NULL && k->policy.n_regions > 0 && regions_row(&k->policy, r->name) == 0) home = r;
     }
     if (n != 2) return NULL;
     return home != NULL ? home : largest;
@@ -109,8 +108,7 @@ bool place_region_takes(const struct place *p, const struct place_server *s, boo
 }
 
 bool place_region_allows_move(const struct place *p, const struct place_server *from,
-                              const struct place_server *to, bool moves_voter,
-                              bool to_is_member)
+                              const struct place_server *to, bool moves_voter, bool to_is_member)
 {
     if (!p->has_quotas) return true;
     if (to->region->quota == 0 || (moves_voter && !to->region->votes)) return false;
@@ -127,8 +125,7 @@ uint32_t place_regions_seats(const struct place *p, uint32_t *alive)
         const uint32_t quota = r->votes ? r->quota : 0;
         const uint32_t filled = least(quota, r->candidates.all);
         const uint32_t possible = least(quota, r->active);
-        const uint32_t surplus = r->candidates.voters -
-                                 least(quota, r->candidates.voters);
+        const uint32_t surplus = r->candidates.voters - least(quota, r->candidates.voters);
         seats += filled;
         *alive += least(quota, r->candidates.alive);
         misplaced += surplus;

@@ -37,8 +37,7 @@ bool place_region_takes(const struct place *p, const struct place_server *s, boo
 /* Returns whether an optional move may give the role of `from` to `to`. `to_is_member`
  * says whether `to` is a learner, so that the two servers only exchange their roles. */
 bool place_region_allows_move(const struct place *p, const struct place_server *from,
-                              const struct place_server *to, bool moves_voter,
-                              bool to_is_member);
+                              const struct place_server *to, bool moves_voter, bool to_is_member);
 /* Returns how many voters the quotas allow, including stand-ins. Sets `alive` to the
  * number of those voters that can be reachable servers. The caller must have counted the
  * candidates in p->regions. */

@@ -33,8 +33,8 @@ enum {
 
 /* Sets `out` to the placement options of shard `s`. Returns false if the shard's keyspace
  * no longer exists. */
-static bool options_of(const struct meta *m, const struct place *p,
-                       const struct meta_shard *s, struct place_options *out)
+static bool options_of(const struct meta *m, const struct place *p, const struct meta_shard *s,
+                       struct place_options *out)
 {
     const struct meta_keyspace *k = meta_keyspace(m, s->keyspace);
 
@@ -76,16 +76,14 @@ uint32_t meta_held(const struct meta *m, struct server_id id)
 
 bool meta_was_removed(const struct meta *m, struct server_id id)
 {
-    return m->founded && id.v != 0 && id.v < m->cluster.next_server &&
-           meta_server(m, id) == NULL;
+    return m->founded && id.v != 0 && id.v < m->cluster.next_server && meta_server(m, id) == NULL;
 }
 
 /* Deletes the record of one server that is being removed and holds no replicas. Returns
  * true if updates were appended to `out`. Nothing is deleted while the meta shard is
  * changing its membership, because a server that is no longer listed as its voter may
  * then still be voting. */
-static bool forget(const struct meta *m, const struct meta_judge *judge,
-                   struct meta_change *out)
+static bool forget(const struct meta *m, const struct meta_judge *judge, struct meta_change *out)
 {
     const struct meta_shard *root = meta_shard(m, (struct group_id){META_GROUP});
 
@@ -127,8 +125,7 @@ static bool step_place(const struct meta *m, struct place *p, struct meta_shard 
  * cutover, and a former source is about to be dropped. */
 static bool may_balance(const struct meta *m, const struct meta_shard *s)
 {
-    return !meta_reshard_is_staged(m, s) &&
-           meta_reshard_role(m, s->group) == RESHARD_ROLE_NONE;
+    return !meta_reshard_is_staged(m, s) && meta_reshard_role(m, s->group) == RESHARD_ROLE_NONE;
 }
 
 static bool step_improve(const struct meta *m, struct place *p, struct meta_shard *s)
@@ -249,8 +246,8 @@ static uint64_t hash_of_health(const struct meta *m, const struct meta_judge *ju
     return judge == NULL ? 0 : hash64((struct bytes){health, m->n_servers});
 }
 
-bool meta_plan(const struct meta *m, const struct meta_judge *judge,
-               struct meta_planner *planner, struct meta_change *out)
+bool meta_plan(const struct meta *m, const struct meta_judge *judge, struct meta_planner *planner,
+               struct meta_change *out)
 {
     if (!m->founded || meta_shard(m, (struct group_id){META_GROUP}) == NULL) return false;
 
@@ -379,8 +376,7 @@ static void move_voters(const struct meta_target *target, struct raft_config *c)
     for (uint32_t i = 0; i < target->n_voters; i++)
         c->voters[c->n_voters++] = target->voters[i];
     for (uint32_t i = 0; i < old.n_learners; i++)
-        if (!in_config(c, old.learners[i]))
-            c->learners[c->n_learners++] = old.learners[i];
+        if (!in_config(c, old.learners[i])) c->learners[c->n_learners++] = old.learners[i];
     for (uint32_t i = 0; i < old.n_voters; i++)
         if (!in_config(c, old.voters[i]) &&
             in_list(target->learners, target->n_learners, old.voters[i]))
@@ -416,8 +412,7 @@ bool meta_next_rules(const struct policy *policy, const struct raft_members *now
 /* Returns whether a member of a single-voter shard is due to leave while a new learner is
  * still receiving the shard's data. The leaving member must stay until then, because the
  * learners hold the only other copies of such a shard. */
-static bool relief_is_filling(const struct meta_target *target,
-                              const struct raft_members *now,
+static bool relief_is_filling(const struct meta_target *target, const struct raft_members *now,
                               const struct meta_seen *seen)
 {
     bool leaves = false, fills = false;
@@ -462,8 +457,7 @@ bool meta_next_config(const struct meta_target *target, const struct policy *pol
         uint32_t ready = 0;
         for (uint32_t i = 0; i < target->n_voters; i++) {
             const struct server_id id = target->voters[i];
-            const bool is_ready = raft_members_has(now, id) &&
-                                  seen->caught_up(seen->ctx, id);
+            const bool is_ready = raft_members_has(now, id) && seen->caught_up(seen->ctx, id);
             if (!is_ready && !in_list(now->voters, now->n_voters, id))
                 return meta_next_rules(policy, now, next);
             ready += is_ready;

@@ -36,12 +36,11 @@ enum option {
 /* `help` is printed in docs/reference/keyspace-options.md; after a change, run
  * tools/reference.sh. */
 static const struct policy_option options[OPTION_END] = {
-    [OPTION_MODE] =
-        {"MODE", UINT8_MAX, "",
-         "How the keyspace is replicated. KEYSPACE CREATE requires this option.\n\n"
-         "KEYSPACE ALTER can change the mode only between `raft` and `primary`. "
-         "Such a change keeps REPLICAS, LEARNERS, REGIONS, SURVIVE, SHARDS and "
-         "DATABASE, and resets the other options to the defaults of the new mode."},
+    [OPTION_MODE] = {"MODE", UINT8_MAX, "",
+                     "How the keyspace is replicated. KEYSPACE CREATE requires this option.\n\n"
+                     "KEYSPACE ALTER can change the mode only between `raft` and `primary`. "
+                     "Such a change keeps REPLICAS, LEARNERS, REGIONS, SURVIVE, SHARDS and "
+                     "DATABASE, and resets the other options to the defaults of the new mode."},
     [OPTION_REPLICAS] =
         {"REPLICAS", UINT8_MAX, "",
          "The number of servers that store each shard. A cluster with fewer servers "
@@ -81,62 +80,56 @@ static const struct policy_option options[OPTION_END] = {
          "the load over more servers.\n\n"
          "In MODE raft and primary, KEYSPACE ALTER can change the number while clients "
          "use the keyspace. This resharding copies all keys into new shards."},
-    [OPTION_ACK] =
-        {"ACK", IN(PRIMARY), "MODE primary; raft always waits for a majority",
-         "How many followers must have a write before the primary replies.\n\n"
-         "- `async`: none. A failover can lose acknowledged writes.\n"
-         "- A number: that many followers.\n"
-         "- `all`: every follower. One unreachable follower stops all writes.\n\n"
-         "Only voters count as followers, unless the primary is the only voter. ACK "
-         "3 therefore needs REPLICAS 5 under FAILOVER auto."},
+    [OPTION_ACK] = {"ACK", IN(PRIMARY), "MODE primary; raft always waits for a majority",
+                    "How many followers must have a write before the primary replies.\n\n"
+                    "- `async`: none. A failover can lose acknowledged writes.\n"
+                    "- A number: that many followers.\n"
+                    "- `all`: every follower. One unreachable follower stops all writes.\n\n"
+                    "Only voters count as followers, unless the primary is the only voter. ACK "
+                    "3 therefore needs REPLICAS 5 under FAILOVER auto."},
     [OPTION_DURABILITY] =
-        {"DURABILITY", IN(PRIMARY) | IN(MULTI),
-         "MODE primary or multi; raft always uses fsync",
+        {"DURABILITY", IN(PRIMARY) | IN(MULTI), "MODE primary or multi; raft always uses fsync",
          "When a replica counts a write as stored. MODE raft and paxos always use "
          "`fsync`.\n\n"
          "- `fsync`: after the write-ahead log is synced to disk.\n"
          "- `memory`: when the operating system has the write. The log is synced "
          "every second, so a power failure can lose about one second of writes."},
-    [OPTION_FAILOVER] =
-        {"FAILOVER", IN(PRIMARY), "MODE primary; raft always fails over automatically",
-         "How a failed primary is replaced.\n\n"
-         "- `auto`: the voters elect a new primary.\n"
-         "- `manual`: there is no election. Writes fail until the primary returns "
-         "or an operator appoints another primary with `FAILOVER keyspace FORCE`."},
-    [OPTION_READ] =
-        {"READ", IN(PRIMARY) | IN(RAFT), "MODE primary or raft",
-         "Which replica serves a read, and how recent the result is.\n\n"
-         "- `linearizable`: the read sees every acknowledged write. This value "
-         "requires MODE raft.\n"
-         "- `lease`: the leader replies while it holds a lease, a period in which "
-         "no other leader can be elected. Leases assume that clocks run at nearly "
-         "the same rate.\n"
-         "- `leader`: the leader replies without a check. The result can be stale "
-         "if that server has been replaced as leader and has not noticed yet.\n"
-         "- `any`: the server that received the read replies, if it has a replica. "
-         "The result can be stale."},
-    [OPTION_MAXLAG] =
-        {"MAXLAG", IN(PRIMARY) | IN(RAFT), "MODE primary or raft",
-         "The maximum staleness of a read under READ any, in milliseconds; 0 means "
-         "unlimited. A replica that is further behind forwards the read to the "
-         "leader. If the leader does not reply either, the read fails with STALE."},
-    [OPTION_CONFLICT] =
-        {"CONFLICT", IN(MULTI), "MODE multi",
-         "How concurrent writes to one key on different replicas are resolved.\n\n"
-         "- `crdt`: increments of a counter add up. For other strings, "
-         "reads return the latest value.\n"
-         "- `lww`: last-writer-wins. The write with the latest timestamp is kept.\n"
-         "- `siblings`: all values are kept until the application resolves them "
-         "with VGET and VSET.\n"
-         "- `merge`: the Lua function in SCRIPT combines the values at each "
-         "read.\n\n"
-         "KEYSPACE ALTER can change `siblings` and `merge` into each other or into "
-         "`crdt`. Any other change needs a new keyspace."},
-    [OPTION_STRICT] =
-        {"STRICT", IN(MULTI), "MODE multi",
-         "With `yes`, the keyspace refuses commands that could wrongly succeed on "
-         "two replicas concurrently, such as SET NX, SETNX and writes with CLIENT "
-         "REQUEST."},
+    [OPTION_FAILOVER] = {"FAILOVER", IN(PRIMARY),
+                         "MODE primary; raft always fails over automatically",
+                         "How a failed primary is replaced.\n\n"
+                         "- `auto`: the voters elect a new primary.\n"
+                         "- `manual`: there is no election. Writes fail until the primary returns "
+                         "or an operator appoints another primary with `FAILOVER keyspace FORCE`."},
+    [OPTION_READ] = {"READ", IN(PRIMARY) | IN(RAFT), "MODE primary or raft",
+                     "Which replica serves a read, and how recent the result is.\n\n"
+                     "- `linearizable`: the read sees every acknowledged write. This value "
+                     "requires MODE raft.\n"
+                     "- `lease`: the leader replies while it holds a lease, a period in which "
+                     "no other leader can be elected. Leases assume that clocks run at nearly "
+                     "the same rate.\n"
+                     "- `leader`: the leader replies without a check. The result can be stale "
+                     "if that server has been replaced as leader and has not noticed yet.\n"
+                     "- `any`: the server that received the read replies, if it has a replica. "
+                     "The result can be stale."},
+    [OPTION_MAXLAG] = {"MAXLAG", IN(PRIMARY) | IN(RAFT), "MODE primary or raft",
+                       "The maximum staleness of a read under READ any, in milliseconds; 0 means "
+                       "unlimited. A replica that is further behind forwards the read to the "
+                       "leader. If the leader does not reply either, the read fails with STALE."},
+    [OPTION_CONFLICT] = {"CONFLICT", IN(MULTI), "MODE multi",
+                         "How concurrent writes to one key on different replicas are resolved.\n\n"
+                         "- `crdt`: increments of a counter add up. For other strings, "
+                         "reads return the latest value.\n"
+                         "- `lww`: last-writer-wins. The write with the latest timestamp is kept.\n"
+                         "- `siblings`: all values are kept until the application resolves them "
+                         "with VGET and VSET.\n"
+                         "- `merge`: the Lua function in SCRIPT combines the values at each "
+                         "read.\n\n"
+                         "KEYSPACE ALTER can change `siblings` and `merge` into each other or into "
+                         "`crdt`. Any other change needs a new keyspace."},
+    [OPTION_STRICT] = {"STRICT", IN(MULTI), "MODE multi",
+                       "With `yes`, the keyspace refuses commands that could wrongly succeed on "
+                       "two replicas concurrently, such as SET NX, SETNX and writes with CLIENT "
+                       "REQUEST."},
     [OPTION_MAXMEMORY] =
         {"MAXMEMORY", UINT8_MAX, "",
          "The limit on the data size of one replica of the keyspace; 0 means unlimited. "
@@ -167,15 +160,13 @@ static const struct policy_option options[OPTION_END] = {
                        "`sennit import --follow`. Writes of other clients fail with "
                        "READONLY, and keys are removed "
                        "neither by expiry nor by eviction."},
-    [OPTION_SCRIPT] =
-        {"SCRIPT", IN(MULTI), "MODE multi",
-         "The Lua source of the merge function. CONFLICT merge requires this "
-         "option, and the other CONFLICT values refuse it."},
-    [OPTION_DATABASE] =
-        {"DATABASE", UINT8_MAX, "",
-         "Makes the keyspace hold all keys of this numbered database. Clients then "
-         "choose the keyspace with SELECT instead of a key prefix. Only SWAPDB "
-         "changes the number later."},
+    [OPTION_SCRIPT] = {"SCRIPT", IN(MULTI), "MODE multi",
+                       "The Lua source of the merge function. CONFLICT merge requires this "
+                       "option, and the other CONFLICT values refuse it."},
+    [OPTION_DATABASE] = {"DATABASE", UINT8_MAX, "",
+                         "Makes the keyspace hold all keys of this numbered database. Clients then "
+                         "choose the keyspace with SELECT instead of a key prefix. Only SWAPDB "
+                         "changes the number later."},
 };
 #undef IN
 
@@ -309,8 +300,8 @@ static uint8_t name_index(const char *const *names, uint8_t n_names, struct byte
     return 0;
 }
 
-static bool take_name(enum option o, const char *const *names, uint8_t n_names,
-                      struct bytes value, uint8_t *out, struct buf *why)
+static bool take_name(enum option o, const char *const *names, uint8_t n_names, struct bytes value,
+                      uint8_t *out, struct buf *why)
 {
     const uint8_t i = name_index(names, n_names, value);
 
@@ -343,10 +334,9 @@ static bool take_number(enum option o, int64_t least, int64_t most, struct bytes
         *out = v;
         return true;
     }
-    buf_putf(why, "BADPOLICY %s '%.*s' is not a number %sfrom %lld to %lld",
-             options[o].name, shown(value), (const char *)value.at,
-             o == OPTION_MAXLAG ? "of milliseconds " : "", (long long)least,
-             (long long)most);
+    buf_putf(why, "BADPOLICY %s '%.*s' is not a number %sfrom %lld to %lld", options[o].name,
+             shown(value), (const char *)value.at, o == OPTION_MAXLAG ? "of milliseconds " : "",
+             (long long)least, (long long)most);
     return false;
 }
 
@@ -381,8 +371,8 @@ static bool take_evict(struct policy *p, struct bytes value, struct buf *why)
 static bool take_maxmemory(struct policy *p, struct bytes value, struct buf *why)
 {
     if (parse_size(value, &p->maxmemory_bytes)) return true;
-    buf_putf(why, "BADPOLICY MAXMEMORY '%.*s' is not a size such as 0, 64mb or 2gb",
-             shown(value), (const char *)value.at);
+    buf_putf(why, "BADPOLICY MAXMEMORY '%.*s' is not a size such as 0, 64mb or 2gb", shown(value),
+             (const char *)value.at);
     return false;
 }
 
@@ -399,8 +389,7 @@ static bool take_script(struct policy *p, struct bytes value, struct buf *why)
 
 /* Parses one option into `p`. MODE is skipped, because take_mode() has already used that
  * option to set the defaults of the other options. */
-static bool take_option(struct policy *p, enum option o, struct bytes value,
-                        struct buf *why)
+static bool take_option(struct policy *p, enum option o, struct bytes value, struct buf *why)
 {
     int64_t n = 0;
     uint8_t name = 0;
@@ -416,8 +405,7 @@ static bool take_option(struct policy *p, enum option o, struct bytes value,
         return true;
     case OPTION_REGIONS: return regions_parse(p, value, why);
     case OPTION_SURVIVE:
-        if (!take_name(o, survive_names, SURVIVE_END + 2, value, &name, why))
-            return false;
+        if (!take_name(o, survive_names, SURVIVE_END + 2, value, &name, why)) return false;
         /* `none` assigns the same roles as `zone`, but accepts any replica counts. */
         p->survive = name == SURVIVE_REGION + 1 ? SURVIVE_REGION : SURVIVE_ZONE;
         return true;
@@ -435,8 +423,7 @@ static bool take_option(struct policy *p, enum option o, struct bytes value,
         p->maxlag_ms = (uint64_t)n;
         return true;
     case OPTION_DURABILITY:
-        if (!take_name(o, durability_names, DURABILITY_END, value, &name, why))
-            return false;
+        if (!take_name(o, durability_names, DURABILITY_END, value, &name, why)) return false;
         p->durability = (enum policy_durability)name;
         return true;
     case OPTION_FAILOVER:
@@ -515,8 +502,8 @@ static enum option option_named(struct bytes name)
 
 /* Stores each option's value in `values` and sets the option's bit in `given`. Returns
  * false for an unknown or repeated option, or a missing value. */
-static bool sort_out(const struct bytes *args, uint32_t n_args,
-                     struct bytes values[OPTION_END], uint32_t *given, struct buf *why)
+static bool sort_out(const struct bytes *args, uint32_t n_args, struct bytes values[OPTION_END],
+                     uint32_t *given, struct buf *why)
 {
     for (uint32_t i = 0; i < n_args; i += 2) {
         const enum option o = option_named(args[i]);
@@ -569,8 +556,7 @@ static bool ack_fits(const struct policy *p, struct buf *why)
         enough.replicas++;
     buf_putf(why, "BADPOLICY ACK %u needs REPLICAS %u, and REPLICAS is %u%s", p->ack,
              enough.replicas, p->replicas,
-             p->ack < p->replicas ? ", including one learner, which ACK does not count"
-                                  : "");
+             p->ack < p->replicas ? ", including one learner, which ACK does not count" : "");
     return false;
 }
 
@@ -610,8 +596,8 @@ bool policy_is_consistent(const struct policy *p, struct buf *why)
 
 /* Returns whether the options that were `given` suit the REGIONS of the resulting policy
  * `p`. `survive` is the given value of SURVIVE. If not, writes the error to `why`. */
-static bool given_fit_regions(const struct policy *p, uint32_t given,
-                              struct bytes survive, struct buf *why)
+static bool given_fit_regions(const struct policy *p, uint32_t given, struct bytes survive,
+                              struct buf *why)
 {
     const bool has_survive = (given & 1u << OPTION_SURVIVE) != 0;
 
@@ -623,8 +609,7 @@ static bool given_fit_regions(const struct policy *p, uint32_t given,
                  "or use REGIONS none",
                  given & 1u << OPTION_REPLICAS ? "REPLICAS" : "LEARNERS");
     else if (bytes_equal_nocase(survive, "zone") && !regions_survive_zone(p))
-        buf_putf(why,
-                 "BADPOLICY SURVIVE zone requires %s; change REGIONS or use SURVIVE none",
+        buf_putf(why, "BADPOLICY SURVIVE zone requires %s; change REGIONS or use SURVIVE none",
                  p->mode == MODE_MULTI   ? "at least 2 replicas"
                  : p->mode == MODE_PAXOS ? "at least 3 replicas"
                  : p->mode == MODE_PRIMARY
@@ -639,8 +624,7 @@ static bool given_fit_regions(const struct policy *p, uint32_t given,
  * the error to `why`. The stored data is not converted, and replicas learn of the change
  * at different times. So both settings must store the same data, which rules out a change
  * to or from `lww`. */
-static bool conflict_may_become(enum policy_conflict from, enum policy_conflict to,
-                                struct buf *why)
+static bool conflict_may_become(enum policy_conflict from, enum policy_conflict to, struct buf *why)
 {
     if (from == to) return true;
     if (from == CONFLICT_LWW || to == CONFLICT_LWW) {
@@ -659,8 +643,7 @@ static bool conflict_may_become(enum policy_conflict from, enum policy_conflict 
     return false;
 }
 
-static bool allowed_here(const struct policy *p, bool create, uint32_t given,
-                         struct buf *why)
+static bool allowed_here(const struct policy *p, bool create, uint32_t given, struct buf *why)
 {
     if (!create && given & 1u << OPTION_DATABASE) {
         buf_putf(why, "BADPOLICY DATABASE is set by CREATE and changed by SWAPDB");
@@ -687,8 +670,8 @@ static bool script_runs(struct bytes script, struct buf *why)
     return merge != NULL;
 }
 
-bool policy_parse(struct policy *p, bool create, const struct bytes *args,
-                  uint32_t n_args, struct buf *why)
+bool policy_parse(struct policy *p, bool create, const struct bytes *args, uint32_t n_args,
+                  struct buf *why)
 {
     struct bytes values[OPTION_END] = {{NULL, 0}};
     struct policy next = *p;
@@ -696,8 +679,7 @@ bool policy_parse(struct policy *p, bool create, const struct bytes *args,
 
     if (!sort_out(args, n_args, values, &given, why)) return false;
     if (create && !(given & 1u << OPTION_MODE)) {
-        buf_putf(why,
-                 "BADPOLICY MODE is missing; add MODE raft, primary, multi or paxos");
+        buf_putf(why, "BADPOLICY MODE is missing; add MODE raft, primary, multi or paxos");
         return false;
     }
     if (given == 0) {
@@ -709,8 +691,7 @@ bool policy_parse(struct policy *p, bool create, const struct bytes *args,
     if (!allowed_here(&next, create, given, why)) return false;
     for (enum option o = OPTION_MODE; o < OPTION_END; o++)
         if (given & 1u << o && !take_option(&next, o, values[o], why)) return false;
-    if (next.conflict != CONFLICT_MERGE && !(given & 1u << OPTION_SCRIPT))
-        next.script.len = 0;
+    if (next.conflict != CONFLICT_MERGE && !(given & 1u << OPTION_SCRIPT)) next.script.len = 0;
     regions_count_replicas(&next);
     if (!given_fit_regions(&next, given, values[OPTION_SURVIVE], why)) return false;
     if (!policy_is_consistent(&next, why)) return false;
@@ -753,9 +734,8 @@ void policy_print(struct buf *out, const struct policy *p)
     buf_putf(out, " SHARDS %u", p->shards);
     if (p->mode == MODE_PRIMARY) print_primary(out, p);
     if (p->mode == MODE_MULTI)
-        buf_putf(out, " DURABILITY %s CONFLICT %s STRICT %s",
-                 durability_names[p->durability], policy_conflict_name(p->conflict),
-                 boolean_names[1 + p->strict]);
+        buf_putf(out, " DURABILITY %s CONFLICT %s STRICT %s", durability_names[p->durability],
+                 policy_conflict_name(p->conflict), boolean_names[1 + p->strict]);
     if (ordered)
         buf_putf(out, " READ %s MAXLAG %llu", policy_read_name(p->read),
                  (unsigned long long)p->maxlag_ms);
@@ -777,11 +757,11 @@ static bool conflict_in_range(const struct policy *p)
 
 static bool in_range(const struct policy *p)
 {
-    return p->mode >= MODE_PRIMARY && p->mode < MODE_END &&
-           p->read >= READ_LINEARIZABLE && p->read < READ_END &&
-           p->durability >= DURABILITY_FSYNC && p->durability < DURABILITY_END &&
-           p->failover >= FAILOVER_AUTO && p->failover < FAILOVER_END &&
-           (p->ack == ACK_ALL || p->ack < POLICY_REPLICAS_MAX) && p->replicas > 0 &&
+    return p->mode >= MODE_PRIMARY && p->mode < MODE_END && p->read >= READ_LINEARIZABLE &&
+           p->read < READ_END && p->durability >= DURABILITY_FSYNC &&
+           p->durability < DURABILITY_END && p->failover >= FAILOVER_AUTO &&
+           p->failover < FAILOVER_END && (p->ack == ACK_ALL || p->ack < POLICY_REPLICAS_MAX) &&
+           p->replicas > 0 &&
            (p->n_regions > 0 ||
             (p->replicas <= POLICY_REPLICAS_MAX && p->learners <= POLICY_LEARNERS_MAX)) &&
            p->shards > 0 && p->shards <= POLICY_SHARDS_MAX && conflict_in_range(p);

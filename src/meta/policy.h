@@ -134,8 +134,8 @@ struct policy policy_default(enum policy_mode mode);
 /* Applies options such as "MODE raft SHARDS 8" to `p`. `create` distinguishes KEYSPACE
  * CREATE from ALTER. On failure, returns false and writes an error text, starting with
  * the error code, to `why`. */
-MUST_USE bool policy_parse(struct policy *p, bool create, const struct bytes *args,
-                           uint32_t n_args, struct buf *why);
+MUST_USE bool policy_parse(struct policy *p, bool create, const struct bytes *args, uint32_t n_args,
+                           struct buf *why);
 /* Returns whether the options are consistent with each other. If not, writes the error to
  * `why`. */
 MUST_USE bool policy_is_consistent(const struct policy *p, struct buf *why);

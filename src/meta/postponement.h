@@ -18,8 +18,7 @@
 #include "meta/meta.h"
 
 /* Returns whether the shard is in a change that may be postponed for the replica on server `id`. */
-bool meta_may_postpone(const struct meta *m, const struct meta_shard *s,
-                       struct server_id id);
+bool meta_may_postpone(const struct meta *m, const struct meta_shard *s, struct server_id id);
 /* Cancels the shard's membership change, and makes server `id` the only member. */
 bool meta_postpone(const struct meta *m, struct group_id group, struct server_id id,
                    uint64_t version, struct meta_change *out);

@@ -35,8 +35,7 @@ void meta_text_set(struct meta_text *out, struct bytes text)
 bool record_key_decode(struct bytes key, struct record_key *out)
 {
     if (key.len == 1 && (key.at[0] == 'c' || key.at[0] == 'r')) {
-        *out = (struct record_key){.kind = key.at[0] == 'c' ? RECORD_CLUSTER
-                                                            : RECORD_RESHARD};
+        *out = (struct record_key){.kind = key.at[0] == 'c' ? RECORD_CLUSTER : RECORD_RESHARD};
         return true;
     }
     if (key.len < 3 || key.at[1] != '/') return false;
@@ -77,8 +76,7 @@ static struct bytes key_of_id(uint8_t room[RECORD_KEY_MAX], char kind, uint32_t 
     return (struct bytes){room, len + 2};
 }
 
-static struct bytes key_of_name(uint8_t room[RECORD_KEY_MAX],
-                                const struct meta_text *name)
+static struct bytes key_of_name(uint8_t room[RECORD_KEY_MAX], const struct meta_text *name)
 {
     check(meta_name_good(meta_text_bytes(name)));
 
@@ -208,8 +206,8 @@ void record_clear_keyspace(struct buf *effects, const struct meta_keyspace *k)
 {
     uint8_t key[RECORD_KEY_MAX];
 
-    effect_encode(effects, &(struct effect){.kind = EFFECT_CLEAR,
-                                            .key = key_of_name(key, &k->name)});
+    effect_encode(effects,
+                  &(struct effect){.kind = EFFECT_CLEAR, .key = key_of_name(key, &k->name)});
 }
 
 static void library_effect(struct buf *effects, const struct library *l, struct effect e)
@@ -239,16 +237,16 @@ void record_clear_server(struct buf *effects, const struct meta_server *s)
 {
     uint8_t key[RECORD_KEY_MAX];
 
-    effect_encode(effects, &(struct effect){.kind = EFFECT_CLEAR,
-                                            .key = key_of_id(key, 's', s->id.v)});
+    effect_encode(effects,
+                  &(struct effect){.kind = EFFECT_CLEAR, .key = key_of_id(key, 's', s->id.v)});
 }
 
 void record_clear_shard(struct buf *effects, const struct meta_shard *s)
 {
     uint8_t key[RECORD_KEY_MAX];
 
-    effect_encode(effects, &(struct effect){.kind = EFFECT_CLEAR,
-                                            .key = key_of_id(key, 'g', s->group.v)});
+    effect_encode(effects,
+                  &(struct effect){.kind = EFFECT_CLEAR, .key = key_of_id(key, 'g', s->group.v)});
 }
 
 /* ---- reading ---- */
@@ -319,8 +317,7 @@ bool record_server_decode(struct bytes in, struct meta_server *out)
 
 static bool get_database(struct cursor *in, struct policy *p)
 {
-    return get_bool(in, &p->numbered) && get_u8(in, &p->database) &&
-           p->database < DATABASES;
+    return get_bool(in, &p->numbered) && get_u8(in, &p->database) && p->database < DATABASES;
 }
 
 bool record_keyspace_decode(struct bytes in, struct meta_keyspace *out)
@@ -382,8 +379,7 @@ static bool get_withdrawn(struct cursor *c, struct meta_shard *s)
     struct server_id ids[META_REPLICAS_MAX];
 
     if (cursor_left(c) == 0) return true;
-    if (!get_ids(c, ids, &s->n_withdrawn) || s->n_withdrawn > META_WITHDRAWN_MAX)
-        return false;
+    if (!get_ids(c, ids, &s->n_withdrawn) || s->n_withdrawn > META_WITHDRAWN_MAX) return false;
     if (s->n_withdrawn == 0) return get_bool(c, &s->is_postponed) && s->is_postponed;
     for (uint8_t i = 0; i < s->n_withdrawn; i++) {
         if (meta_server_has(s, ids[i])) return false;
@@ -405,8 +401,7 @@ bool record_shard_decode(struct bytes in, struct meta_shard *out)
     if (!get_u64(&c, &v.version) || !get_bool(&c, &v.settled)) return false;
     if (!get_u32(&c, &v.lead.v) || !get_bool(&c, &v.pinned)) return false;
     uint8_t decree;
-    if (!get_u8(&c, &decree) || decree >= DECREE_END || !get_u8(&c, &v.heard))
-        return false;
+    if (!get_u8(&c, &decree) || decree >= DECREE_END || !get_u8(&c, &v.heard)) return false;
     if (!get_u32(&c, &v.named.v)) return false;
     v.decree = (enum meta_decree)decree;
     if (!get_ids(&c, v.voters, &v.n_voters)) return false;

@@ -6,8 +6,7 @@
 #include "meta/record.h"
 
 static_assert((int)POLICY_REGION_NAME_MAX == (int)META_NAME_MAX, "meta_name_good()");
-static_assert((int)POLICY_SITES_MAX <= (int)META_REPLICAS_MAX,
-              "a record lists all sites");
+static_assert((int)POLICY_SITES_MAX <= (int)META_REPLICAS_MAX, "a record lists all sites");
 
 static uint32_t least(uint32_t a, uint32_t b)
 {
@@ -79,8 +78,7 @@ bool regions_are_widened(const struct policy *before, const struct policy *after
 {
     if (before->n_regions == 0) return false;
     for (uint32_t i = 0; i < after->n_regions; i++)
-        if (regions_row(before, bytes_of_str(after->regions[i].name)) ==
-            before->n_regions)
+        if (regions_row(before, bytes_of_str(after->regions[i].name)) == before->n_regions)
             return true;
     return after->n_regions == 0;
 }
@@ -116,11 +114,10 @@ static bool parse_row(struct policy *p, struct bytes entry, struct buf *why)
     const struct bytes name = {entry.at, (size_t)(colon - entry.at)};
     const struct bytes number = {colon + 1, entry.len - name.len - 1};
     if (!meta_name_good(name)) {
-        buf_putf(
-            why,
-            "BADPOLICY REGIONS has the invalid name '%.*s'; a region must be 1 to 64 "
-            "of the characters A-Z a-z 0-9 _ . -",
-            shown(name), (const char *)name.at);
+        buf_putf(why,
+                 "BADPOLICY REGIONS has the invalid name '%.*s'; a region must be 1 to 64 "
+                 "of the characters A-Z a-z 0-9 _ . -",
+                 shown(name), (const char *)name.at);
     } else if (regions_row(p, name) < p->n_regions) {
         buf_putf(why, "BADPOLICY REGIONS lists region '%.*s' twice", shown(name),
                  (const char *)name.at);
@@ -128,11 +125,10 @@ static bool parse_row(struct policy *p, struct bytes entry, struct buf *why)
         buf_putf(why,
                  "BADPOLICY REGIONS count '%.*s' of region '%.*s' is not a number from 1 "
                  "to %u",
-                 shown(number), (const char *)number.at, shown(name),
-                 (const char *)name.at, total_max(p));
+                 shown(number), (const char *)number.at, shown(name), (const char *)name.at,
+                 total_max(p));
     } else if (p->n_regions == POLICY_REGIONS_MAX) {
-        buf_putf(why, "BADPOLICY REGIONS lists too many regions: at most %d",
-                 POLICY_REGIONS_MAX);
+        buf_putf(why, "BADPOLICY REGIONS lists too many regions: at most %d", POLICY_REGIONS_MAX);
     } else {
         append_row(p, name, (uint8_t)count);
         return true;
@@ -157,8 +153,7 @@ bool regions_parse(struct policy *p, struct bytes text, struct buf *why)
     if (text.len == 0) text = BYTES_OF("");
     for (size_t i = 0; i <= text.len; i++) {
         if (i < text.len && text.at[i] != ',') continue;
-        if (!parse_row(&next, (struct bytes){text.at + start, i - start}, why))
-            return false;
+        if (!parse_row(&next, (struct bytes){text.at + start, i - start}, why)) return false;
         start = i + 1;
     }
     *p = next;
@@ -197,15 +192,13 @@ static bool voters_survive_region(const struct policy *p, struct buf *why)
     if (has_one_voter(p))
         buf_putf(why, "BADPOLICY SURVIVE region requires FAILOVER auto");
     else if (total != 3 && total != 5)
-        buf_putf(why,
-                 "BADPOLICY SURVIVE region requires 3 or 5 replicas, but REGIONS has %u",
+        buf_putf(why, "BADPOLICY SURVIVE region requires 3 or 5 replicas, but REGIONS has %u",
                  total);
     else if (largest->count > total / 2)
-        buf_putf(
-            why,
-            "BADPOLICY SURVIVE region is impossible because region '%s' has a "
-            "majority, %u of %u replicas; use at least three regions, or SURVIVE zone",
-            largest->name, largest->count, total);
+        buf_putf(why,
+                 "BADPOLICY SURVIVE region is impossible because region '%s' has a "
+                 "majority, %u of %u replicas; use at least three regions, or SURVIVE zone",
+                 largest->name, largest->count, total);
     /* With a smaller ACK, a write can be in one region only, and an election needs a vote
      * from that region. With a larger ACK, too few followers remain. */
     else if (counts_acks && (p->ack < largest->count || p->ack >= total - largest->count))
@@ -224,23 +217,21 @@ bool regions_are_consistent(const struct policy *p, struct buf *why)
 
     if (p->n_regions == 0) return true;
     if (p->mode == MODE_PAXOS && total != 1 && total != 3 && total != 5) {
-        buf_putf(
-            why,
-            "BADPOLICY MODE paxos has no learners and requires 1, 3 or 5 replicas, but "
-            "REGIONS has %u",
-            total);
+        buf_putf(why,
+                 "BADPOLICY MODE paxos has no learners and requires 1, 3 or 5 replicas, but "
+                 "REGIONS has %u",
+                 total);
         return false;
     }
     if (total > total_max(p)) {
-        buf_putf(why, "BADPOLICY REGIONS has %u replicas; MODE %s allows at most %u",
-                 total, policy_mode_name(p->mode), total_max(p));
+        buf_putf(why, "BADPOLICY REGIONS has %u replicas; MODE %s allows at most %u", total,
+                 policy_mode_name(p->mode), total_max(p));
         return false;
     }
     if (p->survive != SURVIVE_REGION) return true;
     if (p->mode != MODE_MULTI) return voters_survive_region(p, why);
     if (p->n_regions == 1)
-        buf_putf(why,
-                 "BADPOLICY SURVIVE region requires at least two regions in REGIONS");
+        buf_putf(why, "BADPOLICY SURVIVE region requires at least two regions in REGIONS");
     return p->n_regions > 1;
 }
 
@@ -249,8 +240,7 @@ bool regions_are_consistent(const struct policy *p, struct buf *why)
 void regions_print(struct buf *out, const struct policy *p)
 {
     for (uint32_t i = 0; i < p->n_regions; i++)
-        buf_putf(out, "%s%s:%u", i > 0 ? "," : "", p->regions[i].name,
-                 p->regions[i].count);
+        buf_putf(out, "%s%s:%u", i > 0 ? "," : "", p->regions[i].name, p->regions[i].count);
 }
 
 void regions_encode(struct buf *out, const struct policy *p)

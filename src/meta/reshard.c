@@ -16,8 +16,7 @@ uint32_t meta_reshard_index_of_slot(uint32_t slot, uint32_t n)
 
 /* Returns which of `n_others` shards share hash slots with shard `i` of `n`. The result
  * counts from the group id `base`. */
-static struct group_range overlap(uint32_t i, uint32_t n, uint32_t base,
-                                  uint32_t n_others)
+static struct group_range overlap(uint32_t i, uint32_t n, uint32_t base, uint32_t n_others)
 {
     const uint32_t first = meta_reshard_index_of_slot(i * SLOTS / n, n_others);
     const uint32_t last = meta_reshard_index_of_slot((i + 1) * SLOTS / n - 1, n_others);
@@ -35,12 +34,11 @@ static uint32_t index_in(struct group_list list, struct group_id group)
     return i;
 }
 
-static struct group_list sources_of(struct group_id group,
-                                    struct group_range destinations,
+static struct group_list sources_of(struct group_id group, struct group_range destinations,
                                     struct group_list sources)
 {
-    const struct group_range part = overlap(group.v - destinations.first.v,
-                                            destinations.n, 0, sources.n);
+    const struct group_range part = overlap(group.v - destinations.first.v, destinations.n, 0,
+                                            sources.n);
 
     return (struct group_list){sources.at + part.first.v, part.n};
 }
@@ -56,8 +54,7 @@ enum reshard_role meta_reshard_role(const struct meta *m, struct group_id group)
 
 bool meta_reshard_is_staged(const struct meta *m, const struct meta_shard *shard)
 {
-    return meta_is_former(shard) ||
-           (m->staging.id != 0 && shard->keyspace == m->staging.id);
+    return meta_is_former(shard) || (m->staging.id != 0 && shard->keyspace == m->staging.id);
 }
 
 struct bytes meta_reshard_prefix(const struct meta *m)
@@ -76,18 +73,16 @@ const struct meta_shard *meta_reshard_destination(const struct meta *m, struct b
     if (m->reshard.kind == RESHARD_ADOPT &&
         !(meta_key_prefix(key, &prefix) && bytes_equal(prefix, meta_reshard_prefix(m))))
         return NULL;
-    return meta_shard(m, (struct group_id){to.first.v + meta_reshard_index_of_slot(
-                                                            key_slot(key), to.n)});
+    return meta_shard(
+        m, (struct group_id){to.first.v + meta_reshard_index_of_slot(key_slot(key), to.n)});
 }
 
 struct group_range meta_reshard_destinations(const struct meta *m, struct group_id source)
 {
-    if (meta_reshard_role(m, source) != RESHARD_ROLE_SOURCE)
-        return (struct group_range){.n = 0};
+    if (meta_reshard_role(m, source) != RESHARD_ROLE_SOURCE) return (struct group_range){.n = 0};
     const struct meta_reshard *r = &m->reshard;
-    return overlap(
-        meta_reshard_index_of_slot(meta_shard(m, source)->slot_first, r->sources.n),
-        r->sources.n, r->destinations.first.v, r->destinations.n);
+    return overlap(meta_reshard_index_of_slot(meta_shard(m, source)->slot_first, r->sources.n),
+                   r->sources.n, r->destinations.first.v, r->destinations.n);
 }
 
 /* Returns whether the cutover has moved the keys of a seal. A lagging replica may have the
@@ -101,9 +96,8 @@ static bool has_moved(const struct meta *m, const struct meta_cutover *c, uint64
            (k != NULL && bytes_equal(bytes_of_str(k->name.at), prefix));
 }
 
-enum reshard_round_state meta_reshard_round_state(const struct meta *m,
-                                                  struct group_id source, uint64_t round,
-                                                  struct bytes prefix)
+enum reshard_round_state meta_reshard_round_state(const struct meta *m, struct group_id source,
+                                                  uint64_t round, struct bytes prefix)
 {
     const struct meta_reshard *r = &m->reshard;
 
@@ -114,12 +108,10 @@ enum reshard_round_state meta_reshard_round_state(const struct meta *m,
         if (index_in(c->sources, source) < c->sources.n && has_moved(m, c, round, prefix))
             return RESHARD_ROUND_CUT_OVER;
     }
-    return meta_shard(m, source) == NULL ? RESHARD_ROUND_CUT_OVER
-                                         : RESHARD_ROUND_ABANDONED;
+    return meta_shard(m, source) == NULL ? RESHARD_ROUND_CUT_OVER : RESHARD_ROUND_ABANDONED;
 }
 
-const struct meta_cutover *meta_reshard_next_adoption(const struct meta *m,
-                                                      struct group_id source,
+const struct meta_cutover *meta_reshard_next_adoption(const struct meta *m, struct group_id source,
                                                       uint64_t after)
 {
     const struct meta_cutover *oldest = NULL;
@@ -135,8 +127,7 @@ const struct meta_cutover *meta_reshard_next_adoption(const struct meta *m,
 }
 
 /* Returns the cutover whose destinations include `group`, or NULL. */
-static const struct meta_cutover *cutover_into(const struct meta *m,
-                                               struct group_id group)
+static const struct meta_cutover *cutover_into(const struct meta *m, struct group_id group)
 {
     uint32_t low = 0, high = m->n_cutovers;
 
@@ -152,31 +143,27 @@ static const struct meta_cutover *cutover_into(const struct meta *m,
     return NULL;
 }
 
-bool meta_reshard_origin(const struct meta *m, struct group_id group,
-                         struct reshard_origin *out)
+bool meta_reshard_origin(const struct meta *m, struct group_id group, struct reshard_origin *out)
 {
     const struct meta_reshard *r = &m->reshard;
 
     if (meta_reshard_role(m, group) == RESHARD_ROLE_DESTINATION) {
-        *out = (struct reshard_origin){r->kind,
-                                       sources_of(group, r->destinations, r->sources), 0};
+        *out = (struct reshard_origin){r->kind, sources_of(group, r->destinations, r->sources), 0};
         return true;
     }
     const struct meta_cutover *c = cutover_into(m, group);
     if (c == NULL) return false;
-    *out = (struct reshard_origin){
-        c->kind, sources_of(group, c->destinations, c->sources), c->round};
+    *out = (struct reshard_origin){c->kind, sources_of(group, c->destinations, c->sources),
+                                   c->round};
     return true;
 }
 
-const struct meta_cutover *meta_reshard_cutover_from(const struct meta *m,
-                                                     struct group_id group)
+const struct meta_cutover *meta_reshard_cutover_from(const struct meta *m, struct group_id group)
 {
     for (uint32_t i = m->n_cutovers; i > 0; i--) {
         const struct meta_cutover *c = &m->cutovers[i - 1];
         if (c->destinations.first.v <= group.v) break;
-        if (c->kind == RESHARD_SHARDS && index_in(c->sources, group) < c->sources.n)
-            return c;
+        if (c->kind == RESHARD_SHARDS && index_in(c->sources, group) < c->sources.n) return c;
     }
     return NULL;
 }
@@ -229,8 +216,7 @@ const char *reshard_failure_text(enum reshard_failure failure)
         [RESHARD_FAILURE_NONE] = "",
         [RESHARD_FAILURE_LEADER_CHANGE] = "the leader of a source shard changed",
         [RESHARD_FAILURE_FLUSH] = "a source shard was flushed",
-        [RESHARD_FAILURE_LOG_GONE] =
-            "a source shard no longer has the log entries to send",
+        [RESHARD_FAILURE_LOG_GONE] = "a source shard no longer has the log entries to send",
         [RESHARD_FAILURE_CORRUPT] = "a stored record failed its checksum",
         [RESHARD_FAILURE_FORCE] = "FAILOVER ... FORCE replaced the leaders",
         [RESHARD_FAILURE_SERVER_LOST] = "a new shard lost the majority of its servers",

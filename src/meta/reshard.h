@@ -22,7 +22,7 @@ enum reshard_round_state {
      * source must stay sealed. */
     RESHARD_ROUND_OPEN = 1,
     RESHARD_ROUND_ABANDONED, /* The round ended without a cutover. The source may reopen. */
-    RESHARD_ROUND_CUT_OVER, /* The keys belong to the destinations. */
+    RESHARD_ROUND_CUT_OVER,  /* The keys belong to the destinations. */
 };
 
 /* Returns whether a resharding is running and has not reached its cutover. */
@@ -47,18 +47,15 @@ struct bytes meta_reshard_prefix(const struct meta *m);
 const struct meta_shard *meta_reshard_destination(const struct meta *m, struct bytes key);
 /* Returns the destinations whose hash slots overlap those of `source`, in slot order. The
  * range is empty unless the shard has RESHARD_ROLE_SOURCE. */
-struct group_range meta_reshard_destinations(const struct meta *m,
-                                             struct group_id source);
+struct group_range meta_reshard_destinations(const struct meta *m, struct group_id source);
 /* Returns the state of the round for which the shard `source` is sealed. `prefix` is the
  * seal's prefix, which is empty unless the round belongs to an ADOPT. */
-enum reshard_round_state meta_reshard_round_state(const struct meta *m,
-                                                  struct group_id source, uint64_t round,
-                                                  struct bytes prefix);
+enum reshard_round_state meta_reshard_round_state(const struct meta *m, struct group_id source,
+                                                  uint64_t round, struct bytes prefix);
 
 /* Returns the oldest ADOPT after the round `after` that took keys from the shard `source`
  * and whose keyspace still exists. Returns NULL if there is none. */
-const struct meta_cutover *meta_reshard_next_adoption(const struct meta *m,
-                                                      struct group_id source,
+const struct meta_cutover *meta_reshard_next_adoption(const struct meta *m, struct group_id source,
                                                       uint64_t after);
 
 /* The resharding that filled, or is filling, one destination. */
@@ -70,11 +67,9 @@ struct reshard_origin {
 };
 /* Fills `out` and returns true if the shard is or was a destination. The metadata keeps
  * this information for as long as the shard exists. */
-bool meta_reshard_origin(const struct meta *m, struct group_id group,
-                         struct reshard_origin *out);
+bool meta_reshard_origin(const struct meta *m, struct group_id group, struct reshard_origin *out);
 /* Returns the cutover of the ALTER ... SHARDS that replaced the shard `group`, or NULL. */
-const struct meta_cutover *meta_reshard_cutover_from(const struct meta *m,
-                                                     struct group_id group);
+const struct meta_cutover *meta_reshard_cutover_from(const struct meta *m, struct group_id group);
 /* Returns the id of the keyspace whose shards now hold the keys of `old_group`, a source
  * of a finished KEYSPACE ALTER ... SHARDS. That keyspace may have been resharded again or
  * dropped since. Returns 0 if the group is no former source, or if the history no longer

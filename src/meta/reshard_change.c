@@ -41,11 +41,10 @@ static bool may_begin(const struct meta *m, const struct meta_keyspace *source,
     const char *option = adopts ? "ADOPT" : "changing SHARDS";
 
     if (p->mode != MODE_RAFT && p->mode != MODE_PRIMARY)
-        reply_errorf(
-            reply,
-            "BADPOLICY %s requires MODE raft or primary, but the keyspace is MODE "
-            "%s; move the keys with sennit backup and sennit restore",
-            option, policy_mode_name(p->mode));
+        reply_errorf(reply,
+                     "BADPOLICY %s requires MODE raft or primary, but the keyspace is MODE "
+                     "%s; move the keys with sennit backup and sennit restore",
+                     option, policy_mode_name(p->mode));
     else if (m->cluster.feature < META_FEATURE_RESHARD)
         reply_errorf(reply,
                      "BADPOLICY %s is not available until all servers run a version that "
@@ -55,14 +54,12 @@ static bool may_begin(const struct meta *m, const struct meta_keyspace *source,
         reply_error(reply, "BADPOLICY ADOPT can't be used with DATABASE, because such a "
                            "keyspace has no key prefix");
     else if (adopts && source->policy.mirror && !p->mirror)
-        reply_error(reply,
-                    "BADPOLICY keyspace 'default' has MIRROR yes; finish the import "
-                    "before you use ADOPT");
+        reply_error(reply, "BADPOLICY keyspace 'default' has MIRROR yes; finish the import "
+                           "before you use ADOPT");
     else if (m->reshard.phase != RESHARD_IDLE)
         reply_errorf(reply, error_row(ERROR_RESHARDING)->text, m->planned.name.at);
     else if (source->state != KEYSPACE_ACTIVE)
-        reply_errorf(reply, "ERR keyspace '%s' is still being created; try again",
-                     source->name.at);
+        reply_errorf(reply, "ERR keyspace '%s' is still being created; try again", source->name.at);
     else if (!place_has_home(m, p))
         reply_errorf(reply,
                      "BADPOLICY the home region '%s' has no active server for the new "
@@ -85,10 +82,8 @@ static void begin_attempt(const struct meta *m, const struct meta_judge *judge,
     r->phase = RESHARD_COPYING;
     r->attempt++;
     r->staging = next_keyspace;
-    r->destinations = (struct group_range){{cluster.next_group},
-                                           record->planned.policy.shards};
-    check(next_keyspace < UINT32_MAX &&
-          cluster.next_group < UINT32_MAX - r->destinations.n);
+    r->destinations = (struct group_range){{cluster.next_group}, record->planned.policy.shards};
+    check(next_keyspace < UINT32_MAX && cluster.next_group < UINT32_MAX - r->destinations.n);
     cluster.next_keyspace = next_keyspace + 1;
     cluster.next_group += r->destinations.n;
     record_put_cluster(out->effects, &cluster, false);
@@ -104,8 +99,8 @@ void meta_reshard_begin(const struct meta *m, const struct meta_judge *judge,
     struct reshard_record record = {.planned = *planned};
     struct group_id sources[POLICY_SHARDS_MAX];
     uint32_t next_keyspace = m->cluster.next_keyspace, n = 0;
-    const struct meta_keyspace *source = meta_keyspace(
-        m, kind == RESHARD_ADOPT ? KEYSPACE_DEFAULT : planned->id);
+    const struct meta_keyspace *source = meta_keyspace(m, kind == RESHARD_ADOPT ? KEYSPACE_DEFAULT
+                                                                                : planned->id);
     const struct meta_shard *shard;
 
     if (kind == RESHARD_ADOPT) {
@@ -115,13 +110,11 @@ void meta_reshard_begin(const struct meta *m, const struct meta_judge *judge,
     if (!may_begin(m, source, &record.planned, reply)) return;
     while (n < POLICY_SHARDS_MAX && (shard = meta_shard_of(m, source->id, n)) != NULL)
         sources[n++] = shard->group;
-    record.reshard = (struct meta_reshard){.id = next_keyspace,
-                                           .kind = kind,
-                                           .round = m->reshard.round,
-                                           .sources = {sources, n}};
+    record.reshard = (struct meta_reshard){
+        .id = next_keyspace, .kind = kind, .round = m->reshard.round, .sources = {sources, n}};
     begin_attempt(m, judge, next_keyspace, &record, out);
-    reply_int(reply, (int64_t)((uint64_t)record.reshard.id << RESHARD_REPLY_SHIFT |
-                               record.planned.id));
+    reply_int(reply,
+              (int64_t)((uint64_t)record.reshard.id << RESHARD_REPLY_SHIFT | record.planned.id));
 }
 
 /* ---- rounds, restarts and cancellation ---- */
@@ -150,8 +143,7 @@ static void drop_staged_shards(const struct meta *m, struct meta_change *out)
     if (m->staging.id != 0) keyspace_shards_clear(m, m->staging.id, out);
 }
 
-static struct reshard_record cancelled_record(const struct meta *m,
-                                              enum reshard_failure cause)
+static struct reshard_record cancelled_record(const struct meta *m, enum reshard_failure cause)
 {
     struct reshard_record record = reshard_record_of(m);
 
@@ -162,8 +154,7 @@ static struct reshard_record cancelled_record(const struct meta *m,
     return record;
 }
 
-void meta_reshard_cancel(const struct meta *m, enum reshard_failure cause,
-                         struct meta_change *out)
+void meta_reshard_cancel(const struct meta *m, enum reshard_failure cause, struct meta_change *out)
 {
     const struct reshard_record record = cancelled_record(m, cause);
 
@@ -177,8 +168,7 @@ void meta_reshard_restart(const struct meta *m, const struct meta_judge *judge,
     struct reshard_record record = reshard_record_of(m);
 
     check(meta_reshard_is_copying(m));
-    if (m->reshard.attempt >= RESHARD_ATTEMPTS_MAX ||
-        !place_has_home(m, &m->planned.policy)) {
+    if (m->reshard.attempt >= RESHARD_ATTEMPTS_MAX || !place_has_home(m, &m->planned.policy)) {
         meta_reshard_cancel(m, cause, out);
         return;
     }
@@ -209,8 +199,7 @@ static bool is_in_use(const struct meta *m, const struct meta_cutover *c)
     for (uint32_t i = 0; c->kind == RESHARD_SHARDS && i < c->sources.n; i++)
         if (meta_shard(m, c->sources.at[i]) != NULL) return true;
     for (uint32_t i = 0; i < c->destinations.n; i++)
-        if (meta_shard(m, (struct group_id){c->destinations.first.v + i}) != NULL)
-            return true;
+        if (meta_shard(m, (struct group_id){c->destinations.first.v + i}) != NULL) return true;
     return false;
 }
 
@@ -237,9 +226,8 @@ static void extend_history(const struct meta *m, struct meta_change *out)
         if (!is_in_use(m, &m->cutovers[i - 1]) && ++n_unused > RESHARD_HISTORY_MAX)
             reshard_cutover_clear(out->effects, &m->cutovers[i - 1]);
     reshard_cutover_put(out->effects,
-                        &(struct meta_cutover){r->kind, r->keyspace, r->sources,
-                                               r->destinations, r->round,
-                                               epoch_of_sources(m)});
+                        &(struct meta_cutover){r->kind, r->keyspace, r->sources, r->destinations,
+                                               r->round, epoch_of_sources(m)});
 }
 
 /* Moves the sources into the staging keyspace. */
@@ -284,8 +272,7 @@ void meta_reshard_finish(const struct meta *m, struct meta_change *out)
     check(m->reshard.phase == RESHARD_CLEANING);
     record.reshard.phase = RESHARD_IDLE;
     for (uint32_t i = 0;
-         m->staging.id != 0 && (source = meta_shard_of(m, m->staging.id, i)) != NULL;
-         i++) {
+         m->staging.id != 0 && (source = meta_shard_of(m, m->staging.id, i)) != NULL; i++) {
         /* `sennit recover` replaces a lost source with a shard that has no history. */
         if (meta_reshard_successor(m, source->group) == 0)
             record_clear_shard(out->effects, source);

@@ -19,8 +19,7 @@ enum {
 /* ---- commands ---- */
 /* Returns the new keyspace of the running ADOPT if it has this name and has not reached
  * its cutover. Otherwise returns NULL. */
-const struct meta_keyspace *meta_reshard_adopting(const struct meta *m,
-                                                  struct bytes name);
+const struct meta_keyspace *meta_reshard_adopting(const struct meta *m, struct bytes name);
 /* Writes a TRYAGAIN error and returns true if a running resharding forbids changes to the
  * keyspace. */
 bool meta_reshard_forbids(const struct meta *m, uint32_t keyspace, struct reply *reply);
@@ -42,8 +41,7 @@ void meta_reshard_abandon(const struct meta *m, struct meta_change *out);
 void meta_reshard_restart(const struct meta *m, const struct meta_judge *judge,
                           enum reshard_failure cause, struct meta_change *out);
 /* Drops the destinations and ends the resharding. */
-void meta_reshard_cancel(const struct meta *m, enum reshard_failure cause,
-                         struct meta_change *out);
+void meta_reshard_cancel(const struct meta *m, enum reshard_failure cause, struct meta_change *out);
 /* Gives the destinations to the keyspace. Every source must have reported the END of the
  * running round, and every destination must have started (meta_unborn()). */
 void meta_reshard_cut_over(const struct meta *m, const struct meta_judge *judge,

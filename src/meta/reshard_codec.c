@@ -48,8 +48,7 @@ struct meta_keyspace reshard_record_staging(const struct reshard_record *record)
     else
         return (struct meta_keyspace){.id = 0};
     /* No user's keyspace can have a "~" in its name. */
-    snprintf(name, sizeof name, "%.*s~%u", STAGING_STEM_MAX, record->planned.name.at,
-             k.id);
+    snprintf(name, sizeof name, "%.*s~%u", STAGING_STEM_MAX, record->planned.name.at, k.id);
     meta_text_set(&k.name, bytes_of_str(name));
     return k;
 }
@@ -61,8 +60,7 @@ struct reshard_record reshard_record_of(const struct meta *m)
 
 /* ---- writing ---- */
 
-static void put_shards(struct buf *out, struct group_list sources,
-                       struct group_range destinations)
+static void put_shards(struct buf *out, struct group_list sources, struct group_range destinations)
 {
     buf_put_u32(out, destinations.first.v);
     buf_put_u32(out, destinations.n);
@@ -129,8 +127,8 @@ void reshard_cutover_clear(struct buf *effects, const struct meta_cutover *cutov
 {
     char key[CUTOVER_KEY_MAX];
 
-    effect_encode(effects, &(struct effect){.kind = EFFECT_CLEAR,
-                                            .key = cutover_key(key, cutover)});
+    effect_encode(effects,
+                  &(struct effect){.kind = EFFECT_CLEAR, .key = cutover_key(key, cutover)});
 }
 
 /* ---- reading ---- */
@@ -157,8 +155,7 @@ static bool get_shards(struct meta *m, struct cursor *in, struct group_list *sou
 {
     uint32_t n;
 
-    if (!get_u32(in, &destinations->first.v) || !get_u32(in, &destinations->n) ||
-        !get_u32(in, &n))
+    if (!get_u32(in, &destinations->first.v) || !get_u32(in, &destinations->n) || !get_u32(in, &n))
         return false;
     if (!is_shard_count(destinations->n) || !is_shard_count(n) ||
         destinations->first.v == META_GROUP || cursor_left(in) < n * sizeof(uint32_t))
@@ -187,15 +184,12 @@ static bool get_resharding(struct meta *m, struct cursor *in, struct reshard_rec
     struct meta_keyspace former;
     uint8_t phase, kind, failure, cancelled;
 
-    if (!get_u32(in, &r->id) || r->id == 0 ||
-        !get_enum(in, 0, RESHARD_PHASE_END, &phase) ||
+    if (!get_u32(in, &r->id) || r->id == 0 || !get_enum(in, 0, RESHARD_PHASE_END, &phase) ||
         !get_enum(in, 1, RESHARD_KIND_END, &kind) ||
-        !get_enum(in, 0, RESHARD_FAILURE_END, &failure) ||
-        !get_enum(in, 0, 2, &cancelled))
+        !get_enum(in, 0, RESHARD_FAILURE_END, &failure) || !get_enum(in, 0, 2, &cancelled))
         return false;
     if (!get_u32(in, &r->staging) || r->staging < r->id || !get_u32(in, &r->attempt) ||
-        !get_shards(m, in, &r->sources, &r->destinations) ||
-        !get_keyspace(in, &out->planned))
+        !get_shards(m, in, &r->sources, &r->destinations) || !get_keyspace(in, &out->planned))
         return false;
     r->phase = (enum reshard_phase)phase;
     r->kind = (enum reshard_kind)kind;
@@ -215,8 +209,7 @@ bool reshard_record_apply(struct meta *m, struct bytes value)
     struct reshard_record record = {.reshard.id = 0};
 
     if (!record_get_version(&in) || !get_u64(&in, &record.reshard.round)) return false;
-    if ((cursor_left(&in) > 0 && !get_resharding(m, &in, &record)) ||
-        cursor_left(&in) > 0) {
+    if ((cursor_left(&in) > 0 && !get_resharding(m, &in, &record)) || cursor_left(&in) > 0) {
         list_free(m, record.reshard.sources);
         return false;
     }
@@ -242,9 +235,7 @@ static void resize_history(struct meta *m, uint32_t n)
     const size_t size = sizeof *m->cutovers;
 
     if (n == 0) mem_free(m->mem, m->cutovers, m->n_cutovers * size);
-    m->cutovers = n == 0
-                      ? NULL
-                      : mem_resize(m->mem, m->cutovers, m->n_cutovers * size, n * size);
+    m->cutovers = n == 0 ? NULL : mem_resize(m->mem, m->cutovers, m->n_cutovers * size, n * size);
     m->n_cutovers = n;
 }
 
@@ -252,11 +243,9 @@ void reshard_cutover_remove(struct meta *m, uint32_t first_destination)
 {
     const uint32_t at = cutover_index(m, first_destination);
 
-    if (at == m->n_cutovers || m->cutovers[at].destinations.first.v != first_destination)
-        return;
+    if (at == m->n_cutovers || m->cutovers[at].destinations.first.v != first_destination) return;
     list_free(m, m->cutovers[at].sources);
-    memmove(&m->cutovers[at], &m->cutovers[at + 1],
-            (m->n_cutovers - at - 1) * sizeof *m->cutovers);
+    memmove(&m->cutovers[at], &m->cutovers[at + 1], (m->n_cutovers - at - 1) * sizeof *m->cutovers);
     resize_history(m, m->n_cutovers - 1);
 }
 
@@ -270,10 +259,8 @@ bool reshard_cutover_apply(struct meta *m, uint32_t first_destination, struct by
         !get_u32(&in, &c.keyspace) || !get_u64(&in, &c.round) ||
         !get_shards(m, &in, &c.sources, &c.destinations))
         return false;
-    const bool has_valid_epoch = cursor_left(&in) == 0 ||
-                                 (get_u32(&in, &c.epoch) && c.epoch > 0);
-    if (!has_valid_epoch || cursor_left(&in) > 0 ||
-        c.destinations.first.v != first_destination) {
+    const bool has_valid_epoch = cursor_left(&in) == 0 || (get_u32(&in, &c.epoch) && c.epoch > 0);
+    if (!has_valid_epoch || cursor_left(&in) > 0 || c.destinations.first.v != first_destination) {
         list_free(m, c.sources);
         return false;
     }
@@ -282,8 +269,7 @@ bool reshard_cutover_apply(struct meta *m, uint32_t first_destination, struct by
     const uint32_t at = cutover_index(m, first_destination);
     resize_history(m, m->n_cutovers + 1);
     check(m->cutovers != NULL);
-    memmove(&m->cutovers[at + 1], &m->cutovers[at],
-            (m->n_cutovers - at - 1) * sizeof *m->cutovers);
+    memmove(&m->cutovers[at + 1], &m->cutovers[at], (m->n_cutovers - at - 1) * sizeof *m->cutovers);
     m->cutovers[at] = c;
     return true;
 }

@@ -29,8 +29,7 @@ void reshard_cutover_clear(struct buf *effects, const struct meta_cutover *cutov
 /* Each of these functions applies a stored value to `m`. A function returns false and
  * changes nothing if the value is malformed. */
 MUST_USE bool reshard_record_apply(struct meta *m, struct bytes value);
-MUST_USE bool reshard_cutover_apply(struct meta *m, uint32_t first_destination,
-                                    struct bytes value);
+MUST_USE bool reshard_cutover_apply(struct meta *m, uint32_t first_destination, struct bytes value);
 /* Removes a cutover from the history in `m`, if it is there. */
 void reshard_cutover_remove(struct meta *m, uint32_t first_destination);
 /* Frees the memory that the records of resharding use in `m`. */

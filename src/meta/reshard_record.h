@@ -39,7 +39,7 @@ static inline bool group_range_has(struct group_range range, struct group_id gro
 
 enum reshard_kind {
     RESHARD_SHARDS = 1, /* All keys of a keyspace move to a different number of shards. */
-    RESHARD_ADOPT, /* A new keyspace takes the keys with its prefix from `default`. */
+    RESHARD_ADOPT,      /* A new keyspace takes the keys with its prefix from `default`. */
     RESHARD_KIND_END,
 };
 

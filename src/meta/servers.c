@@ -24,8 +24,7 @@ static int shown(struct bytes b)
     return (int)(b.len < META_NAME_MAX ? b.len : META_NAME_MAX);
 }
 
-static const struct meta_server *named(const struct meta *m, struct bytes name,
-                                       struct reply *reply)
+static const struct meta_server *named(const struct meta *m, struct bytes name, struct reply *reply)
 {
     const struct meta_server *s = meta_server_named(m, name);
 
@@ -108,23 +107,20 @@ static bool regions_allow_leaving(const struct leaving *l, const struct meta_key
     const uint32_t rest = count_rest_in_regions(l, &k->policy, &alive);
     const uint32_t voters = place_voters(rest, k->policy.replicas, sites);
     if (rest == 0)
-        reply_errorf(
-            l->reply,
-            "ERR the REGIONS of keyspace '%s' allow no other server to take over "
-            "from '%s'; start another server in region '%s', or change REGIONS",
-            k->name.at, name, k->policy.regions[0].name);
+        reply_errorf(l->reply,
+                     "ERR the REGIONS of keyspace '%s' allow no other server to take over "
+                     "from '%s'; start another server in region '%s', or change REGIONS",
+                     k->name.at, name, k->policy.regions[0].name);
     else if (!sites && alive <= voters / 2)
-        reply_errorf(
-            l->reply,
-            "ERR only %u of the %u other servers that may vote for keyspace '%s' "
-            "are reachable, which is not a majority; start the others first",
-            alive, rest, k->name.at);
+        reply_errorf(l->reply,
+                     "ERR only %u of the %u other servers that may vote for keyspace '%s' "
+                     "are reachable, which is not a majority; start the others first",
+                     alive, rest, k->name.at);
     else if (voters < now && !l->server.shrink)
-        reply_errorf(
-            l->reply,
-            "ERR without '%s' the REGIONS of keyspace '%s' allow %u voter%s instead "
-            "of %u; start another server in the same region first, or add SHRINK",
-            name, k->name.at, voters, voters == 1 ? "" : "s", now);
+        reply_errorf(l->reply,
+                     "ERR without '%s' the REGIONS of keyspace '%s' allow %u voter%s instead "
+                     "of %u; start another server in the same region first, or add SHRINK",
+                     name, k->name.at, voters, voters == 1 ? "" : "s", now);
     else
         return true;
     return false;
@@ -152,8 +148,7 @@ static bool may_leave(const struct leaving *l)
             continue;
         }
         const bool sites = meta_has_sites(l->m, s);
-        const uint32_t voters = place_voters(rest, k != NULL ? k->policy.replicas : 3,
-                                             sites);
+        const uint32_t voters = place_voters(rest, k != NULL ? k->policy.replicas : 3, sites);
         const uint32_t now = k != NULL         ? voters_if_staying(l, k, s)
                              : s->n_voters < 3 ? s->n_voters
                                                : 3;
@@ -165,19 +160,17 @@ static bool may_leave(const struct leaving *l)
             return false;
         }
         if (voters >= now || l->server.shrink) continue;
-        reply_errorf(
-            l->reply,
-            "ERR without '%s' there are %u servers for keyspace '%s', which would have "
-            "%u voter%s instead of %u; start another server first, or add SHRINK",
-            name, rest, k != NULL ? k->name.at : "(meta)", voters, voters == 1 ? "" : "s",
-            now);
+        reply_errorf(l->reply,
+                     "ERR without '%s' there are %u servers for keyspace '%s', which would have "
+                     "%u voter%s instead of %u; start another server first, or add SHRINK",
+                     name, rest, k != NULL ? k->name.at : "(meta)", voters, voters == 1 ? "" : "s",
+                     now);
         return false;
     }
     return true;
 }
 
-static void leave(struct leaving *l, enum meta_server_state state,
-                  struct meta_change *out)
+static void leave(struct leaving *l, enum meta_server_state state, struct meta_change *out)
 {
     if (!may_leave(l)) return;
     l->server.state = state;
@@ -218,8 +211,7 @@ static void on_replace(struct leaving *l, const struct bytes *args, uint32_t n_a
     const struct meta_server *next = named(l->m, args[3], l->reply);
 
     if (next == NULL) return;
-    if (next->id.v == l->server.id.v || next->state != SERVER_ACTIVE ||
-        !is_alive(l, next->id)) {
+    if (next->id.v == l->server.id.v || next->state != SERVER_ACTIVE || !is_alive(l, next->id)) {
         reply_errorf(l->reply,
                      "ERR '%s' can't take over: it is unreachable, is draining, or is "
                      "the server being replaced",
@@ -277,15 +269,14 @@ static const struct subcommand {
 };
 
 void meta_server_command(const struct meta *m, const struct meta_judge *judge,
-                         const struct bytes *args, uint32_t n_args,
-                         struct meta_change *out, struct reply *reply)
+                         const struct bytes *args, uint32_t n_args, struct meta_change *out,
+                         struct reply *reply)
 {
     for (size_t i = 0; i < sizeof subcommands / sizeof *subcommands; i++) {
         const struct subcommand *sub = &subcommands[i];
         if (n_args < 2 || !bytes_equal_nocase(args[1], sub->name)) continue;
         if (n_args < sub->args_min || n_args > sub->args_max) {
-            reply_errorf(reply, "ERR wrong number of arguments for 'server|%s' command",
-                         sub->name);
+            reply_errorf(reply, "ERR wrong number of arguments for 'server|%s' command", sub->name);
             return;
         }
         const struct meta_server *server = named(m, args[2], reply);
@@ -294,15 +285,14 @@ void meta_server_command(const struct meta *m, const struct meta_judge *judge,
         sub->run(&l, args, n_args, out);
         return;
     }
-    reply_error(
-        reply,
-        "ERR unknown subcommand of SERVER; use LIST, DRAIN, REMOVE, REPLACE or ACTIVATE");
+    reply_error(reply,
+                "ERR unknown subcommand of SERVER; use LIST, DRAIN, REMOVE, REPLACE or ACTIVATE");
 }
 
 /* ---- the feature level ---- */
 
-bool meta_raise(const struct meta *m, uint32_t (*speaks)(void *ctx, struct server_id id),
-                void *ctx, struct meta_change *out)
+bool meta_raise(const struct meta *m, uint32_t (*speaks)(void *ctx, struct server_id id), void *ctx,
+                struct meta_change *out)
 {
     struct meta_cluster cluster = m->cluster;
     uint32_t all = UINT32_MAX;
@@ -319,8 +309,7 @@ bool meta_raise(const struct meta *m, uint32_t (*speaks)(void *ctx, struct serve
 
 /* ---- sennit recover ---- */
 
-static void only_this_server(const struct meta *m, struct server_id self,
-                             struct meta_change *out)
+static void only_this_server(const struct meta *m, struct server_id self, struct meta_change *out)
 {
     for (uint32_t i = 0; i < m->n_servers; i++) {
         struct meta_server server = *m->servers[i];

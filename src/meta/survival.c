@@ -40,14 +40,13 @@ static enum region_loss loss_of_meta_shard(const struct meta *m, struct bytes re
     if (s == NULL || !has_other_server) return REGION_LOSS_ALL_DATA;
     const uint32_t lost = count_in(m, s->voters, s->n_voters, region);
     if (lost == 0) return REGION_LOSS_NO_EFFECT;
-    return s->n_voters - lost > s->n_voters / 2u ? REGION_LOSS_FAILOVER
-                                                 : REGION_LOSS_NEEDS_RECOVER;
+    return s->n_voters - lost > s->n_voters / 2u ? REGION_LOSS_FAILOVER : REGION_LOSS_NEEDS_RECOVER;
 }
 
 /* Returns whether a MODE raft or primary shard can elect a leader and acknowledge writes
  * with only this many of its voters and learners. */
-static bool can_continue(const struct policy *p, const struct meta_shard *s,
-                         uint32_t voters, uint32_t learners)
+static bool can_continue(const struct policy *p, const struct meta_shard *s, uint32_t voters,
+                         uint32_t learners)
 {
     const struct raft_rules rules = meta_rules(p, s->n_voters);
     const uint32_t electors = rules.copies > 0 ? s->n_voters - rules.copies + 1u
@@ -65,20 +64,16 @@ static enum region_loss loss_of_shard(const struct meta *m, const struct policy 
                                       const struct meta_shard *s, struct bytes region)
 {
     const uint32_t voters = s->n_voters - count_in(m, s->voters, s->n_voters, region);
-    const uint32_t learners = s->n_learners -
-                              count_in(m, s->learners, s->n_learners, region);
+    const uint32_t learners = s->n_learners - count_in(m, s->learners, s->n_learners, region);
 
     if (voters == s->n_voters && learners == s->n_learners) return REGION_LOSS_NO_EFFECT;
-    if (voters == 0 && (learners == 0 || p->mode == MODE_PAXOS))
-        return REGION_LOSS_ALL_DATA;
+    if (voters == 0 && (learners == 0 || p->mode == MODE_PAXOS)) return REGION_LOSS_ALL_DATA;
     if (p->mode == MODE_MULTI) return REGION_LOSS_RECENT_WRITES;
     if (p->mode == MODE_PAXOS)
-        return voters > s->n_voters / 2u ? REGION_LOSS_NO_EFFECT
-                                         : REGION_LOSS_NEEDS_RECOVER;
+        return voters > s->n_voters / 2u ? REGION_LOSS_NO_EFFECT : REGION_LOSS_NEEDS_RECOVER;
     if (!can_continue(p, s, voters, learners))
-        return loss_of_meta_shard(m, region) <= REGION_LOSS_FAILOVER
-                   ? REGION_LOSS_NEEDS_FORCE
-                   : REGION_LOSS_NEEDS_RECOVER;
+        return loss_of_meta_shard(m, region) <= REGION_LOSS_FAILOVER ? REGION_LOSS_NEEDS_FORCE
+                                                                     : REGION_LOSS_NEEDS_RECOVER;
     if (count_in(m, &s->lead, 1, region) == 0) return REGION_LOSS_NO_EFFECT;
     return p->mode == MODE_PRIMARY && p->ack == ACK_ASYNC ? REGION_LOSS_RECENT_WRITES
                                                           : REGION_LOSS_FAILOVER;
@@ -98,8 +93,7 @@ enum region_loss meta_region_loss(const struct meta *m, const struct meta_keyspa
     return worst;
 }
 
-uint32_t meta_region_missing(const struct meta *m, const struct meta_keyspace *k,
-                             uint32_t row)
+uint32_t meta_region_missing(const struct meta *m, const struct meta_keyspace *k, uint32_t row)
 {
     check(row < k->policy.n_regions);
 
@@ -115,8 +109,8 @@ uint32_t meta_region_missing(const struct meta *m, const struct meta_keyspace *k
     return wanted - fewest;
 }
 
-static bool has_unlisted(const struct meta *m, const struct policy *p,
-                         const struct server_id *ids, uint32_t n)
+static bool has_unlisted(const struct meta *m, const struct policy *p, const struct server_id *ids,
+                         uint32_t n)
 {
     for (uint32_t i = 0; i < n; i++)
         if (regions_row(p, meta_region_of(m, ids[i])) == p->n_regions) return true;
@@ -132,7 +126,6 @@ uint32_t meta_region_misplaced(const struct meta *m, const struct meta_keyspace 
     if (p->n_regions == 0) return 0;
     for (uint32_t i = 0; (s = meta_shard_of(m, k->id, i)) != NULL; i++)
         n += has_unlisted(m, p, s->voters, s->n_voters) ||
-             has_unlisted(m, p, s->learners, s->n_learners) ||
-             has_unlisted(m, p, s->old, s->n_old);
+             has_unlisted(m, p, s->learners, s->n_learners) || has_unlisted(m, p, s->old, s->n_old);
     return n;
 }

@@ -38,8 +38,7 @@ uint32_t meta_regions(const struct meta *m, struct bytes out[META_SERVERS_MAX]);
 enum region_loss meta_region_loss(const struct meta *m, const struct meta_keyspace *k,
                                   struct bytes region);
 /* Returns how many replicas the worst shard of `k` lacks in k->policy.regions[row]. */
-uint32_t meta_region_missing(const struct meta *m, const struct meta_keyspace *k,
-                             uint32_t row);
+uint32_t meta_region_missing(const struct meta *m, const struct meta_keyspace *k, uint32_t row);
 /* Returns the number of shards of `k` that may still have a replica in a region that
  * REGIONS does not list. Returns 0 for a keyspace without REGIONS. */
 uint32_t meta_region_misplaced(const struct meta *m, const struct meta_keyspace *k);

@@ -28,8 +28,7 @@ struct cursor meta_users_open(struct bytes record)
 
 bool meta_users_next(struct cursor *in, struct meta_user *out)
 {
-    return get_blob(in, &out->name) && get_u64(in, &out->created) &&
-           get_blob(in, &out->encoded);
+    return get_blob(in, &out->name) && get_u64(in, &out->created) && get_blob(in, &out->encoded);
 }
 
 bool meta_users_is_valid(struct bytes record)
@@ -57,14 +56,12 @@ struct acl_user *meta_users_load(struct mem *mem, struct bytes record, struct by
     struct meta_user stored;
 
     for (struct cursor in = meta_users_open(record); meta_users_next(&in, &stored);)
-        if (bytes_equal(stored.name, name))
-            return acl_user_decode(mem, name, stored.encoded);
+        if (bytes_equal(stored.name, name)) return acl_user_decode(mem, name, stored.encoded);
 
     struct acl_user *user = acl_user_new(mem, name);
     struct buf why = buf_new(mem);
     const bool is_applied = !bytes_equal(name, META_USER_DEFAULT) ||
-                            acl_user_apply(user, rules, sizeof rules / sizeof *rules,
-                                           &why);
+                            acl_user_apply(user, rules, sizeof rules / sizeof *rules, &why);
     check(is_applied);
     buf_free(&why);
     return user;
@@ -127,11 +124,9 @@ static void copy_rest(struct change *c, struct cursor in)
 }
 
 /* Adds `user` in place of the `existing` user, which may be NULL. */
-static void put_in_place(struct change *c, struct meta_user user,
-                         const struct meta_user *existing)
+static void put_in_place(struct change *c, struct meta_user user, const struct meta_user *existing)
 {
-    user.created = existing != NULL ? existing->created
-                                    : meta_users_revision(c->record) + 1;
+    user.created = existing != NULL ? existing->created : meta_users_revision(c->record) + 1;
     put_user(c, user);
 }
 
@@ -252,11 +247,9 @@ static bool restore_users(struct change *c, struct bytes dump, bool replace)
             report_kept(c, user.name);
             continue;
         }
-        const bool opens = exists && is_open &&
-                           bytes_equal(user.name, META_USER_DEFAULT) &&
+        const bool opens = exists && is_open && bytes_equal(user.name, META_USER_DEFAULT) &&
                            !(inspect(c->mem, existing, &was_open) && was_open);
-        if (exists && (opens || !replace) &&
-            !bytes_equal(user.encoded, existing.encoded)) {
+        if (exists && (opens || !replace) && !bytes_equal(user.encoded, existing.encoded)) {
             user = existing;
             report_kept(c, user.name);
         }
@@ -271,10 +264,8 @@ static bool evaluate(struct change *c, const struct bytes *args, uint32_t n_args
     const bool replace = n_args == 4 && bytes_equal_nocase(args[3], "replace");
 
     if (n_args < 3) return refuse(c, error_row(ERROR_SYNTAX)->text);
-    if (bytes_equal_nocase(args[1], "setuser"))
-        return set_user(c, args[2], args + 3, n_args - 3);
-    if (bytes_equal_nocase(args[1], "deluser"))
-        return delete_users(c, args + 2, n_args - 2);
+    if (bytes_equal_nocase(args[1], "setuser")) return set_user(c, args[2], args + 3, n_args - 3);
+    if (bytes_equal_nocase(args[1], "deluser")) return delete_users(c, args + 2, n_args - 2);
     if (bytes_equal_nocase(args[1], "restore") && (n_args == 3 || replace))
         return restore_users(c, args[2], replace);
     return refuse(c, error_row(ERROR_SYNTAX)->text);
@@ -299,8 +290,8 @@ const char *meta_users_refusal(const struct meta *m)
 }
 
 void meta_users_command(const struct meta *m, struct bytes record, bool has_password_file,
-                        const struct bytes *args, uint32_t n_args,
-                        struct meta_change *out, struct reply *reply)
+                        const struct bytes *args, uint32_t n_args, struct meta_change *out,
+                        struct reply *reply)
 {
     struct change c = {.mem = m->mem,
                        .record = record,

@@ -49,5 +49,5 @@ const char *meta_users_refusal(const struct meta *m);
  * appends any update to `out` and writes a reply. On failure, writes only an error.
  * `has_password_file` says whether password-file protects the user `default`. */
 void meta_users_command(const struct meta *m, struct bytes record, bool has_password_file,
-                        const struct bytes *args, uint32_t n_args,
-                        struct meta_change *out, struct reply *reply);
+                        const struct bytes *args, uint32_t n_args, struct meta_change *out,
+                        struct reply *reply);

@@ -77,10 +77,8 @@ void warnings_of_swap(const struct meta *m, const uint32_t databases[2], struct 
     }
     for (uint32_t i = 0; i < 2; i++) {
         if (!regions_are_widened(&k[i]->policy, &k[1 - i]->policy)) continue;
-        buf_putf(
-            out,
-            "after SWAPDB, new keys of database %u can be stored in regions outside ",
-            databases[i]);
+        buf_putf(out, "after SWAPDB, new keys of database %u can be stored in regions outside ",
+                 databases[i]);
         regions_print(out, &k[i]->policy);
         buf_put_u8(out, '\n');
     }
@@ -94,8 +92,8 @@ static bool can_lose_writes(const struct policy *p)
 }
 
 /* Warns of default values that give the existing keys weaker guarantees. */
-static void warn_of_defaults(const struct keyspace_transition *t,
-                             struct command_line line, struct buf *out)
+static void warn_of_defaults(const struct keyspace_transition *t, struct command_line line,
+                             struct buf *out)
 {
     const struct policy *before = &t->before, *after = &t->after;
     const char *name = t->name.at;
@@ -112,9 +110,8 @@ static void warn_of_defaults(const struct keyspace_transition *t,
                  "keyspace %s gets READ any by default, so reads can be stale; add READ "
                  "to choose\n",
                  name);
-    if (t->kind == TRANSITION_ALTER && before->maxmemory_bytes > 0 &&
-        after->maxmemory_bytes == 0 && after->evict != EVICT_NONE &&
-        !has_option(line, "evict"))
+    if (t->kind == TRANSITION_ALTER && before->maxmemory_bytes > 0 && after->maxmemory_bytes == 0 &&
+        after->evict != EVICT_NONE && !has_option(line, "evict"))
         buf_putf(out,
                  "keyspace %s keeps EVICT %s, so without MAXMEMORY it evicts keys at its "
                  "share of --memory; add EVICT none for no limit\n",
@@ -126,13 +123,11 @@ static void warn_of_defaults(const struct keyspace_transition *t,
                  "keyspace %s gets REPLICAS %u by default, but keyspace default has %u; "
                  "add REPLICAS to choose\n",
                  name, after->replicas, before->replicas);
-    if (policy_limits_data(before) && !has_option(line, "maxmemory") &&
-        !has_option(line, "evict"))
-        buf_putf(
-            out,
-            "keyspace %s does not get the MAXMEMORY and EVICT of keyspace default, so "
-            "its size is unlimited; add these options to choose\n",
-            name);
+    if (policy_limits_data(before) && !has_option(line, "maxmemory") && !has_option(line, "evict"))
+        buf_putf(out,
+                 "keyspace %s does not get the MAXMEMORY and EVICT of keyspace default, so "
+                 "its size is unlimited; add these options to choose\n",
+                 name);
 }
 
 /* ---- the followers that ACK needs ---- */
@@ -148,19 +143,17 @@ static uint32_t possible_followers(const struct meta *m, const struct policy *p,
         const struct meta_server *s = m->servers[i];
         const uint32_t row = regions_row(p, meta_text_bytes(&s->region));
         if (s->id.v == without.v || s->state != SERVER_ACTIVE) continue;
-        if (p->n_regions > 0 &&
-            (row == p->n_regions || in_row[row]++ >= p->regions[row].count))
+        if (p->n_regions > 0 && (row == p->n_regions || in_row[row]++ >= p->regions[row].count))
             continue;
         members++;
         may_vote += p->n_regions == 0 || regions_row_votes(p, row);
     }
-    const uint32_t voters = place_voters(
-        may_vote, p->failover == FAILOVER_MANUAL ? 1 : p->replicas, false);
+    const uint32_t voters = place_voters(may_vote, p->failover == FAILOVER_MANUAL ? 1 : p->replicas,
+                                         false);
     return voters > 1 ? voters - 1 : members > 0 ? members - 1 : 0;
 }
 
-static bool lacks_followers(const struct meta *m, const struct policy *p,
-                            struct server_id without)
+static bool lacks_followers(const struct meta *m, const struct policy *p, struct server_id without)
 {
     return p->mode == MODE_PRIMARY && p->ack != ACK_ALL &&
            p->ack > possible_followers(m, p, without);
@@ -168,11 +161,10 @@ static bool lacks_followers(const struct meta *m, const struct policy *p,
 
 static void put_unwritable(const char *name, const struct policy *p, struct buf *out)
 {
-    buf_putf(
-        out,
-        "keyspace %s will refuse all writes, because too few servers are left for ACK "
-        "%u; add a server, or lower ACK\n",
-        name, p->ack);
+    buf_putf(out,
+             "keyspace %s will refuse all writes, because too few servers are left for ACK "
+             "%u; add a server, or lower ACK\n",
+             name, p->ack);
 }
 
 static void warn_of_leaving(const struct meta *m, struct bytes server, struct buf *out)
@@ -216,18 +208,16 @@ static bool splits_slots(const struct keyspace_transition *t)
 
 static bool takes_prefix(const struct keyspace_transition *t)
 {
-    return (t->kind == TRANSITION_CREATE || t->kind == TRANSITION_ADOPT) &&
-           !t->after.numbered;
+    return (t->kind == TRANSITION_CREATE || t->kind == TRANSITION_ADOPT) && !t->after.numbered;
 }
 
-static void warn_of_locks(const struct keyspace_transition *t, uint64_t locks,
-                          struct buf *out)
+static void warn_of_locks(const struct keyspace_transition *t, uint64_t locks, struct buf *out)
 {
     if (locks == 0)
         buf_putf(out, "clients of keyspace %s have used locks, ", t->name.at);
     else
-        buf_putf(out, "keyspace %s has %llu held lock%s, ", t->name.at,
-                 (unsigned long long)locks, plural(locks));
+        buf_putf(out, "keyspace %s has %llu held lock%s, ", t->name.at, (unsigned long long)locks,
+                 plural(locks));
     if (t->kind == TRANSITION_DROP)
         buf_putf(out, "which other clients can acquire immediately after the drop\n");
     else
@@ -235,26 +225,26 @@ static void warn_of_locks(const struct keyspace_transition *t, uint64_t locks,
                  policy_mode_name(t->after.mode));
 }
 
-static void warn_of_limit(const struct keyspace_transition *t,
-                          const struct keyspace_activity *a, struct buf *out)
+static void warn_of_limit(const struct keyspace_transition *t, const struct keyspace_activity *a,
+                          struct buf *out)
 {
     const unsigned long long limit = t->after.maxmemory_bytes;
 
     if (a->keys == 0 || (a->is_size_known && a->data_bytes <= limit)) return;
     /* The size of `default` includes the keys that an ADOPT leaves there. */
     if (a->is_size_known && t->kind == TRANSITION_ALTER)
-        buf_putf(out, "keyspace %s holds %llu bytes, which exceeds MAXMEMORY %llu, so ",
-                 t->name.at, (unsigned long long)a->data_bytes, limit);
+        buf_putf(out, "keyspace %s holds %llu bytes, which exceeds MAXMEMORY %llu, so ", t->name.at,
+                 (unsigned long long)a->data_bytes, limit);
     else
-        buf_putf(out, "if the existing keys of keyspace %s exceed MAXMEMORY %llu, ",
-                 t->name.at, limit);
+        buf_putf(out, "if the existing keys of keyspace %s exceed MAXMEMORY %llu, ", t->name.at,
+                 limit);
     buf_putf(out, "%s\n",
              t->after.evict == EVICT_NONE ? "writes fail with OOM"
                                           : "keys are evicted immediately");
 }
 
-static void warn_of_requests(const struct keyspace_transition *t,
-                             const struct keyspace_activity *a, struct buf *out)
+static void warn_of_requests(const struct keyspace_transition *t, const struct keyspace_activity *a,
+                             struct buf *out)
 {
     const uint64_t n = a->cross_slot_requests;
     const char *name = t->name.at;
@@ -269,26 +259,24 @@ static void warn_of_requests(const struct keyspace_transition *t,
     buf_putf(out, "clients of keyspace %s have sent ", name);
     if (t->kind == TRANSITION_ALTER) buf_putf(out, "%llu ", (unsigned long long)n);
     const char *s = t->kind == TRANSITION_ALTER ? plural(n) : "s";
-    buf_putf(
-        out,
-        "script%s or blocking command%s with keys in several hash slots; with %u "
-        "shards, such requests may fail with CROSSSLOT; use hash tags for such keys\n",
-        s, s, t->after.shards);
+    buf_putf(out,
+             "script%s or blocking command%s with keys in several hash slots; with %u "
+             "shards, such requests may fail with CROSSSLOT; use hash tags for such keys\n",
+             s, s, t->after.shards);
 }
 
-void warnings_of_activity(const struct keyspace_transition *t,
-                          const struct keyspace_activity *a, struct buf *out)
+void warnings_of_activity(const struct keyspace_transition *t, const struct keyspace_activity *a,
+                          struct buf *out)
 {
     if (ends_locks(t) && (a->locks > 0 || (a->uses_locks && t->kind == TRANSITION_ALTER)))
         warn_of_locks(t, a->locks, out);
     if (tightens_limit(t)) warn_of_limit(t, a, out);
     warn_of_requests(t, a, out);
     if (t->kind == TRANSITION_ADOPT && a->is_feed_read)
-        buf_putf(
-            out,
-            "clients have read the change feed of keyspace default, which reports the "
-            "moved keys as deleted; add keyspace %s to each mirror and feed reader\n",
-            t->name.at);
+        buf_putf(out,
+                 "clients have read the change feed of keyspace default, which reports the "
+                 "moved keys as deleted; add keyspace %s to each mirror and feed reader\n",
+                 t->name.at);
 }
 
 /* ---- commands ---- */
@@ -299,8 +287,7 @@ static bool read_transition(const struct meta *m, struct command_line line,
 {
     const struct meta_keyspace *fallback = meta_keyspace(m, KEYSPACE_DEFAULT);
     const bool creates = bytes_equal_nocase(line.args[1], "create");
-    const struct meta_keyspace *source = creates ? fallback
-                                                 : meta_keyspace_named(m, line.args[2]);
+    const struct meta_keyspace *source = creates ? fallback : meta_keyspace_named(m, line.args[2]);
 
     if (source == NULL || fallback == NULL || !meta_name_good(line.args[2])) return false;
     *t = (struct keyspace_transition){

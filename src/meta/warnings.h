@@ -11,12 +11,7 @@
 
 /* What a KEYSPACE command does to the options under which a set of keys is stored. */
 struct keyspace_transition {
-    enum {
-        TRANSITION_CREATE = 1,
-        TRANSITION_ADOPT,
-        TRANSITION_ALTER,
-        TRANSITION_DROP
-    } kind;
+    enum { TRANSITION_CREATE = 1, TRANSITION_ADOPT, TRANSITION_ALTER, TRANSITION_DROP } kind;
     struct meta_text name; /* The keyspace that the command names. */
     /* The keyspace that is responsible for the keys now: `default` for CREATE and ADOPT. */
     uint32_t source;
@@ -43,7 +38,7 @@ struct keyspace_activity {
 bool warnings_of_command(const struct meta *m, const struct bytes *args, uint32_t n_args,
                          struct keyspace_transition *transition, struct buf *out);
 /* Appends the warnings that depend on the keys, locks and requests of the source. */
-void warnings_of_activity(const struct keyspace_transition *t,
-                          const struct keyspace_activity *a, struct buf *out);
+void warnings_of_activity(const struct keyspace_transition *t, const struct keyspace_activity *a,
+                          struct buf *out);
 /* Appends the warnings for a SWAPDB. */
 void warnings_of_swap(const struct meta *m, const uint32_t databases[2], struct buf *out);

@@ -65,8 +65,7 @@ struct server_id meta_withdrawal_partner(const struct meta *m, const struct meta
     return ids[0].v == id.v ? ids[1] : ids[1].v == id.v ? ids[0] : none;
 }
 
-bool meta_keeps_data(const struct meta *m, const struct meta_shard *s,
-                     struct server_id id)
+bool meta_keeps_data(const struct meta *m, const struct meta_shard *s, struct server_id id)
 {
     for (uint8_t i = 0; i < s->n_voters; i++)
         if (s->voters[i].v == id.v) return true;
@@ -85,8 +84,7 @@ bool meta_leaves_few(const struct meta *m, const struct meta_shard *s)
 /* Returns the record `s` with the leaving replicas as members again. Every Paxos quorum
  * during the change included a majority of the old members, so a MODE paxos shard can return
  * to exactly those members. */
-static struct meta_shard with_change_cancelled(const struct meta *m,
-                                               const struct meta_shard *s)
+static struct meta_shard with_change_cancelled(const struct meta *m, const struct meta_shard *s)
 {
     struct meta_shard before = *s;
 
@@ -135,8 +133,7 @@ bool meta_readmit(const struct meta *m, struct group_id group, struct server_id 
 {
     const struct meta_shard *now = meta_shard(m, group);
 
-    if (now == NULL || now->version != version || !meta_is_withdrawn(now, id))
-        return false;
+    if (now == NULL || now->version != version || !meta_is_withdrawn(now, id)) return false;
     const bool has_acceptors = meta_has_acceptors(m, now);
     struct meta_shard next = *now;
     if (are_leaving(now)) {

@@ -34,8 +34,7 @@ struct server_id meta_withdrawal_partner(const struct meta *m, const struct meta
                                          struct server_id id);
 /* Returns whether server `id` is to have the shard's data after the current membership change.
  * A MODE paxos learner receives no writes. */
-bool meta_keeps_data(const struct meta *m, const struct meta_shard *s,
-                     struct server_id id);
+bool meta_keeps_data(const struct meta *m, const struct meta_shard *s, struct server_id id);
 /* Returns whether the shard is in a membership change that removes a replica and leaves at
  * most two, and that is not part of a rebuild. */
 bool meta_leaves_few(const struct meta *m, const struct meta_shard *s);

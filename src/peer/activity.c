@@ -71,7 +71,6 @@ void peers_check_connections(struct server *s)
     while (hmap_next(&all->conns, &at, &key, &value)) {
         struct peer_conn *c = value;
         if (trims) trim_if_quiet(s, c);
-        if (s->now.ns >= c->ping_at.ns || c->transmit.has_window)
-            peer_conn_activate(s, c);
+        if (s->now.ns >= c->ping_at.ns || c->transmit.has_window) peer_conn_activate(s, c);
     }
 }

@@ -41,15 +41,13 @@ static void postpone_timeouts(struct server *s, struct bytes groups)
 
 bool backlog_message(struct server *s, struct bytes body)
 {
-    if (body.len % sizeof(uint32_t) != 0 || body.len / sizeof(uint32_t) > GROUPS_MAX)
-        return false;
+    if (body.len % sizeof(uint32_t) != 0 || body.len / sizeof(uint32_t) > GROUPS_MAX) return false;
     postpone_timeouts(s, body);
     return true;
 }
 
 /* Returns whether a request may wait for the messages in queue `q` to server `to`. */
-static bool delays_requests(const struct server *s, const struct send_queue *q,
-                            struct server_id to)
+static bool delays_requests(const struct server *s, const struct send_queue *q, struct server_id to)
 {
     const struct shard *shard = group_state_replica(server_group_state_find(s, q->group));
     struct raft_peer follower;
@@ -62,8 +60,7 @@ static bool delays_requests(const struct server *s, const struct send_queue *q,
            (follower.voter || (raft_answers_early(raft) && !raft_answers_at_once(raft)));
 }
 
-static void add_backlogs(const struct server *s, const struct peer_conn *c,
-                         struct buf *groups)
+static void add_backlogs(const struct server *s, const struct peer_conn *c, struct buf *groups)
 {
     uint64_t at = 0, key;
     void *value;

@@ -14,8 +14,7 @@ enum { REQUEST_GRACE_MS = 1000 };
 
 static void move(const struct server *s, struct instant *heard, uint64_t ns)
 {
-    if (heard->ns != 0)
-        heard->ns = s->now.ns - heard->ns > ns ? heard->ns + ns : s->now.ns;
+    if (heard->ns != 0) heard->ns = s->now.ns - heard->ns > ns ? heard->ns + ns : s->now.ns;
 }
 
 static void excuse_connections(struct server *s, struct peer *p, uint64_t ns)
@@ -43,14 +42,12 @@ static bool depends_on(const struct server *s, struct group_id group, struct ser
     const struct meta_shard *shard = meta_shard(&s->meta, group);
 
     return id.v == s->identity.server.v || shard == NULL ||
-           is_among(shard->voters, shard->n_voters, id) ||
-           is_among(shard->old, shard->n_old, id);
+           is_among(shard->voters, shard->n_voters, id) || is_among(shard->old, shard->n_old, id);
 }
 
 /* Moves the Raft timers that wait for server `id` by `ns`, and postpones the timeouts of
  * requests. `total_ns` is the duration of that server's long iteration so far. */
-static void excuse_groups(struct server *s, struct server_id id, uint64_t ns,
-                          uint64_t total_ns)
+static void excuse_groups(struct server *s, struct server_id id, uint64_t ns, uint64_t total_ns)
 {
     const struct instant until = {s->now.ns + total_ns + REQUEST_GRACE_MS * MS_NS};
 
@@ -88,8 +85,8 @@ void server_was_busy(struct server *s, uint64_t ns)
 
 /* ---- notices ---- */
 
-static void put_notice(const struct server *s, const struct peer_conn *c,
-                       struct server_id busy, struct buf *out)
+static void put_notice(const struct server *s, const struct peer_conn *c, struct server_id busy,
+                       struct buf *out)
 {
     const struct frame head = peer_frame_head(s, c, FRAME_BUSY);
     const size_t at = frame_begin(out, &head);

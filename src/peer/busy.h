@@ -32,5 +32,4 @@ struct peer_conn;
 void busy_prepare_notices(struct server *s);
 /* Handles the body of a FRAME_BUSY that arrived on `c`. Returns false if the body is
  * malformed. */
-MUST_USE bool busy_on_notice(struct server *s, const struct peer_conn *c,
-                             struct bytes body);
+MUST_USE bool busy_on_notice(struct server *s, const struct peer_conn *c, struct bytes body);

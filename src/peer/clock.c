@@ -154,8 +154,7 @@ static void leap(struct clock *c, struct instant now, int64_t offset_ms)
 /* Returns the earliest of the servers' wall clocks that is not before the last saved
  * cluster time. The earliest is the safe choice, because expiring a key late is
  * harmless. */
-static int64_t earliest(const struct clock *c, struct instant now,
-                        const struct clock_poll *p)
+static int64_t earliest(const struct clock *c, struct instant now, const struct clock_poll *p)
 {
     uint32_t i = 0;
 
@@ -179,10 +178,7 @@ static void agree_first(struct clock *c, struct instant now, const struct clock_
     const bool most = most_agree(p, middle_ms, members, bound_ms);
     c->agreed = p->n_times > 0 || most || p->n_walls >= members || now.ns >= c->until.ns;
     const bool in_middle = most || (c->agreed && p->n_walls % 2 == 1);
-    leap(c, now,
-         p->n_times > 0 ? middle_time(p)
-         : in_middle    ? middle_ms
-                        : earliest(c, now, p));
+    leap(c, now, p->n_times > 0 ? middle_time(p) : in_middle ? middle_ms : earliest(c, now, p));
     c->from_walls = p->n_times == 0 && in_middle;
     if (!c->agreed) return;
     c->settled.ns = now.ns + SETTLE_MS * MS_NS;
@@ -190,8 +186,7 @@ static void agree_first(struct clock *c, struct instant now, const struct clock_
     c->first_delay_ms = to_ms(now) - to_ms(c->begun);
 }
 
-static void jump_forward(struct clock *c, struct instant now, int64_t offset_ms,
-                         int64_t bound_ms)
+static void jump_forward(struct clock *c, struct instant now, int64_t offset_ms, int64_t bound_ms)
 {
     const int64_t behind_ms = offset_ms - c->offset_ms;
 
@@ -230,8 +225,8 @@ static void judge(struct clock *c, int64_t middle_ms, int64_t bound_ms, int64_t 
                                                 : CLOCK_GOOD;
 }
 
-void clock_agree(struct clock *c, struct instant now, struct clock_poll *p,
-                 uint32_t members, int64_t bound_ms)
+void clock_agree(struct clock *c, struct instant now, struct clock_poll *p, uint32_t members,
+                 int64_t bound_ms)
 {
     put_in_order(p->walls, &p->n_walls, c->wall_ms);
     const bool most = members > 0 && p->n_walls > members / 2;

@@ -131,8 +131,7 @@ void clock_begin(struct clock *c, struct instant now, struct wall wall);
 
 /* Records the local wall clock and returns the cluster time. Called in every event loop
  * iteration; all other clock work runs less often. */
-static inline struct wall clock_time(struct clock *c, struct instant now,
-                                     struct wall wall)
+static inline struct wall clock_time(struct clock *c, struct instant now, struct wall wall)
 {
     const int64_t now_ms = (int64_t)(now.ns / MS_NS), ms = now_ms + c->offset_ms;
 
@@ -160,8 +159,8 @@ void clock_poll_add(struct clock_poll *p, const struct clock_heard *h);
 /* Updates the cluster time and the clock state from the other servers' clocks, which are
  * collected in `p`. `members` is the cluster size including this server, or 0 if there is
  * no cluster yet. `bound_ms` is --max-clock-skew. */
-void clock_agree(struct clock *c, struct instant now, struct clock_poll *p,
-                 uint32_t members, int64_t bound_ms);
+void clock_agree(struct clock *c, struct instant now, struct clock_poll *p, uint32_t members,
+                 int64_t bound_ms);
 
 /* Returns whether the cluster time was first agreed so recently that it may still jump
  * forward. The first clock readings may have been delayed, and faster ones correct the

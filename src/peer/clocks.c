@@ -84,13 +84,11 @@ static int job_run(struct kv_job *job, struct kv_txn *txn)
 static void save(struct server *s)
 {
     if (!s->peer->clock.agreed || !are_told(s) || s->peer->clock_job != NULL) return;
-    if (s->peer->clock_saved_at.ns != 0 &&
-        s->now.ns < s->peer->clock_saved_at.ns + SAVE_MS * MS_NS)
+    if (s->peer->clock_saved_at.ns != 0 && s->now.ns < s->peer->clock_saved_at.ns + SAVE_MS * MS_NS)
         return;
     s->peer->clock_saved_at = s->now;
     s->peer->clock_job = mem_zero(s->mem, sizeof *s->peer->clock_job);
-    store_u64le(s->peer->clock_job->value,
-                (uint64_t)clock_say(&s->peer->clock, s->now).time_ms);
+    store_u64le(s->peer->clock_job->value, (uint64_t)clock_say(&s->peer->clock, s->now).time_ms);
     s->peer->clock_job->job = (struct kv_job){
         .run = job_run, .writes = true, .ops = s->config.kv.ops, .id = ++s->next_job};
     server_act(s, SERVER_JOB)->job = &s->peer->clock_job->job;
@@ -121,11 +119,9 @@ void clocks_tell(struct server *s, struct server_id to)
     size_t start;
 
     if (!are_told(s)) return;
-    struct buf *body = peer_say(s, to, (struct group_id){META_GROUP}, MESSAGE_CLOCK,
-                                &start);
+    struct buf *body = peer_say(s, to, (struct group_id){META_GROUP}, MESSAGE_CLOCK, &start);
     if (body == NULL) return;
-    buf_put_u8(body,
-               (uint8_t)((word.agreed ? BIT_AGREED : 0) | (word.off ? BIT_OFF : 0)));
+    buf_put_u8(body, (uint8_t)((word.agreed ? BIT_AGREED : 0) | (word.off ? BIT_OFF : 0)));
     buf_put_u64(body, (uint64_t)word.now_ms);
     buf_put_u64(body, (uint64_t)word.wall_ms);
     buf_put_u64(body, (uint64_t)word.time_ms);
@@ -148,8 +144,7 @@ static void agree(struct server *s)
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct peer *p = peer_find(s, s->meta.servers[i]->id);
         if (p == NULL || p->clock.at.ns == 0) continue;
-        if (s->now.ns < p->clock.at.ns + LATELY_MS * MS_NS)
-            clock_poll_add(&poll, &p->clock);
+        if (s->now.ns < p->clock.at.ns + LATELY_MS * MS_NS) clock_poll_add(&poll, &p->clock);
     }
     clock_agree(&s->peer->clock, s->now, &poll, s->meta.n_servers, tolerance_ms(s));
     /* No cluster time was agreed when this event loop iteration began, so s->wall came
@@ -174,9 +169,8 @@ bool clocks_message(struct server *s, struct server_id from, struct bytes body)
     struct clock_word word;
     uint8_t bits;
 
-    if (!get_u8(&in, &bits) || bits > (BIT_AGREED | BIT_OFF) ||
-        !get_ms(&in, &word.now_ms) || !get_ms(&in, &word.wall_ms) ||
-        !get_ms(&in, &word.time_ms) || cursor_left(&in) > 0)
+    if (!get_u8(&in, &bits) || bits > (BIT_AGREED | BIT_OFF) || !get_ms(&in, &word.now_ms) ||
+        !get_ms(&in, &word.wall_ms) || !get_ms(&in, &word.time_ms) || cursor_left(&in) > 0)
         return false;
     word.agreed = (bits & BIT_AGREED) != 0;
     word.off = (bits & BIT_OFF) != 0;
@@ -200,8 +194,7 @@ bool clocks_wait(struct server *s)
     agree_unless_recent(s);
     /* Do not wait for clock readings if the cluster's feature level (protocol version) is
      * so old that the other servers send none. */
-    return clock_waits(&s->peer->clock, s->now) &&
-           (are_told(s) || s->meta.n_servers <= 1);
+    return clock_waits(&s->peer->clock, s->now) && (are_told(s) || s->meta.n_servers <= 1);
 }
 
 bool clocks_off(const struct server *s, struct server_id id)
@@ -225,9 +218,8 @@ static const char *span(int64_t ms, char out[SPAN_MAX])
 
     while (i < 3 && long_ms < 2 * units[i].ms)
         i++;
-    snprintf(out, SPAN_MAX, "%lld %s %s",
-             (long long)((long_ms + units[i].ms / 2) / units[i].ms), units[i].name,
-             ms < 0 ? "behind" : "ahead of");
+    snprintf(out, SPAN_MAX, "%lld %s %s", (long long)((long_ms + units[i].ms / 2) / units[i].ms),
+             units[i].name, ms < 0 ? "behind" : "ahead of");
     return out;
 }
 
@@ -243,10 +235,9 @@ static void say_state(struct server *s)
     case CLOCK_UNKNOWN: return;
     case CLOCK_GOOD:
         if (before != CLOCK_UNKNOWN)
-            server_log(
-                s, LOG_INFO,
-                "this server's clock is correct again: it matches the cluster time, "
-                "by which keys expire");
+            server_log(s, LOG_INFO,
+                       "this server's clock is correct again: it matches the cluster time, "
+                       "by which keys expire");
         return;
     case CLOCK_OFF:
         server_log(s, LOG_WARNING,
@@ -256,13 +247,12 @@ static void say_state(struct server *s)
                    span(c->ahead_ms, text));
         return;
     case CLOCK_APART:
-        server_log(
-            s, LOG_WARNING,
-            "this server's clock is %s the cluster time, by which keys expire, and the "
-            "difference is too large for the cluster time to adjust: correct the clock; "
-            "if the clock is correct, stop all servers of the cluster, then start them "
-            "again",
-            span(-c->apart_ms, text));
+        server_log(s, LOG_WARNING,
+                   "this server's clock is %s the cluster time, by which keys expire, and the "
+                   "difference is too large for the cluster time to adjust: correct the clock; "
+                   "if the clock is correct, stop all servers of the cluster, then start them "
+                   "again",
+                   span(-c->apart_ms, text));
         return;
     }
 }
@@ -287,12 +277,10 @@ static int64_t ahead_of_most(const struct server *s, struct server_id id)
     const struct peer *p = peer_find(s, id);
 
     if (p == NULL) return s->peer->clock.ahead_ms;
-    return clock_heard_wall(&p->clock) -
-           (s->peer->clock.wall_ms - s->peer->clock.ahead_ms);
+    return clock_heard_wall(&p->clock) - (s->peer->clock.wall_ms - s->peer->clock.ahead_ms);
 }
 
-void clocks_problem(const struct server *s, struct server_id id,
-                    char out[CLOCKS_PROBLEM_MAX])
+void clocks_problem(const struct server *s, struct server_id id, char out[CLOCKS_PROBLEM_MAX])
 {
     char text[SPAN_MAX];
 
@@ -325,8 +313,7 @@ void clocks_on_iteration(struct server *s)
     say_state(s);
     if (before.agreed) say_leap(s, s->peer->clock.offset_ms - before.offset_ms);
     if (s->now.ns < s->peer->clocks_at.ns) return;
-    s->peer->clocks_at.ns = s->now.ns +
-                            (s->peer->clock.agreed ? TELL_MS : ASK_MS) * MS_NS;
+    s->peer->clocks_at.ns = s->now.ns + (s->peer->clock.agreed ? TELL_MS : ASK_MS) * MS_NS;
     save(s);
     while (hmap_next(&s->peer->all, &at, &key, &value)) {
         const struct peer *p = value;

@@ -33,7 +33,6 @@ bool clocks_off(const struct server *s, struct server_id id);
 enum { CLOCKS_PROBLEM_MAX = 120 };
 /* Writes a description of the server's clock problem for operators, or an empty string if
  * none is known. */
-void clocks_problem(const struct server *s, struct server_id id,
-                    char out[CLOCKS_PROBLEM_MAX]);
+void clocks_problem(const struct server *s, struct server_id id, char out[CLOCKS_PROBLEM_MAX]);
 /* Returns this server's clock state. */
 const struct clock *clocks_own(const struct server *s);

@@ -118,8 +118,7 @@ const char *decompressor_take(struct decompressor *z, struct frame *f, struct bu
         return "malformed compressed frame";
     if (len > COMPRESSION_BODY_MAX) return "the compressed frame is too large";
     /* zstd would also decode its obsolete formats, and not limit their window. */
-    if (!z->has_started &&
-        (cursor_left(&body) < 4 || load_u32le(body.at) != ZSTD_MAGICNUMBER))
+    if (!z->has_started && (cursor_left(&body) < 4 || load_u32le(body.at) != ZSTD_MAGICNUMBER))
         return "the compressed stream is corrupt";
     z->has_started = true;
 

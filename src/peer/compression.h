@@ -36,5 +36,4 @@ void decompressor_free(struct decompressor *z);
 /* Replaces the kind and body of the FRAME_COMPRESSED `f` with the original ones, and
  * overwrites `space` with that body. Returns NULL on success. Otherwise returns what is
  * wrong with the frame, and the caller must close the connection. */
-MUST_USE const char *decompressor_take(struct decompressor *z, struct frame *f,
-                                       struct buf *space);
+MUST_USE const char *decompressor_take(struct decompressor *z, struct frame *f, struct buf *space);

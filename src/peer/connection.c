@@ -121,8 +121,7 @@ static struct peer_conn *dial(struct server *s, struct bytes address, struct ser
     c->state = PEER_DIALING;
     c->id = id;
     peer_conn_list(s, c, id);
-    memcpy(c->address, address.at,
-           address.len < META_ADDRESS_MAX ? address.len : META_ADDRESS_MAX);
+    memcpy(c->address, address.at, address.len < META_ADDRESS_MAX ? address.len : META_ADDRESS_MAX);
     struct server_action *a = server_act(s, SERVER_DIAL);
     a->conn = c->conn;
     a->text = c->address;
@@ -133,8 +132,7 @@ void peer_notify_lost(struct server *s, struct server_id id)
 {
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];
-        if (gs->shard != NULL && shard_peer_lost(gs->shard, id, s->now))
-            group_state_touch(s, gs);
+        if (gs->shard != NULL && shard_peer_lost(gs->shard, id, s->now)) group_state_touch(s, gs);
     }
 }
 
@@ -142,8 +140,7 @@ void peer_notify_lost(struct server *s, struct server_id id)
  * sends on the connection that it opened, but a tunnel is used in both directions. */
 static bool is_inbound(const struct peer_conn *c, struct server_id id)
 {
-    return c->id.v == id.v && c->state == PEER_UP &&
-           (!c->dialed || peer_conn_is_tunnel(c));
+    return c->id.v == id.v && c->state == PEER_UP && (!c->dialed || peer_conn_is_tunnel(c));
 }
 
 /* Informs the local replicas that contact with server `id` is lost, unless that server
@@ -174,8 +171,7 @@ static void unsent(struct server *s, struct server_id to)
 {
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];
-        if (gs->shard != NULL && shard_unsent(gs->shard, to, s->now))
-            group_state_touch(s, gs);
+        if (gs->shard != NULL && shard_unsent(gs->shard, to, s->now)) group_state_touch(s, gs);
     }
 }
 
@@ -184,8 +180,7 @@ void peer_notify_up(struct server *s, struct server_id id)
     s->peer->events->up(s);
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];
-        if (gs->shard != NULL && shard_peer_up(gs->shard, id, s->now))
-            group_state_touch(s, gs);
+        if (gs->shard != NULL && shard_peer_up(gs->shard, id, s->now)) group_state_touch(s, gs);
         s->peer->events->way(s, gs);
     }
 }
@@ -197,8 +192,7 @@ void peers_tell(struct server *s, struct shard *shard)
 
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         const struct peer_conn *c = value;
-        if (c->state == PEER_UP && c->id.v != 0)
-            (void)shard_peer_up(shard, c->id, s->now);
+        if (c->state == PEER_UP && c->id.v != 0) (void)shard_peer_up(shard, c->id, s->now);
     }
 }
 
@@ -218,10 +212,8 @@ static struct peer_conn *newest_inbound(const struct server *s, struct server_id
 /* Returns a connection that this server has dialed to the peer of `c` after `c`, or NULL. */
 static struct peer_conn *newer_dial(const struct server *s, const struct peer_conn *c)
 {
-    for (struct peer_conn *other = peer_conns_of(s, c->id); other != NULL;
-         other = other->sibling)
-        if (other->dialed && !peer_conn_is_tunnel(other) && other->conn.v > c->conn.v)
-            return other;
+    for (struct peer_conn *other = peer_conns_of(s, c->id); other != NULL; other = other->sibling)
+        if (other->dialed && !peer_conn_is_tunnel(other) && other->conn.v > c->conn.v) return other;
     return NULL;
 }
 
@@ -259,9 +251,8 @@ static void conn_lost(struct server *s, struct peer_conn *c)
     const bool was_tunnel = p != NULL && was_up && peer_conn_is_tunnel(c);
     if (was_tunnel) p->closed_tunnels[c->dialed] = c->tunnel.id;
     if (p != NULL && c->dialed && !peer_conn_is_tunnel(c)) {
-        const uint64_t wait_ms = p->dial_tries > 4
-                                     ? DIAL_MOST_MS
-                                     : (uint64_t)DIAL_FIRST_MS << p->dial_tries;
+        const uint64_t wait_ms = p->dial_tries > 4 ? DIAL_MOST_MS
+                                                   : (uint64_t)DIAL_FIRST_MS << p->dial_tries;
         /* The pause counts from the start of a failed attempt. An attempt that times out
          * has sent its last SYN a second ago, and a member that has lost its disk must get
          * a SYN every second (server/lost_disk.c). */
@@ -335,8 +326,7 @@ void peer_conn_accepted(struct server *s, struct peer_conn *c)
     limit_strangers(s);
 }
 
-void server_peer_open(struct server *s, struct conn_id conn, struct bytes address,
-                      bool dialed)
+void server_peer_open(struct server *s, struct conn_id conn, struct bytes address, bool dialed)
 {
     struct peer_conn *c = dialed ? peer_conn_find(s, conn) : conn_new(s, conn, false);
     /* This server gave up the connection attempt before it succeeded, so close the
@@ -371,8 +361,8 @@ void server_peer_closed(struct server *s, struct conn_id conn, const char *why)
     if (c->probe != NULL) probe_end(s, c, PROBE_NO_REPLY, bytes_of_str(why));
     conn_lost(s, c);
     if (joins)
-        notice_event(s, NOTICE_JOINING, 0, LOG_INFO, "lost the connection with %s: %s",
-                     address, why);
+        notice_event(s, NOTICE_JOINING, 0, LOG_INFO, "lost the connection with %s: %s", address,
+                     why);
     else if (was_up && !peer_reachable(s, id))
         notice_event(s, NOTICE_CONNECTION, id.v, LOG_INFO,
                      "lost the connection with server %s at %s: %s",
@@ -409,10 +399,8 @@ static bool has_timed_out(const struct server *s, const struct peer_conn *c)
         return s->now.ns >= c->opened.ns + greeting_ms * MS_NS;
     /* With a --join list, another member can be tried if this one does not reply. */
     if (joins && s->peer->probes != NULL)
-        return s->now.ns >=
-               c->opened.ns + server_request_timeout_ns(s) + SILENT_MS * MS_NS;
-    return c->id.v != 0 && c != s->peer->join_conn &&
-           s->now.ns >= c->heard.ns + SILENT_MS * MS_NS;
+        return s->now.ns >= c->opened.ns + server_request_timeout_ns(s) + SILENT_MS * MS_NS;
+    return c->id.v != 0 && c != s->peer->join_conn && s->now.ns >= c->heard.ns + SILENT_MS * MS_NS;
 }
 
 void peer_report_no_handshake(struct server *s, const struct peer_conn *c)

@@ -10,8 +10,7 @@ struct server;
 
 /* Reports a new connection: either accepted from `address`, or the result of a
  * SERVER_DIAL action. */
-void server_peer_open(struct server *s, struct conn_id conn, struct bytes address,
-                      bool dialed);
+void server_peer_open(struct server *s, struct conn_id conn, struct bytes address, bool dialed);
 /* Reports that the connection uses TLS. Call this directly after server_peer_open().
  * `channel_binding` has the 32 bytes of RFC 9266. */
 void server_peer_tls(struct server *s, struct conn_id conn, struct bytes channel_binding);

@@ -35,8 +35,8 @@ static const char *peer_label(const struct server *s, const struct peer_conn *c,
     /* For a connection through a third server (tunnel), c->address already contains the
      * other server's name. */
     if (c->id.v == 0 || peer_conn_is_tunnel(c)) return c->address;
-    snprintf(out, PEER_LABEL_MAX, "server %s at %s",
-             meta_server_label(&s->meta, c->id, name), c->address);
+    snprintf(out, PEER_LABEL_MAX, "server %s at %s", meta_server_label(&s->meta, c->id, name),
+             c->address);
     return out;
 }
 
@@ -53,8 +53,7 @@ static void put_data_for_removed(struct server *s, struct peer_conn *c)
     buf_free(&data);
 }
 
-void peer_refuse_for(struct server *s, struct peer_conn *c, enum refused_for what,
-                     const char *why)
+void peer_refuse_for(struct server *s, struct peer_conn *c, enum refused_for what, const char *why)
 {
     /* A server that waits to replace a lost member is refused every second, so log that
      * only at debug level. */
@@ -62,8 +61,7 @@ void peer_refuse_for(struct server *s, struct peer_conn *c, enum refused_for wha
     char label[PEER_LABEL_MAX];
     probe_end(s, c, PROBE_NO_REPLY, bytes_of_str(why));
     s->stats.peer_refused++;
-    notice_event(s, NOTICE_REFUSED, notice_of(c->address, why),
-                 waits ? LOG_DEBUG : LOG_WARNING,
+    notice_event(s, NOTICE_REFUSED, notice_of(c->address, why), waits ? LOG_DEBUG : LOG_WARNING,
                  "refused the peer connection with %s: %s", peer_label(s, c, label), why);
     const struct frame head = peer_frame_head(s, c, FRAME_REFUSED);
     const size_t at = frame_begin(&c->out, &head);
@@ -97,8 +95,8 @@ static uint32_t announced_level(const struct server *s)
     return s->peer->says != 0 ? s->peer->says : s->config.feature;
 }
 
-bool peer_adjust_announced_level(struct server *s, const struct peer_conn *c,
-                                 enum refused_for what, struct bytes why)
+bool peer_adjust_announced_level(struct server *s, const struct peer_conn *c, enum refused_for what,
+                                 struct bytes why)
 {
     const size_t len = sizeof too_new - 1;
 
@@ -135,8 +133,7 @@ void peer_send_hello(struct server *s, struct peer_conn *c)
 
 /* ---- the handshake ---- */
 
-static struct peer_conn *conn_of_other_incarnation(struct server *s,
-                                                   const struct peer_conn *c)
+static struct peer_conn *conn_of_other_incarnation(struct server *s, const struct peer_conn *c)
 {
     uint64_t at = 0, key;
     void *value;
@@ -152,11 +149,9 @@ static struct peer_conn *conn_of_other_incarnation(struct server *s,
 
 /* Records the peer's incarnation. If the peer has restarted, closes the connections of
  * its previous run, which may not have timed out yet, and informs the local replicas. */
-static void incarnation_begins(struct server *s, struct peer *p,
-                               const struct peer_conn *c)
+static void incarnation_begins(struct server *s, struct peer *p, const struct peer_conn *c)
 {
-    const bool had_another = p->incarnation.v != 0 &&
-                             p->incarnation.v != c->incarnation.v;
+    const bool had_another = p->incarnation.v != 0 && p->incarnation.v != c->incarnation.v;
 
     p->incarnation = c->incarnation;
     if (!had_another) return;
@@ -179,8 +174,7 @@ static bool replaces(const struct peer_conn *c, const struct peer_conn *old)
 
 static struct peer_conn *conn_given_up(struct server *s, const struct peer_conn *c)
 {
-    for (struct peer_conn *other = peer_conns_of(s, c->id); other != NULL;
-         other = other->sibling)
+    for (struct peer_conn *other = peer_conns_of(s, c->id); other != NULL; other = other->sibling)
         if (other->id.v == c->id.v && replaces(c, other)) return other;
     return NULL;
 }
@@ -236,8 +230,7 @@ static bool let_in(struct server *s, struct peer_conn *c)
     else if (c->dialed)
         return true;
     else if (meta_was_removed(&s->meta, c->id))
-        peer_refuse_for(s, c, REFUSED_REMOVED,
-                        "the refused server was removed from the cluster");
+        peer_refuse_for(s, c, REFUSED_REMOVED, "the refused server was removed from the cluster");
     else if (has_twin(s, c))
         peer_refuse_for(s, c, REFUSED_TWIN,
                         "another process with the refused server's identity is already "
@@ -315,8 +308,8 @@ static bool is_alone(const struct server *s)
 /* Returns whether the server that opened `c` belongs to another cluster and addresses
  * this server by name as a member of that cluster. That happens when a member lost its
  * disk and created a new cluster (server/lost_disk.c). */
-static bool is_claimed(const struct server *s, const struct peer_conn *c,
-                       const struct frame *f, const struct hello *h)
+static bool is_claimed(const struct server *s, const struct peer_conn *c, const struct frame *f,
+                       const struct hello *h)
 {
     return !c->dialed && is_alone(s) && f->cluster.v != s->identity.cluster.v &&
            f->cluster.v != 0 && f->cluster.v != s->identity.was.v &&
@@ -388,10 +381,8 @@ bool peer_on_hello(struct server *s, struct peer_conn *c, const struct frame *f)
     c->joiner = f->cluster.v == 0 && f->from.v == 0;
     c->claimed = is_claimed(s, c, f, &h) && h.secret == (s->config.secret.len > 0);
     if (why != NULL && !c->claimed) {
-        const bool foreign = c->dialed && !c->joiner &&
-                             f->cluster.v != s->identity.cluster.v;
-        const bool outlived = !c->dialed && f->cluster.v != 0 &&
-                              f->cluster.v == s->identity.was.v;
+        const bool foreign = c->dialed && !c->joiner && f->cluster.v != s->identity.cluster.v;
+        const bool outlived = !c->dialed && f->cluster.v != 0 && f->cluster.v == s->identity.was.v;
         const bool proves = s->config.secret.len > 0 && h.secret;
         if (proves && foreign) proof_send(s, c);
         if (proves && outlived) proof_send_for_refusal(s, c);
@@ -453,8 +444,7 @@ void peers_refuse_old(struct server *s)
 
 /* Returns whether the frame comes from a member of this cluster that has completed the
  * handshake. */
-static bool is_from_member(const struct server *s, const struct peer_conn *c,
-                           const struct frame *f)
+static bool is_from_member(const struct server *s, const struct peer_conn *c, const struct frame *f)
 {
     return c->dialed && c->state == PEER_UP && c->id.v != 0 && f->from.v == c->id.v &&
            f->cluster.v == s->identity.cluster.v && f->to.v == s->identity.server.v;
@@ -481,8 +471,7 @@ static void on_removed(struct server *s, const struct peer_conn *c, struct bytes
     s->removed = true;
     if (text_end == NULL) return;
     const size_t offset = (size_t)(text_end - body.at) + 1;
-    s->peer->events->was_removed(s, c->id,
-                                 (struct bytes){body.at + offset, body.len - offset});
+    s->peer->events->was_removed(s, c->id, (struct bytes){body.at + offset, body.len - offset});
 }
 
 bool peer_on_refused(struct server *s, struct peer_conn *c, const struct frame *f)
@@ -500,8 +489,7 @@ bool peer_on_refused(struct server *s, struct peer_conn *c, const struct frame *
         return false;
     }
     notice_event(s, NOTICE_REFUSED, notice_of(c->address, "by it") + what,
-                 waits ? LOG_DEBUG : LOG_WARNING, "connection refused by %s: %s%.*s",
-                 sender,
+                 waits ? LOG_DEBUG : LOG_WARNING, "connection refused by %s: %s%.*s", sender,
                  what == REFUSED_FOREIGN
                      ? "that server belongs to another cluster, whose join address is "
                      : "",
@@ -519,12 +507,11 @@ bool peer_on_refused(struct server *s, struct peer_conn *c, const struct frame *
                     "this data directory",
                     s->config.feature, sender);
     if (is_from_recovered_member(s, c, f) && what == REFUSED_RECOVERED)
-        server_exit(
-            s, (int)s->config.limits.removed_exit_code,
-            "the cluster was recovered without this server: %s now belongs to a new "
-            "cluster (sennit recover). This data directory may hold writes that exist "
-            "nowhere else. To join, start with an empty data directory and --join",
-            sender);
+        server_exit(s, (int)s->config.limits.removed_exit_code,
+                    "the cluster was recovered without this server: %s now belongs to a new "
+                    "cluster (sennit recover). This data directory may hold writes that exist "
+                    "nowhere else. To join, start with an empty data directory and --join",
+                    sender);
     if (is_from_member(s, c, f) && what == REFUSED_TWIN &&
         s->now.ns >= s->started.ns + TWIN_ENDS_MS * MS_NS)
         server_exit(s, 1,

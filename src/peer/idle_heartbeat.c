@@ -105,8 +105,8 @@ static uint64_t timeout_ns(const struct server *s, const struct peer_conn *c)
 
 /* ---- sending ---- */
 
-static bool say(struct server *s, struct server_id to, struct group_id group,
-                uint8_t kind, uint64_t sum)
+static bool say(struct server *s, struct server_id to, struct group_id group, uint8_t kind,
+                uint64_t sum)
 {
     size_t start;
     struct buf *body = peer_say(s, to, group, MESSAGE_IDLE, &start);
@@ -235,8 +235,7 @@ static void wake_followed(struct server *s, struct peer_conn *c)
     vouches_free(&all);
 }
 
-bool vouch_message(struct server *s, struct peer_conn *c, struct group_id group,
-                   struct bytes body)
+bool vouch_message(struct server *s, struct peer_conn *c, struct group_id group, struct bytes body)
 {
     struct cursor in = cursor_of(body);
     uint8_t kind;
@@ -287,8 +286,7 @@ static bool is_due(const struct server *s)
     return s->peer->vouch_at.ns != 0 && s->now.ns >= s->peer->vouch_at.ns;
 }
 
-static bool is_stale(const struct server *s, const struct peer_conn *c,
-                     struct instant since)
+static bool is_stale(const struct server *s, const struct peer_conn *c, struct instant since)
 {
     return s->now.ns >= since.ns + timeout_ns(s, c);
 }
@@ -320,8 +318,7 @@ void vouch_on_iteration(struct server *s)
  * are due at the same times, so that one event loop iteration sends them all. */
 static void beat_if_due(struct server *s, struct peer_conn *c)
 {
-    const struct instant replied = c->heard.ns > c->beats_began.ns ? c->heard
-                                                                   : c->beats_began;
+    const struct instant replied = c->heard.ns > c->beats_began.ns ? c->heard : c->beats_began;
 
     if (s->now.ns >= c->beat_at.ns) {
         c->beat_at.ns = (s->now.ns / beat_ns(s) + 1) * beat_ns(s);
@@ -368,13 +365,12 @@ void vouch_verify(const struct server *s, const struct group_state *gs)
 
     if (gs->vouched) verify_leader(s);
     const struct raft_info info = shard_status(gs->shard);
-    if (!info.quiet || info.role == RAFT_LEADER || group_state_replica(gs) == NULL)
-        return;
+    if (!info.quiet || info.role == RAFT_LEADER || group_state_replica(gs) == NULL) return;
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         const struct peer_conn *c = value;
         const void *term = hmap_find(&c->in_vouches.terms, gs->group.v);
-        found = found || (c->id.v == info.leader.v && term != NULL &&
-                          to_term(term).v == info.term.v);
+        found = found ||
+                (c->id.v == info.leader.v && term != NULL && to_term(term).v == info.term.v);
     }
     check(found);
 }

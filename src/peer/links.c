@@ -30,8 +30,7 @@ static struct server_id relay_from(const struct server *s, struct server_id from
     return none;
 }
 
-struct server_id links_relay(const struct server *s, struct server_id a,
-                             struct server_id b)
+struct server_id links_relay(const struct server *s, struct server_id a, struct server_id b)
 {
     const struct server_id relay = relay_from(s, a, b);
 
@@ -55,8 +54,7 @@ bool links_message(struct server *s, const struct heard *heard)
 {
     struct peer *p = peer_find(s, heard->from);
 
-    if (heard->body.len % LINK_BYTES != 0 ||
-        heard->body.len / LINK_BYTES > META_SERVERS_MAX)
+    if (heard->body.len % LINK_BYTES != 0 || heard->body.len / LINK_BYTES > META_SERVERS_MAX)
         return false;
     if (p == NULL) return true;
     p->links.len = 0;
@@ -65,8 +63,7 @@ bool links_message(struct server *s, const struct heard *heard)
     return true;
 }
 
-static void log_link(struct server *s, const struct meta_server *other,
-                     struct server_id relay)
+static void log_link(struct server *s, const struct meta_server *other, struct server_id relay)
 {
     if (relay.v != 0)
         notice_state(s, NOTICE_LINK, other->id.v, LOG_WARNING,
@@ -107,8 +104,7 @@ void links_on_iteration(struct server *s)
         buf_put_u32(&report, relay.v);
     }
     all->had_broken_link = report.len > 0 || (all->had_broken_link && !all_direct);
-    const bool is_due = report.len > 0 &&
-                        s->now.ns >= all->links_sent.ns + REPEAT_MS * MS_NS;
+    const bool is_due = report.len > 0 && s->now.ns >= all->links_sent.ns + REPEAT_MS * MS_NS;
     if (is_due || report.len != all->links_len) {
         send_report(s, buf_bytes(&report));
         all->links_sent = s->now;

@@ -10,8 +10,7 @@
 
 /* Returns the server that relays between `a` and `b`, or 0 if their link is not known to
  * be broken. */
-struct server_id links_relay(const struct server *s, struct server_id a,
-                             struct server_id b);
+struct server_id links_relay(const struct server *s, struct server_id a, struct server_id b);
 /* Returns whether server `id` has reported a broken link. This check is cheaper than
  * calling links_relay() for each pair of servers. */
 bool links_any_broken(const struct server *s, struct server_id id);

@@ -12,10 +12,8 @@ static void refuse_removed(struct server *s)
     void *value;
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         struct peer_conn *c = value;
-        if (c->dialed || c->state != PEER_UP || !meta_was_removed(&s->meta, c->id))
-            continue;
-        peer_refuse_for(s, c, REFUSED_REMOVED,
-                        "the refused server was removed from the cluster");
+        if (c->dialed || c->state != PEER_UP || !meta_was_removed(&s->meta, c->id)) continue;
+        peer_refuse_for(s, c, REFUSED_REMOVED, "the refused server was removed from the cluster");
         /* Closing the connection has modified the hash table, so restart the
          * iteration. */
         at = 0;
@@ -49,8 +47,7 @@ void peer_send_join(struct server *s, struct peer_conn *c)
         .peer = s->config.advertise_peer,
         .zone = s->config.zone,
         .region = c->feature >= META_FEATURE_REGIONS ? s->config.region : BYTES_OF(""),
-        .replace_lost = s->config.limits.replace_lost != 0 &&
-                        c->feature >= META_FEATURE_BOOTSTRAP,
+        .replace_lost = s->config.limits.replace_lost != 0 && c->feature >= META_FEATURE_BOOTSTRAP,
     };
     const struct frame head = peer_frame_head(s, c, FRAME_JOIN);
     const size_t at = frame_begin(&c->out, &head);
@@ -78,8 +75,8 @@ void peer_joiner_waits(struct server *s, struct conn_id conn, struct bytes why)
     if (c == NULL || c->incarnation.v == s->peer->joiner_told.v) return;
     if (why.len >= 4 && memcmp(why.at, "ERR ", 4) == 0) return;
     s->peer->joiner_told = c->incarnation;
-    server_log(s, LOG_WARNING, "join request from %s is waiting: %.*s", c->address,
-               (int)why.len, (const char *)why.at);
+    server_log(s, LOG_WARNING, "join request from %s is waiting: %.*s", c->address, (int)why.len,
+               (const char *)why.at);
 }
 
 static void refuse_joiner(struct server *s, const struct peer_conn *c)

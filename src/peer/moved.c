@@ -24,8 +24,7 @@ static void say_place(struct server *s, struct server_id to, struct server_id wh
                       struct bytes address)
 {
     size_t start;
-    struct buf *body = peer_say(s, to, (struct group_id){META_GROUP}, MESSAGE_MOVED,
-                                &start);
+    struct buf *body = peer_say(s, to, (struct group_id){META_GROUP}, MESSAGE_MOVED, &start);
     if (body == NULL) return;
     buf_put_u32(body, who.v);
     buf_put_blob(body, address);
@@ -114,8 +113,7 @@ static struct bytes next_join_address(const struct server *s)
  * address is not used, because it may now belong to an unrelated server. */
 static void look_for_others(struct server *s)
 {
-    const struct group_state *root = server_group_state_find(
-        s, (struct group_id){META_GROUP});
+    const struct group_state *root = server_group_state_find(s, (struct group_id){META_GROUP});
 
     if (root == NULL || root->shard == NULL || shard_leader(root->shard).v != 0) return;
     const struct bytes join = next_join_address(s);
@@ -145,14 +143,13 @@ static void tell_shared(struct server *s)
 
     s->peer->shared_turns = other == NULL ? 0 : s->peer->shared_turns + 1;
     if (s->peer->shared_turns != SHARED_TURNS) return;
-    server_log(
-        s, LOG_ERROR,
-        "address conflict: server '%s' advertises %s (clients) and %s (peers), and this "
-        "server advertises %.*s and %.*s; give each server its own --advertise-client "
-        "and --advertise-peer",
-        other->name.at, other->client.at, other->peer.at,
-        (int)s->config.advertise_client.len, (const char *)s->config.advertise_client.at,
-        (int)s->config.advertise_peer.len, (const char *)s->config.advertise_peer.at);
+    server_log(s, LOG_ERROR,
+               "address conflict: server '%s' advertises %s (clients) and %s (peers), and this "
+               "server advertises %.*s and %.*s; give each server its own --advertise-client "
+               "and --advertise-peer",
+               other->name.at, other->client.at, other->peer.at,
+               (int)s->config.advertise_client.len, (const char *)s->config.advertise_client.at,
+               (int)s->config.advertise_peer.len, (const char *)s->config.advertise_peer.at);
 }
 
 void moved_on_iteration(struct server *s)

@@ -123,8 +123,7 @@ struct backpressure peers_backpressure(const struct server *s, struct group_id g
 /* Finishes the message that peer_say() started, and includes the large value `far` by
  * reference instead of copying it. far->at is the offset, in the buffer that peer_say()
  * returned, at which the value belongs. */
-void peer_said_around(struct server *s, struct server_id to, size_t start,
-                      const struct far *far);
+void peer_said_around(struct server *s, struct server_id to, size_t start, const struct far *far);
 struct peer_unsent {
     uint64_t small_bytes, large_bytes; /* Large messages are sent in pieces. */
 };
@@ -193,8 +192,8 @@ struct peers_events {
      * server may have a replica of the group. */
     void (*way)(struct server *s, struct group_state *gs);
     /* A server asks to join the cluster. Reply with peer_joined_reply(). */
-    void (*asks_to_join)(struct server *s, struct conn_id way,
-                         struct incarnation incarnation, const struct join *j);
+    void (*asks_to_join)(struct server *s, struct conn_id way, struct incarnation incarnation,
+                         const struct join *j);
     /* The reply to this server's join request has arrived. */
     void (*joined)(struct server *s, const struct joined *j);
     /* A server of another cluster has addressed this server as a member of that cluster,

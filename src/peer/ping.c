@@ -27,8 +27,7 @@ static bool is_way(const struct server *s, const struct peer_conn *c)
     return p != NULL && p->way == c;
 }
 
-static void send_ping(struct server *s, struct peer_conn *c, uint8_t kind,
-                      uint64_t sent_ns)
+static void send_ping(struct server *s, struct peer_conn *c, uint8_t kind, uint64_t sent_ns)
 {
     const struct frame head = peer_frame_head(s, c, FRAME_PING);
     const size_t at = frame_begin(&c->out, &head);

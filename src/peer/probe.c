@@ -45,8 +45,7 @@ void probes_begin(struct server *s)
 
 void probes_free(struct server *s)
 {
-    if (s->peer->probes != NULL)
-        mem_free(s->mem, s->peer->probes, sizeof *s->peer->probes);
+    if (s->peer->probes != NULL) mem_free(s->mem, s->peer->probes, sizeof *s->peer->probes);
 }
 
 struct probes *probes_of(const struct server *s)
@@ -181,8 +180,7 @@ static bool knows_cluster(const struct server *s, char out[PROBE_TEXT_MAX])
         snprintf(out, PROBE_TEXT_MAX, "is joining a cluster");
         return true;
     }
-    if (all->claimed_at.ns == 0 ||
-        s->now.ns >= all->claimed_at.ns + CLAIM_VALID_MS * MS_NS)
+    if (all->claimed_at.ns == 0 || s->now.ns >= all->claimed_at.ns + CLAIM_VALID_MS * MS_NS)
         return false;
     snprintf(out, PROBE_TEXT_MAX,
              "is a member of the cluster of server '%s', which must be added to --join",

@@ -32,8 +32,7 @@ static void append(struct signed_message *m, const void *bytes, size_t len)
     m->len += len;
 }
 
-static struct signed_message message_of(enum purpose purpose, const void *bytes,
-                                        size_t len)
+static struct signed_message message_of(enum purpose purpose, const void *bytes, size_t len)
 {
     struct signed_message m = {{(uint8_t)purpose}, 1};
 
@@ -41,8 +40,8 @@ static struct signed_message message_of(enum purpose purpose, const void *bytes,
     return m;
 }
 
-static void sign(const struct server *s, struct bytes secret,
-                 const struct signed_message *m, uint8_t out[PROOF_BYTES])
+static void sign(const struct server *s, struct bytes secret, const struct signed_message *m,
+                 uint8_t out[PROOF_BYTES])
 {
     s->config.mac(secret, (struct bytes){m->at, m->len}, out);
 }
@@ -64,14 +63,13 @@ static enum secret_match match(const struct server *s, const struct signed_messa
                                struct bytes proof)
 {
     if (is_signed_with(s, s->config.secret, m, proof)) return MATCHES_FIRST;
-    return is_signed_with(s, s->config.secret_second, m, proof) ? MATCHES_SECOND
-                                                                : MATCHES_NONE;
+    return is_signed_with(s, s->config.secret_second, m, proof) ? MATCHES_SECOND : MATCHES_NONE;
 }
 
 /* ---- the HELLO frames ---- */
 
-static void digest_hello(struct server *s, const struct frame *head,
-                         const struct hello *h, uint8_t out[PROOF_BYTES])
+static void digest_hello(struct server *s, const struct frame *head, const struct hello *h,
+                         uint8_t out[PROOF_BYTES])
 {
     struct buf text = buf_new(s->mem);
 
@@ -125,8 +123,8 @@ void server_peer_tls(struct server *s, struct conn_id conn, struct bytes channel
 
 static bool is_bound(const struct peer_conn *c)
 {
-    return c->proofs.has_tls || (c->said >= META_FEATURE_BOUND_PROOF &&
-                                 c->feature >= META_FEATURE_BOUND_PROOF);
+    return c->proofs.has_tls ||
+           (c->said >= META_FEATURE_BOUND_PROOF && c->feature >= META_FEATURE_BOUND_PROOF);
 }
 
 /* Returns the message that this server signs, or with `own` false the other server. */
@@ -193,8 +191,7 @@ bool proof_accept(struct server *s, struct peer_conn *c, struct bytes proof)
 static enum secret_match secret_of(const struct server *s, const struct peer_conn *c)
 {
     const struct signed_message m = proof_message(c, false);
-    const enum secret_match latest = match(s, &m,
-                                           (struct bytes){c->proofs.latest, PROOF_BYTES});
+    const enum secret_match latest = match(s, &m, (struct bytes){c->proofs.latest, PROOF_BYTES});
 
     if (latest != MATCHES_NONE) return latest;
     return match(s, &m, (struct bytes){c->proofs.valid, PROOF_BYTES});
@@ -236,9 +233,8 @@ static struct signed_message refusal_message(const struct peer_conn *c, bool bou
 
 void proof_send_for_refusal(struct server *s, struct peer_conn *c)
 {
-    const bool bound = c->proofs.has_tls ||
-                       (s->config.feature >= META_FEATURE_BOUND_PROOF &&
-                        c->feature >= META_FEATURE_BOUND_PROOF);
+    const bool bound = c->proofs.has_tls || (s->config.feature >= META_FEATURE_BOUND_PROOF &&
+                                             c->feature >= META_FEATURE_BOUND_PROOF);
     const struct signed_message m = refusal_message(c, bound);
 
     send_signed(s, c, s->config.secret, &m);
@@ -265,8 +261,7 @@ static void renew_proofs(struct server *s)
 
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         struct peer_conn *c = value;
-        if (c->proofs.is_sent && is_bound(c) && c->id.v != 0)
-            prove(s, c, s->config.secret);
+        if (c->proofs.is_sent && is_bound(c) && c->id.v != 0) prove(s, c, s->config.secret);
     }
 }
 
@@ -310,8 +305,7 @@ uint32_t peers_using_second_secret(const struct server *s)
     return n;
 }
 
-bool secret_fingerprint(const struct server *s, struct bytes secret,
-                        char out[FINGERPRINT_TEXT_MAX])
+bool secret_fingerprint(const struct server *s, struct bytes secret, char out[FINGERPRINT_TEXT_MAX])
 {
     const uint64_t cluster = s->identity.cluster.v;
     const struct signed_message m = message_of(FINGERPRINT, &cluster, sizeof cluster);

@@ -60,8 +60,7 @@ void proof_send(struct server *s, struct peer_conn *c);
 MUST_USE bool proof_accept(struct server *s, struct peer_conn *c, struct bytes proof);
 /* Records a further proof on an authenticated connection. Returns false if the proof is
  * malformed, or the connection's format allows no renewal. */
-MUST_USE bool proof_accept_renewal(struct server *s, struct peer_conn *c,
-                                   struct bytes proof);
+MUST_USE bool proof_accept_renewal(struct server *s, struct peer_conn *c, struct bytes proof);
 /* Queues the proof that authenticates a refusal, which is sent instead of a HELLO. */
 void proof_send_for_refusal(struct server *s, struct peer_conn *c);
 /* Returns whether `proof` authenticates a refusal of this server's HELLO. */

@@ -22,11 +22,9 @@ static bool on_raft(struct server *s, struct peer_conn *c, const struct message 
                     struct block *block)
 {
     struct raft_msg msg;
-    if (!raft_msg_decode(m->body, &msg, s->peer->entries, SERVER_ENTRIES_MAX))
-        return false;
+    if (!raft_msg_decode(m->body, &msg, s->peer->entries, SERVER_ENTRIES_MAX)) return false;
     for (uint32_t i = 0; block != NULL && i < msg.n_entries; i++)
-        if (s->peer->entries[i].payload.len >= BLOCK_BYTES_MIN)
-            s->peer->entries[i].block = block;
+        if (s->peer->entries[i].payload.len >= BLOCK_BYTES_MIN) s->peer->entries[i].block = block;
     if (msg.from.v != c->id.v || msg.to.v != s->identity.server.v) return false;
     struct group_state *gs = server_group_state_find(s, m->group);
     if (group_state_replica(gs) == NULL) return true; /* The shard has no replica here. */
@@ -39,8 +37,7 @@ static bool on_raft(struct server *s, struct peer_conn *c, const struct message 
 /* Handles a message that arrives before the log is open. Most messages are sent again and can
  * be dropped. A forwarded request is refused, because its sender would wait for the timeout and
  * report UNCERTAIN. */
-static bool on_early_message(struct server *s, const struct peer_conn *c,
-                             const struct message *m)
+static bool on_early_message(struct server *s, const struct peer_conn *c, const struct message *m)
 {
     struct forward f;
     size_t start;
@@ -49,8 +46,7 @@ static bool on_early_message(struct server *s, const struct peer_conn *c,
     if (!forward_decode(m->body, &f)) return false;
     struct buf *body = peer_say(s, c->id, m->group, MESSAGE_FORWARD_REPLY, &start);
     if (body == NULL) return true;
-    forward_reply_encode(body,
-                         &(struct forward_reply){.id = f.id, .status = FORWARD_REFUSED});
+    forward_reply_encode(body, &(struct forward_reply){.id = f.id, .status = FORWARD_REFUSED});
     peer_said(s, c->id, start);
     return true;
 }
@@ -99,8 +95,7 @@ void peers_listen(struct server *s, enum message_kind kind, heard_fn *listener)
 /* Dispatches the messages in `body`. If `block` is not NULL, the block contains `body`,
  * and large entries reference the block instead of being copied. Returns false if the
  * connection was closed. */
-static bool on_batch(struct server *s, struct peer_conn *c, struct bytes body,
-                     struct block *block)
+static bool on_batch(struct server *s, struct peer_conn *c, struct bytes body, struct block *block)
 {
     struct cursor in = cursor_of(body);
     struct message m;
@@ -173,8 +168,7 @@ static bool on_data(struct server *s, struct peer_conn *c, const struct frame *r
     return f.kind == FRAME_BATCH ? on_batch(s, c, f.body, NULL) : on_piece(s, c, f.body);
 }
 
-static bool on_mark_or_receipt(struct server *s, struct peer_conn *c,
-                               const struct frame *f)
+static bool on_mark_or_receipt(struct server *s, struct peer_conn *c, const struct frame *f)
 {
     if (transmit_on_frame(s, c, f)) return true;
     peer_refuse(s, c, "malformed mark or receipt");
@@ -203,8 +197,7 @@ static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *
         if (f->from.v != c->id.v || f->incarnation.v != c->incarnation.v ||
             (f->cluster.v != s->identity.cluster.v && f->cluster.v != 0 &&
              s->identity.cluster.v != 0 && !c->claimed)) {
-            peer_refuse(s, c,
-                        "the frame is from a different sender, cluster or incarnation");
+            peer_refuse(s, c, "the frame is from a different sender, cluster or incarnation");
             return false;
         }
         struct peer *p = c->id.v == 0 || is_notice ? NULL : peer_find(s, c->id);
@@ -234,8 +227,7 @@ static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *
     }
     if (is_notice) return on_notice(s, c, f->body);
     if (f->kind == FRAME_PING) return ping_on_frame(s, c, f->body);
-    if (f->kind == FRAME_MARK || f->kind == FRAME_RECEIPT)
-        return on_mark_or_receipt(s, c, f);
+    if (f->kind == FRAME_MARK || f->kind == FRAME_RECEIPT) return on_mark_or_receipt(s, c, f);
     if (f->kind == FRAME_JOIN) return peer_on_join(s, c, f);
     if (f->kind == FRAME_PROBE) return probe_on_request(s, c, f);
     if (f->kind == FRAME_JOINED) return peer_on_joined(s, c, f);

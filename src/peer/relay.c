@@ -47,8 +47,7 @@ static uint64_t unreachable_ms(const struct server *s, const struct peer *p)
 {
     const uint64_t rtt_ns = peer_rtt_ns(s, p->id);
 
-    return rtt_timeout_ns(UNREACHABLE_MS * MS_NS, 5,
-                          rtt_ns != 0 ? rtt_ns : peers_rtt_max_ns(s)) /
+    return rtt_timeout_ns(UNREACHABLE_MS * MS_NS, 5, rtt_ns != 0 ? rtt_ns : peers_rtt_max_ns(s)) /
            MS_NS;
 }
 
@@ -80,19 +79,17 @@ static bool send_msg(struct server *s, struct server_id next, const struct relay
     return true;
 }
 
-static bool send_direct(struct server *s, struct server_id next,
-                        const struct relay_msg *m)
+static bool send_direct(struct server *s, struct server_id next, const struct relay_msg *m)
 {
     /* A tunnel's messages travel only on direct connections, never through a second relay
      * (RL1 in relay.h). */
     return is_direct(peer_find(s, next)) && send_msg(s, next, m);
 }
 
-static bool send_in(struct server *s, const struct tunnel *t, enum relay_kind kind,
-                    uint64_t offset, struct bytes data)
+static bool send_in(struct server *s, const struct tunnel *t, enum relay_kind kind, uint64_t offset,
+                    struct bytes data)
 {
-    const struct relay_msg m = {(uint8_t)kind, s->identity.server, t->far, t->id, offset,
-                                data};
+    const struct relay_msg m = {(uint8_t)kind, s->identity.server, t->far, t->id, offset, data};
 
     return send_direct(s, t->relay, &m);
 }
@@ -114,8 +111,7 @@ void relay_flush(struct server *s, struct peer_conn *c)
 
     while (at < c->out.len && t->sent - t->acked < WINDOW_BYTES) {
         const size_t left = c->out.len - at;
-        const struct bytes chunk = {c->out.at + at,
-                                    left < CHUNK_BYTES ? left : CHUNK_BYTES};
+        const struct bytes chunk = {c->out.at + at, left < CHUNK_BYTES ? left : CHUNK_BYTES};
         if (!send_in(s, t, RELAY_DATA, t->sent, chunk)) break;
         t->sent += chunk.len;
         at += chunk.len;
@@ -151,8 +147,8 @@ static struct peer_conn *tunnel_new(struct server *s, struct tunnel t, bool dial
     c->tunnel = t;
     peer_conn_list(s, c, t.far);
     s->peer->n_tunnels++;
-    snprintf(c->address, sizeof c->address, "%s (through %s)",
-             meta_server_name(&s->meta, t.far), meta_server_name(&s->meta, t.relay));
+    snprintf(c->address, sizeof c->address, "%s (through %s)", meta_server_name(&s->meta, t.far),
+             meta_server_name(&s->meta, t.relay));
     return c;
 }
 
@@ -165,8 +161,7 @@ static struct peer_conn *tunnel_find(const struct server *s, const struct relay_
 
 static void forward(struct server *s, const struct relay_msg *m)
 {
-    const bool is_futile = m->kind == RELAY_OPEN &&
-                           !is_direct_and_alive(s, peer_find(s, m->to));
+    const bool is_futile = m->kind == RELAY_OPEN && !is_direct_and_alive(s, peer_find(s, m->to));
 
     if (is_futile || !send_direct(s, m->to, m))
         reject(s, m->from, m);
@@ -191,8 +186,7 @@ static void on_accept(struct server *s, struct peer_conn *c)
     const struct peer *p = peer_find(s, c->tunnel.far);
 
     if (c->state != PEER_DIALING) return;
-    if (p == NULL ||
-        (p->way != NULL && !has_passed(s, p->responded, unreachable_ms(s, p))))
+    if (p == NULL || (p->way != NULL && !has_passed(s, p->responded, unreachable_ms(s, p))))
         peer_conn_close(s, c, "the server is reachable again");
     else
         server_peer_open(s, c->conn, BYTES_OF(""), true);
@@ -295,9 +289,8 @@ static void open_if_unreachable(struct server *s, struct peer *p)
         !has_passed(s, p->relay_tried, RETRY_MS) || is_opening(s, p))
         return;
     p->relay_tried = s->now;
-    const struct tunnel t = {.relay = next_relay(s, p),
-                             .far = p->id,
-                             .id = (s->incarnation.v + s->peer->next_conn) | 1};
+    const struct tunnel t = {
+        .relay = next_relay(s, p), .far = p->id, .id = (s->incarnation.v + s->peer->next_conn) | 1};
     if (!send_in(s, &t, RELAY_OPEN, 0, BYTES_OF(""))) return;
     struct peer_conn *c = tunnel_new(s, t, true);
     c->state = PEER_DIALING;

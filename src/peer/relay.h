@@ -40,7 +40,7 @@ struct tunnel {
      * connection. */
     struct server_id relay;
     struct server_id far; /* The server at the other end of the relayed connection. */
-    uint64_t id; /* The tunnel id, chosen by the server that opened the tunnel. */
+    uint64_t id;          /* The tunnel id, chosen by the server that opened the tunnel. */
     /* Number of bytes sent through the relay, and how many of them the other end has
      * acknowledged. */
     uint64_t sent, acked;

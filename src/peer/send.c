@@ -17,8 +17,7 @@ struct frame peer_frame_head(const struct server *s, const struct peer_conn *c,
 {
     /* A member that sends a probe hides its identity, so that the probed server does not
      * use the connection for messages. */
-    if (c->probe != NULL)
-        return (struct frame){.kind = kind, .incarnation = s->incarnation};
+    if (c->probe != NULL) return (struct frame){.kind = kind, .incarnation = s->incarnation};
     return (struct frame){
         .kind = kind,
         .cluster = s->identity.cluster,
@@ -74,8 +73,7 @@ void peer_said_urgent(struct server *s, struct server_id to, size_t start)
     if (p->batch.len > BATCH_BYTES) peer_flush_batch(s, p);
 }
 
-void peer_said_around(struct server *s, struct server_id to, size_t start,
-                      const struct far *far)
+void peer_said_around(struct server *s, struct server_id to, size_t start, const struct far *far)
 {
     struct peer *p = peer_find(s, to);
     message_end_with(&p->batch, start, far->len);
@@ -126,8 +124,7 @@ void peer_writable(struct server *s, struct conn_id conn)
 
 void peers_wake_by(struct server *s, struct instant at)
 {
-    if (at.ns != 0 && (s->peer->wake.ns == 0 || at.ns < s->peer->wake.ns))
-        s->peer->wake = at;
+    if (at.ns != 0 && (s->peer->wake.ns == 0 || at.ns < s->peer->wake.ns)) s->peer->wake = at;
 }
 
 /* Writes this iteration's frames to the output of `c`. Returns true if more can be written
@@ -158,8 +155,7 @@ static bool stays_active(const struct server *s, const struct peer_conn *c)
 {
     const struct transmit *t = &c->transmit;
 
-    return peer_conn_is_tunnel(c) || send_queues_wait(&c->queues) ||
-           s->now.ns < t->batch_at.ns ||
+    return peer_conn_is_tunnel(c) || send_queues_wait(&c->queues) || s->now.ns < t->batch_at.ns ||
            (t->has_window && window_wake(t->window, s->now).ns != 0);
 }
 
@@ -179,6 +175,5 @@ void peers_flush(struct server *s, bool tunnels)
         if (send_queue_is_broken(&c->queues)) broken = c;
         if (!stays_active(s, c)) peer_conn_deactivate(s, c);
     }
-    if (broken != NULL)
-        peer_conn_close(s, broken, "a stored value in a reply is corrupt");
+    if (broken != NULL) peer_conn_close(s, broken, "a stored value in a reply is corrupt");
 }

@@ -75,8 +75,7 @@ void send_queues_free(struct server *s, struct send_queues *all)
 static enum message_kind queue_kind(enum message_kind kind)
 {
     if (kind == MESSAGE_RAFT || kind == MESSAGE_CAUSAL) return MESSAGE_RAFT;
-    if (kind == MESSAGE_FORWARD || kind == MESSAGE_FORWARD_REPLY ||
-        kind == MESSAGE_WAITER)
+    if (kind == MESSAGE_FORWARD || kind == MESSAGE_FORWARD_REPLY || kind == MESSAGE_WAITER)
         return MESSAGE_FORWARD;
     if (kind == MESSAGE_CHANNEL || kind == MESSAGE_REPORT || kind == MESSAGE_RESHARD ||
         kind == MESSAGE_FEED)
@@ -107,14 +106,12 @@ static struct send_queue *queue_new(struct server *s, struct send_queues *all,
     return q;
 }
 
-bool send_queue_waits(const struct send_queues *all, struct group_id group,
-                      enum message_kind kind)
+bool send_queue_waits(const struct send_queues *all, struct group_id group, enum message_kind kind)
 {
     return find(all, group, kind) != NULL;
 }
 
-static uint64_t replication_space(const void *ctx, struct group_id group,
-                                  struct server_id to)
+static uint64_t replication_space(const void *ctx, struct group_id group, struct server_id to)
 {
     const struct server *s = ctx;
     const struct peer *p = peer_find(s, to);
@@ -161,8 +158,8 @@ static struct queued *append(struct server *s, struct send_queue *q, struct buf 
 
 /* To avoid copying a large message, the queue takes over the buffer, and the smaller
  * preceding messages are copied instead. */
-static void add_large(struct server *s, struct peer *p, struct send_queue *q,
-                      size_t start, const struct far *far)
+static void add_large(struct server *s, struct peer *p, struct send_queue *q, size_t start,
+                      const struct far *far)
 {
     struct queued *m = append(s, q, p->batch);
 
@@ -177,8 +174,7 @@ static void add_large(struct server *s, struct peer *p, struct send_queue *q,
     release_large(&p->way->queues, q);
 }
 
-static void add_small(struct server *s, struct peer *p, struct send_queue *q,
-                      size_t start)
+static void add_small(struct server *s, struct peer *p, struct send_queue *q, size_t start)
 {
     const size_t len = p->batch.len - start;
     struct queued *m = q->messages.first != NULL ? q->messages.last : NULL;
@@ -191,20 +187,18 @@ static void add_small(struct server *s, struct peer *p, struct send_queue *q,
     p->way->queues.unsent.small_bytes += len;
 }
 
-static bool may_bypass(const struct server *s, const struct peer *p,
-                       const struct send_queue *q, size_t len)
+static bool may_bypass(const struct server *s, const struct peer *p, const struct send_queue *q,
+                       size_t len)
 {
     const bool others_wait = send_queues_wait(&p->way->queues);
 
     if (s->config.mutant == MUTANT_no_turns && others_wait) return false;
     if (q != NULL && q->messages.first != NULL) return false;
-    if (len <= SMALL_BYTES && p->batch.len <= transmit_small_space(s, p->way))
-        return true;
+    if (len <= SMALL_BYTES && p->batch.len <= transmit_small_space(s, p->way)) return true;
     return !others_wait && p->batch.len <= transmit_space(s, p->way);
 }
 
-void send_queues_admit(struct server *s, struct peer *p, size_t start,
-                       const struct far *far)
+void send_queues_admit(struct server *s, struct peer *p, size_t start, const struct far *far)
 {
     struct send_queues *all = &p->way->queues;
     const struct message m = message_head(&p->batch, start);
@@ -212,8 +206,7 @@ void send_queues_admit(struct server *s, struct peer *p, size_t start,
     const bool large = far != NULL || len > PIECE_BYTES;
     struct send_queue *q = find(all, m.group, m.kind);
 
-    if (!large && (queue_kind(m.kind) == MESSAGE_KIND_END || may_bypass(s, p, q, len)))
-        return;
+    if (!large && (queue_kind(m.kind) == MESSAGE_KIND_END || may_bypass(s, p, q, len))) return;
     if (q == NULL) q = queue_new(s, all, &m);
     if (large)
         add_large(s, p, q, start, far);
@@ -230,8 +223,7 @@ static struct bytes next_run(const struct queued *m)
     const struct far *far = &m->far;
     const uint64_t head = (far->block != NULL ? far->at : m->bytes.len) - m->skip;
 
-    if (m->sent < head)
-        return (struct bytes){m->bytes.at + m->skip + m->sent, head - m->sent};
+    if (m->sent < head) return (struct bytes){m->bytes.at + m->skip + m->sent, head - m->sent};
     const uint64_t in = m->sent - head;
     if (far->block != NULL && in < far->len)
         return (struct bytes){far->block->bytes.at + far->from + in, far_there(far) - in};
@@ -335,8 +327,7 @@ bool send_queues_serve(struct server *s, struct peer_conn *c)
 
     if (!send_queues_wait(all)) return false;
     while (transmit_space(s, c) > 0 || transmit_is_starved(s, c, all->moved_at)) {
-        const bool is_large_next = all->is_large_next ||
-                                   s->config.mutant == MUTANT_no_turns;
+        const bool is_large_next = all->is_large_next || s->config.mutant == MUTANT_no_turns;
         if (!(is_large_next && large_is_ready(all)) && serve_next_queue(s, c)) {
             all->is_large_next = true;
         } else if (large_is_ready(all)) {
@@ -347,6 +338,5 @@ bool send_queues_serve(struct server *s, struct peer_conn *c)
         }
         all->moved_at = s->now;
     }
-    return transmit_window_is_open(s, c) &&
-           (all->unsent.small_bytes > 0 || large_is_ready(all));
+    return transmit_window_is_open(s, c) && (all->unsent.small_bytes > 0 || large_is_ready(all));
 }

@@ -57,14 +57,12 @@ static inline bool send_queues_wait(const struct send_queues *all)
     return all->all.count > 0;
 }
 /* Returns whether earlier messages wait in the queue for this group and kind. */
-bool send_queue_waits(const struct send_queues *all, struct group_id group,
-                      enum message_kind kind);
+bool send_queue_waits(const struct send_queues *all, struct group_id group, enum message_kind kind);
 
 /* Decides about the last message in p->batch, which begins at offset `start`. The message
  * stays there if it may be sent now, and otherwise moves to its queue. `far` is a value
  * that belongs to the message, or NULL. */
-void send_queues_admit(struct server *s, struct peer *p, size_t start,
-                       const struct far *far);
+void send_queues_admit(struct server *s, struct peer *p, size_t start, const struct far *far);
 /* Gives turns to the queues while the connection has space. Schedules each group whose
  * replication queue has become empty. Returns true if more can be sent as soon as the host
  * has written the output. */

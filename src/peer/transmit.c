@@ -72,8 +72,8 @@ static uint64_t ahead_max(const struct transmit *t)
 }
 
 /* Returns the lower of `space` and what is left of the output's limit `most`. */
-static uint64_t limit_space(const struct server *s, const struct peer_conn *c,
-                            uint64_t space, uint64_t most)
+static uint64_t limit_space(const struct server *s, const struct peer_conn *c, uint64_t space,
+                            uint64_t most)
 {
     const uint64_t written = c->transmit.iteration_bytes;
     const uint64_t used = c->out.len > written ? c->out.len : written;
@@ -104,8 +104,7 @@ bool transmit_window_is_open(const struct server *s, const struct peer_conn *c)
     return !c->transmit.has_window || window_space(c->transmit.window, s->now) > 0;
 }
 
-bool transmit_is_starved(const struct server *s, const struct peer_conn *c,
-                         struct instant moved_at)
+bool transmit_is_starved(const struct server *s, const struct peer_conn *c, struct instant moved_at)
 {
     const struct transmit *t = &c->transmit;
 
@@ -119,8 +118,7 @@ uint64_t transmit_slice(const struct peer_conn *c)
     return c->transmit.has_window ? window_slice(c->transmit.window) : PIECE_BYTES;
 }
 
-bool transmit_delays_batch(const struct server *s, const struct peer_conn *c,
-                           size_t bytes)
+bool transmit_delays_batch(const struct server *s, const struct peer_conn *c, size_t bytes)
 {
     return s->now.ns < c->transmit.batch_at.ns && bytes < COMBINE_BYTES &&
            !send_queues_wait(&c->queues) && s->phase == PHASE_RUNNING;
@@ -176,8 +174,8 @@ bool transmit_on_frame(struct server *s, struct peer_conn *c, const struct frame
  * free compressors, so they must leave nearly all memory to the data. */
 static bool may_add_compressor(const struct server *s)
 {
-    return s->mem->limit == 0 || (s->peer->n_compressors + 1) * compressor_bytes() <=
-                                     s->mem->limit / COMPRESSORS_PART;
+    return s->mem->limit == 0 ||
+           (s->peer->n_compressors + 1) * compressor_bytes() <= s->mem->limit / COMPRESSORS_PART;
 }
 
 /* Returns whether to compress a frame, and charges the frame to the server's allowance.

@@ -56,13 +56,11 @@ bool transmit_is_starved(const struct server *s, const struct peer_conn *c,
 uint64_t transmit_slice(const struct peer_conn *c);
 /* Returns whether a batch of `bytes` should wait for more messages. If so, the caller
  * must try again at c->transmit.batch_at. */
-bool transmit_delays_batch(const struct server *s, const struct peer_conn *c,
-                           size_t bytes);
+bool transmit_delays_batch(const struct server *s, const struct peer_conn *c, size_t bytes);
 
 /* Writes a BATCH frame with these messages. */
 void transmit_batch(struct server *s, struct peer_conn *c, struct bytes messages);
 /* Writes a PIECE frame. */
 void transmit_piece(struct server *s, struct peer_conn *c, const struct piece *piece);
 /* Handles a MARK or RECEIPT frame. Returns false if the frame is malformed. */
-MUST_USE bool transmit_on_frame(struct server *s, struct peer_conn *c,
-                                const struct frame *f);
+MUST_USE bool transmit_on_frame(struct server *s, struct peer_conn *c, const struct frame *f);

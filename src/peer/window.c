@@ -50,8 +50,7 @@ static bool is_paused(const struct send_window *w, struct instant now)
 
 void window_begin(struct send_window *w, uint64_t rtt_ns)
 {
-    *w = (struct send_window){
-        .size = SIZE_FIRST_BYTES, .rtt_ns = rtt_ns, .rtt_min_ns = UINT64_MAX};
+    *w = (struct send_window){.size = SIZE_FIRST_BYTES, .rtt_ns = rtt_ns, .rtt_min_ns = UINT64_MAX};
 }
 
 static void begin_period(struct send_window *w, struct instant now, struct wall wall)
@@ -148,8 +147,7 @@ static uint64_t excess_ns(struct send_window *w, uint64_t delay_ns)
 {
     if (!w->has_base[0] || is_lower(delay_ns, w->base_ns[0])) w->base_ns[0] = delay_ns;
     w->has_base[0] = true;
-    return delay_ns -
-           w->base_ns[w->has_base[1] && is_lower(w->base_ns[1], w->base_ns[0])];
+    return delay_ns - w->base_ns[w->has_base[1] && is_lower(w->base_ns[1], w->base_ns[0])];
 }
 
 /* A link that is nearly full can still show no queue, so the window grows fast only if no
@@ -169,8 +167,7 @@ static uint64_t next_size(const struct send_window *w, const struct window_mark 
     return max_u64(ideal, w->queue_ns > QUEUE_NS ? w->size - w->size / SLICES : w->size);
 }
 
-bool window_receipt(struct send_window *w, uint64_t number, uint64_t their_ns,
-                    struct instant now)
+bool window_receipt(struct send_window *w, uint64_t number, uint64_t their_ns, struct instant now)
 {
     if (number <= w->n_confirmed || number > w->n_marked) return false;
     const struct window_mark *m = &w->marks[number % WINDOW_MARKS_MAX];
@@ -180,8 +177,7 @@ bool window_receipt(struct send_window *w, uint64_t number, uint64_t their_ns,
     w->rtt_ns = now.ns - m->sent_at.ns;
     w->rtt_min_ns = min_u64(w->rtt_min_ns, w->rtt_ns);
     /* The second limit holds even if the receiver's clock runs at another speed. */
-    w->queue_ns = min_u64(excess_ns(w, their_ns - m->sent_at.ns),
-                          w->rtt_ns - w->rtt_min_ns);
+    w->queue_ns = min_u64(excess_ns(w, their_ns - m->sent_at.ns), w->rtt_ns - w->rtt_min_ns);
     const struct instant until = {now.ns + PAUSE_MS * MS_NS + 2 * w->rtt_ns};
     if (w->queue_ns >= QUEUE_NS / 8) w->doubles_until = until;
     if (window_sees_queue(w)) w->holds_until = until;

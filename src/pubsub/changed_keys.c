@@ -20,8 +20,7 @@ enum { MESSAGE_BYTES = 64 << 10, SILENT_MS = 1000 };
 static bool notes_itself(const struct server *s, const struct other *o,
                          const struct notifications_change *c)
 {
-    const struct meta_shard *shard = c->site.v != 0 ? meta_shard(&s->meta, c->site)
-                                                    : NULL;
+    const struct meta_shard *shard = c->site.v != 0 ? meta_shard(&s->meta, c->site) : NULL;
 
     return shard != NULL && shard->settled && meta_server_has(shard, o->id);
 }

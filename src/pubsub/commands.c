@@ -16,9 +16,8 @@ static const char *const unsubscribed[] = {"unsubscribe", "punsubscribe", "sunsu
  * counted together, and shard channels separately. */
 static uint32_t listens(const struct client_ctx *c, enum channel_kind kind)
 {
-    return kind == CHANNEL_SHARD
-               ? c->n_listens[CHANNEL_SHARD]
-               : c->n_listens[CHANNEL_NAME] + c->n_listens[CHANNEL_PATTERN];
+    return kind == CHANNEL_SHARD ? c->n_listens[CHANNEL_SHARD]
+                                 : c->n_listens[CHANNEL_NAME] + c->n_listens[CHANNEL_PATTERN];
 }
 
 /* Confirms a subscription. The client receives only messages that arrive after this
@@ -45,8 +44,7 @@ struct subscribe {
 static bool all_known(struct server *s, const struct subscribe *t, bool give_up)
 {
     for (uint32_t i = 0; i < t->n; i++)
-        if (!t->at[i]->confirmed &&
-            !channel_is_known(s, t->at[i]->channel->since, give_up))
+        if (!t->at[i]->confirmed && !channel_is_known(s, t->at[i]->channel->since, give_up))
             return false;
     return true;
 }
@@ -159,8 +157,8 @@ void channel_confirm(struct server *s, struct client_ctx *c)
 
 /* ---- UNSUBSCRIBE ---- */
 
-static void unsubscribe_reply(struct reply *r, const struct client_ctx *c,
-                              enum channel_kind kind, struct bytes name)
+static void unsubscribe_reply(struct reply *r, const struct client_ctx *c, enum channel_kind kind,
+                              struct bytes name)
 {
     reply_push(r, 3);
     reply_bulk_str(r, unsubscribed[kind]);
@@ -217,8 +215,7 @@ static void unsubscribe(struct server *s, struct client_ctx *c, enum channel_kin
 
 /* ---- PUBSUB ---- */
 
-static uint64_t count_everywhere(const struct server *s, enum channel_kind kind,
-                                 struct bytes name)
+static uint64_t count_everywhere(const struct server *s, enum channel_kind kind, struct bytes name)
 {
     const struct channel *c = subscriptions_find(&s->channel->own, kind, name);
     uint64_t at = 0, key, n = c != NULL ? c->n : 0;
@@ -245,25 +242,23 @@ static void numsub(struct reply *r, const struct server *s, enum channel_kind ki
 static void pubsub(struct server *s, struct client_ctx *c, const struct command *command,
                    const struct bytes *args, uint32_t n_args)
 {
-    if (n_args > 3 && (command->id == COMMAND_PUBSUB_CHANNELS ||
-                       command->id == COMMAND_PUBSUB_SHARDCHANNELS)) {
+    if (n_args > 3 &&
+        (command->id == COMMAND_PUBSUB_CHANNELS || command->id == COMMAND_PUBSUB_SHARDCHANNELS)) {
         struct reply error = pending_reply_now(c);
-        reply_errorf(
-            &error,
-            "ERR unknown subcommand or wrong number of arguments for '%.*s'. Try "
-            "PUBSUB HELP.",
-            (int)args[1].len, (const char *)args[1].at);
+        reply_errorf(&error,
+                     "ERR unknown subcommand or wrong number of arguments for '%.*s'. Try "
+                     "PUBSUB HELP.",
+                     (int)args[1].len, (const char *)args[1].at);
         pending_reply_now_done(s, c);
         return;
     }
-    if (command->id != COMMAND_PUBSUB_NUMSUB &&
-        command->id != COMMAND_PUBSUB_SHARDNUMSUB) {
+    if (command->id != COMMAND_PUBSUB_NUMSUB && command->id != COMMAND_PUBSUB_SHARDNUMSUB) {
         channel_list(s, c, command->id, n_args == 3 ? args[2] : BYTES_OF("*"));
         return;
     }
     struct reply r = pending_reply_now(c);
-    numsub(&r, s, command->id == COMMAND_PUBSUB_NUMSUB ? CHANNEL_NAME : CHANNEL_SHARD,
-           args, n_args);
+    numsub(&r, s, command->id == COMMAND_PUBSUB_NUMSUB ? CHANNEL_NAME : CHANNEL_SHARD, args,
+           n_args);
     pending_reply_now_done(s, c);
 }
 
@@ -285,9 +280,8 @@ bool channel_allows(const struct command *command)
     return false;
 }
 
-void channel_command(struct server *s, struct client_ctx *c,
-                     const struct command *command, const struct bytes *args,
-                     uint32_t n_args)
+void channel_command(struct server *s, struct client_ctx *c, const struct command *command,
+                     const struct bytes *args, uint32_t n_args)
 {
     switch ((int)command->id) {
     case COMMAND_SUBSCRIBE: subscribe(s, c, CHANNEL_NAME, args, n_args); break;

@@ -38,8 +38,7 @@ static bool is_in_excess(const struct client_memory *m, const struct client_ctx 
 
 struct pending_reply *channel_push(struct server *s, struct client_ctx *c, size_t len)
 {
-    const uint64_t most =
-        s->config.limits.client_output_limits.of[CLIENT_CLASS_PUBSUB].hard_bytes;
+    const uint64_t most = s->config.limits.client_output_limits.of[CLIENT_CLASS_PUBSUB].hard_bytes;
 
     if (c->overrun == OVERRUN_NONE && most != 0 && client_unsent_bytes(c) + len >= most)
         c->overrun = OVERRUN_OWN_LIMIT;
@@ -92,8 +91,7 @@ static struct far frame_put(struct server *s, uint8_t resp, const struct channel
 {
     struct block **block = &s->channel->frames[resp == 3];
 
-    if (*block == NULL ||
-        (*block)->bytes.len + len + FRAME_OVERHEAD_MAX > FRAME_BLOCK_BYTES) {
+    if (*block == NULL || (*block)->bytes.len + len + FRAME_OVERHEAD_MAX > FRAME_BLOCK_BYTES) {
         block_unref(*block);
         *block = block_new(s->mem, FRAME_BLOCK_BYTES);
     }
@@ -125,8 +123,7 @@ static struct pending_reply *append_small(struct pending_reply *a, struct far fr
 {
     const bool ends_in_far = a->far.block != NULL && a->far.at == a->bytes.len;
 
-    if (ends_in_far && a->far.block == frame.block &&
-        a->far.from + a->far.len == frame.from) {
+    if (ends_in_far && a->far.block == frame.block && a->far.from + a->far.len == frame.from) {
         a->far.len += frame.len;
     } else if (a->far.block == NULL || frame.len >= REFERENCE_BYTES_MIN ||
                (ends_in_far && a->far.len >= REFERENCE_BYTES_MIN)) {
@@ -139,8 +136,7 @@ static struct pending_reply *append_small(struct pending_reply *a, struct far fr
 }
 
 static struct pending_reply *append_large(struct server *s, struct pending_reply *a,
-                                          const struct channel *channel,
-                                          struct delivery *d)
+                                          const struct channel *channel, struct delivery *d)
 {
     if (d->shared == NULL) {
         d->shared = block_new(s->mem, d->payload.len);
@@ -155,8 +151,7 @@ static struct pending_reply *append_large(struct server *s, struct pending_reply
     return a;
 }
 
-void channel_deliver_to(struct server *s, const struct channel *channel,
-                        struct delivery *d)
+void channel_deliver_to(struct server *s, const struct channel *channel, struct delivery *d)
 {
     const size_t len = d->name.len + d->payload.len +
                        (channel->kind == CHANNEL_PATTERN ? channel_name(channel).len : 0);
@@ -172,8 +167,7 @@ void channel_deliver_to(struct server *s, const struct channel *channel,
     while (hmap_next(&channel->here, &at, &key, &value)) {
         const struct listener *l = value;
         struct client_ctx *c = l->client_ctx;
-        if (UNLIKELY(c->restricted) && !notify_is_visible(c, via, d->name, &d->payload))
-            continue;
+        if (UNLIKELY(c->restricted) && !notify_is_visible(c, via, d->name, &d->payload)) continue;
         struct pending_reply *a = l->confirmed ? channel_push(s, c, len) : NULL;
         if (a == NULL) continue;
         struct far *frame = &frames[c->resp == 3];

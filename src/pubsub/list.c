@@ -29,16 +29,13 @@ static void add_channel(struct listing *l, struct bytes name)
 
     if (c->restricted) {
         const uint64_t before = acl_match_steps(c->user);
-        const bool is_visible = notify_is_visible(c,
-                                                  l->kind == CHANNEL_SHARD
-                                                      ? COMMAND_PUBSUB_SHARDCHANNELS
-                                                      : COMMAND_PUBSUB_CHANNELS,
-                                                  name, NULL);
+        const bool is_visible = notify_is_visible(
+            c, l->kind == CHANNEL_SHARD ? COMMAND_PUBSUB_SHARDCHANNELS : COMMAND_PUBSUB_CHANNELS,
+            name, NULL);
         l->spent += acl_match_steps(c->user) - before;
         if (!is_visible) return;
     }
-    if (l->kind != CHANNEL_PATTERN)
-        reply_bulk(&(struct reply){&l->found, l->task.resp}, name);
+    if (l->kind != CHANNEL_PATTERN) reply_bulk(&(struct reply){&l->found, l->task.resp}, name);
     l->n_found++;
 }
 
@@ -46,16 +43,15 @@ static bool has_subscribers(const struct subscriptions *const *sets, uint32_t n,
                             const struct channel *c)
 {
     for (uint32_t i = 0; i < n; i++) {
-        const struct channel *same = subscriptions_find(sets[i], c->kind,
-                                                        channel_name(c));
+        const struct channel *same = subscriptions_find(sets[i], c->kind, channel_name(c));
         if (same != NULL && same->n > 0) return true;
     }
     return false;
 }
 
 /* Visits the channels of sets[i] that no earlier set has. */
-static void visit_set(struct listing *l, const struct subscriptions *const *sets,
-                      uint32_t i, uint64_t budget)
+static void visit_set(struct listing *l, const struct subscriptions *const *sets, uint32_t i,
+                      uint64_t budget)
 {
     struct channel *c = NULL;
     uint64_t at = 0;
@@ -63,8 +59,7 @@ static void visit_set(struct listing *l, const struct subscriptions *const *sets
     while (subscriptions_next(sets[i], &at, &c)) {
         if (c->n == 0 || c->kind != l->kind) continue;
         glob_search_begin(&l->match, &l->glob, channel_name(c));
-        const enum glob_result result = glob_search_continue(&l->match, &l->spent,
-                                                             budget);
+        const enum glob_result result = glob_search_continue(&l->match, &l->spent, budget);
         if (result == GLOB_MISMATCH || has_subscribers(sets, i, c)) continue;
         if (result == GLOB_MATCH)
             add_channel(l, channel_name(c));
@@ -97,12 +92,10 @@ static bool match_postponed(struct listing *l, uint64_t budget)
     struct bytes name;
 
     while (l->next < l->postponed.len) {
-        struct cursor in = {l->postponed.at + l->next,
-                            l->postponed.at + l->postponed.len};
+        struct cursor in = {l->postponed.at + l->next, l->postponed.at + l->postponed.len};
         check(get_blob(&in, &name));
         if (!l->is_matching) glob_search_begin(&l->match, &l->glob, name);
-        const enum glob_result result = glob_search_continue(&l->match, &l->spent,
-                                                             budget);
+        const enum glob_result result = glob_search_continue(&l->match, &l->spent, budget);
         l->is_matching = result == GLOB_UNDECIDED;
         if (l->is_matching) return false;
         if (result == GLOB_MATCH) add_channel(l, name);

@@ -50,9 +50,8 @@ static bool must_queue(const struct server *s, enum channel_kind kind, size_t na
     return steps > 0 && q->spent + steps > q->budget;
 }
 
-static struct queued_message *enqueue(struct server *s, enum channel_kind kind,
-                                      struct bytes name, struct bytes payload,
-                                      bool is_origin)
+static struct queued_message *enqueue(struct server *s, enum channel_kind kind, struct bytes name,
+                                      struct bytes payload, bool is_origin)
 {
     struct match_queue *q = &s->channel->queue;
     struct queued_message *m = mem_alloc(s->mem, sizeof *m + name.len + payload.len);
@@ -101,8 +100,7 @@ static void begin_message(struct server *s, struct queued_message *m)
 }
 
 /* Continues with the subscriptions `r` of one server. Returns false if the budget is used up. */
-static bool match_server(struct server *s, struct queued_message *m,
-                         struct subscriptions *r)
+static bool match_server(struct server *s, struct queued_message *m, struct subscriptions *r)
 {
     struct match_queue *q = &s->channel->queue;
     const bool is_here = r == &s->channel->own;
@@ -115,8 +113,8 @@ static bool match_server(struct server *s, struct queued_message *m,
         if (m->kind != CHANNEL_NAME) return true;
     }
     for (;;) {
-        const enum glob_result result = subscriptions_search(
-            r, m->delivery.name, &q->search, &q->spent, q->budget, &c);
+        const enum glob_result result = subscriptions_search(r, m->delivery.name, &q->search,
+                                                             &q->spent, q->budget, &c);
         if (result != GLOB_MATCH) return result == GLOB_MISMATCH;
         m->current_subscribers += c->n;
         if (is_here) channel_deliver_to(s, c, &m->delivery);
@@ -196,9 +194,8 @@ static enum channel_kind kind_of(const struct command *command)
 bool match_queue_is_needed(const struct server *s, const struct command *command,
                            const struct bytes *args, uint32_t n_args)
 {
-    return (command->id == COMMAND_PUBLISH || command->id == COMMAND_SPUBLISH) &&
-           n_args == 3 && args[2].len <= CHANNEL_MESSAGE_MAX &&
-           must_queue(s, kind_of(command), args[1].len, true);
+    return (command->id == COMMAND_PUBLISH || command->id == COMMAND_SPUBLISH) && n_args == 3 &&
+           args[2].len <= CHANNEL_MESSAGE_MAX && must_queue(s, kind_of(command), args[1].len, true);
 }
 
 static bool publish_step(struct server *s, struct task *task)
@@ -214,8 +211,8 @@ static bool publish_step(struct server *s, struct task *task)
 }
 
 /* A sleeping task does not end when its client disconnects, so the message may refer to it. */
-void match_queue_command(struct server *s, struct client_ctx *c,
-                         const struct command *command, const struct bytes *args)
+void match_queue_command(struct server *s, struct client_ctx *c, const struct command *command,
+                         const struct bytes *args)
 {
     static const struct task_kind kind = {.size = sizeof(struct publish_task),
                                           .step = publish_step};

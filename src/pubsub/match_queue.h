@@ -32,8 +32,8 @@ void match_queue_publish(struct server *s, enum channel_kind kind, struct bytes 
 bool match_queue_is_needed(const struct server *s, const struct command *command,
                            const struct bytes *args, uint32_t n_args);
 /* Executes such a command. The client's earlier commands must have finished. */
-void match_queue_command(struct server *s, struct client_ctx *c,
-                         const struct command *command, const struct bytes *args);
+void match_queue_command(struct server *s, struct client_ctx *c, const struct command *command,
+                         const struct bytes *args);
 /* Renews the budget and continues with the queued messages. Returns whether the event loop must
  * run again without sleeping. */
 bool match_queue_end_iteration(struct server *s);

@@ -46,8 +46,7 @@ static void put_word(struct buf *line, struct bytes word)
     buf_put_u8(line, '"');
 }
 
-static void put_head(struct buf *line, const struct server *s, uint8_t database,
-                     const char *source)
+static void put_head(struct buf *line, const struct server *s, uint8_t database, const char *source)
 {
     buf_putf(line, "+%lld.%03lld000 [%u %s]", (long long)(s->wall.ms / 1000),
              (long long)(s->wall.ms % 1000), (unsigned)database, source);
@@ -67,8 +66,7 @@ static void put_args(struct buf *line, const struct bytes *args, uint32_t n_args
 static void send_lines(struct server *s, struct client_ctx *monitor, struct bytes lines)
 {
     /* MONITOR lines are not push messages, so CLIENT REPLY OFF suppresses them. */
-    struct pending_reply *a = monitor->reply_off ? NULL
-                                                 : channel_push(s, monitor, lines.len);
+    struct pending_reply *a = monitor->reply_off ? NULL : channel_push(s, monitor, lines.len);
 
     if (a == NULL) return;
     buf_put(&a->bytes, lines.at, lines.len);
@@ -84,9 +82,8 @@ void monitor_deliver(struct server *s, struct bytes lines)
         if (client_may_see_all(monitor, COMMAND_MONITOR)) send_lines(s, monitor, lines);
 }
 
-void monitor_show(struct server *s, const struct client_ctx *c,
-                  const struct command *command, const struct bytes *args,
-                  uint32_t n_args)
+void monitor_show(struct server *s, const struct client_ctx *c, const struct command *command,
+                  const struct bytes *args, uint32_t n_args)
 {
     struct buf line = buf_new(s->mem);
     uint64_t at = 0, conn;
@@ -97,16 +94,14 @@ void monitor_show(struct server *s, const struct client_ctx *c,
     put_head(&line, s, c->database, c->address);
     put_args(&line, args, n_args);
     while (hmap_next(&s->channel->monitors, &at, &conn, &monitor))
-        if (monitor != c &&
-            client_may_see_command(monitor, COMMAND_MONITOR, args, n_args))
+        if (monitor != c && client_may_see_command(monitor, COMMAND_MONITOR, args, n_args))
             send_lines(s, monitor, buf_bytes(&line));
     buf_free(&line);
 }
 
 /* The MONITOR output is only buffered here and sent later, because the script's own reply
  * is being written at this moment. */
-void monitor_script_command(void *ctx, uint8_t database, const struct bytes *args,
-                            uint32_t n_args)
+void monitor_script_command(void *ctx, uint8_t database, const struct bytes *args, uint32_t n_args)
 {
     struct server *s = ctx;
     struct channels *all = s->channel;

@@ -19,9 +19,8 @@ void notify_follow(struct server *s)
         all.tracks |= o->interests.tracks;
         all.monitors |= o->interests.monitors;
     }
-    s->notifications.events.flags = (all.events & (EVENT_BY_KEY | EVENT_BY_NAME)) != 0
-                                        ? all.events
-                                        : 0;
+    s->notifications.events.flags = (all.events & (EVENT_BY_KEY | EVENT_BY_NAME)) != 0 ? all.events
+                                                                                       : 0;
     s->notifications.tracked = all.tracks;
     /* In a cluster with older servers (feature level below META_FEATURE_MONITOR), no
      * server requests script commands, so all.monitors is false. This server's own
@@ -32,8 +31,7 @@ void notify_follow(struct server *s)
 
 /* Publishes `message` on the channel whose name is `name` concatenated with `rest`.
  * `name` is unchanged afterwards. */
-static void publish(struct server *s, struct buf *name, struct bytes rest,
-                    struct bytes message)
+static void publish(struct server *s, struct buf *name, struct bytes rest, struct bytes message)
 {
     buf_put(name, rest.at, rest.len);
     match_queue_publish(s, CHANNEL_NAME, buf_bytes(name), message, true);
@@ -64,25 +62,22 @@ void notify_shard(struct server *s, struct shard *shard)
 }
 
 /* Returns whether `channel` has the form "<prefix><database>__:<rest>", and sets `rest`. */
-static bool is_event_channel(struct bytes channel, struct bytes prefix,
-                             struct bytes *rest)
+static bool is_event_channel(struct bytes channel, struct bytes prefix, struct bytes *rest)
 {
-    if (channel.len < prefix.len || memcmp(channel.at, prefix.at, prefix.len) != 0)
-        return false;
+    if (channel.len < prefix.len || memcmp(channel.at, prefix.at, prefix.len) != 0) return false;
     const uint8_t *colon = memchr(channel.at, ':', channel.len);
     if (colon == NULL) return false;
     *rest = (struct bytes){colon + 1, (size_t)(channel.at + channel.len - colon - 1)};
     return true;
 }
 
-bool notify_is_visible(const struct client_ctx *c, enum command_id via,
-                       struct bytes channel, const struct bytes *message)
+bool notify_is_visible(const struct client_ctx *c, enum command_id via, struct bytes channel,
+                       const struct bytes *message)
 {
     struct bytes rest;
 
     if (is_event_channel(channel, BYTES_OF("__keyspace@"), &rest))
         return client_may_see(c, via, rest, EXPOSES_NAME);
-    return message == NULL ||
-           !is_event_channel(channel, BYTES_OF("__keyevent@"), &rest) ||
+    return message == NULL || !is_event_channel(channel, BYTES_OF("__keyevent@"), &rest) ||
            client_may_see(c, via, *message, EXPOSES_NAME);
 }

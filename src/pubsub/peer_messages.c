@@ -95,9 +95,9 @@ void channel_changed(struct server *s, struct channel *c)
 void pubsub_update_interests(struct server *s)
 {
     struct channels *all = s->channel;
-    const struct interests now = {
-        s->config.limits.events, all->tracking.trackers.count > 0,
-        monitor_exists(s) && s->meta.cluster.feature >= META_FEATURE_MONITOR};
+    const struct interests now = {s->config.limits.events, all->tracking.trackers.count > 0,
+                                  monitor_exists(s) &&
+                                      s->meta.cluster.feature >= META_FEATURE_MONITOR};
 
     if (now.events != all->interests.events || now.tracks != all->interests.tracks ||
         now.monitors != all->interests.monitors) {
@@ -110,8 +110,7 @@ void pubsub_update_interests(struct server *s)
 
 /* Returns the channel with the oldest subscription change that has not been sent to the
  * server `o`. */
-static const struct channel *first_unsent(const struct channels *all,
-                                          const struct other *o)
+static const struct channel *first_unsent(const struct channels *all, const struct other *o)
 {
     const struct channel *c = all->newest;
 
@@ -194,8 +193,7 @@ void pubsub_end_iteration(struct server *s)
  * connection may return in a moment. */
 bool channel_is_known(struct server *s, uint64_t change, bool give_up)
 {
-    if (s->meta.cluster.feature < CHANNEL_FEATURE ||
-        s->config.mutant == MUTANT_channel_unheard)
+    if (s->meta.cluster.feature < CHANNEL_FEATURE || s->config.mutant == MUTANT_channel_unheard)
         return true;
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id id = s->meta.servers[i]->id;
@@ -248,8 +246,7 @@ void pubsub_up(struct server *s)
 static bool has_missed(const struct server *s, const struct other *o)
 {
     return o->heard < o->said &&
-           peer_heard(s, o->id).ns >
-               o->said_at.ns + server_timeout_ns(s, HEARD_WITHIN_MS, 2);
+           peer_heard(s, o->id).ns > o->said_at.ns + server_timeout_ns(s, HEARD_WITHIN_MS, 2);
 }
 
 static bool deliver_early(struct server *s, struct other *o, bool skips_gaps);
@@ -309,8 +306,8 @@ static bool take_count(struct subscriptions *r, struct cursor *in)
     uint64_t n;
     struct bytes name;
 
-    if (!get_u8(in, &kind) || kind >= CHANNEL_KINDS || !get_varint(in, &n) ||
-        n > UINT32_MAX || !get_blob(in, &name))
+    if (!get_u8(in, &kind) || kind >= CHANNEL_KINDS || !get_varint(in, &n) || n > UINT32_MAX ||
+        !get_blob(in, &name))
         return false;
     struct channel *c = subscriptions_find(r, kind, name);
     if (c == NULL && n > 0) c = subscriptions_add(r, kind, name);
@@ -389,16 +386,14 @@ void channel_send_to(struct server *s, struct other *o, unsigned kind, struct by
     } while (at < message.len);
 }
 
-void channel_send(struct server *s, enum channel_kind kind, struct bytes name,
-                  struct bytes message)
+void channel_send(struct server *s, enum channel_kind kind, struct bytes name, struct bytes message)
 {
     uint64_t at = 0, key;
     void *value;
 
     while (hmap_next(&s->channel->others, &at, &key, &value)) {
         struct other *o = value;
-        if (subscriptions_listeners(&o->subscriptions, kind, name,
-                                    &s->channel->queue.spent) > 0)
+        if (subscriptions_listeners(&o->subscriptions, kind, name, &s->channel->queue.spent) > 0)
             channel_send_to(s, o, kind, name, message);
     }
 }
@@ -410,8 +405,7 @@ void channel_send_to_monitors(struct server *s, struct bytes lines)
 
     while (hmap_next(&s->channel->others, &at, &key, &value)) {
         struct other *o = value;
-        if (o->interests.monitors)
-            channel_send_to(s, o, SAY_MONITOR, BYTES_OF(""), lines);
+        if (o->interests.monitors) channel_send_to(s, o, SAY_MONITOR, BYTES_OF(""), lines);
     }
 }
 
@@ -423,8 +417,7 @@ uint64_t channel_others(const struct server *s, enum channel_kind kind, struct b
     while (hmap_next(&s->channel->others, &at, &key, &value)) {
         const struct other *o = value;
         if (peer_way(s, o->id).v == 0) continue;
-        sum += subscriptions_listeners(&o->subscriptions, kind, name,
-                                       &s->channel->queue.spent);
+        sum += subscriptions_listeners(&o->subscriptions, kind, name, &s->channel->queue.spent);
     }
     return sum;
 }

@@ -14,8 +14,8 @@ struct listener *listener_find(const struct server *s, const struct client_ctx *
     return channel != NULL ? hmap_find(&channel->here, c->conn.v) : NULL;
 }
 
-struct listener *listener_new(struct server *s, struct client_ctx *c,
-                              enum channel_kind kind, struct bytes name)
+struct listener *listener_new(struct server *s, struct client_ctx *c, enum channel_kind kind,
+                              struct bytes name)
 {
     struct subscriptions *own = &s->channel->own;
     struct channel *channel = subscriptions_find(own, kind, name);

@@ -131,9 +131,8 @@ struct channels {
 
 /* ---- commands.c ---- */
 /* Executes a subscribe command, an unsubscribe command or PUBSUB. */
-void channel_command(struct server *s, struct client_ctx *c,
-                     const struct command *command, const struct bytes *args,
-                     uint32_t n_args);
+void channel_command(struct server *s, struct client_ctx *c, const struct command *command,
+                     const struct bytes *args, uint32_t n_args);
 /* Returns whether a RESP2 client may run the command while subscribed. A client library
  * would mistake the reply to any other command for a message. */
 bool channel_allows(const struct command *command);
@@ -157,8 +156,8 @@ void notify_shard(struct server *s, struct shard *shard);
 /* Returns whether the client may see this message. The result is false only for a keyspace
  * event of a key that the client's user may not access with the command `via`. `message` is NULL to check only the
  * channel's name. */
-bool notify_is_visible(const struct client_ctx *c, enum command_id via,
-                       struct bytes channel, const struct bytes *message);
+bool notify_is_visible(const struct client_ctx *c, enum command_id via, struct bytes channel,
+                       const struct bytes *message);
 
 /* ---- monitor.c ---- */
 /* Executes MONITOR. */
@@ -168,13 +167,11 @@ void monitor_confirmed(struct server *s, struct conn_id conn);
 /* Returns whether this server has a MONITOR client. */
 bool monitor_exists(const struct server *s);
 /* Sends a command of the client `c` to this server's MONITOR clients, other than `c`. */
-void monitor_show(struct server *s, const struct client_ctx *c,
-                  const struct command *command, const struct bytes *args,
-                  uint32_t n_args);
+void monitor_show(struct server *s, const struct client_ctx *c, const struct command *command,
+                  const struct bytes *args, uint32_t n_args);
 /* Records, for MONITOR clients, a command that a script executes. This function is the
  * `monitor` callback of struct scripts, and `ctx` is the server. */
-void monitor_script_command(void *ctx, uint8_t database, const struct bytes *args,
-                            uint32_t n_args);
+void monitor_script_command(void *ctx, uint8_t database, const struct bytes *args, uint32_t n_args);
 /* Sends the recorded commands of scripts to the monitors of all servers. */
 void monitor_flush(struct server *s);
 /* Sends complete lines with the commands of scripts to this server's MONITOR clients that
@@ -189,8 +186,8 @@ void pubsub_free(struct server *s);
 void pubsub_leave(struct server *s, struct client_ctx *c);
 /* Creates an unconfirmed subscription. The client must not be subscribed to `name`
  * yet. */
-struct listener *listener_new(struct server *s, struct client_ctx *c,
-                              enum channel_kind kind, struct bytes name);
+struct listener *listener_new(struct server *s, struct client_ctx *c, enum channel_kind kind,
+                              struct bytes name);
 /* Returns the client's subscription to `name`, or NULL. */
 struct listener *listener_find(const struct server *s, const struct client_ctx *c,
                                enum channel_kind kind, struct bytes name);
@@ -217,8 +214,7 @@ struct delivery {
     struct block *shared; /* The copy of a large payload, or NULL if none was made yet. */
 };
 /* Delivers a message to this server's subscribers of one channel or pattern. */
-void channel_deliver_to(struct server *s, const struct channel *channel,
-                        struct delivery *d);
+void channel_deliver_to(struct server *s, const struct channel *channel, struct delivery *d);
 /* Returns a pending reply for a push message of `len` bytes. Returns NULL and marks the
  * client for disconnection if the message would exceed the pubsub hard limit of
  * client-output-buffer-limit, or maxmemory-clients. */
@@ -257,8 +253,7 @@ void channel_send_to(struct server *s, struct other *o, unsigned kind, struct by
 void channel_send_to_monitors(struct server *s, struct bytes lines);
 /* Returns the number of subscribers on connected other servers that would get a
  * message. */
-uint64_t channel_others(const struct server *s, enum channel_kind kind,
-                        struct bytes name);
+uint64_t channel_others(const struct server *s, enum channel_kind kind, struct bytes name);
 /* Records that the number of local subscribers of a channel has changed. */
 void channel_changed(struct server *s, struct channel *c);
 /* Returns whether all other servers have acknowledged this server's subscription change

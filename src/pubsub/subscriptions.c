@@ -17,8 +17,7 @@ static uint64_t hash_of(enum channel_kind kind, struct bytes name)
 struct channel *subscriptions_find(const struct subscriptions *r, enum channel_kind kind,
                                    struct bytes name)
 {
-    struct channel *c = r->by_hash.count > 0 ? hmap_find(&r->by_hash, hash_of(kind, name))
-                                             : NULL;
+    struct channel *c = r->by_hash.count > 0 ? hmap_find(&r->by_hash, hash_of(kind, name)) : NULL;
 
     while (c != NULL && (c->kind != kind || !bytes_equal(channel_name(c), name)))
         c = c->next;
@@ -49,8 +48,8 @@ static void search_next_pattern(struct pattern_search *search)
 }
 
 enum glob_result subscriptions_search(struct subscriptions *r, struct bytes name,
-                                      struct glob_search *match, uint64_t *spent,
-                                      uint64_t budget, const struct channel **found)
+                                      struct glob_search *match, uint64_t *spent, uint64_t budget,
+                                      const struct channel **found)
 {
     struct pattern_search *search = &r->search;
 

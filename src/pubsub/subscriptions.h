@@ -69,8 +69,8 @@ uint64_t subscriptions_estimate_steps(const struct subscriptions *r, size_t name
  * Returns GLOB_UNDECIDED when *spent reaches `budget`. Call again with the same `name` and `match`
  * until the result is GLOB_MISMATCH. Patterns may be added and removed between the calls. */
 enum glob_result subscriptions_search(struct subscriptions *r, struct bytes name,
-                                      struct glob_search *match, uint64_t *spent,
-                                      uint64_t budget, const struct channel **found);
+                                      struct glob_search *match, uint64_t *spent, uint64_t budget,
+                                      const struct channel **found);
 /* Adds a channel, which must not exist yet. */
 struct channel *subscriptions_add(struct subscriptions *r, enum channel_kind kind,
                                   struct bytes name);

@@ -106,8 +106,7 @@ static bool knows_subscriptions(struct server *s, const struct meta_server *memb
     struct other *o = channel_other(s, member->id);
     /* Requests on a connection that a newer one replaces would end as UNCERTAIN. */
     return has_replied(s, o) && !links_is_connecting(s, member->id) &&
-           o->theirs >= o->sync.changes &&
-           o->sync.next_server <= s->meta.cluster.next_server;
+           o->theirs >= o->sync.changes && o->sync.next_server <= s->meta.cluster.next_server;
 }
 
 void sync_on_starting(struct server *s)
@@ -123,8 +122,8 @@ void sync_on_starting(struct server *s)
     for (uint32_t i = 0; has_sync(s) && i < s->meta.n_servers; i++)
         known = knows_subscriptions(s, s->meta.servers[i]) && known;
     if (!known && s->config.mutant != MUTANT_start_ignores_subscribers &&
-        s->now.ns < all->sync_began.ns +
-                        server_timeout_ns(s, START_WAIT_MS, START_WAIT_ROUND_TRIPS))
+        s->now.ns <
+            all->sync_began.ns + server_timeout_ns(s, START_WAIT_MS, START_WAIT_ROUND_TRIPS))
         return;
     s->route->awaits_subscriptions = false;
     for (uint32_t i = 0; i < s->n_slots; i++)

@@ -32,8 +32,7 @@ struct tracked {
 
 static void push_broken(struct server *s, const struct tracker *t)
 {
-    struct pending_reply *a = t->client_ctx->resp == 3 ? channel_push(s, t->client_ctx, 0)
-                                                       : NULL;
+    struct pending_reply *a = t->client_ctx->resp == 3 ? channel_push(s, t->client_ctx, 0) : NULL;
 
     if (a == NULL) return;
     struct reply r = {&a->bytes, 3};
@@ -79,8 +78,7 @@ static void push(struct server *s, const struct tracker *t, const struct bytes *
  * carry the old value, so the invalidation is sent again after that reply (TR2 in
  * tracking.h). Only delaying the invalidation would not do, because the read may be
  * queued after a command that blocks for a long time. */
-static void invalidate(struct server *s, struct tracker *t, const struct bytes *key,
-                       uint64_t read)
+static void invalidate(struct server *s, struct tracker *t, const struct bytes *key, uint64_t read)
 {
     if (!t->begun) return;
     push(s, t, key);
@@ -109,8 +107,7 @@ static bool repeat(struct server *s, struct tracker *t)
 
     if (open == t->repeated) return false;
     t->repeated = open == UINT64_MAX ? 0 : open;
-    for (const uint8_t *at = in.at; get_u64(&in, &read) && get_blob(&in, &key);
-         at = in.at) {
+    for (const uint8_t *at = in.at; get_u64(&in, &read) && get_blob(&in, &key); at = in.at) {
         if (read < open) {
             push(s, t, &key);
         } else {
@@ -227,8 +224,7 @@ static void tracked_end(struct server *s, struct tracked *k, uint64_t writer)
     uint32_t kept = 0;
 
     for (uint32_t i = 0; i < k->n; i++) {
-        struct tracker *t = hmap_find(&s->channel->tracking.trackers,
-                                      k->readers[i].tracker);
+        struct tracker *t = hmap_find(&s->channel->tracking.trackers, k->readers[i].tracker);
         if (t == NULL) continue;
         if (is_own(t, writer))
             k->readers[kept++] = k->readers[i];
@@ -245,8 +241,7 @@ static bool has_prefix_of(const struct tracker *t, struct bytes key)
     struct bytes prefix;
 
     while (get_blob(&in, &prefix))
-        if (prefix.len <= key.len &&
-            bytes_equal(prefix, (struct bytes){key.at, prefix.len}))
+        if (prefix.len <= key.len && bytes_equal(prefix, (struct bytes){key.at, prefix.len}))
             return true;
     return false;
 }
@@ -289,8 +284,7 @@ static bool is_too_large(const struct server *s)
     const struct tracking *all = &s->channel->tracking;
     const uint64_t keys_max = s->config.limits.tracked_keys_max;
 
-    return all->bytes > TRACKING_BYTES_MAX ||
-           (keys_max != 0 && all->table.count > keys_max);
+    return all->bytes > TRACKING_BYTES_MAX || (keys_max != 0 && all->table.count > keys_max);
 }
 
 void tracking_end_iteration(struct server *s)
@@ -308,8 +302,7 @@ void tracking_end_iteration(struct server *s)
 
 /* ---- enabling and disabling tracking ---- */
 
-void tracking_on(struct server *s, struct client_ctx *c, uint32_t flags,
-                 struct client_ctx *target)
+void tracking_on(struct server *s, struct client_ctx *c, uint32_t flags, struct client_ctx *target)
 {
     struct tracking *all = &s->channel->tracking;
     struct tracker *t = c->tracker;

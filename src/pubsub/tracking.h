@@ -102,8 +102,7 @@ static inline int64_t tracking_redirect(const struct tracker *t)
 struct tracking tracking_new(struct mem *mem);
 void tracking_free(struct server *s);
 /* Enables tracking or changes its options. `target` is NULL without REDIRECT. */
-void tracking_on(struct server *s, struct client_ctx *c, uint32_t flags,
-                 struct client_ctx *target);
+void tracking_on(struct server *s, struct client_ctx *c, uint32_t flags, struct client_ctx *target);
 /* Disables tracking for a client. */
 void tracking_off(struct server *s, struct client_ctx *c);
 /* Disables tracking for a client. If the client has disconnected, also marks the tracking

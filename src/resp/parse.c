@@ -49,8 +49,7 @@ static enum resp_result more(struct resp_parsed *out, size_t want)
 
 /* Returns the completed command and resets the parser for the next command. The caller of
  * resp_parse() must drop `used` bytes of input. */
-static enum resp_result finish(struct resp_parser *p, struct resp_parsed *out,
-                               size_t used)
+static enum resp_result finish(struct resp_parser *p, struct resp_parsed *out, size_t used)
 {
     p->looked = 0;
     p->scanned = 0;
@@ -70,8 +69,7 @@ static void add_arg(struct resp_parser *p, size_t offset, size_t len)
 {
     if (UNLIKELY(p->n_args == p->args_cap)) {
         const uint32_t cap = p->args_cap > 0 ? p->args_cap * 2 : ARGS_CAP_MIN;
-        p->args = mem_resize(p->mem, p->args, p->args_cap * sizeof *p->args,
-                             cap * sizeof *p->args);
+        p->args = mem_resize(p->mem, p->args, p->args_cap * sizeof *p->args, cap * sizeof *p->args);
         p->args_cap = cap;
     }
     p->args[p->n_args++] = (struct bytes){(const uint8_t *)(uintptr_t)offset, len};
@@ -101,8 +99,8 @@ enum length_result { LENGTH_OK, LENGTH_MORE, LENGTH_BAD, LENGTH_LONG };
 
 /* Parses the short length line at `at`, which must have the type byte `type`. Returns the
  * end of the line, or NULL if the input up to `end` does not begin with such a line. */
-static inline const uint8_t *short_line(const uint8_t *at, const uint8_t *end,
-                                        uint8_t type, uint32_t *length)
+static inline const uint8_t *short_line(const uint8_t *at, const uint8_t *end, uint8_t type,
+                                        uint32_t *length)
 {
     if (end - at < 4 || at[0] != type) return NULL;
     uint32_t v = (uint32_t)at[1] - '0';
@@ -111,8 +109,7 @@ static inline const uint8_t *short_line(const uint8_t *at, const uint8_t *end,
     if (v > 9) return NULL;
     for (; *cr != '\r'; cr++) {
         const uint32_t digit = (uint32_t)*cr - '0';
-        if (digit > 9 || v == 0 || cr - at > SHORT_DIGITS_MAX || end - cr < 3)
-            return NULL;
+        if (digit > 9 || v == 0 || cr - at > SHORT_DIGITS_MAX || end - cr < 3) return NULL;
         v = v * 10 + digit;
     }
     *length = v;
@@ -120,8 +117,7 @@ static inline const uint8_t *short_line(const uint8_t *at, const uint8_t *end,
 }
 
 /* Parses a complete bulk string with a short length line. Returns as short_line(). */
-static inline const uint8_t *short_bulk(const uint8_t *at, const uint8_t *end,
-                                        struct bytes *out)
+static inline const uint8_t *short_bulk(const uint8_t *at, const uint8_t *end, struct bytes *out)
 {
     uint32_t len;
 
@@ -134,8 +130,8 @@ static inline const uint8_t *short_bulk(const uint8_t *at, const uint8_t *end,
 /* Parses a length line that short_line() did not accept: an incomplete line, a large or
  * negative number, or malformed input. The result depends only on the bytes up to the line's
  * end or the length limit, and so not on how the input was split into reads. */
-static enum length_result length_slow(struct resp_parser *p, uint32_t line_max,
-                                      struct bytes line, int64_t *v, size_t *len)
+static enum length_result length_slow(struct resp_parser *p, uint32_t line_max, struct bytes line,
+                                      int64_t *v, size_t *len)
 {
     const size_t look = line.len <= line_max ? line.len : (size_t)line_max + 1;
     const uint8_t *cr = NULL;
@@ -171,9 +167,8 @@ static inline enum length_result length_read(struct resp_parser *p, uint32_t lin
 
 /* ---- arrays of bulk strings ---- */
 
-static enum resp_result count_read(struct resp_parser *p,
-                                   const struct resp_limits *limits, struct bytes in,
-                                   struct resp_parsed *out)
+static enum resp_result count_read(struct resp_parser *p, const struct resp_limits *limits,
+                                   struct bytes in, struct resp_parsed *out)
 {
     int64_t count;
     size_t len;
@@ -195,9 +190,8 @@ static enum resp_result count_read(struct resp_parser *p,
     return RESP_COMMAND;
 }
 
-static enum resp_result bulk_len_read(struct resp_parser *p,
-                                      const struct resp_limits *limits, struct bytes in,
-                                      struct resp_parsed *out)
+static enum resp_result bulk_len_read(struct resp_parser *p, const struct resp_limits *limits,
+                                      struct bytes in, struct resp_parsed *out)
 {
     const struct bytes line = {in.at + p->looked, in.len - p->looked};
     int64_t bulk;
@@ -226,9 +220,8 @@ static enum resp_result bulk_len_read(struct resp_parser *p,
     return RESP_COMMAND;
 }
 
-static enum resp_result bulks_read(struct resp_parser *p,
-                                   const struct resp_limits *limits, struct bytes in,
-                                   struct resp_parsed *out)
+static enum resp_result bulks_read(struct resp_parser *p, const struct resp_limits *limits,
+                                   struct bytes in, struct resp_parsed *out)
 {
     while (p->args_left > 0) {
         if (p->bulk_len < 0) {
@@ -349,8 +342,8 @@ static bool quoted_read(struct cursor *in, uint8_t quote, struct buf *out)
         const uint8_t *c = in->at;
         const size_t left = cursor_left(in);
 
-        if (quote == '"' && c[0] == '\\' && left >= 4 && c[1] == 'x' &&
-            hex_digit(c[2]) >= 0 && hex_digit(c[3]) >= 0) {
+        if (quote == '"' && c[0] == '\\' && left >= 4 && c[1] == 'x' && hex_digit(c[2]) >= 0 &&
+            hex_digit(c[3]) >= 0) {
             buf_put_u8(out, (uint8_t)(hex_digit(c[2]) * 16 + hex_digit(c[3])));
             in->at += 4;
         } else if (quote == '"' && c[0] == '\\' && left >= 2) {
@@ -384,9 +377,8 @@ static bool inline_arg_read(struct cursor *in, struct buf *out)
     return true;
 }
 
-static enum resp_result line_split(struct resp_parser *p,
-                                   const struct resp_limits *limits, struct bytes line,
-                                   struct resp_parsed *out, size_t used)
+static enum resp_result line_split(struct resp_parser *p, const struct resp_limits *limits,
+                                   struct bytes line, struct resp_parsed *out, size_t used)
 {
     struct cursor in = cursor_of(line);
 
@@ -407,9 +399,8 @@ static enum resp_result line_split(struct resp_parser *p,
     return finish(p, out, used);
 }
 
-static enum resp_result inline_read(struct resp_parser *p,
-                                    const struct resp_limits *limits, struct bytes in,
-                                    struct resp_parsed *out)
+static enum resp_result inline_read(struct resp_parser *p, const struct resp_limits *limits,
+                                    struct bytes in, struct resp_parsed *out)
 {
     const size_t max = limits->inline_max;
     const size_t look = in.len <= max ? in.len : max + 1;

@@ -95,6 +95,5 @@ void resp_parser_free(struct resp_parser *p);
  * handle each result. The arguments point into `in`, or into the parser for an inline
  * command. They are valid until the input moves or until the next call. The next call
  * also frees the memory that a large command needed, even if `in` is empty. */
-MUST_USE enum resp_result resp_parse(struct resp_parser *p,
-                                     const struct resp_limits *limits, struct bytes in,
-                                     struct resp_parsed *out);
+MUST_USE enum resp_result resp_parse(struct resp_parser *p, const struct resp_limits *limits,
+                                     struct bytes in, struct resp_parsed *out);

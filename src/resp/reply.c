@@ -282,8 +282,7 @@ bool reply_read_head(struct cursor *in, char type, int64_t *out)
     const uint8_t *cr = left > 0 ? memchr(in->at, '\r', left) : NULL;
 
     if (cr == NULL || in->at[0] != (uint8_t)type || in->end - cr < 2) return false;
-    if (!parse_i64((struct bytes){in->at + 1, (size_t)(cr - in->at) - 1}, out))
-        return false;
+    if (!parse_i64((struct bytes){in->at + 1, (size_t)(cr - in->at) - 1}, out)) return false;
     in->at = cr + 2;
     return true;
 }

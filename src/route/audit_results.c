@@ -110,8 +110,7 @@ void audit_results_await(struct server *s, struct client_ctx *c, struct bytes li
         a->audited = mem_alloc(s->mem, sizeof *a->audited);
         a->audited->commands = buf_new(s->mem);
     }
-    buf_put_varint(&a->audited->commands,
-                   a->state == PENDING_REPLY_FILLING ? 0 : a->mark);
+    buf_put_varint(&a->audited->commands, a->state == PENDING_REPLY_FILLING ? 0 : a->mark);
     buf_put_blob(&a->audited->commands, lines);
 }
 

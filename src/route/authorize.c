@@ -51,15 +51,14 @@ static void report_denial(const struct principal *p, enum acl_log_context contex
 
     acl_log_add(p->server, p->client_ctx, (enum acl_log_reason)denial->reason, context,
                 denial->object, p->user->name);
-    audit_denial(p->server, p->user->name,
-                 p->client_ctx != NULL ? p->client_ctx->address : NULL, command,
-                 reasons[denial->reason], denial->object);
+    audit_denial(p->server, p->user->name, p->client_ctx != NULL ? p->client_ctx->address : NULL,
+                 command, reasons[denial->reason], denial->object);
     acl_denial_text(p->user, command, denial, false, why);
 }
 
 static bool is_permitted(const struct principal *p, enum acl_log_context context,
-                         const struct command *command, const struct bytes *args,
-                         uint32_t n_args, struct buf *why)
+                         const struct command *command, const struct bytes *args, uint32_t n_args,
+                         struct buf *why)
 {
     struct acl_denial denial;
 
@@ -68,24 +67,22 @@ static bool is_permitted(const struct principal *p, enum acl_log_context context
     return false;
 }
 
-bool authorize_command(struct server *s, const struct client_ctx *c,
-                       enum acl_log_context context, const struct command *command,
-                       const struct bytes *args, uint32_t n_args, struct buf *why)
+bool authorize_command(struct server *s, const struct client_ctx *c, enum acl_log_context context,
+                       const struct command *command, const struct bytes *args, uint32_t n_args,
+                       struct buf *why)
 {
     const struct principal p = {.server = s, .user = c->user, .client_ctx = c};
 
     return !c->restricted || is_permitted(&p, context, command, args, n_args, why);
 }
 
-bool authorize_feed(struct server *s, const struct client_ctx *c,
-                    const struct command *command, const struct bytes *args,
-                    uint32_t n_args, struct buf *why)
+bool authorize_feed(struct server *s, const struct client_ctx *c, const struct command *command,
+                    const struct bytes *args, uint32_t n_args, struct buf *why)
 {
     const struct principal p = {.server = s, .user = c->user, .client_ctx = c};
     struct acl_denial denial;
 
-    if (!c->restricted || acl_check_feed(c->user, command, args, n_args, &denial))
-        return true;
+    if (!c->restricted || acl_check_feed(c->user, command, args, n_args, &denial)) return true;
     if (why != NULL) report_denial(&p, ACL_LOG_TOPLEVEL, command, &denial, why);
     return false;
 }
@@ -93,17 +90,14 @@ bool authorize_feed(struct server *s, const struct client_ctx *c,
 bool authorize_encoded(struct server *s, const struct client_ctx *c, struct forward f,
                        struct reply *reply)
 {
-    const enum acl_log_context context = f.kind == FORWARD_EXEC ? ACL_LOG_MULTI
-                                                                : ACL_LOG_TOPLEVEL;
+    const enum acl_log_context context = f.kind == FORWARD_EXEC ? ACL_LOG_MULTI : ACL_LOG_TOPLEVEL;
     struct buf why = buf_new(s->mem);
     struct decoded d;
     bool permitted = decode(s, f, &d);
 
     for (uint32_t i = 0; permitted && i < d.n; i++)
-        permitted = authorize_command(s, c, context, d.commands[i], d.args[i],
-                                      d.n_args[i], &why);
-    if (!permitted)
-        reply_errorf(reply, "NOPERM %.*s", (int)why.len, (const char *)why.at);
+        permitted = authorize_command(s, c, context, d.commands[i], d.args[i], d.n_args[i], &why);
+    if (!permitted) reply_errorf(reply, "NOPERM %.*s", (int)why.len, (const char *)why.at);
     decoded_free(s, &d);
     buf_free(&why);
     return permitted;
@@ -136,8 +130,7 @@ static void renew_caller(struct server *s, const struct client_ctx *c, struct re
 }
 
 /* Checks one request for authorize_pending(), and returns the same result. */
-static bool authorize_request(struct server *s, const struct client_ctx *c,
-                              struct request *r)
+static bool authorize_request(struct server *s, const struct client_ctx *c, struct request *r)
 {
     const bool is_waiting = r->state == REQUEST_WAITING;
     struct buf error = buf_new(s->mem);
@@ -146,8 +139,7 @@ static bool authorize_request(struct server *s, const struct client_ctx *c,
     if (!is_waiting && !(r->state == REQUEST_SENT && r->waits)) return true;
     check(forward_decode(buf_bytes(&r->body), &f));
     const bool permitted = authorize_encoded(s, c, f, &(struct reply){&error, r->resp});
-    const struct forward_reply denied = {.status = FORWARD_DONE,
-                                         .bytes = buf_bytes(&error)};
+    const struct forward_reply denied = {.status = FORWARD_DONE, .bytes = buf_bytes(&error)};
     if (is_waiting && permitted)
         renew_caller(s, c, r, f);
     else if (is_waiting)
@@ -168,8 +160,8 @@ bool authorize_pending(struct server *s, struct client_ctx *c)
 
 /* ---- what a client may see ---- */
 
-static bool user_may_see(const struct acl_user *user, const struct command *via,
-                         struct bytes key, enum key_exposure exposure)
+static bool user_may_see(const struct acl_user *user, const struct command *via, struct bytes key,
+                         enum key_exposure exposure)
 {
     return acl_key_allowed(user, via, key, exposure == EXPOSES_VALUE ? ACL_READ : 0);
 }
@@ -197,8 +189,8 @@ bool client_may_see_command(const struct client_ctx *c, enum command_id via,
     const struct command *container, *command = command_find(args, n_args, &container);
 
     /* TXRESULT has a whole command among its arguments. */
-    if (command == NULL || !command_arity_ok(command, n_args) ||
-        command_reaches_keys(command) || command->id == COMMAND_TXRESULT)
+    if (command == NULL || !command_arity_ok(command, n_args) || command_reaches_keys(command) ||
+        command->id == COMMAND_TXRESULT)
         return false;
     uint32_t at = command_next_key(command, 0, args, n_args);
     if (at == 0) return false;
@@ -220,8 +212,8 @@ static bool may_run(const struct caller *caller, const struct command *command,
     return is_permitted(principal_of(caller), ACL_LOG_LUA, command, args, n_args, why);
 }
 
-static bool may_see(const struct caller *caller, const struct command *command,
-                    struct bytes key, enum key_exposure exposure)
+static bool may_see(const struct caller *caller, const struct command *command, struct bytes key,
+                    enum key_exposure exposure)
 {
     return user_may_see(principal_of(caller)->user, command, key, exposure);
 }
@@ -229,8 +221,8 @@ static bool may_see(const struct caller *caller, const struct command *command,
 static bool may_also_read(const struct caller *caller, const struct command_call *call,
                           struct bytes key)
 {
-    return acl_check_with_key(principal_of(caller)->user, call->command, call->args,
-                              call->n_args, &key, ACL_READ);
+    return acl_check_with_key(principal_of(caller)->user, call->command, call->args, call->n_args,
+                              &key, ACL_READ);
 }
 
 static uint64_t match_steps(const struct caller *caller)

@@ -23,17 +23,16 @@
 /* Returns whether the client's user may run the command, whose arity must be valid. If not
  * and `why` is not NULL, adds the denial to the ACL log and appends the reason to `why`. */
 MUST_USE bool authorize_command(struct server *s, const struct client_ctx *c,
-                                enum acl_log_context context,
-                                const struct command *command, const struct bytes *args,
-                                uint32_t n_args, struct buf *why);
+                                enum acl_log_context context, const struct command *command,
+                                const struct bytes *args, uint32_t n_args, struct buf *why);
 /* Works like authorize_command() for a read of the change feed. See acl_check_feed(). */
 MUST_USE bool authorize_feed(struct server *s, const struct client_ctx *c,
                              const struct command *command, const struct bytes *args,
                              uint32_t n_args, struct buf *why);
 /* Checks encoded commands with authorize_command(). If one is denied, writes a NOPERM error
  * to `reply` and returns false. */
-MUST_USE bool authorize_encoded(struct server *s, const struct client_ctx *c,
-                                struct forward f, struct reply *reply);
+MUST_USE bool authorize_encoded(struct server *s, const struct client_ctx *c, struct forward f,
+                                struct reply *reply);
 /* Checks the client's unfinished requests after its user has changed. A waiting request
  * fails or gets the new rules. Returns false if a LOCK ACQUIRE that is no longer permitted
  * waits on another server; only closing the connection ends that wait. */
@@ -63,8 +62,7 @@ struct bytes caller_encode(struct server *s, const struct client_ctx *c);
 /* Works like caller_encode() for a request that only lists keys for the client's `command`,
  * as SCAN does for KEYS. The request gets the keys of acl_user_encode_keys(). */
 struct bytes caller_encode_keys(struct server *s, const struct client_ctx *c,
-                                const struct command *command,
-                                const struct command *also);
+                                const struct command *command, const struct command *also);
 /* These two functions return the permissions for shard_request.caller: those of a
  * restricted client, or those that a request carries. `c` only names the client in the
  * ACL log, and may be NULL for caller_decode(). The result is valid until the next call

@@ -15,9 +15,8 @@ void client_memory_configure(struct server *s, uint32_t n_clients)
     struct client_memory *m = &s->route->memory;
     const uint64_t setting = s->config.limits.client_memory;
 
-    m->limit = (setting & SERVER_PERCENT) == 0
-                   ? setting
-                   : s->mem->limit * (setting & ~SERVER_PERCENT) / 100;
+    m->limit = (setting & SERVER_PERCENT) == 0 ? setting
+                                               : s->mem->limit * (setting & ~SERVER_PERCENT) / 100;
     if (m->limit == 0) m->limit = SERVER_BYTES_MAX;
     m->share = m->limit / 8 / (n_clients + 1);
     if (m->share < CLIENT_SHARE_MIN) m->share = CLIENT_SHARE_MIN;
@@ -51,8 +50,7 @@ void client_memory_await(struct client_memory *m, uint64_t bytes)
 }
 
 bool client_memory_admits(struct server *s, const struct client_ctx *c,
-                          const struct pending_reply *a, struct instant since,
-                          uint64_t bytes)
+                          const struct pending_reply *a, struct instant since, uint64_t bytes)
 {
     struct client_memory *m = &s->route->memory;
     const uint64_t own = client_output_bytes(c) + bytes;
@@ -88,9 +86,7 @@ static uint64_t key_of(const struct block *block)
 
 uint64_t client_memory_far_bytes(const struct client_memory *m, const struct far *far)
 {
-    return far->block == NULL || hmap_find(&m->blocks, key_of(far->block)) != NULL
-               ? 0
-               : far->len;
+    return far->block == NULL || hmap_find(&m->blocks, key_of(far->block)) != NULL ? 0 : far->len;
 }
 
 static void block_charge(struct server *s, const struct far *far)

@@ -61,8 +61,7 @@ uint64_t client_memory_usage(const struct client_memory *m);
  * command that arrived at the time `since`. `a` is NULL if the command has not
  * started. */
 bool client_memory_admits(struct server *s, const struct client_ctx *c,
-                          const struct pending_reply *a, struct instant since,
-                          uint64_t bytes);
+                          const struct pending_reply *a, struct instant since, uint64_t bytes);
 /* Asks for a retry of the waiting requests once `bytes` have been released. */
 void client_memory_await(struct client_memory *m, uint64_t bytes);
 /* Returns how much memory the part `far` of a new reply would add to the total. */
@@ -77,6 +76,5 @@ void client_memory_release(struct server *s, struct pending_reply *a);
 /* Returns whether the buffers of `a` differ from those that were last counted. */
 static inline bool client_memory_is_stale(const struct pending_reply *a)
 {
-    return a->charged_bytes != sizeof *a + a->bytes.cap ||
-           a->charged_block != a->far.block;
+    return a->charged_bytes != sizeof *a + a->bytes.cap || a->charged_block != a->far.block;
 }

@@ -36,8 +36,8 @@ bool cutover_has_moved(struct server *s, const struct request *r, struct forward
     case FORWARD_WATCH:
     case FORWARD_LOOK:
     case FORWARD_BLOCK:
-        return is_replaced || meta_shard(&s->meta, r->group) == NULL ||
-               request_is_swapped(s, r) || !has_all_keys(s, r, f);
+        return is_replaced || meta_shard(&s->meta, r->group) == NULL || request_is_swapped(s, r) ||
+               !has_all_keys(s, r, f);
     case FORWARD_PREPARE:
     case FORWARD_POSITIONS:
     case FORWARD_WAIT: return is_replaced;
@@ -63,16 +63,14 @@ enum shard_refusal cutover_refusal(struct server *s, struct request *r, struct f
     /* A wait for a lock or for locked keys has replaced the request's deadline. Another
      * server's request keeps the shorter deadline for keys, as in cutover_is_overdue(). */
     const bool has_waited = r->parked_until.ns != 0 ||
-                            (r->claimed && r->origin != FROM_PEER &&
-                             r->kind != FORWARD_PREPARE);
+                            (r->claimed && r->origin != FROM_PEER && r->kind != FORWARD_PREPARE);
 
     if (has_waited && r->deadline.ns < end_ns) {
         r->deadline.ns = end_ns;
         heap_set(&s->route->timers, &r->timer, end_ns);
     }
     if (r->kind == FORWARD_PREPARE) return SHARD_CLOSED;
-    if (meta_reshard_role(&s->meta, r->group) == RESHARD_ROLE_DESTINATION)
-        return SHARD_SEALED;
+    if (meta_reshard_role(&s->meta, r->group) == RESHARD_ROLE_DESTINATION) return SHARD_SEALED;
     return cutover_has_moved(s, r, f) ? SHARD_CLOSED : SHARD_SEALED;
 }
 

@@ -19,8 +19,7 @@ static void send_notice(struct server *s, struct server_id to, enum departure_ki
                         uint64_t number)
 {
     size_t start;
-    struct buf *body = peer_say(s, to, (struct group_id){META_GROUP}, MESSAGE_DEPARTURE,
-                                &start);
+    struct buf *body = peer_say(s, to, (struct group_id){META_GROUP}, MESSAGE_DEPARTURE, &start);
 
     if (body == NULL) return;
     buf_put_u8(body, (uint8_t)kind);
@@ -43,8 +42,8 @@ static uint64_t delay_ns_max(const struct server *s)
 void departure_begin(struct server *s)
 {
     if (s->route->departure.number != 0) return;
-    s->route->departure = (struct departure){
-        .number = ++s->route->next_serial, .holds_until = {s->now.ns + delay_ns_max(s)}};
+    s->route->departure = (struct departure){.number = ++s->route->next_serial,
+                                             .holds_until = {s->now.ns + delay_ns_max(s)}};
     if (s->keys_at.ns == 0) s->keys_at.ns = 1;
     /* A shard that has no other replica keeps this leader, so its waiters are still here. */
     for (uint32_t i = 0; i < s->n_slots; i++)
@@ -81,8 +80,7 @@ void departure_on_iteration(struct server *s)
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id id = s->meta.servers[i]->id;
         if (renews || !is_drained(s, id))
-            send_notice(s, id, d->is_finished ? DEPARTURE_FINISHED : DEPARTURE_NOTICE,
-                        d->number);
+            send_notice(s, id, d->is_finished ? DEPARTURE_FINISHED : DEPARTURE_NOTICE, d->number);
     }
 }
 
@@ -98,8 +96,7 @@ bool departure_is_drained(const struct server *s)
 static bool must_finish(const struct server *s, const struct request *r)
 {
     if (r->group.v == META_GROUP || r->waits || r->parked != 0) return false;
-    if (r->kind == FORWARD_WAIT || (!r->writes && r->kind != FORWARD_SETTLE))
-        return false;
+    if (r->kind == FORWARD_WAIT || (!r->writes && r->kind != FORWARD_SETTLE)) return false;
     return r->state != REQUEST_WAITING || !outage_is_cut_off(s, r->group);
 }
 
@@ -108,11 +105,10 @@ bool departure_has_unfinished_requests(const struct server *s)
     const struct heap *timers = &s->route->timers;
 
     for (uint32_t i = 0; i < timers->count; i++)
-        if (must_finish(s, OWNER_OF(timers->nodes[i], struct request, timer)))
-            return true;
+        if (must_finish(s, OWNER_OF(timers->nodes[i], struct request, timer))) return true;
     for (uint32_t i = 0; i < s->n_slots; i++)
-        for (const struct pending_reply *reply = s->all_groups[i]->route->awaiting;
-             reply != NULL; reply = reply->condition_next)
+        for (const struct pending_reply *reply = s->all_groups[i]->route->awaiting; reply != NULL;
+             reply = reply->condition_next)
             if (reply->condition.wrote ||
                 (reply->request != NULL && reply->request->origin == FROM_PEER))
                 return true;
@@ -153,8 +149,7 @@ bool departure_message(struct server *s, const struct heard *heard)
     if (s->config.mutant != MUTANT_departure_ignored)
         p->departure.until.ns = s->now.ns + NOTICE_LASTS_MS * MS_NS;
     p->departure.is_finished = kind == DEPARTURE_FINISHED;
-    if (!has_request_in_flight(s, p->id))
-        send_notice(s, p->id, DEPARTURE_DRAINED, number);
+    if (!has_request_in_flight(s, p->id)) send_notice(s, p->id, DEPARTURE_DRAINED, number);
     return true;
 }
 

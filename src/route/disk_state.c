@@ -55,8 +55,7 @@ static void log_hang(struct server *s, bool is_hung)
 {
     const struct disk_states *d = &s->route->disks;
     const char *name = s->identity.name;
-    const char *part = d->wal_stalled_ns >= d->store_stalled_ns ? "write-ahead log"
-                                                                : "store";
+    const char *part = d->wal_stalled_ns >= d->store_stalled_ns ? "write-ahead log" : "store";
 
     if (is_hung) {
         server_log(s, LOG_ERROR,

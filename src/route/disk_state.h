@@ -24,8 +24,8 @@ enum disk_state {
 struct disk_states {
     enum disk_state own;
     uint32_t n_failing_peers; /* Number of other servers whose state is not DISK_OK. */
-    bool has_changed;   /* Some server's state has changed. The reader clears this. */
-    uint32_t n_wal_ops; /* Number of log operations that the host is performing. */
+    bool has_changed;         /* Some server's state has changed. The reader clears this. */
+    uint32_t n_wal_ops;       /* Number of log operations that the host is performing. */
     /* The disk hangs, and this server executes the requests of no shard. Its clients' writes
      * then need not wait for its memory. */
     bool only_forwards;

@@ -116,8 +116,7 @@ static void fanout_end(struct server *s, struct task *t)
     mem_free(s->mem, f->shards, f->n_shards * sizeof *f->shards);
 }
 
-static void args_keep(struct server *s, struct fanout *f, const struct bytes *args,
-                      uint32_t n_args)
+static void args_keep(struct server *s, struct fanout *f, const struct bytes *args, uint32_t n_args)
 {
     size_t total = 0;
 
@@ -178,8 +177,7 @@ static void shards_list(struct server *s, struct fanout *f, uint32_t from,
                         const struct meta_keyspace *only)
 {
     const struct meta *m = &s->meta;
-    const bool tells_keys = f->kind != FAN_FLUSH && f->kind != FAN_LOCKS &&
-                            f->kind != FAN_MIRROR;
+    const bool tells_keys = f->kind != FAN_FLUSH && f->kind != FAN_LOCKS && f->kind != FAN_MIRROR;
     struct buf list = buf_new(s->mem);
     const struct meta_shard *shard;
 
@@ -215,8 +213,7 @@ static void shards_filter(struct server *s, struct fanout *f, struct bytes glob)
 
         if (!key_pattern_may_match(&pattern, &s->meta, f->database, shard)) continue;
         if (pattern.has_slot) {
-            if (pattern.slot < visit.slots.first || pattern.slot >= visit.slots.end)
-                continue;
+            if (pattern.slot < visit.slots.first || pattern.slot >= visit.slots.end) continue;
             visit.slots = (struct slot_range){pattern.slot, pattern.slot + 1u};
         }
         f->shards[n++] = visit;
@@ -243,8 +240,8 @@ static void part_submit(struct server *s, struct fanout *f, const struct bytes *
                            .n_commands = 1};
 
     if (f->kind != FAN_FLUSH && f->kind != FAN_DBSIZE)
-        head.caller = caller_encode_keys(s, f->task.answer->client_ctx,
-                                         command_row(f->command), NULL);
+        head.caller = caller_encode_keys(s, f->task.answer->client_ctx, command_row(f->command),
+                                         NULL);
     forward_encode(&r->body, &head);
     forward_put_command(&r->body, args, n_args);
     r->writes = (command_row(f->command)->flags & CF_WRITE) != 0;
@@ -276,8 +273,7 @@ static void scan_submit(struct server *s, struct fanout *f)
     char place[I64_TEXT_MAX];
     const struct bytes cursor = f->args[1];
 
-    f->args[1] = (struct bytes){(const uint8_t *)place,
-                                format_i64(place, (int64_t)f->place)};
+    f->args[1] = (struct bytes){(const uint8_t *)place, format_i64(place, (int64_t)f->place)};
     part_submit(s, f, f->args, f->n_args);
     f->args[1] = cursor;
 }
@@ -405,8 +401,7 @@ static uint64_t cursor_of_place(uint32_t ordinal, uint64_t place)
 
 static bool scan_step(struct server *s, struct fanout *f, const struct walk_part *part)
 {
-    if (!part->end)
-        return scan_end(f, cursor_of_place(f->shards[f->at].ordinal, part->place));
+    if (!part->end) return scan_end(f, cursor_of_place(f->shards[f->at].ordinal, part->place));
     if (f->at + 1 == f->n_shards) return scan_end(f, 0);
     if (f->n_keys < f->count && f->task.n_calls < SCAN_PARTS_MAX) return shard_next(s, f);
 
@@ -422,11 +417,10 @@ static bool keys_step(struct server *s, struct fanout *f, const struct walk_part
     struct reply r = reply_of(f);
 
     if (f->keys.len > KEYS_BYTES_MAX) {
-        reply_error(
-            &r, f->kind == FAN_KEYS
-                    ? "ERR reply too large: KEYS returns at most 64 MB of keys; use SCAN"
-                    : "ERR reply too large: at most 64 MB of locks can be listed; "
-                      "specify a keyspace");
+        reply_error(&r, f->kind == FAN_KEYS
+                            ? "ERR reply too large: KEYS returns at most 64 MB of keys; use SCAN"
+                            : "ERR reply too large: at most 64 MB of locks can be listed; "
+                              "specify a keyspace");
         return true;
     }
     if (f->keys.len > REPLY_BYTES_FREE && !mem_room(s->mem, f->keys.len))
@@ -481,8 +475,7 @@ static void dbsize_count(struct server *s, struct fanout *f, uint64_t n)
     if (all || shard == NULL)
         f->n_keys += n;
     else if (!f->walks)
-        f->n_keys += keys_before(shard, n, slots.end) -
-                     keys_before(shard, n, slots.first);
+        f->n_keys += keys_before(shard, n, slots.end) - keys_before(shard, n, slots.first);
 }
 
 static bool dbsize_read(struct server *s, struct fanout *f)
@@ -595,8 +588,7 @@ static bool cursor_parse(struct bytes text, uint64_t *out)
 /* Skips the shards that a SCAN has already covered according to its cursor. `ordinal` is
  * the cursor's keyspace number, and `place` is its position in that keyspace's key
  * order. */
-static void scan_skip(struct server *s, struct fanout *f, uint32_t ordinal,
-                      uint64_t place)
+static void scan_skip(struct server *s, struct fanout *f, uint32_t ordinal, uint64_t place)
 {
     const uint64_t slot = place >> PLACE_SLOT_SHIFT;
 
@@ -677,13 +669,11 @@ static bool flush_begin(struct server *s, struct fanout *f)
     const uint32_t n = named ? 3 : 1;
     const struct meta_keyspace *only = NULL;
 
-    if (f->n_args > n + 1 ||
-        (f->n_args == n + 1 && !bytes_equal_nocase(f->args[n], "async") &&
-         !bytes_equal_nocase(f->args[n], "sync")))
+    if (f->n_args > n + 1 || (f->n_args == n + 1 && !bytes_equal_nocase(f->args[n], "async") &&
+                              !bytes_equal_nocase(f->args[n], "sync")))
         return task_fail(&f->task, ERROR_SYNTAX);
     if (f->command != COMMAND_FLUSHALL) {
-        only = named ? meta_keyspace_named(&s->meta, f->args[2])
-                     : s->meta.databases[f->database];
+        only = named ? meta_keyspace_named(&s->meta, f->args[2]) : s->meta.databases[f->database];
         if (only == NULL || only->state != KEYSPACE_ACTIVE)
             return task_fail(&f->task, named ? ERROR_NOKEYSPACE : ERROR_NOLEADER);
     }
@@ -767,8 +757,7 @@ static bool fanout_prepare(struct server *s, struct fanout *f)
     case FAN_RANDOMKEY: shards_list(s, f, 0, NULL); break;
     }
     if (f->n_shards == 0) return task_fail(&f->task, ERROR_NOLEADER);
-    if (f->kind == FAN_RANDOMKEY)
-        f->at = f->first = (uint32_t)prng_below(&s->prng, f->n_shards);
+    if (f->kind == FAN_RANDOMKEY) f->at = f->first = (uint32_t)prng_below(&s->prng, f->n_shards);
     return false;
 }
 
@@ -799,11 +788,9 @@ static bool failed(struct fanout *f)
     const bool error = last->bytes.len > 0 && last->bytes.at[0] == '-';
 
     if (last->outcome == ERROR_NONE && !error && last->bytes.len > 0) return false;
-    if (f->kind == FAN_FLUSH && f->task.n_calls > 1)
-        return task_fail(&f->task, ERROR_UNCERTAIN);
+    if (f->kind == FAN_FLUSH && f->task.n_calls > 1) return task_fail(&f->task, ERROR_UNCERTAIN);
     if (error) return task_pass(&f->task);
-    return task_fail(&f->task,
-                     last->outcome == ERROR_NONE ? ERROR_NOLEADER : last->outcome);
+    return task_fail(&f->task, last->outcome == ERROR_NONE ? ERROR_NOLEADER : last->outcome);
 }
 
 /* Continues FLUSHALL or FLUSHDB after a shard has replied. A MODE multi shard is emptied
@@ -832,8 +819,7 @@ static void restart(struct server *s, struct fanout *f)
     f->walks = false;
 }
 
-static bool has_group(const struct fanout_shard *shards, uint32_t n,
-                      struct group_id group)
+static bool has_group(const struct fanout_shard *shards, uint32_t n, struct group_id group)
 {
     for (uint32_t i = 0; i < n; i++)
         if (shards[i].group.v == group.v) return true;
@@ -852,12 +838,10 @@ static bool flush_resume(struct server *s, struct fanout *f)
     f->n_shards = f->at = 0;
     f->place = 0;
     /* A SWAPDB may have given the database of a FLUSHDB another keyspace. */
-    const bool failed = flush_begin(s, f) ||
-                        (f->command != COMMAND_FLUSHALL && f->n_shards > 0 &&
-                         f->shards[0].keyspace != keyspace);
+    const bool failed = flush_begin(s, f) || (f->command != COMMAND_FLUSHALL && f->n_shards > 0 &&
+                                              f->shards[0].keyspace != keyspace);
     for (uint32_t i = 0; i < f->n_shards; i++)
-        if (f->shards[i].keyspace >= keyspace &&
-            !has_group(old, n_done, f->shards[i].group))
+        if (f->shards[i].keyspace >= keyspace && !has_group(old, n_done, f->shards[i].group))
             f->shards[n++] = f->shards[i];
     f->shards = mem_resize(s->mem, f->shards, f->n_shards * sizeof *f->shards,
                            n * sizeof *f->shards);
@@ -885,8 +869,7 @@ static bool fanout_step(struct server *s, struct task *t)
         return false;
     }
     if (t->answer->client_ctx != NULL && t->last.outcome == ERROR_NONE)
-        client_ctx_note(t->answer->client_ctx, t->last.group, &t->last.seen,
-                        f->kind == FAN_FLUSH);
+        client_ctx_note(t->answer->client_ctx, t->last.group, &t->last.seen, f->kind == FAN_FLUSH);
     if (failed(f)) return true;
     switch (f->kind) {
     case FAN_SCAN:

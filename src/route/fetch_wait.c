@@ -56,11 +56,9 @@ void fetch_wait_begin(struct server *s, struct group_state *gs, struct request *
 
 void fetch_wait_look_ahead(struct server *s, struct group_state *gs, struct request *r)
 {
-    if (gs->shard == NULL || r->has_looked_ahead ||
-        !store_has_keys_on_disk(shard_store(gs->shard)))
+    if (gs->shard == NULL || r->has_looked_ahead || !store_has_keys_on_disk(shard_store(gs->shard)))
         return;
-    if (r->state == REQUEST_ROUND ||
-        (store_fetch_is_running(&s->stores, r->queue->next->fetch) &&
-         (r->reads_only || group_state_leads(gs))))
+    if (r->state == REQUEST_ROUND || (store_fetch_is_running(&s->stores, r->queue->next->fetch) &&
+                                      (r->reads_only || group_state_leads(gs))))
         fetch_keys(s, gs, r);
 }

@@ -15,8 +15,8 @@ bool lead_read(struct forward f, struct server_id *to)
     return true;
 }
 
-enum lead_state lead_look(struct server *s, const struct group_state *gs,
-                          struct server_id to, struct term since, struct reply *reply)
+enum lead_state lead_look(struct server *s, const struct group_state *gs, struct server_id to,
+                          struct term since, struct reply *reply)
 {
     const struct raft_info info = shard_status(gs->shard);
     const struct server_id self = s->identity.server;

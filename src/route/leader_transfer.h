@@ -13,5 +13,5 @@ enum lead_state { LEAD_WAITS = 1, LEAD_ENDED };
 /* Checks the progress of a transfer to `to` that this server began as the leader of term
  * `since`. Returns LEAD_ENDED and writes `reply` once the transfer has succeeded or
  * failed. */
-enum lead_state lead_look(struct server *s, const struct group_state *gs,
-                          struct server_id to, struct term since, struct reply *reply);
+enum lead_state lead_look(struct server *s, const struct group_state *gs, struct server_id to,
+                          struct term since, struct reply *reply);

@@ -73,13 +73,12 @@ static bool is_read_any(const struct request *r)
     const struct client_ctx *c = request_client_ctx(r);
 
     /* A client with CLIENT TRACKING reads at the leader (TR1 in pubsub/tracking.h). */
-    return r->read == READ_ANY && r->reads_only && r->kind == FORWARD_COMMANDS &&
-           !r->at_leader && (c == NULL || c->tracker == NULL);
+    return r->read == READ_ANY && r->reads_only && r->kind == FORWARD_COMMANDS && !r->at_leader &&
+           (c == NULL || c->tracker == NULL);
 }
 
 /* Returns the replica that may execute `r` and is closer than `usual`, or 0. */
-static struct server_id closer_replica(const struct server *s,
-                                       const struct group_state *gs,
+static struct server_id closer_replica(const struct server *s, const struct group_state *gs,
                                        const struct request *r, struct server_id usual)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, r->group);
@@ -107,9 +106,8 @@ static uint64_t return_ns(const struct server *s)
     return server_timeout_ns(s, RETURN_MS, RETURN_ROUND_TRIPS);
 }
 
-bool nearby_redirect(const struct server *s, const struct group_state *gs,
-                     struct request *r, const struct request_queue *queue,
-                     struct way *way)
+bool nearby_redirect(const struct server *s, const struct group_state *gs, struct request *r,
+                     const struct request_queue *queue, struct way *way)
 {
     struct server_id replica;
 
@@ -129,8 +127,7 @@ bool nearby_redirect(const struct server *s, const struct group_state *gs,
     r->nearby = NEARBY_SENT;
     /* Without a term, no request follows this one until the replica has replied. A MODE
      * multi replica needs that, because it ends no run when it refuses a request. */
-    *way = (struct way){
-        replica, {has_sites(s, r->group) ? 0 : NEARBY_TERM}, peer_way(s, replica)};
+    *way = (struct way){replica, {has_sites(s, r->group) ? 0 : NEARBY_TERM}, peer_way(s, replica)};
     return true;
 }
 
@@ -151,8 +148,8 @@ void nearby_refused(struct server *s, struct group_state *gs, struct request *r)
     group_state_retry(s, gs);
 }
 
-bool nearby_takes_hint(const struct server *s, const struct group_state *gs,
-                       struct server_id from, const struct forward_reply *reply)
+bool nearby_takes_hint(const struct server *s, const struct group_state *gs, struct server_id from,
+                       const struct forward_reply *reply)
 {
     const struct server_id hint = gs->route->hint;
     const bool is_newer = reply->term.v >= gs->route->hint_term.v;
@@ -189,8 +186,7 @@ static bool serve_read(struct server *s, struct group_state *gs, struct request 
 {
     const struct policy *policy = policy_of_group(s, r->group);
 
-    if (r->kind != FORWARD_COMMANDS || policy == NULL || policy->read != READ_ANY)
-        return false;
+    if (r->kind != FORWARD_COMMANDS || policy == NULL || policy->read != READ_ANY) return false;
     if (!request_has_local_replica(s, gs) || request_leader_term_here(gs).v != 0 ||
         shard_applied(gs->shard).v == 0 || shard_is_applying(gs->shard))
         return false;
@@ -208,8 +204,7 @@ static bool serve_read(struct server *s, struct group_state *gs, struct request 
 }
 
 /* Returns whether the local MODE multi or MODE paxos replica accepts `r`. */
-static bool site_accepts(struct server *s, const struct group_state *gs,
-                         struct request *r)
+static bool site_accepts(struct server *s, const struct group_state *gs, struct request *r)
 {
     if (!group_state_leads(gs)) return false;
     if (!shard_is_site(gs->shard)) return true;

@@ -40,8 +40,8 @@ void nearby_forwarded(const struct server *s, const struct request *r);
 /* Makes `r` wait for the usual target, because the nearby replica has refused it. */
 void nearby_refused(struct server *s, struct group_state *gs, struct request *r);
 /* Returns whether the leader that server `from` names in `reply` replaces route_group.hint. */
-bool nearby_takes_hint(const struct server *s, const struct group_state *gs,
-                       struct server_id from, const struct forward_reply *reply);
+bool nearby_takes_hint(const struct server *s, const struct group_state *gs, struct server_id from,
+                       const struct forward_reply *reply);
 
 /* ---- at the replica ---- */
 
@@ -51,5 +51,4 @@ MUST_USE bool nearby_received(struct server *s, struct group_state *gs, struct r
                               const struct forward *f);
 /* Tries again a read that has waited at this follower (value_wait.h). Returns false if `r`
  * must be refused. */
-MUST_USE bool nearby_repeat_read(struct server *s, struct group_state *gs,
-                                 struct request *r);
+MUST_USE bool nearby_repeat_read(struct server *s, struct group_state *gs, struct request *r);

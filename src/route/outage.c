@@ -82,8 +82,7 @@ static bool has_quorum(const struct server *s, const struct meta_shard *shard,
         n += counts(s, shard->voters[i]);
     if (n > shard->n_voters / 2u) return true;
     /* In MODE multi, one replica is enough. */
-    return n > 0 && meta_has_sites(&s->meta, shard) &&
-           !meta_has_acceptors(&s->meta, shard);
+    return n > 0 && meta_has_sites(&s->meta, shard) && !meta_has_acceptors(&s->meta, shard);
 }
 
 bool outage_has_majority(const struct server *s, const struct meta_shard *shard)
@@ -98,8 +97,7 @@ static bool is_led(const struct server *s, const struct group_state *gs)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
 
-    if (shard != NULL && meta_has_acceptors(&s->meta, shard))
-        return outage_has_majority(s, shard);
+    if (shard != NULL && meta_has_acceptors(&s->meta, shard)) return outage_has_majority(s, shard);
     if (group_state_replica(gs) != NULL) {
         if (shard_leader(gs->shard).v != 0) return true;
         if (shard_term(gs->shard).v >= gs->route->hint_term.v) return false;
@@ -156,8 +154,7 @@ void outage_ends(struct server *s, struct group_state *gs)
 {
     if (gs->route->leaderless.ns == 0) return;
     gs->route->leaderless.ns = 0;
-    notice_end(s, NOTICE_LEADERLESS, gs->group.v, "shard %u has a leader again",
-               gs->group.v);
+    notice_end(s, NOTICE_LEADERLESS, gs->group.v, "shard %u has a leader again", gs->group.v);
 }
 
 /* The timer for the time without a leader (`leaderless`) may have started slightly after
@@ -227,16 +224,15 @@ static bool note_servers(struct server *s)
                        server->name.at);
         else
             notice_state(s, NOTICE_SERVER, server->id.v, LOG_WARNING,
-                         "server '%s' at %s is unreachable: start it, or " SEE,
-                         server->name.at, server->peer.at);
+                         "server '%s' at %s is unreachable: start it, or " SEE, server->name.at,
+                         server->peer.at);
     }
     return all;
 }
 
 /* Writes the names of the shard's unreachable voters as a C string, such as "s2 or
  * s3". */
-static void put_silent(const struct server *s, const struct meta_shard *shard,
-                       struct buf *out)
+static void put_silent(const struct server *s, const struct meta_shard *shard, struct buf *out)
 {
     const char *between = "";
 
@@ -277,16 +273,14 @@ static void note_majority(struct server *s, bool all)
     struct buf who = buf_new(s->mem);
     put_silent(s, lost, &who);
     if (n == s->meta.n_shards)
-        notice_state(
-            s, NOTICE_MAJORITY, 0, LOG_ERROR,
-            "no majority of servers is reachable: writes are refused; start %s, or " SEE,
-            (const char *)who.at);
+        notice_state(s, NOTICE_MAJORITY, 0, LOG_ERROR,
+                     "no majority of servers is reachable: writes are refused; start %s, or " SEE,
+                     (const char *)who.at);
     else
-        notice_state(
-            s, NOTICE_MAJORITY, 0, LOG_ERROR,
-            "no majority of servers is reachable for %u of %u shards: writes to shard "
-            "%u are refused; start %s, or " SEE,
-            n, s->meta.n_shards, lost->group.v, (const char *)who.at);
+        notice_state(s, NOTICE_MAJORITY, 0, LOG_ERROR,
+                     "no majority of servers is reachable for %u of %u shards: writes to shard "
+                     "%u are refused; start %s, or " SEE,
+                     n, s->meta.n_shards, lost->group.v, (const char *)who.at);
     buf_free(&who);
 }
 

@@ -15,8 +15,7 @@ bool paxos_wait_extends(struct server *s, struct request *r)
     if (shard == NULL || !meta_has_acceptors(&s->meta, shard) || r->queue == NULL ||
         s->now.ns < r->deadline.ns || s->config.mutant == MUTANT_paxos_fixed_deadline)
         return false;
-    if (r->state != REQUEST_WAITING && r->state != REQUEST_SENT &&
-        r->state != REQUEST_ASKS)
+    if (r->state != REQUEST_WAITING && r->state != REQUEST_SENT && r->state != REQUEST_ASKS)
         return false;
     const uint64_t advanced_ns = r->queue->advanced_at.ns;
     const uint64_t end_ns = (advanced_ns > r->born.ns ? advanced_ns : r->born.ns) +
@@ -26,17 +25,16 @@ bool paxos_wait_extends(struct server *s, struct request *r)
     return true;
 }
 
-bool paxos_wait_repeats(struct server *s, struct request *r,
-                        const struct forward_reply *reply, enum error_code o)
+bool paxos_wait_repeats(struct server *s, struct request *r, const struct forward_reply *reply,
+                        enum error_code o)
 {
     const bool discarded = o == ERROR_NONE ? error_is_reply(ERROR_PREEMPTED, reply->bytes)
                                            : o == ERROR_PREEMPTED;
     const enum mutant mutant = s->config.mutant;
 
-    if (LIKELY(!discarded) && (o != ERROR_UNCERTAIN || mutant != MUTANT_paxos_again))
-        return false;
-    if (r->origin != FROM_CLIENT || r->answer->client_ctx == NULL ||
-        r->tries >= TRIES_MAX || mutant == MUTANT_paxos_not_repeated)
+    if (LIKELY(!discarded) && (o != ERROR_UNCERTAIN || mutant != MUTANT_paxos_again)) return false;
+    if (r->origin != FROM_CLIENT || r->answer->client_ctx == NULL || r->tries >= TRIES_MAX ||
+        mutant == MUTANT_paxos_not_repeated)
         return false;
     if (r->answer->next != NULL && mutant != MUTANT_paxos_repeat_overtaken) return false;
     r->tries++;

@@ -25,5 +25,5 @@ static inline uint64_t paxos_wait_turns_ns(const struct server *s)
  * waiting for a turn in a MODE paxos shard. */
 bool paxos_wait_extends(struct server *s, struct request *r);
 /* Returns true if `r` must be executed again instead of finishing with this result. */
-bool paxos_wait_repeats(struct server *s, struct request *r,
-                        const struct forward_reply *reply, enum error_code o);
+bool paxos_wait_repeats(struct server *s, struct request *r, const struct forward_reply *reply,
+                        enum error_code o);

@@ -137,8 +137,7 @@ static void charge(struct pending_reply *a, bool grew_much)
 {
     struct server *s = a->client_ctx->server;
 
-    if (UNLIKELY(grew_much) &&
-        s->route->memory.bytes + a->bytes.cap > s->route->memory.limit / 4)
+    if (UNLIKELY(grew_much) && s->route->memory.bytes + a->bytes.cap > s->route->memory.limit / 4)
         pending_reply_trim(a);
     client_memory_charge(s, a);
 }
@@ -153,8 +152,7 @@ static void count(struct pending_reply *a)
     }
     a->client_ctx->owed_bytes += answer_len(a);
     a->client_ctx->owed_bytes -= a->counted;
-    if (client_memory_is_stale(a))
-        charge(a, answer_len(a) >= a->counted + TRIM_AFTER_BYTES);
+    if (client_memory_is_stale(a)) charge(a, answer_len(a) >= a->counted + TRIM_AFTER_BYTES);
     a->counted = answer_len(a);
 }
 
@@ -194,8 +192,7 @@ static bool tells_of_outage(const struct pending_reply *a)
 {
     const struct bytes reply = buf_bytes(&a->bytes);
 
-    return error_is_reply(ERROR_UNCERTAIN, reply) ||
-           error_is_reply(ERROR_UNCERTAIN_LATE, reply) ||
+    return error_is_reply(ERROR_UNCERTAIN, reply) || error_is_reply(ERROR_UNCERTAIN_LATE, reply) ||
            error_is_reply(ERROR_NOLEADER, reply) || error_is_reply(ERROR_NOQUORUM, reply);
 }
 
@@ -215,8 +212,7 @@ void pending_reply_ready(struct server *s, struct pending_reply *a)
     if (a->client_ctx == NULL) {
         /* The client has disconnected. If this is the reply to a blocking pop, push the
          * popped elements back (B3 in blocking/blocked.h). */
-        if (a->popped.type != ITEM_NONE)
-            undo_pop(s, a->gs->group, a->popped, buf_bytes(&a->bytes));
+        if (a->popped.type != ITEM_NONE) undo_pop(s, a->gs->group, a->popped, buf_bytes(&a->bytes));
         pending_reply_free(s, a);
         return;
     }
@@ -285,8 +281,7 @@ static struct pending_reply *last_ready(const struct client_ctx *c)
     struct pending_reply *last = NULL;
 
     if (c->n_open == 0) return c->last_answer;
-    for (struct pending_reply *a = c->answers; a->state == PENDING_REPLY_READY;
-         a = a->next)
+    for (struct pending_reply *a = c->answers; a->state == PENDING_REPLY_READY; a = a->next)
         last = a;
     return last;
 }
@@ -336,12 +331,11 @@ void pending_reply_pushed(struct server *s, struct pending_reply *a)
 static bool may_share_condition(const struct server *s, const struct pending_reply *a,
                                 const struct group_state *gs)
 {
-    return a->gs == gs && (a->awaiting_at.ns == s->now.ns ||
-                           s->config.mutant == MUTANT_reply_joins_older);
+    return a->gs == gs &&
+           (a->awaiting_at.ns == s->now.ns || s->config.mutant == MUTANT_reply_joins_older);
 }
 
-struct pending_reply *pending_reply_for_condition(struct client_ctx *c,
-                                                  struct group_state *gs)
+struct pending_reply *pending_reply_for_condition(struct client_ctx *c, struct group_state *gs)
 {
     struct pending_reply *a = c->last_answer;
 
@@ -372,12 +366,11 @@ static struct pending_reply *split(struct pending_reply *a)
     return next;
 }
 
-static enum shard_condition_state condition_state(
-    const struct group_state *gs, const struct shard_reply_condition *condition)
+static enum shard_condition_state condition_state(const struct group_state *gs,
+                                                  const struct shard_reply_condition *condition)
 {
     if (condition->term.v == 0) return CONDITION_MET;
-    return gs->shard == NULL ? CONDITION_LOST
-                             : shard_reply_condition(gs->shard, condition);
+    return gs->shard == NULL ? CONDITION_LOST : shard_reply_condition(gs->shard, condition);
 }
 
 /* Fails a pending reply whose condition will not be met. A write gets the error `unsure`,
@@ -386,8 +379,7 @@ static void refuse(struct server *s, struct pending_reply *a, enum error_code un
                    enum error_code no)
 {
     if (a->condition.wrote) s->stats.uncertain += a->replies;
-    if (a->condition.wrote && a->client_ctx != NULL)
-        client_ctx_note_uncertain(a->client_ctx);
+    if (a->condition.wrote && a->client_ctx != NULL) client_ctx_note_uncertain(a->client_ctx);
     pending_reply_error(s, a, a->condition.wrote ? unsure : no);
 }
 
@@ -406,8 +398,7 @@ static void note(struct pending_reply *a, const struct group_state *gs,
     client_ctx_note(a->client_ctx, gs->group, &seen, condition->wrote);
 }
 
-static void condition_begin(struct server *s, struct pending_reply *a,
-                            struct group_state *gs,
+static void condition_begin(struct server *s, struct pending_reply *a, struct group_state *gs,
                             const struct shard_reply_condition *condition,
                             enum shard_condition_state state)
 {
@@ -461,14 +452,12 @@ static bool follows_open_read(const struct pending_reply *a)
 void pending_reply_hold(struct server *s, struct pending_reply *a, struct group_state *gs,
                         const struct shard_reply_condition *condition)
 {
-    const enum shard_condition_state state = follows_open_read(a)
-                                                 ? CONDITION_PENDING
-                                                 : condition_state(gs, condition);
+    const enum shard_condition_state state = follows_open_read(a) ? CONDITION_PENDING
+                                                                  : condition_state(gs, condition);
     if (state == CONDITION_MET) route_publish(s);
     if (state == CONDITION_LOST) s->route->said.len = 0;
 
-    if (condition->agreed && state != CONDITION_PENDING)
-        shard_condition_end(gs->shard, condition);
+    if (condition->agreed && state != CONDITION_PENDING) shard_condition_end(gs->shard, condition);
     if (a->state == PENDING_REPLY_READY && state == CONDITION_MET) {
         a->replies++;
         count(a);
@@ -476,11 +465,10 @@ void pending_reply_hold(struct server *s, struct pending_reply *a, struct group_
         note(a, gs, condition);
         return;
     }
-    if (a->state == PENDING_REPLY_AWAITING && state != CONDITION_LOST &&
-        !condition->agreed && !a->condition.agreed &&
+    if (a->state == PENDING_REPLY_AWAITING && state != CONDITION_LOST && !condition->agreed &&
+        !a->condition.agreed &&
         (condition->term.v == 0 || condition->term.v == a->condition.term.v)) {
-        if (condition->index.v > a->condition.index.v)
-            a->condition.index = condition->index;
+        if (condition->index.v > a->condition.index.v) a->condition.index = condition->index;
         if (condition->round > a->condition.round) a->condition.round = condition->round;
         if (condition->saw.v > a->condition.saw.v) a->condition.saw = condition->saw;
         a->condition.wrote |= condition->wrote;
@@ -498,16 +486,14 @@ void pending_reply_hold(struct server *s, struct pending_reply *a, struct group_
 
 /* Unlinks and returns the pending reply that `at` points to in the group's `awaiting`
  * list. */
-static struct pending_reply *condition_take(struct group_state *gs,
-                                            struct pending_reply **at)
+static struct pending_reply *condition_take(struct group_state *gs, struct pending_reply **at)
 {
     struct pending_reply *a = *at;
 
     *at = a->condition_next;
     if (*at == NULL) gs->route->awaiting_end = at;
     a->condition_next = NULL;
-    if (a->condition.agreed && gs->shard != NULL)
-        shard_condition_end(gs->shard, &a->condition);
+    if (a->condition.agreed && gs->shard != NULL) shard_condition_end(gs->shard, &a->condition);
     return a;
 }
 

@@ -196,10 +196,10 @@ struct client_ctx {
     uint64_t task_reply_bytes; /* The size of the reply to the last task (task.h). */
     bool awaits_space;         /* A request waits until its reply fits (reply_flow.h). */
     bool has_input;            /* Further commands have arrived and await parsing. */
-    bool send_blocked; /* The socket accepts no more bytes until the client reads. */
-    bool no_touch;     /* CLIENT NO-TOUCH is on. */
-    bool imports;      /* CLIENT IMPORT is on. */
-    bool no_evict;     /* CLIENT NO-EVICT is on. */
+    bool send_blocked;         /* The socket accepts no more bytes until the client reads. */
+    bool no_touch;             /* CLIENT NO-TOUCH is on. */
+    bool imports;              /* CLIENT IMPORT is on. */
+    bool no_evict;             /* CLIENT NO-EVICT is on. */
 
     /* The next fields track the client's unfinished requests, and the log positions that
      * the client has observed. */
@@ -312,8 +312,7 @@ uint64_t pending_replies_first_open(const struct client_ctx *c);
  *
  * After writing, call pending_reply_hold(). If shard_run() wrote nothing, the caller must
  * still fill a new pending reply later, and must not touch a reused one. */
-struct pending_reply *pending_reply_for_condition(struct client_ctx *c,
-                                                  struct group_state *gs);
+struct pending_reply *pending_reply_for_condition(struct client_ctx *c, struct group_state *gs);
 /* Holds the reply that was just written into `a` until `condition` is met. If the
  * condition is already met, the reply becomes ready immediately, and a request's reply is
  * passed to request_condition_result() before this function returns. */
@@ -367,8 +366,8 @@ void client_ctx_resume(struct server *s, struct client_ctx *c);
 /* ---- seen.c ---- */
 /* Records that the client has observed the log position `seen` in `group`. `wrote` says
  * whether the command may have written. */
-void client_ctx_note(struct client_ctx *c, struct group_id group,
-                     const struct shard_position *seen, bool wrote);
+void client_ctx_note(struct client_ctx *c, struct group_id group, const struct shard_position *seen,
+                     bool wrote);
 /* Sets client_ctx_seen.lost_in_source for `group`. */
 void client_ctx_note_lost_in_source(struct client_ctx *c, struct group_id group);
 /* Records that a write ended UNCERTAIN. WAIT replies 0 until a later write is
@@ -383,15 +382,13 @@ void client_ctx_forget_seen(struct client_ctx *c);
 void client_ctx_forget_lost(struct client_ctx *c, struct group_id group);
 /* Returns the newest log position that the client has read or written in `group`. The
  * index is 0 if there is none. */
-struct shard_position client_ctx_position(const struct client_ctx *c,
-                                          struct group_id group);
+struct shard_position client_ctx_position(const struct client_ctx *c, struct group_id group);
 /* Returns whether the client has session guarantees for `group`, through SESSION or
  * between WATCH and EXEC. */
 bool client_ctx_in_session(const struct client_ctx *c, struct group_id group);
 /* Returns the log position that a replica must have reached to serve the client. The
  * index is 0 if there is no requirement. */
-struct shard_position client_ctx_must_see(const struct client_ctx *c,
-                                          struct group_id group);
+struct shard_position client_ctx_must_see(const struct client_ctx *c, struct group_id group);
 /* Returns the request id set by CLIENT REQUEST, which is empty if there is none. */
 static inline struct bytes client_ctx_dedup(const struct client_ctx *c)
 {
@@ -405,5 +402,4 @@ static inline bool client_ctx_no_touch(const struct client_ctx *c)
 
 /* Pushes back the elements in `reply`, which a blocking pop took for a client that has
  * since disconnected. Defined in blocking/disconnect_undo.c. */
-void undo_pop(struct server *s, struct group_id group, struct popped from,
-              struct bytes reply);
+void undo_pop(struct server *s, struct group_id group, struct popped from, struct bytes reply);

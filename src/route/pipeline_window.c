@@ -32,8 +32,7 @@ bool pipeline_is_full(const struct server *s, const struct client_ctx *c, uint32
     const uint64_t n_requests = s->route->timers.count; /* Each request has a timer. */
 
     if (c->n_filling < base) return false;
-    return c->n_filling >= pipeline_window(s) / 2 * halves ||
-           n_requests >= PIPELINE_SERVER_MAX ||
+    return c->n_filling >= pipeline_window(s) / 2 * halves || n_requests >= PIPELINE_SERVER_MAX ||
            n_requests * REQUEST_BYTES >= throttle_share(s, 16) ||
            c->n_filling >= base + count_in_flight(c);
 }

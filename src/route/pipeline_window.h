@@ -20,5 +20,4 @@ enum { PIPELINE_BASE = 1024, PIPELINE_SERVER_MAX = 65536 };
 uint64_t pipeline_window(const struct server *s);
 /* Returns whether the client's unfinished requests fill the window (`halves` = 2) or half
  * of the window (`halves` = 1). */
-bool pipeline_is_full(const struct server *s, const struct client_ctx *c,
-                      uint32_t halves);
+bool pipeline_is_full(const struct server *s, const struct client_ctx *c, uint32_t halves);

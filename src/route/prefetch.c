@@ -47,11 +47,10 @@ static bool acquire(struct server *s, struct group_state *gs, struct bytes key)
  * read needs a majority to confirm its result, and `write` would have to wait for that.
  * The previous write is included because it may turn out to change nothing, and would
  * then need confirmation like a read. */
-static void log_earlier(struct server *s, struct group_state *gs,
-                        const struct request *write)
+static void log_earlier(struct server *s, struct group_state *gs, const struct request *write)
 {
-    for (struct request *r = write->before;
-         r != NULL && r->state == REQUEST_WAITING && !r->logged; r = r->before) {
+    for (struct request *r = write->before; r != NULL && r->state == REQUEST_WAITING && !r->logged;
+         r = r->before) {
         const struct access access = access_of(s, r);
         if (access.key.at == NULL) return;
         r->logged = access.writes || acquire(s, gs, access.key);
@@ -75,9 +74,8 @@ void prefetch_queued(struct server *s, struct group_state *gs, struct request *r
 void prefetch_again(struct server *s, struct group_state *gs, struct request_queue *queue)
 {
     const struct request *r = queue->next;
-    const struct instant last = queue->prefetched_at.ns > r->born.ns
-                                    ? queue->prefetched_at
-                                    : r->born;
+    const struct instant last = queue->prefetched_at.ns > r->born.ns ? queue->prefetched_at
+                                                                     : r->born;
 
     if (s->now.ns < last.ns + server_timeout_ns(s, AGAIN_MS, 1) ||
         s->config.mutant == MUTANT_paxos_prefetch_once)

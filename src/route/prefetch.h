@@ -26,5 +26,4 @@
 void prefetch_queued(struct server *s, struct group_state *gs, struct request *r);
 /* Acquires the hash slots again that the waiting requests of `queue` need and this server
  * has lost. Does nothing if the slots were requested recently. */
-void prefetch_again(struct server *s, struct group_state *gs,
-                    struct request_queue *queue);
+void prefetch_again(struct server *s, struct group_state *gs, struct request_queue *queue);

@@ -16,8 +16,7 @@
  * must wait until the client's earlier commands have finished. That is so if `command` is
  * a PUBLISH and the queue of deferred messages is full, or if `command` could overtake a
  * deferred message. */
-bool publish_blocks(struct server *s, struct client_ctx *c,
-                    const struct command *command);
+bool publish_blocks(struct server *s, struct client_ctx *c, const struct command *command);
 /* Sends the pub/sub message that the client's current command has published, if any.
  * Defers the message instead while earlier commands of the client are unfinished. */
 void publish_in_order(struct server *s, struct client_ctx *c);

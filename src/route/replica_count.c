@@ -49,16 +49,14 @@ static struct replica_report own_report(const struct server *s, struct group_id 
     struct replica_report report = {.synced = wal_durable(s->wal)};
 
     if (gs == NULL || gs->shard == NULL) return report;
-    const enum shard_position_state state = shard_logged(gs->shard, position,
-                                                         &report.end);
+    const enum shard_position_state state = shard_logged(gs->shard, position, &report.end);
     if (state == POSITION_HERE) report.flags |= HAS_WRITE;
     if (shard_leads(gs->shard)) report.flags |= LEADS;
     if (shard_leads(gs->shard) && state == POSITION_LOST) report.flags |= LOST_WRITE;
     return report;
 }
 
-static bool on_request(struct server *s, const struct heard *heard, uint64_t id,
-                       struct cursor in)
+static bool on_request(struct server *s, const struct heard *heard, uint64_t id, struct cursor in)
 {
     struct shard_position position;
     uint8_t settled;
@@ -99,8 +97,7 @@ static void take_report(struct replica *r, struct incarnation incarnation,
     r->report = report;
 }
 
-static bool on_reply(struct server *s, struct server_id from, uint64_t id,
-                     struct cursor in)
+static bool on_reply(struct server *s, struct server_id from, uint64_t id, struct cursor in)
 {
     struct copies_poll *poll = hmap_find(&s->route->polls, id);
     struct replica *replica = poll == NULL ? NULL : replica_find(poll, from);
@@ -125,8 +122,7 @@ bool copies_message(struct server *s, const struct heard *heard)
     return kind == COPIES_REPLY && on_reply(s, heard->from, id, in);
 }
 
-static void send_request(struct server *s, const struct copies_poll *poll,
-                         struct server_id to)
+static void send_request(struct server *s, const struct copies_poll *poll, struct server_id to)
 {
     size_t start;
     struct buf *body = peer_say(s, to, poll->group, MESSAGE_COPIES, &start);
@@ -149,9 +145,8 @@ static void list_replicas(const struct server *s, struct copies_poll *poll)
     struct replica now[REPLICAS_MAX];
 
     for (uint32_t i = 0; i < n; i++) {
-        const struct server_id id = i < shard->n_voters
-                                        ? shard->voters[i]
-                                        : shard->learners[i - shard->n_voters];
+        const struct server_id id = i < shard->n_voters ? shard->voters[i]
+                                                        : shard->learners[i - shard->n_voters];
         const struct replica *known = replica_find(poll, id);
         now[i] = known != NULL ? *known : (struct replica){.id = id};
     }

@@ -31,8 +31,8 @@ static bool runs_commands(const struct request *r)
 static bool has_many_unsent(const struct server *s, const struct client_ctx *c,
                             const struct pending_reply *a)
 {
-    return c->owed_bytes > s->config.limits.client_output_pause_bytes &&
-           a != c->answers && c->held_pushes == NULL;
+    return c->owed_bytes > s->config.limits.client_output_pause_bytes && a != c->answers &&
+           c->held_pushes == NULL;
 }
 
 static bool fits(struct server *s, const struct request *r, uint64_t bytes)
@@ -66,8 +66,8 @@ bool reply_flow_must_wait(struct server *s, struct request *r)
 
     if (c == NULL) return false;
     /* A request of unknown size needs no space yet, because its reply can be withheld. */
-    if (runs_commands(r) && (r->reply_bytes > 0 ? !fits(s, r, r->reply_bytes)
-                                                : has_many_unsent(s, c, r->answer))) {
+    if (runs_commands(r) &&
+        (r->reply_bytes > 0 ? !fits(s, r, r->reply_bytes) : has_many_unsent(s, c, r->answer))) {
         await_space(s, r);
         return true;
     }
@@ -97,15 +97,13 @@ void reply_flow_end_iteration(struct server *s)
     if (m->bytes >= m->retry_below) return;
     m->retry_below = 0;
     for (uint32_t i = 0; i < s->n_slots; i++)
-        if (s->all_groups[i]->route->request_queues != NULL)
-            group_state_retry(s, s->all_groups[i]);
+        if (s->all_groups[i]->route->request_queues != NULL) group_state_retry(s, s->all_groups[i]);
 }
 
 /* ---- withholding ---- */
 
 /* Returns whether a command that was just evaluated can be evaluated again. */
-static bool has_no_effect(const struct server *s,
-                          const struct shard_reply_condition *condition)
+static bool has_no_effect(const struct server *s, const struct shard_reply_condition *condition)
 {
     return !condition->wrote && s->route->said.len == 0;
 }
@@ -123,8 +121,7 @@ static uint64_t newest_bytes(const struct server *s, const struct pending_reply 
 }
 
 /* Frees the newest reply in `a`, and `a` itself if a request owns it. */
-static void newest_discard(struct server *s, struct group_state *gs,
-                           struct pending_reply *a,
+static void newest_discard(struct server *s, struct group_state *gs, struct pending_reply *a,
                            const struct shard_reply_condition *condition)
 {
     if (condition->agreed) shard_condition_end(gs->shard, condition);
@@ -139,8 +136,7 @@ static void newest_discard(struct server *s, struct group_state *gs,
     pending_reply_trim(a);
 }
 
-uint64_t reply_flow_withhold_new(struct server *s, struct group_state *gs,
-                                 struct pending_reply *a,
+uint64_t reply_flow_withhold_new(struct server *s, struct group_state *gs, struct pending_reply *a,
                                  const struct shard_reply_condition *condition)
 {
     const uint64_t bytes = newest_bytes(s, a);
@@ -160,8 +156,7 @@ static bool must_withhold(struct server *s, struct request *r, uint64_t bytes)
 
     if (c == NULL) return false;
     r->reply_bytes = bytes > CLIENT_SHARE_MIN ? bytes : 0;
-    if (r->reply_bytes > 0 ? fits(s, r, bytes) : !has_many_unsent(s, c, r->answer))
-        return false;
+    if (r->reply_bytes > 0 ? fits(s, r, bytes) : !has_many_unsent(s, c, r->answer)) return false;
     await_space(s, r);
     return true;
 }
@@ -179,8 +174,7 @@ bool reply_flow_withhold_read(struct server *s, struct request *r,
         return true;
     }
     reply_flow_unreserve(s, r);
-    if (s->route->said.len > 0 || !must_withhold(s, r, reply->bytes.len + far_bytes))
-        return false;
+    if (s->route->said.len > 0 || !must_withhold(s, r, reply->bytes.len + far_bytes)) return false;
     if (r->state != 0) request_leave(s, r);
     request_enter(s, r, REQUEST_WAITING);
     return true;
@@ -214,13 +208,11 @@ static bool may_reserve(struct server *s, const struct request *r, uint64_t byte
 static void limit_set(struct request *r, uint64_t bytes)
 {
     r->flow.limit = forward_limit_of(bytes);
-    r->reserved_bytes = r->flow.limit == FORWARD_UNLIMITED
-                            ? bytes
-                            : forward_limit_bytes(r->flow.limit);
+    r->reserved_bytes = r->flow.limit == FORWARD_UNLIMITED ? bytes
+                                                           : forward_limit_bytes(r->flow.limit);
 }
 
-bool reply_flow_may_forward(struct server *s, struct request *r,
-                            const struct request_queue *queue)
+bool reply_flow_may_forward(struct server *s, struct request *r, const struct request_queue *queue)
 {
     const struct client_memory *m = &s->route->memory;
     const struct client_ctx *c = request_client_ctx(r);
@@ -233,8 +225,7 @@ bool reply_flow_may_forward(struct server *s, struct request *r,
     if (c == NULL) return r->origin != FROM_CLIENT || !follows;
     if (follows && queue->deferred) return false;
 
-    limit_set(r, r->reply_bytes > c->recent_reply_bytes ? r->reply_bytes
-                                                        : c->recent_reply_bytes);
+    limit_set(r, r->reply_bytes > c->recent_reply_bytes ? r->reply_bytes : c->recent_reply_bytes);
     if (!may_reserve(s, r, r->reserved_bytes)) {
         /* The reply may be smaller than the client's recent ones, so let a client without
          * other output try. */
@@ -248,8 +239,7 @@ bool reply_flow_may_forward(struct server *s, struct request *r,
      * usually saves a very large read from being evaluated twice. */
     if (m->reserved == 0 && m->bytes < m->limit / 4) r->flow.limit = FORWARD_UNLIMITED;
     r->flow.follows = follows;
-    if (s->meta.cluster.feature < META_FEATURE_REPLY_LIMIT)
-        r->flow = (struct forward_flow){0};
+    if (s->meta.cluster.feature < META_FEATURE_REPLY_LIMIT) r->flow = (struct forward_flow){0};
     return true;
 }
 
@@ -286,12 +276,10 @@ void reply_flow_replied(struct request *r, const struct forward_reply *reply)
     /* The estimate rises immediately and falls slowly, because a reply limit that is too
      * low costs a round trip. */
     c->recent_reply_bytes -= c->recent_reply_bytes / 16;
-    if (reply->bytes.len > c->recent_reply_bytes)
-        c->recent_reply_bytes = reply->bytes.len;
+    if (reply->bytes.len > c->recent_reply_bytes) c->recent_reply_bytes = reply->bytes.len;
 }
 
-void reply_flow_deferred(struct server *s, struct request *r,
-                         const struct forward_reply *reply)
+void reply_flow_deferred(struct server *s, struct request *r, const struct forward_reply *reply)
 {
     struct cursor in = cursor_of(reply->bytes);
     struct client_ctx *c = request_client_ctx(r);
@@ -336,8 +324,7 @@ void reply_flow_end_run(struct server *s, const struct request *r)
 static void defer(struct server *s, struct request *r, uint64_t bytes)
 {
     uint8_t size[sizeof bytes];
-    const struct forward_reply reply = {.status = FORWARD_DEFERRED,
-                                        .bytes = {size, sizeof size}};
+    const struct forward_reply reply = {.status = FORWARD_DEFERRED, .bytes = {size, sizeof size}};
 
     store_u64le(size, bytes);
     s->stats.replies_deferred++;
@@ -348,15 +335,14 @@ bool reply_flow_defer_ended_run(struct server *s, struct request *r)
 {
     if (r->origin != FROM_PEER || !r->flow.follows) return false;
     const uint64_t key = request_queue_peer_key(r);
-    if (*run_cell(s, key) == key || s->config.mutant == MUTANT_deferred_overtaken)
-        return false;
+    if (*run_cell(s, key) == key || s->config.mutant == MUTANT_deferred_overtaken) return false;
     defer(s, r, 0);
     return true;
 }
 
-enum reply_flow_verdict reply_flow_evaluated(
-    struct server *s, struct group_state *gs, struct request *r, struct pending_reply *a,
-    const struct shard_reply_condition *condition)
+enum reply_flow_verdict reply_flow_evaluated(struct server *s, struct group_state *gs,
+                                             struct request *r, struct pending_reply *a,
+                                             const struct shard_reply_condition *condition)
 {
     r->reserved_bytes = 0;
     if (!runs_commands(r)) return REPLY_STAYS;
@@ -369,8 +355,7 @@ enum reply_flow_verdict reply_flow_evaluated(
         return REPLY_WITHHELD;
     }
     const uint64_t bytes = answer_len(a);
-    if (r->origin != FROM_PEER || bytes <= forward_limit_bytes(r->flow.limit))
-        return REPLY_STAYS;
+    if (r->origin != FROM_PEER || bytes <= forward_limit_bytes(r->flow.limit)) return REPLY_STAYS;
     reply_flow_end_run(s, r);
     if (!may_withhold) return REPLY_STAYS;
     newest_discard(s, gs, a, condition);

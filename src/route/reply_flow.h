@@ -36,8 +36,7 @@ bool reply_flow_is_unwanted(const struct request *r);
 /* Withholds the newest reply in the client's pending reply `a` if the reply does not fit.
  * The command has just been evaluated in `gs` with the result `condition`. Returns the
  * memory that the reply needs, or 0 if the reply stays. */
-uint64_t reply_flow_withhold_new(struct server *s, struct group_state *gs,
-                                 struct pending_reply *a,
+uint64_t reply_flow_withhold_new(struct server *s, struct group_state *gs, struct pending_reply *a,
                                  const struct shard_reply_condition *condition);
 /* Returns true if `reply`, which a follower has read, does not fit. `r` then waits, or has
  * been deferred and freed if it came from another server. */
@@ -45,8 +44,7 @@ bool reply_flow_withhold_read(struct server *s, struct request *r,
                               const struct forward_reply *reply);
 /* Chooses the reply limit for forwarding `r`, whose queue is `queue` or NULL. Returns
  * false if the request must wait. */
-bool reply_flow_may_forward(struct server *s, struct request *r,
-                            const struct request_queue *queue);
+bool reply_flow_may_forward(struct server *s, struct request *r, const struct request_queue *queue);
 /* These two functions reserve and release the space for a client's reply that is not
  * among the client's pending replies yet: the request was forwarded, waits to be read
  * again at a follower, or holds its reply itself until a majority confirms it (MODE
@@ -56,8 +54,7 @@ void reply_flow_unreserve(struct server *s, struct request *r);
 /* Learns the size of the client's replies from the leader's reply to `r`. */
 void reply_flow_replied(struct request *r, const struct forward_reply *reply);
 /* Handles FORWARD_DEFERRED. The request waits, and is then sent again. */
-void reply_flow_deferred(struct server *s, struct request *r,
-                         const struct forward_reply *reply);
+void reply_flow_deferred(struct server *s, struct request *r, const struct forward_reply *reply);
 /* Moves the deadline of a request whose queue has awaited space (RF2). Returns whether
  * the deadline has changed. */
 bool reply_flow_extend_deadline(const struct server *s, struct request *r);
@@ -82,6 +79,6 @@ enum reply_flow_verdict {
 };
 /* Decides on the reply `a` of a request that has just been evaluated in `gs` with the
  * result `condition`. Unless the reply stays, the caller must not use `a` again. */
-enum reply_flow_verdict reply_flow_evaluated(
-    struct server *s, struct group_state *gs, struct request *r, struct pending_reply *a,
-    const struct shard_reply_condition *condition);
+enum reply_flow_verdict reply_flow_evaluated(struct server *s, struct group_state *gs,
+                                             struct request *r, struct pending_reply *a,
+                                             const struct shard_reply_condition *condition);

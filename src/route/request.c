@@ -46,8 +46,8 @@ static struct pending_reply *pending_reply_for(struct server *s, struct request 
                : pending_reply_for_request(s, r);
 }
 
-static enum shard_refusal run_wait(struct server *s, struct group_state *gs,
-                                   struct request *r, struct forward f)
+static enum shard_refusal run_wait(struct server *s, struct group_state *gs, struct request *r,
+                                   struct forward f)
 {
     if (!shard_leads(gs->shard)) return SHARD_NOT_LEADER;
     const struct shard_position wrote = position_of(r);
@@ -69,9 +69,7 @@ static enum shard_refusal run_wait(struct server *s, struct group_state *gs,
     }
 
     r->position = wrote;
-    r->copies = copies <= 0               ? 0
-                : copies < RAFT_PEERS_MAX ? (uint32_t)copies
-                                          : RAFT_PEERS_MAX;
+    r->copies = copies <= 0 ? 0 : copies < RAFT_PEERS_MAX ? (uint32_t)copies : RAFT_PEERS_MAX;
     const uint64_t day_ms = UINT64_C(86400000);
     const uint64_t wait_ms = ms > 0 && (uint64_t)ms < day_ms ? (uint64_t)ms : day_ms;
     r->deadline.ns = s->now.ns + wait_ms * MS_NS;
@@ -84,22 +82,20 @@ static enum shard_refusal run_wait(struct server *s, struct group_state *gs,
     return SHARD_TAKEN;
 }
 
-bool request_check_transfer(struct server *s, const struct group_state *gs,
-                            struct request *r)
+bool request_check_transfer(struct server *s, const struct group_state *gs, struct request *r)
 {
     struct buf bytes = buf_new(s->mem);
     struct reply reply = {&bytes, 2};
     const bool ended = lead_look(s, gs, r->target, r->term, &reply) == LEAD_ENDED;
-    const struct forward_reply done = {.status = FORWARD_DONE,
-                                       .bytes = buf_bytes(&bytes)};
+    const struct forward_reply done = {.status = FORWARD_DONE, .bytes = buf_bytes(&bytes)};
 
     if (ended) request_finish(s, r, &done, ERROR_NONE);
     buf_free(&bytes);
     return ended;
 }
 
-static enum shard_refusal run_transfer(struct server *s, struct group_state *gs,
-                                       struct request *r, struct forward f)
+static enum shard_refusal run_transfer(struct server *s, struct group_state *gs, struct request *r,
+                                       struct forward f)
 {
     struct server_id to;
 
@@ -181,8 +177,7 @@ static enum shard_refusal limit_eviction_wait(struct server *s, const struct req
                                               enum shard_refusal refusal)
 {
     if (refusal != SHARD_EVICTING) return refusal;
-    const struct instant since = shard_evicting_since(
-        server_group_state(s, r->group)->shard);
+    const struct instant since = shard_evicting_since(server_group_state(s, r->group)->shard);
     const uint64_t began_ns = since.ns > r->born.ns ? since.ns : r->born.ns;
 
     if (!r->throttled) keyspace_stats_of_group(s, r->group)->shards.evict_waits++;
@@ -241,8 +236,8 @@ void request_keep_body(struct request *r, const struct forward *f)
 
 /* Handles a request whose keys the shard does not serve now (cutover.h). Returns true if
  * the request was finished or returned to its sender, and false if it waits. */
-static bool on_closed(struct server *s, struct group_state *gs, struct request *r,
-                      struct forward f, enum shard_refusal *refusal)
+static bool on_closed(struct server *s, struct group_state *gs, struct request *r, struct forward f,
+                      enum shard_refusal *refusal)
 {
     *refusal = cutover_refusal(s, r, f);
     r->closed = true;
@@ -255,8 +250,8 @@ static bool on_closed(struct server *s, struct group_state *gs, struct request *
     return true;
 }
 
-bool request_evaluate(struct server *s, struct group_state *gs, struct request *r,
-                      struct forward f, enum shard_refusal *refusal)
+bool request_evaluate(struct server *s, struct group_state *gs, struct request *r, struct forward f,
+                      enum shard_refusal *refusal)
 {
     r->closed = false;
     if (reply_flow_defer_ended_run(s, r)) return true;
@@ -266,30 +261,19 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
         return false;
     }
     if (r->kind == FORWARD_WAIT || r->kind == FORWARD_LEAD) {
-        *refusal = r->kind == FORWARD_WAIT ? run_wait(s, gs, r, f)
-                                           : run_transfer(s, gs, r, f);
+        *refusal = r->kind == FORWARD_WAIT ? run_wait(s, gs, r, f) : run_transfer(s, gs, r, f);
         return *refusal == SHARD_TAKEN || is_refused(s, r, *refusal);
     }
     struct pending_reply *a = pending_reply_for(s, r);
     struct shard_reply_condition condition = {0};
     switch (r->kind) {
     case FORWARD_COMMANDS:
-    case FORWARD_EXEC:
-        *refusal = run_commands(s, gs, r, f, position_of(r), a, &condition);
-        break;
-    case FORWARD_WATCH:
-        *refusal = run_watch(s, gs, r, f, position_of(r), a, &condition);
-        break;
+    case FORWARD_EXEC: *refusal = run_commands(s, gs, r, f, position_of(r), a, &condition); break;
+    case FORWARD_WATCH: *refusal = run_watch(s, gs, r, f, position_of(r), a, &condition); break;
     case FORWARD_META: *refusal = run_meta(s, gs, r, f, a, &condition); break;
-    case FORWARD_PREPARE:
-        *refusal = run_prepare(s, gs, r, f, position_of(r), a, &condition);
-        break;
-    case FORWARD_LOOK:
-        *refusal = run_look(s, gs, r, f, position_of(r), a, &condition);
-        break;
-    case FORWARD_BLOCK:
-        *refusal = run_block(s, gs, r, f, position_of(r), a, &condition);
-        break;
+    case FORWARD_PREPARE: *refusal = run_prepare(s, gs, r, f, position_of(r), a, &condition); break;
+    case FORWARD_LOOK: *refusal = run_look(s, gs, r, f, position_of(r), a, &condition); break;
+    case FORWARD_BLOCK: *refusal = run_block(s, gs, r, f, position_of(r), a, &condition); break;
     case FORWARD_SETTLE: *refusal = run_settle(gs, f, a, &condition); break;
     case FORWARD_TELL: *refusal = run_tell(s, gs, f, a, &condition); break;
     case FORWARD_POSITIONS: *refusal = run_positions(s, gs, r, f, &condition); break;
@@ -304,8 +288,7 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
         }
         if (*refusal == SHARD_CLOSED || *refusal == SHARD_SEALED)
             return on_closed(s, gs, r, f, refusal);
-        if (*refusal == SHARD_PARKED && r->origin == FROM_PEER &&
-            s->route->departure.number != 0) {
+        if (*refusal == SHARD_PARKED && r->origin == FROM_PEER && s->route->departure.number != 0) {
             reply_flow_end_run(s, r);
             request_refuse(s, gs, r, FORWARD_REFUSED);
             return true;
@@ -314,8 +297,7 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
         if (*refusal == SHARD_FETCHING) fetch_wait_begin(s, gs, r);
         if (value_wait_is_pending(r)) group_state_touch(s, gs);
         if (r->logged && r->reads_only &&
-            (*refusal == SHARD_THROTTLED ||
-             request_refusal_error(s, *refusal) != ERROR_NONE)) {
+            (*refusal == SHARD_THROTTLED || request_refusal_error(s, *refusal) != ERROR_NONE)) {
             /* The shard refused to replicate this read like a write, for example because
              * the log is full. Retry it as an ordinary read, which needs no log space. */
             r->logged = false;
@@ -366,14 +348,12 @@ bool request_hint_is_usable(const struct server *s, const struct group_state *gs
     const struct server_id hint = gs->route->hint;
 
     if (hint.v == 0 || !outage_may_ask(s, hint)) return false;
-    return shard == NULL || !meta_has_sites(&s->meta, shard) ||
-           meta_server_has(shard, hint);
+    return shard == NULL || !meta_has_sites(&s->meta, shard) || meta_server_has(shard, hint);
 }
 
 /* Returns the next reachable voter to try when the leader is unknown, or 0. Any replica
  * knows more about the leader than this server does. */
-static struct server_id next_replica_to_ask(const struct server *s,
-                                            const struct group_state *gs)
+static struct server_id next_replica_to_ask(const struct server *s, const struct group_state *gs)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
 
@@ -397,8 +377,7 @@ static void retry_at(struct server *s, struct instant at)
  * replica is preferred unless its term is older, which happens if the replica is new or
  * no longer receives messages. If neither source helps, returns a replica to try (with
  * term 0), or 0 while backing off. */
-static struct server_id leader_of(struct server *s, struct group_state *gs,
-                                  struct term *term)
+static struct server_id leader_of(struct server *s, struct group_state *gs, struct term *term)
 {
     if (request_has_local_replica(s, gs)) {
         const struct raft_info info = shard_status(gs->shard);
@@ -416,8 +395,7 @@ static struct server_id leader_of(struct server *s, struct group_state *gs,
     return (struct server_id){0};
 }
 
-void request_try_next_replica(struct server *s, struct group_state *gs,
-                              struct server_id asked)
+void request_try_next_replica(struct server *s, struct group_state *gs, struct server_id asked)
 {
     enum { PAUSE_MS = 1, DOUBLED_MAX = 6 };
     const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
@@ -431,17 +409,14 @@ void request_try_next_replica(struct server *s, struct group_state *gs,
     /* The mutant, a deliberate bug that tests the simulator's checkers, lets the backoff
      * grow too long. */
     const uint32_t most = s->config.mutant == MUTANT_asked_ever_less ? 14 : DOUBLED_MAX;
-    gs->route->ask_at.ns = s->now.ns +
-                           (PAUSE_MS * MS_NS << (rounds < most ? rounds : most));
+    gs->route->ask_at.ns = s->now.ns + (PAUSE_MS * MS_NS << (rounds < most ? rounds : most));
 }
 
-bool request_target_still_leads(struct server *s, struct group_state *gs,
-                                const struct request *r)
+bool request_target_still_leads(struct server *s, struct group_state *gs, const struct request *r)
 {
     struct term term;
 
-    return r->term.v != 0 && leader_of(s, gs, &term).v == r->target.v &&
-           term.v == r->term.v;
+    return r->term.v != 0 && leader_of(s, gs, &term).v == r->target.v && term.v == r->term.v;
 }
 
 /* Moves the request's body into a reference-counted block, unless it is in one. */
@@ -500,8 +475,8 @@ static const struct request_queue *request_queue_of_request(const struct request
 /* Returns the server to forward to. In MODE multi the first attempt goes to the replica
  * that last served the connection, because only that replica is sure to have all data
  * that the connection has read or written. */
-static struct server_id target_of(struct server *s, struct group_state *gs,
-                                  const struct request *r, struct term *term)
+static struct server_id target_of(struct server *s, struct group_state *gs, const struct request *r,
+                                  struct term *term)
 {
     const struct server_id leader = leader_of(s, gs, term);
     const struct shard_position seen = position_of(r);
@@ -509,8 +484,8 @@ static struct server_id target_of(struct server *s, struct group_state *gs,
 
     if (site.v == 0 || site.v == leader.v || r->target.v != 0) return leader;
     const struct meta_shard *shard = meta_shard(&s->meta, r->group);
-    if (shard == NULL || !meta_has_sites(&s->meta, shard) ||
-        !meta_server_has(shard, site) || !outage_may_ask(s, site))
+    if (shard == NULL || !meta_has_sites(&s->meta, shard) || !meta_server_has(shard, site) ||
+        !outage_may_ask(s, site))
         return leader;
     *term = (struct term){0};
     return site;
@@ -525,9 +500,9 @@ static bool has_awaiting_reply(const struct client_ctx *c, const struct group_st
      * would take quadratic time in a long pipeline. */
     if (gs->route->awaiting == NULL) return false;
     for (const struct pending_reply *a = c->answers; a != NULL; a = a->next)
-        if (a->pending != NULL ? a->pending->state == REQUEST_AWAITING &&
-                                     a->pending->group.v == gs->group.v
-                               : a->state == PENDING_REPLY_AWAITING && a->gs == gs)
+        if (a->pending != NULL
+                ? a->pending->state == REQUEST_AWAITING && a->pending->group.v == gs->group.v
+                : a->state == PENDING_REPLY_AWAITING && a->gs == gs)
             return true;
     return false;
 }
@@ -546,13 +521,11 @@ static bool forward(struct server *s, struct group_state *gs, struct request *r)
     const struct server_id target = way.target;
     if (target.v == 0 || target.v == s->identity.server.v) return false;
     if (!outage_may_ask(s, target)) return false;
-    if (!request_queue_may_go(queue, r, way) || !reply_flow_may_forward(s, r, queue))
-        return false;
+    if (!request_queue_may_go(queue, r, way) || !reply_flow_may_forward(s, r, queue)) return false;
 
     const struct client_ctx *c = request_client_ctx(r);
     if (UNLIKELY(gs->withheld) && c != NULL && has_awaiting_reply(c, gs)) return false;
-    const uint64_t count = ++s->route->next_request &
-                           ((UINT64_C(1) << FORWARD_COUNT_BITS) - 1);
+    const uint64_t count = ++s->route->next_request & ((UINT64_C(1) << FORWARD_COUNT_BITS) - 1);
     r->id = (c != NULL ? c->number : r->serial) << FORWARD_COUNT_BITS | count;
     if (request_client_id(c) == 0) r->id |= FORWARD_NO_CLIENT_ID;
     r->target = target;
@@ -571,12 +544,10 @@ static bool forward(struct server *s, struct group_state *gs, struct request *r)
 
 static bool replica_can_read(const struct group_state *gs)
 {
-    return gs->shard != NULL && shard_applied(gs->shard).v > 0 &&
-           shard_leader(gs->shard).v != 0;
+    return gs->shard != NULL && shard_applied(gs->shard).v > 0 && shard_leader(gs->shard).v != 0;
 }
 
-bool request_reads_expired_key(struct server *s, struct group_state *gs,
-                               const struct request *r)
+bool request_reads_expired_key(struct server *s, struct group_state *gs, const struct request *r)
 {
     struct forward f;
     struct decoded d;
@@ -593,8 +564,7 @@ bool request_reads_expired_key(struct server *s, struct group_state *gs,
     return yes;
 }
 
-enum shard_position_state request_check_position(struct server *s,
-                                                 const struct group_state *gs,
+enum shard_position_state request_check_position(struct server *s, const struct group_state *gs,
                                                  struct request *r)
 {
     const struct client_ctx *c = request_reader(r);
@@ -635,12 +605,10 @@ bool request_read_local(struct server *s, struct group_state *gs, struct request
          * pending work at the end of this event loop iteration. */
         group_state_touch(s, gs);
     } else {
-        reply_error(&reply,
-                    "ERR cannot execute the command: this server could not decode it");
+        reply_error(&reply, "ERR cannot execute the command: this server could not decode it");
     }
     decoded_free(s, &d);
-    const struct shard_position saw = shard_position_at(gs->shard,
-                                                        shard_shown(gs->shard));
+    const struct shard_position saw = shard_position_at(gs->shard, shard_shown(gs->shard));
     const struct forward_reply done = {.status = FORWARD_DONE,
                                        .bytes = buf_bytes(&bytes),
                                        .position = position_out(saw),
@@ -666,8 +634,7 @@ static struct instant lag_now(const struct server *s)
     /* The mutant, a deliberate bug that tests the simulator's checkers, uses the
      * wall-clock time that has elapsed since startup. */
     const int64_t passed_ms = clocks_own_ms(s) - s->started_wall.ms;
-    return (struct instant){s->started.ns +
-                            (passed_ms > 0 ? (uint64_t)passed_ms : 0) * MS_NS};
+    return (struct instant){s->started.ns + (passed_ms > 0 ? (uint64_t)passed_ms : 0) * MS_NS};
 }
 
 /* Returns whether the replica has caught up with the state that it had before its last
@@ -676,8 +643,7 @@ static struct instant lag_now(const struct server *s)
  * metadata maps keys to shards. */
 static bool has_regained(const struct server *s, const struct group_state *gs)
 {
-    const struct group_state *meta = server_group_state_find(
-        s, (struct group_id){META_GROUP});
+    const struct group_state *meta = server_group_state_find(s, (struct group_id){META_GROUP});
 
     return shard_regained(gs->shard) &&
            (meta == NULL || meta->shard == NULL || shard_regained(meta->shard));
@@ -687,8 +653,7 @@ bool request_replica_lags(const struct server *s, const struct group_state *gs,
                           const struct request *r)
 {
     return !has_regained(s, gs) ||
-           (r->maxlag_ms > 0 &&
-            !shard_is_fresh(gs->shard, lag_now(s), r->maxlag_ms * MS_NS));
+           (r->maxlag_ms > 0 && !shard_is_fresh(gs->shard, lag_now(s), r->maxlag_ms * MS_NS));
 }
 
 /* Serves a read from the local follower replica if the keyspace's READ option allows
@@ -696,13 +661,11 @@ bool request_replica_lags(const struct server *s, const struct group_state *gs,
  * that the replica is up to date (Raft ReadIndex). */
 static bool read_at_replica(struct server *s, struct group_state *gs, struct request *r)
 {
-    if (!r->reads_only || r->kind != FORWARD_COMMANDS || r->origin == FROM_PEER)
-        return false;
+    if (!r->reads_only || r->kind != FORWARD_COMMANDS || r->origin == FROM_PEER) return false;
     if (r->at_leader || !request_has_local_replica(s, gs)) return false;
     if (shard_applied(gs->shard).v == 0) return false;
     /* A follower that cannot log its term sends no message, and stops receiving entries. */
-    if (UNLIKELY(s->route->disks.own > DISK_FULL) && shard_leader(gs->shard).v != 0)
-        return false;
+    if (UNLIKELY(s->route->disks.own > DISK_FULL) && shard_leader(gs->shard).v != 0) return false;
     struct client_ctx *c = request_client_ctx(r);
     if (c != NULL && c->tracker != NULL && s->config.mutant != MUTANT_tracking_follower)
         /* A client with CLIENT TRACKING reads at the leader, because a follower could
@@ -712,8 +675,7 @@ static bool read_at_replica(struct server *s, struct group_state *gs, struct req
     if (r->read == READ_ANY) {
         /* The replica is within a large entry. The read goes to the leader, or waits
          * until the entry is applied. */
-        if (shard_is_applying(gs->shard) && s->config.mutant != MUTANT_partial_read)
-            return false;
+        if (shard_is_applying(gs->shard) && s->config.mutant != MUTANT_partial_read) return false;
         if (request_queue_has_earlier(request_queue_of_request(r), r)) return false;
         if (c != NULL && has_awaiting_reply(c, gs)) return false;
         switch (request_check_position(s, gs, r)) {
@@ -784,8 +746,7 @@ void request_ask_leader(struct server *s, struct group_id group)
     const bool lately = gs->route->leader_asked.ns != 0 &&
                         s->now.ns < gs->route->leader_asked.ns + SEC_NS;
 
-    if (request_has_local_replica(s, gs) && shard_status(gs->shard).config.n_voters > 0)
-        return;
+    if (request_has_local_replica(s, gs) && shard_status(gs->shard).config.n_voters > 0) return;
     if (lately && (gs->route->asks_leader || request_hint_is_usable(s, gs))) return;
     gs->route->leader_asked = s->now;
     gs->route->asks_leader = true;
@@ -803,14 +764,14 @@ void request_ask_leader(struct server *s, struct group_id group)
  * term has ended. The PREPARE must not be retried at a new leader, because that leader
  * may already have reported to another shard that it has not prepared the transaction.
  * Returns true if the request was failed. */
-static bool fail_if_term_ended(struct server *s, struct group_state *gs,
-                               struct request *r, enum shard_refusal refusal)
+static bool fail_if_term_ended(struct server *s, struct group_state *gs, struct request *r,
+                               enum shard_refusal refusal)
 {
     struct term term;
 
     if (r->only.v == 0 || refusal == SHARD_CLAIMED) return false;
-    if ((refusal == SHARD_TAKEN || refusal == SHARD_FETCHING) &&
-        request_term(s, r->group, &term) && term.v == r->only.v)
+    if ((refusal == SHARD_TAKEN || refusal == SHARD_FETCHING) && request_term(s, r->group, &term) &&
+        term.v == r->only.v)
         return false;
     if (r->origin == FROM_PEER)
         request_refuse(s, gs, r, FORWARD_REFUSED);
@@ -865,8 +826,7 @@ static bool dispatch(struct server *s, struct group_state *gs, struct request *r
     }
     if (r->origin == FROM_PEER) {
         if (request_leader_term_here(gs).v != 0) return false;
-        if (r->nearby == NEARBY_SENT &&
-            (r->verification != NULL || r->fetch_rounds > 0) &&
+        if (r->nearby == NEARBY_SENT && (r->verification != NULL || r->fetch_rounds > 0) &&
             nearby_repeat_read(s, gs, r))
             return true;
         request_refuse(s, gs, r, FORWARD_REFUSED);
@@ -891,8 +851,7 @@ static bool dispatch(struct server *s, struct group_state *gs, struct request *r
             case POSITION_AHEAD: return false;
             case POSITION_LOST: break;
             case POSITION_HERE:
-                if (!request_read_local(s, gs, r))
-                    request_finish(s, r, NULL, ERROR_CLOSED);
+                if (!request_read_local(s, gs, r)) request_finish(s, r, NULL, ERROR_CLOSED);
                 break;
             }
             return true;

@@ -194,7 +194,7 @@ struct request {
      * reply, but not beyond this time. 0 until the request first times out. */
     struct instant given_up;
     struct heap_node timer;
-    struct request_queue *queue; /* Request queue that contains the request, or NULL. */
+    struct request_queue *queue;       /* Request queue that contains the request, or NULL. */
     struct request *before, *after;    /* Neighbors in `queue`. */
     struct request *next, **prev_next; /* Links in route_group.rounds. */
 };
@@ -210,16 +210,14 @@ static inline uint32_t request_client_id(const struct client_ctx *c)
 
 /* Finds the group and keyspace that serve a command's keys. Returns false and sets `o` if
  * there is no single such group, for example to ERROR_CROSSSLOT. */
-MUST_USE bool request_route(struct server *s, uint8_t database,
-                            const struct command *command, const struct bytes *args,
-                            uint32_t n_args, struct group_state **gs,
+MUST_USE bool request_route(struct server *s, uint8_t database, const struct command *command,
+                            const struct bytes *args, uint32_t n_args, struct group_state **gs,
                             const struct meta_keyspace **keyspace, enum error_code *o);
 /* Starts a client's data command outside MULTI. The command is evaluated immediately if
  * this server leads the shard, and otherwise becomes a request. Returns false, having
  * done nothing, if the keys are in several shards. */
-MUST_USE bool request_command(struct server *s, struct client_ctx *c,
-                              const struct command *command, const struct bytes *args,
-                              uint32_t n_args);
+MUST_USE bool request_command(struct server *s, struct client_ctx *c, const struct command *command,
+                              const struct bytes *args, uint32_t n_args);
 /* Fast path for a blocking command such as BLPOP. Executes the command immediately if
  * this server leads the shard and a key has an element that no other client waits for.
  * `a` is the command's open pending reply. Returns false if nothing was done. */
@@ -251,8 +249,8 @@ void requests_freed(struct server *s, struct group_state *gs);
 
 /* Returns a new request with the default deadline. The caller sets `body` and
  * `origin`. */
-struct request *request_new(struct server *s, enum forward_kind kind,
-                            struct group_id group, uint8_t resp);
+struct request *request_new(struct server *s, enum forward_kind kind, struct group_id group,
+                            uint8_t resp);
 /* Returns a new request that sends one command to the leader of the meta shard. The
  * caller still sets `done`, and the pending reply if there is one. */
 struct request *request_to_meta(struct server *s, uint8_t resp, const struct bytes *args,
@@ -277,8 +275,8 @@ void requests_way(struct server *s, struct group_state *gs);
 void request_timeout(struct server *s, struct request *r);
 /* Finishes or retries a request once its reply condition has been met or has failed. If
  * `o` is ERROR_NONE, a->bytes is the reply. */
-void request_condition_result(struct server *s, struct request *r,
-                              struct pending_reply *a, enum error_code o);
+void request_condition_result(struct server *s, struct request *r, struct pending_reply *a,
+                              enum error_code o);
 /* Frees all requests at shutdown. Calls `done` for requests that have a `ctx`, so that
  * the context can be freed. */
 void requests_free(struct server *s);

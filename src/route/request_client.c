@@ -43,8 +43,7 @@ bool request_route(struct server *s, uint8_t database, const struct command *com
 }
 
 static struct request *request_of_command(struct server *s, struct client_ctx *c,
-                                          struct group_id group,
-                                          const struct command *command,
+                                          struct group_id group, const struct command *command,
                                           const struct bytes *args, uint32_t n_args)
 {
     struct request *r = request_new(s, FORWARD_COMMANDS, group, c->resp);
@@ -53,9 +52,8 @@ static struct request *request_of_command(struct server *s, struct client_ctx *c
                               .dedup = client_ctx_dedup(c),
                               .imports = c->imports,
                               .no_touch = client_ctx_no_touch(c),
-                              .caller = command_asks_caller(command)
-                                            ? caller_encode(s, c)
-                                            : (struct bytes){NULL, 0},
+                              .caller = command_asks_caller(command) ? caller_encode(s, c)
+                                                                     : (struct bytes){NULL, 0},
                               .n_commands = 1};
     forward_encode(&r->body, &f);
     forward_put_command(&r->body, args, n_args);
@@ -64,8 +62,7 @@ static struct request *request_of_command(struct server *s, struct client_ctx *c
     r->reads_only = !r->writes;
     /* OBJECT needs the leader's access history, which covers the reads of all replicas. */
     r->at_leader = (command->flags & CF_LOCK) != 0 || c->imports ||
-                   command->id == COMMAND_OBJECT_FREQ ||
-                   command->id == COMMAND_OBJECT_IDLETIME;
+                   command->id == COMMAND_OBJECT_FREQ || command->id == COMMAND_OBJECT_IDLETIME;
     const uint64_t patience_ms = shard_patience(command, args, n_args);
     r->waits = patience_ms > 0;
     r->deadline.ns += patience_ms * MS_NS;
@@ -80,8 +77,8 @@ static struct request *request_of_command(struct server *s, struct client_ctx *c
 
 /* Replies with the error `o`. The error passes through a temporary request, because
  * request_finish() delays some errors to slow down clients that retry immediately. */
-static void refuse_command(struct server *s, const struct group_state *gs,
-                           struct pending_reply *a, enum error_code o)
+static void refuse_command(struct server *s, const struct group_state *gs, struct pending_reply *a,
+                           enum error_code o)
 {
     struct request *r = request_new(s, FORWARD_COMMANDS, gs->group, 2);
 
@@ -103,8 +100,7 @@ struct call_here {
     uint64_t *withheld_bytes;
 };
 
-static bool may_run_here(struct server *s, struct client_ctx *c,
-                         const struct group_state *gs)
+static bool may_run_here(struct server *s, struct client_ctx *c, const struct group_state *gs)
 {
     return group_state_leads(gs) &&
            (!source_positions_matter(s, c) || source_positions_allow(s, c, gs->group)) &&
@@ -152,8 +148,7 @@ static inline enum shard_refusal run_here(struct server *s, const struct call_he
     const enum shard_refusal refusal = shard_run(gs->shard, &q, &reply, &condition);
 
     if (refusal != SHARD_TAKEN) return refusal;
-    if (UNLIKELY(answer_len(a) > a->mark + CLIENT_SHARE_MIN) &&
-        call->withheld_bytes != NULL) {
+    if (UNLIKELY(answer_len(a) > a->mark + CLIENT_SHARE_MIN) && call->withheld_bytes != NULL) {
         *call->withheld_bytes = reply_flow_withhold_new(s, gs, a, &condition);
         if (*call->withheld_bytes > 0) return SHARD_BUSY;
     }
@@ -166,21 +161,19 @@ static inline enum shard_refusal run_here(struct server *s, const struct call_he
 bool request_pop(struct server *s, struct pending_reply *a, struct group_state *gs,
                  const struct blocking *pop)
 {
-    const struct call_here call = {
-        a->client_ctx, gs,  policy_of_group(s, gs->group), pop->command, pop->args,
-        pop->n_args,   NULL};
+    const struct call_here call = {a->client_ctx, gs,        policy_of_group(s, gs->group),
+                                   pop->command,  pop->args, pop->n_args,
+                                   NULL};
 
-    if (!may_run_here(s, a->client_ctx, gs) || !waiters_may_pass(s, gs, pop))
-        return false;
+    if (!may_run_here(s, a->client_ctx, gs) || !waiters_may_pass(s, gs, pop)) return false;
     a->popped = (struct popped){pop->pops ? pop->type : ITEM_NONE, pop->low};
     if (run_here(s, &call, a) == SHARD_TAKEN) return true;
     a->popped.type = ITEM_NONE;
     return false;
 }
 
-bool request_command(struct server *s, struct client_ctx *c,
-                     const struct command *command, const struct bytes *args,
-                     uint32_t n_args)
+bool request_command(struct server *s, struct client_ctx *c, const struct command *command,
+                     const struct bytes *args, uint32_t n_args)
 {
     struct group_state *gs;
     const struct meta_keyspace *keyspace;
@@ -192,8 +185,7 @@ bool request_command(struct server *s, struct client_ctx *c,
         return true;
     }
     calls_target(&s->route->calls, keyspace->id, (command->flags & CF_WRITE) != 0,
-                 UNLIKELY(command->flags & CF_LOCK) &&
-                     shard_patience(command, args, n_args) > 0);
+                 UNLIKELY(command->flags & CF_LOCK) && shard_patience(command, args, n_args) > 0);
     if (UNLIKELY(command_is_script(command)))
         cross_slot_count(s, c->database, command, args, n_args);
     struct pending_reply *a = NULL;
@@ -201,8 +193,8 @@ bool request_command(struct server *s, struct client_ctx *c,
     const bool asks = keyspace->policy.mode == MODE_PAXOS && !(command->flags & CF_WRITE);
     /* A MODE paxos write that is not pipelined or large becomes a request, so that it can
      * be executed again (paxos_wait.h). */
-    const bool repeatable = keyspace->policy.mode == MODE_PAXOS && !asks &&
-                            c->n_open == 0 && s->route->lent == NULL;
+    const bool repeatable = keyspace->policy.mode == MODE_PAXOS && !asks && c->n_open == 0 &&
+                            s->route->lent == NULL;
     if (!asks && !repeatable && may_run_here(s, c, gs)) {
         const struct call_here call = {c,    gs,     &keyspace->policy, command,
                                        args, n_args, &withheld_bytes};
@@ -211,8 +203,7 @@ bool request_command(struct server *s, struct client_ctx *c,
         if (refusal == SHARD_TAKEN) return true;
         if (a->state != PENDING_REPLY_FILLING) a = NULL;
         o = request_refusal_error(s, refusal);
-        const bool fails_over = refusal == SHARD_NO_ROOM &&
-                                gs->route->disks.has_better_replicas;
+        const bool fails_over = refusal == SHARD_NO_ROOM && gs->route->disks.has_better_replicas;
         if (o != ERROR_NONE && !fails_over) {
             refuse_command(s, gs, a == NULL ? pending_reply_open(c) : a, o);
             return true;

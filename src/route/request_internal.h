@@ -10,11 +10,10 @@
  * MODE paxos reads get a different path than writes. Reads thus run concurrently with
  * each other, but a write waits for earlier reads, which are executed again if a majority
  * does not confirm their result. */
-static inline struct way request_way_here(const struct server *s,
-                                          const struct group_state *gs, bool reads_only)
+static inline struct way request_way_here(const struct server *s, const struct group_state *gs,
+                                          bool reads_only)
 {
-    const bool asks = (reads_only ||
-                       s->config.mutant == MUTANT_paxos_write_passes_read) &&
+    const bool asks = (reads_only || s->config.mutant == MUTANT_paxos_write_passes_read) &&
                       shard_is_acceptor(gs->shard);
 
     return (struct way){s->identity.server, shard_term(gs->shard), {asks ? WAY_ASKS : 0}};
@@ -30,21 +29,19 @@ struct term request_leader_term_here(const struct group_state *gs);
  * accepted or finished. In that case this function may already have freed `r`, so the
  * caller must not use `r` again. Returns false and sets `refusal` if the request must
  * wait; the caller then still owns `r`. */
-bool request_evaluate(struct server *s, struct group_state *gs, struct request *r,
-                      struct forward f, enum shard_refusal *refusal);
+bool request_evaluate(struct server *s, struct group_state *gs, struct request *r, struct forward f,
+                      enum shard_refusal *refusal);
 /* Copies a peer's request into r->body, unless that was done before. The first attempt
  * reads the request from the receive buffer, so only a retry needs the copy. */
 void request_keep_body(struct request *r, const struct forward *f);
 /* Moves on to the next replica after `asked` refused a request without naming a reachable
  * leader. Once all replicas have refused, backs off exponentially, because the shard may
  * have no reachable leader for a long time. */
-void request_try_next_replica(struct server *s, struct group_state *gs,
-                              struct server_id asked);
+void request_try_next_replica(struct server *s, struct group_state *gs, struct server_id asked);
 /* Returns whether r->target, which has just refused `r`, is still the presumed leader and
  * the term is unchanged. If so, a retry would go to the same server and be refused
  * again. */
-bool request_target_still_leads(struct server *s, struct group_state *gs,
-                                const struct request *r);
+bool request_target_still_leads(struct server *s, struct group_state *gs, const struct request *r);
 /* Returns whether this server has a replica of the group that is not being removed. A
  * replica that is being removed receives no more updates, so that replica's view of the
  * leader is unreliable. */
@@ -54,14 +51,12 @@ bool request_hint_is_usable(const struct server *s, const struct group_state *gs
 /* Returns whether the local replica has reached the log position that the request's
  * client has seen. If the result is POSITION_LOST, the request has been finished with
  * LOST. */
-enum shard_position_state request_check_position(struct server *s,
-                                                 const struct group_state *gs,
+enum shard_position_state request_check_position(struct server *s, const struct group_state *gs,
                                                  struct request *r);
 /* Returns whether the request reads a key that has expired by this server's clock but is
  * still stored. A follower must forward such a read to the leader, because only the
  * leader's clock decides expiry. */
-bool request_reads_expired_key(struct server *s, struct group_state *gs,
-                               const struct request *r);
+bool request_reads_expired_key(struct server *s, struct group_state *gs, const struct request *r);
 /* Returns whether the local replica is too stale for the READ any request `r`. */
 bool request_replica_lags(const struct server *s, const struct group_state *gs,
                           const struct request *r);
@@ -71,5 +66,4 @@ bool request_replica_lags(const struct server *s, const struct group_state *gs,
 bool request_read_local(struct server *s, struct group_state *gs, struct request *r);
 /* Finishes a leadership transfer request if the transfer has ended. Returns true if `r`
  * was finished and freed. */
-bool request_check_transfer(struct server *s, const struct group_state *gs,
-                            struct request *r);
+bool request_check_transfer(struct server *s, const struct group_state *gs, struct request *r);

@@ -9,8 +9,7 @@
 
 /* Stores the body of a forwarded request that must wait. A large body stays in the
  * receive buffer. */
-static void keep_received(struct request *r, const struct heard *heard,
-                          const struct forward *f)
+static void keep_received(struct request *r, const struct heard *heard, const struct forward *f)
 {
     if (heard->block == NULL || r->body.len > 0 || f->kind == FORWARD_META) {
         request_keep_body(r, f);
@@ -55,8 +54,7 @@ static void take_forwarded(struct server *s, const struct heard *heard, struct f
         enum shard_refusal refusal = SHARD_BUSY;
         s->route->lent = heard->block;
         s->route->lent_at = 0;
-        const bool taken = !request_queue_waits(s, r) &&
-                           request_evaluate(s, gs, r, *f, &refusal);
+        const bool taken = !request_queue_waits(s, r) && request_evaluate(s, gs, r, *f, &refusal);
         s->route->lent = NULL;
         if (taken) return;
         if (refusal == SHARD_NOT_LEADER) {
@@ -81,8 +79,8 @@ bool request_forwarded(struct server *s, const struct heard *heard)
 /* Finishes a request with a peer's reply. A large reply for a client is not copied: it is
  * passed as a reference to the receive buffer `block`. Tasks and internal requests parse
  * the reply, so they always get it in reply->bytes. */
-static void finish_with(struct server *s, struct request *r,
-                        const struct forward_reply *reply, struct block *block)
+static void finish_with(struct server *s, struct request *r, const struct forward_reply *reply,
+                        struct block *block)
 {
     struct forward_reply out = *reply;
 
@@ -98,8 +96,8 @@ static void finish_with(struct server *s, struct request *r,
 }
 
 /* Updates the presumed leader from the reply to `r`. */
-static void learn_leader(struct server *s, struct group_state *gs,
-                         const struct request *r, const struct forward_reply *reply)
+static void learn_leader(struct server *s, struct group_state *gs, const struct request *r,
+                         const struct forward_reply *reply)
 {
     const struct server_id from = r->target;
     const bool takes = nearby_takes_hint(s, gs, from, reply);
@@ -113,8 +111,8 @@ static void learn_leader(struct server *s, struct group_state *gs,
     if (!takes || !request_hint_is_usable(s, gs)) request_try_next_replica(s, gs, from);
 }
 
-static void take_reply(struct server *s, struct server_id from,
-                       const struct forward_reply *reply, struct block *block)
+static void take_reply(struct server *s, struct server_id from, const struct forward_reply *reply,
+                       struct block *block)
 {
     struct request *r = hmap_find(&s->route->sent, reply->id);
     /* Ignore the reply if no request is waiting for it from this server, for example

@@ -11,8 +11,7 @@
 
 /* ---- finding a queue ---- */
 
-struct request_queue *request_queue_find(const struct client_ctx *c,
-                                         struct group_id group)
+struct request_queue *request_queue_find(const struct client_ctx *c, struct group_id group)
 {
     struct request_queue *queue = c->request_queues;
 
@@ -271,8 +270,7 @@ bool request_queue_may_go(const struct request_queue *queue, const struct reques
 
 bool request_queue_has_earlier(const struct request_queue *queue, const struct request *r)
 {
-    return queue != NULL &&
-           (queue->n_out > 0 || (queue->next != NULL && queue->next != r));
+    return queue != NULL && (queue->n_out > 0 || (queue->next != NULL && queue->next != r));
 }
 
 bool request_queue_is_first(const struct request *r)
@@ -298,8 +296,7 @@ bool request_queue_in_line(const struct request *r)
 {
     const struct request_queue *queue = r->queue;
 
-    return queue != NULL && queue->next == r && queue->line != NULL &&
-           !waits_for_keys(queue);
+    return queue != NULL && queue->next == r && queue->line != NULL && !waits_for_keys(queue);
 }
 
 /* Implements rule L3 of request_queue.h: a request is not retried after a later request
@@ -311,8 +308,7 @@ bool request_queue_has_passed(const struct request *r)
 
 /* Retries the first waiting request of the queue. Returns false if the request must keep
  * waiting, possibly for a different resource. */
-static bool try_next(struct server *s, struct group_state *gs,
-                     struct request_queue *queue)
+static bool try_next(struct server *s, struct group_state *gs, struct request_queue *queue)
 {
     struct request *r = queue->next;
 
@@ -424,8 +420,7 @@ static void empty_lines(struct server *s, struct group_state *gs,
 
 void request_queues_unpark_all(struct server *s, struct group_state *gs)
 {
-    empty_lines(s, gs,
-                s->config.mutant == MUTANT_lock_wait_fails ? fail_wait : restart_wait);
+    empty_lines(s, gs, s->config.mutant == MUTANT_lock_wait_fails ? fail_wait : restart_wait);
 }
 
 void lines_end(struct server *s, struct group_state *gs)

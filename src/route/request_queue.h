@@ -98,8 +98,7 @@ struct request_queue {
 
 /* Returns the client's queue for `group`, or NULL if the client has no unfinished request
  * for that group. */
-struct request_queue *request_queue_find(const struct client_ctx *c,
-                                         struct group_id group);
+struct request_queue *request_queue_find(const struct client_ctx *c, struct group_id group);
 /* Returns the nonzero hash key for the queue of another server's client. A collision
  * makes two clients share a queue, which can only delay their requests. */
 uint64_t request_queue_peer_key(const struct request *r);
@@ -111,8 +110,7 @@ bool request_queue_may_go(const struct request_queue *queue, const struct reques
                           struct way way);
 /* Returns whether `queue` has another request that must finish before `r`. `r` is NULL
  * for a new request. */
-bool request_queue_has_earlier(const struct request_queue *queue,
-                               const struct request *r);
+bool request_queue_has_earlier(const struct request_queue *queue, const struct request *r);
 /* Returns whether all earlier requests in the queue of `r` have finished. */
 bool request_queue_is_first(const struct request *r);
 /* Returns whether the peer's request `r` must wait because earlier requests of the same

@@ -18,8 +18,7 @@ static void check_read_round(struct server *s, struct group_state *gs, struct re
     /* Requeue this follower read if this server no longer has a replica, because the
      * leader will not answer its ReadIndex request. Also requeue the read if an earlier
      * request of the client is waiting again, because that request must finish first. */
-    if (!request_has_local_replica(s, gs) ||
-        (waits != NULL && waits->serial < r->serial)) {
+    if (!request_has_local_replica(s, gs) || (waits != NULL && waits->serial < r->serial)) {
         requeue(s, r);
         return;
     }
@@ -32,8 +31,7 @@ static void check_read_round(struct server *s, struct group_state *gs, struct re
          * leader can serve the read. */
         case POSITION_AHEAD: break;
         case POSITION_HERE:
-            if (!request_reads_expired_key(s, gs, r) && request_read_local(s, gs, r))
-                return;
+            if (!request_reads_expired_key(s, gs, r) && request_read_local(s, gs, r)) return;
             break;
         }
         r->at_leader = true;
@@ -60,8 +58,7 @@ static void check_rounds(struct server *s, struct group_state *gs)
         } else if (r->state == REQUEST_LEAD) {
             (void)request_check_transfer(s, gs, r);
         } else if (shard_applied(gs->shard).v >= r->index.v) {
-            struct forward_reply done = {.status = FORWARD_DONE,
-                                         .bytes = buf_bytes(&r->body)};
+            struct forward_reply done = {.status = FORWARD_DONE, .bytes = buf_bytes(&r->body)};
             request_finish(s, r, &done, ERROR_NONE);
         }
     }

@@ -78,8 +78,7 @@ static uint32_t decoded_next_key(const struct decoded *d, uint32_t i, uint32_t a
     return command_next_key(d->commands[i], after, d->args[i], d->n_args[i]);
 }
 
-bool request_misses_adoption(const struct meta *m, struct group_id group,
-                             const struct decoded *d)
+bool request_misses_adoption(const struct meta *m, struct group_id group, const struct decoded *d)
 {
     bool visits_shards = false;
 
@@ -93,8 +92,7 @@ bool request_misses_adoption(const struct meta *m, struct group_id group,
 
 /* The sender may not know yet that a keyspace was created or dropped. So the receiver
  * checks each key against its own cluster metadata. */
-bool request_belongs_here(struct server *s, struct group_id group,
-                          const struct decoded *d)
+bool request_belongs_here(struct server *s, struct group_id group, const struct decoded *d)
 {
     for (uint32_t i = 0; i < d->n_watches; i++)
         if (!meta_group_has(&s->meta, group, d->watches[i].key)) return false;
@@ -108,8 +106,8 @@ bool request_belongs_here(struct server *s, struct group_id group,
 
 /* Sets `group` to the shard of `key` and sets `*any`. Returns false instead if `*any` was
  * already set by an earlier key and `group` is a different shard. */
-static bool key_joins(const struct server *s, uint8_t database, struct bytes key,
-                      bool *any, struct group_id *group)
+static bool key_joins(const struct server *s, uint8_t database, struct bytes key, bool *any,
+                      struct group_id *group)
 {
     const struct meta_shard *shard = meta_route(&s->meta, database, key);
     if (shard == NULL) return true;
@@ -153,21 +151,17 @@ bool request_is_swapped(const struct server *s, const struct request *r)
 const struct policy *policy_of_group(const struct server *s, struct group_id group)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, group);
-    const struct meta_keyspace *k = shard == NULL
-                                        ? NULL
-                                        : meta_keyspace(&s->meta, shard->keyspace);
+    const struct meta_keyspace *k = shard == NULL ? NULL : meta_keyspace(&s->meta, shard->keyspace);
     return k == NULL ? NULL : &k->policy;
 }
 
 static struct notifications_writer writer_of(const struct request *r)
 {
     if (r->origin == FROM_CLIENT)
-        return (struct notifications_writer){
-            .client = request_client_id(r->answer->client_ctx)};
+        return (struct notifications_writer){.client = request_client_id(r->answer->client_ctx)};
     if (r->origin != FROM_PEER || (r->peer_id & FORWARD_NO_CLIENT_ID) != 0)
         return (struct notifications_writer){.client = 0};
-    return (struct notifications_writer){r->peer,
-                                         (uint32_t)(r->peer_id >> FORWARD_COUNT_BITS)};
+    return (struct notifications_writer){r->peer, (uint32_t)(r->peer_id >> FORWARD_COUNT_BITS)};
 }
 
 /* Returns the permissions that the request carries, or NULL if it has none. */
@@ -216,10 +210,9 @@ struct shard_request shard_request_of(struct server *s, const struct decoded *d,
     };
 }
 
-enum shard_refusal run_commands(struct server *s, struct group_state *gs,
-                                struct request *r, struct forward f,
-                                struct shard_position position, struct pending_reply *a,
-                                struct shard_reply_condition *condition)
+enum shard_refusal run_commands(struct server *s, struct group_state *gs, struct request *r,
+                                struct forward f, struct shard_position position,
+                                struct pending_reply *a, struct shard_reply_condition *condition)
 {
     struct decoded d;
     enum shard_refusal refusal = SHARD_TAKEN;
@@ -243,10 +236,9 @@ enum shard_refusal run_commands(struct server *s, struct group_state *gs,
     return refusal;
 }
 
-enum shard_refusal run_watch(struct server *s, struct group_state *gs,
-                             const struct request *r, struct forward f,
-                             struct shard_position position, struct pending_reply *a,
-                             struct shard_reply_condition *condition)
+enum shard_refusal run_watch(struct server *s, struct group_state *gs, const struct request *r,
+                             struct forward f, struct shard_position position,
+                             struct pending_reply *a, struct shard_reply_condition *condition)
 {
     const uint32_t n = f.n_watches;
     enum shard_refusal refusal = SHARD_TAKEN;
@@ -297,8 +289,7 @@ enum shard_refusal run_meta(struct server *s, struct group_state *gs, struct req
     s->route->evaluate_meta_command(s, from, args, n, &change, &reply);
     enum shard_refusal refusal = SHARD_TAKEN;
     *condition = (struct shard_reply_condition){0};
-    if (effects.len > 0)
-        refusal = shard_propose_effects(gs->shard, buf_bytes(&effects), condition);
+    if (effects.len > 0) refusal = shard_propose_effects(gs->shard, buf_bytes(&effects), condition);
     if (refusal != SHARD_TAKEN) a->bytes.len = 0;
     buf_free(&effects);
     mem_free(s->mem, args, n * sizeof *args);

@@ -30,12 +30,10 @@ bool decode(struct server *s, struct forward f, struct decoded *d);
 void decoded_free(struct server *s, struct decoded *d);
 /* Returns whether `d` visits every shard, and `group` has given keys to a keyspace that the
  * sender of `d` did not know. */
-bool request_misses_adoption(const struct meta *m, struct group_id group,
-                             const struct decoded *d);
+bool request_misses_adoption(const struct meta *m, struct group_id group, const struct decoded *d);
 /* Returns whether `group` serves all keys in `d`, according to this server's cluster
  * metadata. */
-bool request_belongs_here(struct server *s, struct group_id group,
-                          const struct decoded *d);
+bool request_belongs_here(struct server *s, struct group_id group, const struct decoded *d);
 /* Sets `group` to the group that serves all keys in `d`, according to the current cluster
  * metadata. Leaves `group` unchanged if the metadata has no shard for the keys, or if there
  * are no keys and the group still serves. Returns false if the keys are in different
@@ -52,12 +50,10 @@ const struct policy *policy_of_group(const struct server *s, struct group_id gro
  * off to order writes. */
 static inline bool request_clock_off(const struct server *s, const struct policy *p)
 {
-    return UNLIKELY(p != NULL && p->conflict == CONFLICT_LWW) &&
-           clocks_off(s, s->identity.server);
+    return UNLIKELY(p != NULL && p->conflict == CONFLICT_LWW) && clocks_off(s, s->identity.server);
 }
 /* These two functions return shard_request.log_full and shard_request.log_low. */
-static inline bool request_lacks_space(const struct server *s,
-                                       const struct group_state *gs)
+static inline bool request_lacks_space(const struct server *s, const struct group_state *gs)
 {
     return s->wal_full != 0 || s->is_low_on_space || gs->route->disks.quorum_is_full;
 }
@@ -67,8 +63,7 @@ static inline bool request_may_still_delete(const struct server *s)
 }
 /* Returns the error for LOCK and FENCE in a keyspace with policy `p`, or ERROR_NONE if
  * locks are available there. */
-static inline enum error_code request_no_locks(const struct server *s,
-                                               const struct policy *p)
+static inline enum error_code request_no_locks(const struct server *s, const struct policy *p)
 {
     if (p == NULL || p->mode != MODE_RAFT) return ERROR_NEEDS_RAFT;
     return s->meta.cluster.feature < META_FEATURE_LOCK ? ERROR_LOCK_VERSION : ERROR_NONE;
@@ -83,16 +78,14 @@ struct shard_request shard_request_of(struct server *s, const struct decoded *d,
  * reply.
  *
  * run_commands() executes a single command or the commands of an EXEC. */
-enum shard_refusal run_commands(struct server *s, struct group_state *gs,
-                                struct request *r, struct forward f,
-                                struct shard_position position, struct pending_reply *a,
-                                struct shard_reply_condition *condition);
+enum shard_refusal run_commands(struct server *s, struct group_state *gs, struct request *r,
+                                struct forward f, struct shard_position position,
+                                struct pending_reply *a, struct shard_reply_condition *condition);
 /* Evaluates WATCH. The reply has one u64 per key: the log index of the key's last
  * change. */
-enum shard_refusal run_watch(struct server *s, struct group_state *gs,
-                             const struct request *r, struct forward f,
-                             struct shard_position position, struct pending_reply *a,
-                             struct shard_reply_condition *condition);
+enum shard_refusal run_watch(struct server *s, struct group_state *gs, const struct request *r,
+                             struct forward f, struct shard_position position,
+                             struct pending_reply *a, struct shard_reply_condition *condition);
 /* Evaluates a command at the leader of the meta shard and proposes the resulting metadata
  * change. */
 enum shard_refusal run_meta(struct server *s, struct group_state *gs, struct request *r,

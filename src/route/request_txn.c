@@ -64,15 +64,14 @@ static bool take_head(struct forward *f, struct bytes *args, uint32_t n)
 static bool take_prepare_head(struct forward *f, struct bytes head[TXN_HEAD_ARGS])
 {
     head[5] = BYTES_OF("");
-    if (!take_head(f, head, TXN_HEAD_ARGS - 1) && !take_head(f, head, TXN_HEAD_ARGS))
-        return false;
+    if (!take_head(f, head, TXN_HEAD_ARGS - 1) && !take_head(f, head, TXN_HEAD_ARGS)) return false;
     return head[2].len == 2 * sizeof(uint64_t) && head[5].len % sizeof(uint64_t) == 0;
 }
 
 /* Decodes the sixth argument of a PREPARE into `out` and returns `out`, or returns NULL if
  * the argument is empty. */
-static const struct reservation_request *reservation_decode(
-    struct bytes in, struct txn_id id, struct reservation_request *out)
+static const struct reservation_request *reservation_decode(struct bytes in, struct txn_id id,
+                                                            struct reservation_request *out)
 {
     struct cursor at = cursor_of(in);
 
@@ -81,10 +80,9 @@ static const struct reservation_request *reservation_decode(
     return out;
 }
 
-enum shard_refusal run_prepare(struct server *s, struct group_state *gs,
-                               struct request *r, struct forward f,
-                               struct shard_position position, struct pending_reply *a,
-                               struct shard_reply_condition *condition)
+enum shard_refusal run_prepare(struct server *s, struct group_state *gs, struct request *r,
+                               struct forward f, struct shard_position position,
+                               struct pending_reply *a, struct shard_reply_condition *condition)
 {
     struct bytes head[TXN_HEAD_ARGS];
     struct txn txn;
@@ -93,13 +91,11 @@ enum shard_refusal run_prepare(struct server *s, struct group_state *gs,
     int64_t wait_ms;
     enum txn_vote vote = TXN_YES;
 
-    if (!take_prepare_head(&f, head) || !txn_decode(head[0], &txn) ||
-        !parse_i64(head[1], &wait_ms))
+    if (!take_prepare_head(&f, head) || !txn_decode(head[0], &txn) || !parse_i64(head[1], &wait_ms))
         return SHARD_NOT_LEADER;
     /* The transaction's coordinator sets how long this PREPARE may wait for keys that
      * other transactions have locked. */
-    if (wait_ms > 0 && !r->claimed)
-        r->deadline.ns = s->now.ns + (uint64_t)wait_ms * MS_NS;
+    if (wait_ms > 0 && !r->claimed) r->deadline.ns = s->now.ns + (uint64_t)wait_ms * MS_NS;
     enum shard_refusal refusal = SHARD_NOT_LEADER;
     if (decode(s, f, &d)) {
         struct shard_request q = shard_request_of(s, &d, r);
@@ -142,9 +138,8 @@ enum shard_refusal run_prepare(struct server *s, struct group_state *gs,
 /* Writes the start of the reply to LOOK, the request with which a cross-shard transaction
  * reads keys without locking them. Writes how long all keys have been unchanged, and the
  * log index of each key's last change. */
-static enum shard_refusal look_at_keys(struct group_state *gs,
-                                       const struct shard_request *q, struct buf *out,
-                                       struct shard_reply_condition *condition)
+static enum shard_refusal look_at_keys(struct group_state *gs, const struct shard_request *q,
+                                       struct buf *out, struct shard_reply_condition *condition)
 {
     const size_t size = q->n_watches * sizeof(struct log_index);
     struct log_index *changes = mem_zero(out->mem, size);
@@ -165,8 +160,7 @@ static enum shard_refusal look_at_keys(struct group_state *gs,
 
 enum shard_refusal run_look(struct server *s, struct group_state *gs, struct request *r,
                             struct forward f, struct shard_position position,
-                            struct pending_reply *a,
-                            struct shard_reply_condition *condition)
+                            struct pending_reply *a, struct shard_reply_condition *condition)
 {
     enum shard_refusal refusal = SHARD_NOT_LEADER;
     struct decoded d;
@@ -177,9 +171,8 @@ enum shard_refusal run_look(struct server *s, struct group_state *gs, struct req
         q.position = position;
         q.exec = true;
         q.fetch = fetch_wait_target(s, r);
-        refusal = request_belongs_here(s, r->group, &d)
-                      ? look_at_keys(gs, &q, &a->bytes, condition)
-                      : SHARD_CLOSED;
+        refusal = request_belongs_here(s, r->group, &d) ? look_at_keys(gs, &q, &a->bytes, condition)
+                                                        : SHARD_CLOSED;
         q.n_watches = 0;
         /* shard_run() reads the same state as look_at_keys() did. So the condition that
          * shard_run() sets for sending the reply, such as the commit of a log entry,
@@ -191,8 +184,7 @@ enum shard_refusal run_look(struct server *s, struct group_state *gs, struct req
     return refusal;
 }
 
-enum shard_refusal run_settle(struct group_state *gs, struct forward f,
-                              struct pending_reply *a,
+enum shard_refusal run_settle(struct group_state *gs, struct forward f, struct pending_reply *a,
                               struct shard_reply_condition *condition)
 {
     struct bytes args[2];
@@ -200,8 +192,7 @@ enum shard_refusal run_settle(struct group_state *gs, struct forward f,
 
     if (!take_head(&f, args, 2) || !txn_decode(args[0], &txn)) return SHARD_NOT_LEADER;
     int64_t end;
-    if (!parse_i64(args[1], &end) || end < TXN_ENDS || end > TXN_LEFT)
-        return SHARD_NOT_LEADER;
+    if (!parse_i64(args[1], &end) || end < TXN_ENDS || end > TXN_LEFT) return SHARD_NOT_LEADER;
     const enum shard_refusal refusal = shard_settle(gs->shard, &txn.id, (enum txn_end)end,
                                                     condition);
     if (refusal == SHARD_TAKEN) buf_put_u8(&a->bytes, 1);
@@ -220,13 +211,11 @@ static void condition_join(struct shard_reply_condition *all,
 }
 
 enum shard_refusal run_tell(struct server *s, struct group_state *gs, struct forward f,
-                            struct pending_reply *a,
-                            struct shard_reply_condition *condition)
+                            struct pending_reply *a, struct shard_reply_condition *condition)
 {
     const uint32_t n = f.n_commands > 0 ? forward_peek_args(&f) : 0;
     struct bytes *asks = mem_zero(s->mem, n * sizeof *asks);
-    enum shard_refusal refusal = n > 0 && take_head(&f, asks, n) ? SHARD_TAKEN
-                                                                 : SHARD_NOT_LEADER;
+    enum shard_refusal refusal = n > 0 && take_head(&f, asks, n) ? SHARD_TAKEN : SHARD_NOT_LEADER;
 
     for (uint32_t i = 0; refusal == SHARD_TAKEN && i < n; i++) {
         struct txn txn;

@@ -56,22 +56,18 @@ MUST_USE bool txn_decode(struct bytes in, struct txn *out);
 /* Evaluates PREPARE, the first phase of two-phase commit. Each run_ function in this file
  * writes its reply into `a`, sets `condition` and returns SHARD_TAKEN, or returns the
  * reason why the shard refuses the request. */
-enum shard_refusal run_prepare(struct server *s, struct group_state *gs,
-                               struct request *r, struct forward f,
-                               struct shard_position position, struct pending_reply *a,
-                               struct shard_reply_condition *condition);
+enum shard_refusal run_prepare(struct server *s, struct group_state *gs, struct request *r,
+                               struct forward f, struct shard_position position,
+                               struct pending_reply *a, struct shard_reply_condition *condition);
 /* Evaluates LOOK, which reads keys without locking them and reports when they last
  * changed. */
 enum shard_refusal run_look(struct server *s, struct group_state *gs, struct request *r,
                             struct forward f, struct shard_position position,
-                            struct pending_reply *a,
-                            struct shard_reply_condition *condition);
+                            struct pending_reply *a, struct shard_reply_condition *condition);
 /* Evaluates SETTLE, which gives the shard the outcome of a transaction. */
-enum shard_refusal run_settle(struct group_state *gs, struct forward f,
-                              struct pending_reply *a,
+enum shard_refusal run_settle(struct group_state *gs, struct forward f, struct pending_reply *a,
                               struct shard_reply_condition *condition);
 /* Evaluates TELL, which asks what this shard knows about transactions whose outcome the
  * sender does not know. */
 enum shard_refusal run_tell(struct server *s, struct group_state *gs, struct forward f,
-                            struct pending_reply *a,
-                            struct shard_reply_condition *condition);
+                            struct pending_reply *a, struct shard_reply_condition *condition);

@@ -22,8 +22,7 @@ struct client_ctx *request_client_ctx(const struct request *r)
 
 struct client_ctx *request_reader(const struct request *r)
 {
-    if (r->origin == FROM_TASK && r->kind == FORWARD_COMMANDS)
-        return r->task->answer->client_ctx;
+    if (r->origin == FROM_TASK && r->kind == FORWARD_COMMANDS) return r->task->answer->client_ctx;
     return request_client_ctx(r);
 }
 
@@ -62,8 +61,8 @@ static void rounds_take(struct group_state *gs, struct request *r)
         gs->route->rounds_end = r->prev_next;
 }
 
-struct request *request_new(struct server *s, enum forward_kind kind,
-                            struct group_id group, uint8_t resp)
+struct request *request_new(struct server *s, enum forward_kind kind, struct group_id group,
+                            uint8_t resp)
 {
     struct request *r = mem_zero(s->mem, sizeof *r);
     r->serial = ++s->route->next_serial;
@@ -174,8 +173,7 @@ static bool may_hurry(const struct server *s, const struct request *r)
 static void hurry(struct server *s, struct request *r)
 {
     if (r->hurried.ns == 0) r->hurried.ns = s->now.ns + OUTAGE_WAIT_MS * MS_NS;
-    if (r->hurried.ns < r->timer.key)
-        heap_set(&s->route->timers, &r->timer, r->hurried.ns);
+    if (r->hurried.ns < r->timer.key) heap_set(&s->route->timers, &r->timer, r->hurried.ns);
 }
 
 /* Sets the request's timer to the deadline. For a forwarded read the timer fires earlier,
@@ -183,8 +181,7 @@ static void hurry(struct server *s, struct request *r)
 static void set_timer(struct server *s, struct request *r)
 {
     const uint64_t look_ns = s->now.ns + SENT_LOOK_MS * MS_NS;
-    const bool looks = r->state == REQUEST_SENT && r->reads_only &&
-                       look_ns < r->deadline.ns;
+    const bool looks = r->state == REQUEST_SENT && r->reads_only && look_ns < r->deadline.ns;
 
     heap_set(&s->route->timers, &r->timer, looks ? look_ns : r->deadline.ns);
 }
@@ -208,8 +205,7 @@ void request_enter(struct server *s, struct request *r, enum request_state state
         if (may_hurry(s, r) && outage_lasts(s, gs)) hurry(s, r);
         request_queue_put_waiting(s, r);
         fetch_wait_look_ahead(s, gs, r);
-        if (group_state_leads(gs) && shard_is_acceptor(gs->shard))
-            prefetch_queued(s, gs, r);
+        if (group_state_leads(gs) && shard_is_acceptor(gs->shard)) prefetch_queued(s, gs, r);
         return;
     case REQUEST_AWAITING:
         if (r->queue != NULL) r->queue->advanced_at = s->now;
@@ -218,8 +214,7 @@ void request_enter(struct server *s, struct request *r, enum request_state state
     case REQUEST_REFUSED: request_queue_leave(s, r); return;
     case REQUEST_SENT:
         /* During an outage, the time for trying a replica is part of the short wait. */
-        if (UNLIKELY(gs->route->leaderless.ns != 0) && r->hurried.ns == 0 &&
-            outage_lasts(s, gs))
+        if (UNLIKELY(gs->route->leaderless.ns != 0) && r->hurried.ns == 0 && outage_lasts(s, gs))
             r->hurried.ns = s->now.ns + OUTAGE_WAIT_MS * MS_NS;
         hmap_put(&s->route->sent, r->id, r);
         break;
@@ -235,8 +230,7 @@ void request_enter(struct server *s, struct request *r, enum request_state state
 
 /* ---- finishing ---- */
 
-static void reply_to_peer(struct server *s, struct request *r,
-                          const struct forward_reply *reply)
+static void reply_to_peer(struct server *s, struct request *r, const struct forward_reply *reply)
 {
     const struct group_state *gs = server_group_state(s, r->group);
     struct forward_reply out = *reply;
@@ -253,8 +247,7 @@ static void reply_to_peer(struct server *s, struct request *r,
     struct far far = out.far;
     far.at += body->len + FORWARD_REPLY_HEAD;
     struct buf released = buf_new(s->mem);
-    if (far.block == NULL &&
-        error_for_peer(out.bytes, s->meta.cluster.feature, &released))
+    if (far.block == NULL && error_for_peer(out.bytes, s->meta.cluster.feature, &released))
         out.bytes = buf_bytes(&released);
     forward_reply_encode(body, &out);
     buf_free(&released);
@@ -292,16 +285,14 @@ static bool may_have_written(const struct server *s, const struct request *r,
 
 /* Returns whether the result is the error `wanted`, either as the local error code `o` or
  * as the text of a reply. */
-static bool is_error(const struct forward_reply *reply, enum error_code o,
-                     enum error_code wanted)
+static bool is_error(const struct forward_reply *reply, enum error_code o, enum error_code wanted)
 {
     return o == ERROR_NONE ? error_is_reply(wanted, reply->bytes) : o == wanted;
 }
 
 static bool is_uncertain(const struct forward_reply *reply, enum error_code o)
 {
-    return is_error(reply, o, ERROR_UNCERTAIN) ||
-           is_error(reply, o, ERROR_UNCERTAIN_LATE);
+    return is_error(reply, o, ERROR_UNCERTAIN) || is_error(reply, o, ERROR_UNCERTAIN_LATE);
 }
 
 static void note_uncertain(const struct request *r)
@@ -314,8 +305,8 @@ static void note_uncertain(const struct request *r)
 /* Delays a client's NOQUORUM error until the request is OUTAGE_WAIT_MS old, so that
  * clients that retry immediately cannot overload the server. The request leaves its
  * queue, so later requests continue. Returns true if the error was delayed. */
-static bool delay_noquorum(struct server *s, struct request *r,
-                           const struct forward_reply *reply, enum error_code o)
+static bool delay_noquorum(struct server *s, struct request *r, const struct forward_reply *reply,
+                           enum error_code o)
 {
     const uint64_t due_ns = r->born.ns + OUTAGE_WAIT_MS * MS_NS;
 
@@ -328,8 +319,8 @@ static bool delay_noquorum(struct server *s, struct request *r,
     return true;
 }
 
-void request_finish(struct server *s, struct request *r,
-                    const struct forward_reply *reply, enum error_code o)
+void request_finish(struct server *s, struct request *r, const struct forward_reply *reply,
+                    enum error_code o)
 {
     if (r->state == REQUEST_SENT && o == ERROR_NONE) request_queue_answered(r);
     if (r->state != 0) request_leave(s, r);
@@ -355,8 +346,7 @@ void request_finish(struct server *s, struct request *r,
         }
         const struct shard_position seen = position_in(&reply->position);
         if (r->answer->client_ctx != NULL)
-            client_ctx_note(r->answer->client_ctx, r->group, &seen,
-                            may_have_written(s, r, reply));
+            client_ctx_note(r->answer->client_ctx, r->group, &seen, may_have_written(s, r, reply));
         else if (r->waits)
             undo_request(s, r, reply->bytes);
         buf_put(&r->answer->bytes, reply->bytes.at, reply->bytes.len);
@@ -400,8 +390,7 @@ void request_refuse(struct server *s, struct group_state *gs, struct request *r,
     request_return(s, r, &out);
 }
 
-void request_return(struct server *s, struct request *r,
-                    const struct forward_reply *reply)
+void request_return(struct server *s, struct request *r, const struct forward_reply *reply)
 {
     if (r->state != 0) request_leave(s, r);
     reply_to_peer(s, r, reply);
@@ -436,8 +425,8 @@ static struct shard_position position_here(struct server *s, const struct reques
     return shard_session(gs->shard);
 }
 
-void request_condition_result(struct server *s, struct request *r,
-                              struct pending_reply *a, enum error_code o)
+void request_condition_result(struct server *s, struct request *r, struct pending_reply *a,
+                              enum error_code o)
 {
     struct group_state *gs = server_group_state(s, r->group);
     struct forward_reply reply = {
@@ -445,14 +434,12 @@ void request_condition_result(struct server *s, struct request *r,
 
     if (r->state == REQUEST_ASKS) {
         if (o == ERROR_PREEMPTED) o = ERROR_NOLEADER;
-        if (o == ERROR_NOLEADER && s->now.ns >= r->deadline.ns &&
-            !paxos_wait_extends(s, r))
+        if (o == ERROR_NOLEADER && s->now.ns >= r->deadline.ns && !paxos_wait_extends(s, r))
             o = ERROR_NOQUORUM;
         /* Discard the result of this read if an earlier read of the same client may still
          * be evaluated after it. Otherwise the client would see a newer state before an
          * older one. */
-        const bool too_early = o == ERROR_NONE &&
-                               (r->early || !request_queue_is_first(r));
+        const bool too_early = o == ERROR_NONE && (r->early || !request_queue_is_first(r));
         request_leave(s, r);
         if ((o == ERROR_NOLEADER || too_early) && gs->shard != NULL) {
             for (struct request *later = r->after; later != NULL; later = later->after)
@@ -550,11 +537,9 @@ void requests_term_changed(struct server *s, struct group_state *gs)
     while (hmap_next(&s->route->sent, &at, &id, &value)) {
         struct request *r = value;
         if (r->group.v != gs->group.v || r->term.v >= term.v || r->term.v == 0) continue;
-        const uint64_t soon = s->now.ns + rtt_timeout_ns(GRACE_MS * MS_NS,
-                                                         GRACE_ROUND_TRIPS,
+        const uint64_t soon = s->now.ns + rtt_timeout_ns(GRACE_MS * MS_NS, GRACE_ROUND_TRIPS,
                                                          peer_rtt_ns(s, r->target));
-        if (r->timer.key > soon || r->reads_only)
-            heap_set(&s->route->timers, &r->timer, soon);
+        if (r->timer.key > soon || r->reads_only) heap_set(&s->route->timers, &r->timer, soon);
     }
 }
 
@@ -566,8 +551,7 @@ static bool is_delayed_by_bulk_data(const struct server *s, const struct group_s
                                     const struct request *r)
 {
     if (r->state != REQUEST_SENT) return false;
-    if (gs->shard != NULL && r->term.v != 0 && r->term.v < shard_term(gs->shard).v)
-        return false;
+    if (gs->shard != NULL && r->term.v != 0 && r->term.v < shard_term(gs->shard).v) return false;
     return peer_is_moving(s, r->target) || wal_backlog(s->wal) >= WAL_SYNC_BYTES;
 }
 
@@ -576,10 +560,8 @@ static bool is_delayed_by_bulk_data(const struct server *s, const struct group_s
  * again. Returns false if the request should be treated as timed out. */
 static bool is_asked_again(struct server *s, struct group_state *gs, struct request *r)
 {
-    if (r->state != REQUEST_SENT || !r->reads_only || s->now.ns >= r->deadline.ns)
-        return false;
-    const bool deposed = gs->shard != NULL && r->term.v != 0 &&
-                         r->term.v < shard_term(gs->shard).v;
+    if (r->state != REQUEST_SENT || !r->reads_only || s->now.ns >= r->deadline.ns) return false;
+    const bool deposed = gs->shard != NULL && r->term.v != 0 && r->term.v < shard_term(gs->shard).v;
     /* Retry only if no later request of the client is in flight. Otherwise the repeated
      * read could see the effects of a later write. */
     const bool alone = r->queue->n_out == 1;
@@ -593,8 +575,7 @@ static bool is_asked_again(struct server *s, struct group_state *gs, struct requ
 
 /* Restores the full timeout of a request whose timeout was shortened during an outage, if
  * the outage has ended. Returns true if the timeout was restored. */
-static bool restore_deadline(struct server *s, const struct group_state *gs,
-                             struct request *r)
+static bool restore_deadline(struct server *s, const struct group_state *gs, struct request *r)
 {
     if (r->state != REQUEST_WAITING || s->now.ns >= r->deadline.ns) return false;
     if (outage_lasts(s, gs)) return false;
@@ -624,8 +605,7 @@ static bool extend_parked_deadline(struct server *s, struct request *r)
     while (ahead != NULL && !request_queue_in_line(ahead) && !ahead->waits)
         ahead = ahead->before;
     if (!in_line && ahead == NULL) return false;
-    r->deadline.ns = (in_line ? s->now.ns : ahead->deadline.ns) +
-                     server_request_timeout_ns(s);
+    r->deadline.ns = (in_line ? s->now.ns : ahead->deadline.ns) + server_request_timeout_ns(s);
     set_timer(s, r);
     if (in_line) request_queue_unpark(s, r);
     return true;
@@ -635,8 +615,7 @@ static bool extend_parked_deadline(struct server *s, struct request *r)
  * Returns false if the request times out now. A timeout that the client chose, or that an
  * outage has shortened, is not postponed. A former leader is awaited only while it shows
  * signs of life, as it does if it became busy just after it had transferred leadership. */
-static bool waits_for_busy_server(struct server *s, const struct group_state *gs,
-                                  struct request *r)
+static bool waits_for_busy_server(struct server *s, const struct group_state *gs, struct request *r)
 {
     enum { AGAIN_MS = 100, ALIVE_MS = 500 };
 
@@ -662,8 +641,8 @@ static bool pipeline_advances(const struct server *s, const struct group_state *
 {
     const uint64_t timeout_ns = server_request_timeout_ns(s);
 
-    if (r->origin != FROM_CLIENT || r->queue == NULL || r->claimed || r->closed ||
-        r->stale || r->waits || is_paxos(s, r) || group_state_leads(gs) ||
+    if (r->origin != FROM_CLIENT || r->queue == NULL || r->claimed || r->closed || r->stale ||
+        r->waits || is_paxos(s, r) || group_state_leads(gs) ||
         (r->state != REQUEST_WAITING && r->state != REQUEST_SENT))
         return false;
     if (s->now.ns < r->deadline.ns || s->now.ns < r->born.ns + timeout_ns ||
@@ -682,8 +661,7 @@ void request_timeout(struct server *s, struct request *r)
     }
     if (extend_parked_deadline(s, r)) return;
     if (is_asked_again(s, gs, r) || restore_deadline(s, gs, r)) return;
-    if (throttle_extends(s, gs, r) || paxos_wait_extends(s, r) ||
-        pipeline_advances(s, gs, r)) {
+    if (throttle_extends(s, gs, r) || paxos_wait_extends(s, r) || pipeline_advances(s, gs, r)) {
         set_timer(s, r);
         return;
     }
@@ -724,13 +702,10 @@ void request_timeout(struct server *s, struct request *r)
          * majority to confirm the read, has a separate deadline. */
         return;
     case REQUEST_ROUND: request_finish(s, r, NULL, ERROR_NOQUORUM); return;
-    case REQUEST_COPIES:
-        request_count_reply(s, r, shard_copies(gs->shard, &r->position));
-        return;
+    case REQUEST_COPIES: request_count_reply(s, r, shard_copies(gs->shard, &r->position)); return;
     case REQUEST_LEAD: request_finish(s, r, NULL, ERROR_NOLEADER); return;
     case REQUEST_APPLY: {
-        struct forward_reply done = {.status = FORWARD_DONE,
-                                     .bytes = buf_bytes(&r->body)};
+        struct forward_reply done = {.status = FORWARD_DONE, .bytes = buf_bytes(&r->body)};
         request_finish(s, r, &done, ERROR_NONE);
         return;
     }

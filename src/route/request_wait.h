@@ -41,8 +41,8 @@ void requests_hurry(struct server *s, struct group_state *gs);
 /* Delivers the result to the request's creator. The result is `reply` if `o` is
  * ERROR_NONE, and otherwise the error `o`. The route module frees `r`, usually before
  * this function returns, so the caller must not use `r` again. */
-void request_finish(struct server *s, struct request *r,
-                    const struct forward_reply *reply, enum error_code o);
+void request_finish(struct server *s, struct request *r, const struct forward_reply *reply,
+                    enum error_code o);
 /* Finishes a WAIT request with the reply `n`. The reply's position shows whether the write is
  * committed. */
 void request_count_reply(struct server *s, struct request *r, uint32_t n);
@@ -52,8 +52,7 @@ void request_refuse(struct server *s, struct group_state *gs, struct request *r,
                     enum forward_status status);
 /* Sends `reply`, which says that nothing was applied, to the server that forwarded `r`.
  * Frees `r`. */
-void request_return(struct server *s, struct request *r,
-                    const struct forward_reply *reply);
+void request_return(struct server *s, struct request *r, const struct forward_reply *reply);
 /* Frees the request without delivering a result. */
 void request_free(struct server *s, struct request *r);
 /* Returns whether another server's request waits here because this MODE multi replica

@@ -28,8 +28,7 @@ enum placement {
 };
 
 /* Finds where the request's commands belong now. Sets `group` for PLACEMENT_MOVES. */
-static enum placement place(struct server *s, const struct request *r,
-                            struct group_id *group)
+static enum placement place(struct server *s, const struct request *r, struct group_id *group)
 {
     const struct forward f = body_of(r);
     struct decoded d;
@@ -41,8 +40,7 @@ static enum placement place(struct server *s, const struct request *r,
     for (uint32_t i = 0; known && i < d.n; i++)
         visits_shards |= (d.commands[i]->flags & CF_FANOUT) != 0;
     decoded_free(s, &d);
-    if (visits_shards)
-        return cutover_has_moved(s, r, f) ? PLACEMENT_NONE : PLACEMENT_STAYS;
+    if (visits_shards) return cutover_has_moved(s, r, f) ? PLACEMENT_NONE : PLACEMENT_STAYS;
     if (!together) return PLACEMENT_SPANS;
     if (group->v != r->group.v) return PLACEMENT_MOVES;
     return request_is_swapped(s, r) ? PLACEMENT_NONE : PLACEMENT_STAYS;
@@ -102,12 +100,10 @@ static void retarget(struct server *s, struct request *r, struct group_id group)
 
 /* Moves a waiting request of a client to the queue for `group`. `orphans` is NULL if the
  * client is connected. Otherwise it maps each group to the client's new queue. */
-static void move(struct server *s, struct request *r, struct group_id group,
-                 struct hmap *orphans)
+static void move(struct server *s, struct request *r, struct group_id group, struct hmap *orphans)
 {
     retarget(s, r, group);
-    if (s->config.mutant == MUTANT_reshard_reroutes_unordered)
-        r->serial = UINT64_MAX - r->serial;
+    if (s->config.mutant == MUTANT_reshard_reroutes_unordered) r->serial = UINT64_MAX - r->serial;
     struct request_queue *queue = orphans != NULL ? hmap_find(orphans, group.v) : NULL;
     if (queue != NULL) request_queue_insert(queue, r);
     request_enter(s, r, REQUEST_WAITING);
@@ -122,9 +118,9 @@ static void abort_exec(struct server *s, struct request *r)
     struct buf bytes = buf_new(s->mem);
 
     reply_null_array(&(struct reply){&bytes, r->resp});
-    request_finish(
-        s, r, &(struct forward_reply){.status = FORWARD_DONE, .bytes = buf_bytes(&bytes)},
-        ERROR_NONE);
+    request_finish(s, r,
+                   &(struct forward_reply){.status = FORWARD_DONE, .bytes = buf_bytes(&bytes)},
+                   ERROR_NONE);
     buf_free(&bytes);
 }
 
@@ -185,8 +181,7 @@ static void reroute_client(struct server *s, struct client_ctx *c)
     if (c->has_rerouted_transaction || has_in_flight(s, c)) return;
     for (const struct pending_reply *a = c->answers; a != NULL; a = a->next) {
         struct request *r = a->pending;
-        if (r == NULL || r->state != REQUEST_WAITING || !request_is_outdated(s, r))
-            continue;
+        if (r == NULL || r->state != REQUEST_WAITING || !request_is_outdated(s, r)) continue;
         if (!reroute(s, r, NULL)) return;
     }
 }
@@ -265,8 +260,7 @@ void reroute_returned(struct server *s, struct request *r)
     const struct client_ctx *c = request_client_ctx(r);
     /* Below feature level 4 there are no runs, so the leader may have executed the client's
      * later requests. */
-    const bool may_be_passed = c != NULL && r->flow.limit == 0 &&
-                               c->last_answer != r->answer;
+    const bool may_be_passed = c != NULL && r->flow.limit == 0 && c->last_answer != r->answer;
 
     if (may_be_passed || request_queue_has_passed(r)) {
         request_leave(s, r);

@@ -171,8 +171,7 @@ struct route {
 };
 
 /* Returns the bits of enum shard_pressure for a request to the group. */
-static inline uint8_t request_pressure(const struct server *s,
-                                       const struct group_state *gs)
+static inline uint8_t request_pressure(const struct server *s, const struct group_state *gs)
 {
     const struct throttle *t = &s->route->throttle;
 
@@ -194,8 +193,7 @@ static inline bool throttle_is_backed_up(const struct server *s, uint32_t halves
  * their messages and events might not reach the subscribers on other servers. */
 static inline bool route_holds_commands(const struct server *s)
 {
-    return s->route->awaits_subscriptions ||
-           s->now.ns < s->route->departure.holds_until.ns;
+    return s->route->awaits_subscriptions || s->now.ns < s->route->departure.holds_until.ns;
 }
 
 /* Allocates s->route and registers the module's handlers for peer messages. */
@@ -235,15 +233,14 @@ struct slot_set;
 /* Starts a command that visits every shard. SCAN, KEYS and DBSIZE report only keys in
  * `slots`, or all keys if `slots` is NULL. The other commands ignore `slots`. */
 void fanout_begin(struct server *s, struct client_ctx *c, const struct command *command,
-                  const struct bytes *args, uint32_t n_args,
-                  const struct slot_set *slots);
+                  const struct bytes *args, uint32_t n_args, const struct slot_set *slots);
 /* Decodes a client's SCAN cursor into `place`, the position in the key order at which the
  * scan continues. Returns false if the cursor is invalid or belongs to another keyspace
  * than that of shard `group`. */
-MUST_USE bool fanout_cursor_read(const struct meta *m, struct group_id group,
-                                 struct bytes cursor, uint64_t *place);
+MUST_USE bool fanout_cursor_read(const struct meta *m, struct group_id group, struct bytes cursor,
+                                 uint64_t *place);
 /* Converts `part`, the reply of shard `group` to SCAN, into the reply for a client and
  * appends it to `out`. Use this only if no other shard has to be scanned. Returns false
  * if `part` is an error. */
-MUST_USE bool fanout_scan_reply(const struct meta *m, struct group_id group,
-                                struct bytes part, struct buf *out);
+MUST_USE bool fanout_scan_reply(const struct meta *m, struct group_id group, struct bytes part,
+                                struct buf *out);

@@ -89,8 +89,7 @@ bool script_cache_has_function(const struct server *s, struct bytes name)
 {
     struct function f;
 
-    return !s->scripts->functions_stale &&
-           functions_find(&s->scripts->functions, name, &f);
+    return !s->scripts->functions_stale && functions_find(&s->scripts->functions, name, &f);
 }
 
 static void forget(struct server *s)
@@ -99,8 +98,7 @@ static void forget(struct server *s)
     hmap_free(&s->route->told);
 }
 
-void script_cache_command(struct server *s, const struct command *command,
-                          const struct bytes *args)
+void script_cache_command(struct server *s, const struct command *command, const struct bytes *args)
 {
     const struct script *last = s->scripts->newest;
     const bool loaded = command->id == COMMAND_SCRIPT_LOAD && last != NULL &&

@@ -14,8 +14,7 @@ static struct client_ctx_seen *position_get(struct client_ctx *c, struct group_i
         if (c->positions[i].group.v == group.v) return &c->positions[i];
     if (c->n_positions == c->positions_cap) {
         const uint32_t cap = c->positions_cap == 0 ? 4 : c->positions_cap * 2;
-        c->positions = mem_resize(mem, c->positions,
-                                  c->positions_cap * sizeof *c->positions,
+        c->positions = mem_resize(mem, c->positions, c->positions_cap * sizeof *c->positions,
                                   cap * sizeof *c->positions);
         c->positions_cap = cap;
     }
@@ -69,8 +68,8 @@ static void note_write_acknowledged(struct client_ctx *c)
         c->uncertain_at = 0;
 }
 
-void client_ctx_note(struct client_ctx *c, struct group_id group,
-                     const struct shard_position *seen, bool wrote)
+void client_ctx_note(struct client_ctx *c, struct group_id group, const struct shard_position *seen,
+                     bool wrote)
 {
     if (seen->index.v == 0) return;
 
@@ -96,8 +95,7 @@ void client_ctx_note_lost_in_source(struct client_ctx *c, struct group_id group)
 
 void client_ctx_note_uncertain(struct client_ctx *c)
 {
-    if (c->server->config.mutant != MUTANT_doubt_forgotten)
-        c->uncertain_at = c->commands_total;
+    if (c->server->config.mutant != MUTANT_doubt_forgotten) c->uncertain_at = c->commands_total;
 }
 
 void client_ctx_forget_seen(struct client_ctx *c)
@@ -108,14 +106,12 @@ void client_ctx_forget_seen(struct client_ctx *c)
     for (uint32_t i = 0; i < c->n_positions; i++) {
         const struct client_ctx_seen p = c->positions[i];
         if (p.wrote.index.v == 0) continue;
-        c->positions[kept++] = (struct client_ctx_seen){.group = p.group,
-                                                        .wrote = p.wrote};
+        c->positions[kept++] = (struct client_ctx_seen){.group = p.group, .wrote = p.wrote};
     }
     c->n_positions = kept;
 }
 
-struct shard_position client_ctx_position(const struct client_ctx *c,
-                                          struct group_id group)
+struct shard_position client_ctx_position(const struct client_ctx *c, struct group_id group)
 {
     for (uint32_t i = 0; i < c->n_positions; i++)
         if (c->positions[i].group.v == group.v) return c->positions[i].seen;
@@ -132,8 +128,7 @@ struct shard_position client_ctx_position(const struct client_ctx *c,
  * connection saw before. */
 bool client_ctx_in_session(const struct client_ctx *c, struct group_id group)
 {
-    const bool watches = c->n_watches > 0 &&
-                         (c->queue_group.v == group.v || c->watches_apart) &&
+    const bool watches = c->n_watches > 0 && (c->queue_group.v == group.v || c->watches_apart) &&
                          c->server->config.mutant != MUTANT_exec_without_place;
 
     return c->session || watches;
@@ -149,8 +144,7 @@ void client_ctx_forget_lost(struct client_ctx *c, struct group_id group)
  * recorded position `seen`. Reads from this server's own replica are not recorded. So
  * once that replica has stopped serving, a connection that may have read from it counts
  * as having seen all of the replica's data (route_group.site_left). */
-static struct shard_position after_local_site(const struct client_ctx *c,
-                                              struct group_id group,
+static struct shard_position after_local_site(const struct client_ctx *c, struct group_id group,
                                               struct shard_position seen)
 {
     const struct group_state *gs = server_group_state_find(c->server, group);
@@ -167,13 +161,11 @@ static struct shard_position after_local_site(const struct client_ctx *c,
  * position is returned even without SESSION. A connection may switch replicas there, and
  * the next replica may lack data that the connection wrote or read at the previous
  * one. */
-struct shard_position client_ctx_must_see(const struct client_ctx *c,
-                                          struct group_id group)
+struct shard_position client_ctx_must_see(const struct client_ctx *c, struct group_id group)
 {
     struct shard_position seen = client_ctx_position(c, group);
 
-    if (UNLIKELY(c->server->route->any_site_left))
-        seen = after_local_site(c, group, seen);
+    if (UNLIKELY(c->server->route->any_site_left)) seen = after_local_site(c, group, seen);
     if (client_ctx_in_session(c, group)) return seen;
     if (position_site(&seen).v == 0 || !is_sites(c, group) ||
         c->server->config.mutant == MUTANT_site_position_unsent)

@@ -19,8 +19,7 @@ static bool is_source(const struct reshard_origin *origin, struct group_id group
 /* Returns whether `p` is an uncommitted position in an ancestor of `destination`, and no
  * shard has confirmed it yet. A committed position in an ancestor needs no confirmation. */
 static bool is_unconfirmed_ancestor(const struct meta *m, const struct client_ctx *c,
-                                    const struct client_ctx_seen *p,
-                                    struct group_id destination)
+                                    const struct client_ctx_seen *p, struct group_id destination)
 {
     return !p->seen.settled && meta_reshard_is_ancestor(m, p->group, destination) &&
            !source_position_is_covered(c, p->group);
@@ -28,8 +27,7 @@ static bool is_unconfirmed_ancestor(const struct meta *m, const struct client_ct
 
 /* ---- the request ---- */
 
-static uint32_t put_position(struct buf *out, struct group_id source,
-                             struct shard_position p)
+static uint32_t put_position(struct buf *out, struct group_id source, struct shard_position p)
 {
     uint8_t key[KEY_BYTES];
 
@@ -53,11 +51,9 @@ struct request *source_positions_request(struct server *s, const struct client_c
     for (uint32_t i = 0; has_origin && i < c->n_positions; i++) {
         const struct client_ctx_seen *p = &c->positions[i];
         const bool in_source = is_source(&origin, p->group);
-        if (c->session &&
-            (in_source || is_unconfirmed_ancestor(&s->meta, c, p, destination)))
+        if (c->session && (in_source || is_unconfirmed_ancestor(&s->meta, c, p, destination)))
             f.n_watches += put_position(&watches, p->group, p->seen);
-        if (writes && in_source)
-            f.n_watches += put_position(&watches, p->group, p->wrote);
+        if (writes && in_source) f.n_watches += put_position(&watches, p->group, p->wrote);
     }
     forward_encode(&r->body, &f);
     buf_put(&r->body, watches.at, watches.len);
@@ -67,9 +63,8 @@ struct request *source_positions_request(struct server *s, const struct client_c
     return r;
 }
 
-enum shard_refusal run_positions(struct server *s, struct group_state *gs,
-                                 const struct request *r, struct forward f,
-                                 struct shard_reply_condition *condition)
+enum shard_refusal run_positions(struct server *s, struct group_state *gs, const struct request *r,
+                                 struct forward f, struct shard_reply_condition *condition)
 {
     const struct shard_request q = {.now = s->wall, .ticket = r->serial};
     const enum shard_refusal refusal = shard_may_run(gs->shard, &q);
@@ -82,8 +77,7 @@ enum shard_refusal run_positions(struct server *s, struct group_state *gs,
         const struct group_id source = {load_u32le(w.key.at)};
         const struct shard_position p = {
             w.change, {load_u64le(w.key.at + 4)}, w.key.at[KEY_BYTES - 1] != 0};
-        if (shard_reshard_position(gs->shard, source, &p) == POSITION_LOST)
-            return SHARD_LOST;
+        if (shard_reshard_position(gs->shard, source, &p) == POSITION_LOST) return SHARD_LOST;
     }
     return shard_watch(gs->shard, &q, NULL, condition);
 }
@@ -95,8 +89,7 @@ bool source_position_is_covered(const struct client_ctx *c, struct group_id grou
     const struct group_range heirs = meta_reshard_heirs(&c->server->meta, group);
 
     for (uint32_t i = 0; i < heirs.n; i++)
-        if (client_ctx_position(c, (struct group_id){heirs.first.v + i}).index.v == 0)
-            return false;
+        if (client_ctx_position(c, (struct group_id){heirs.first.v + i}).index.v == 0) return false;
     return heirs.n > 0;
 }
 
@@ -106,8 +99,7 @@ static bool awaits_metadata(const struct server *s, struct client_ctx *c)
 {
     const struct meta *m = &s->meta;
 
-    if (!c->has_unknown_shards || s->config.mutant == MUTANT_reshard_ignores_position)
-        return false;
+    if (!c->has_unknown_shards || s->config.mutant == MUTANT_reshard_ignores_position) return false;
     for (uint32_t i = 0; i < c->n_positions; i++) {
         const struct group_id group = c->positions[i].group;
         if (group.v >= m->cluster.next_group ||
@@ -119,8 +111,7 @@ static bool awaits_metadata(const struct server *s, struct client_ctx *c)
 }
 
 /* Returns POSITION_AHEAD if `group` must confirm some of the client's positions (P1). */
-static enum shard_position_state state_of(const struct server *s,
-                                          const struct client_ctx *c,
+static enum shard_position_state state_of(const struct server *s, const struct client_ctx *c,
                                           struct group_id group)
 {
     enum shard_position_state state = POSITION_HERE;
@@ -144,14 +135,13 @@ static enum shard_position_state state_of(const struct server *s,
     return state;
 }
 
-static void on_confirmed(struct server *s, struct request *r,
-                         const struct forward_reply *reply, enum error_code o)
+static void on_confirmed(struct server *s, struct request *r, const struct forward_reply *reply,
+                         enum error_code o)
 {
     struct client_ctx *c = r->ctx;
 
     c->confirmation = NULL;
-    if (o == ERROR_LOST ||
-        (o == ERROR_NONE && error_is_reply(ERROR_LOST, reply->bytes))) {
+    if (o == ERROR_LOST || (o == ERROR_NONE && error_is_reply(ERROR_LOST, reply->bytes))) {
         client_ctx_note_lost_in_source(c, r->group);
     } else if (o == ERROR_NONE && reply->bytes.len == 0 && reply->position.index.v != 0) {
         const struct shard_position seen = position_in(&reply->position);
@@ -163,8 +153,7 @@ static void on_confirmed(struct server *s, struct request *r,
     s->route->ask_at = s->now;
 }
 
-bool source_positions_allow(const struct server *s, struct client_ctx *c,
-                            struct group_id group)
+bool source_positions_allow(const struct server *s, struct client_ctx *c, struct group_id group)
 {
     return !awaits_metadata(s, c) && state_of(s, c, group) == POSITION_HERE;
 }

@@ -62,8 +62,7 @@ void *task_new(struct server *s, struct client_ctx *c, const struct task_kind *k
     return task_of(s, kind, pending_reply_open(c), c->resp);
 }
 
-void *task_for_request(struct server *s, const struct request *r,
-                       const struct task_kind *kind)
+void *task_for_request(struct server *s, const struct request *r, const struct task_kind *kind)
 {
     struct task *t = task_of(s, kind, r->answer, r->resp);
 
@@ -88,14 +87,12 @@ static bool is_uncertain_write(const struct task *t)
     const enum error_code failure = t->failure;
     const struct command *command = a->client_ctx->last_command;
     const struct bytes reply = buf_bytes(&a->bytes);
-    const bool uncertain = failure == ERROR_UNCERTAIN ||
-                           failure == ERROR_UNCERTAIN_LATE ||
+    const bool uncertain = failure == ERROR_UNCERTAIN || failure == ERROR_UNCERTAIN_LATE ||
                            error_is_reply(ERROR_UNCERTAIN, reply) ||
                            error_is_reply(ERROR_UNCERTAIN_LATE, reply);
 
     if (!uncertain || t->is_rerouted) return uncertain;
-    return command != NULL &&
-           ((command->flags & CF_WRITE) != 0 || command->id == COMMAND_EXEC);
+    return command != NULL && ((command->flags & CF_WRITE) != 0 || command->id == COMMAND_EXEC);
 }
 
 static void task_end(struct server *s, struct task *t)
@@ -104,8 +101,7 @@ static void task_end(struct server *s, struct task *t)
     const enum error_code failure = t->failure;
     const bool is_rerouted = t->is_rerouted;
 
-    if (a->client_ctx != NULL && is_uncertain_write(t))
-        client_ctx_note_uncertain(a->client_ctx);
+    if (a->client_ctx != NULL && is_uncertain_write(t)) client_ctx_note_uncertain(a->client_ctx);
     task_free(s, t);
     if (a->client_ctx != NULL && is_rerouted) {
         reroute_transaction_ended(s, a->client_ctx);
@@ -214,8 +210,8 @@ bool task_pass(struct task *t)
     return true;
 }
 
-void task_result(struct server *s, const struct request *r,
-                 const struct forward_reply *reply, enum error_code o)
+void task_result(struct server *s, const struct request *r, const struct forward_reply *reply,
+                 enum error_code o)
 {
     struct task *t = r->task;
 

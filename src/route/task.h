@@ -116,8 +116,7 @@ struct tasks {
 void *task_new(struct server *s, struct client_ctx *c, const struct task_kind *kind);
 /* Returns a new zeroed task of `kind` that supplies the reply of the client's request `r`
  * (M3 in reroute.h). */
-void *task_for_request(struct server *s, const struct request *r,
-                       const struct task_kind *kind);
+void *task_for_request(struct server *s, const struct request *r, const struct task_kind *kind);
 /* Runs the task's first steps now. The caller may already have submitted the task's first
  * request with task_call(). */
 void task_start(struct server *s, struct task *t);
@@ -145,8 +144,8 @@ bool task_pass(struct task *t);
 
 /* Stores the result of the request `r` in the task that submitted it, and schedules the
  * task's next step. */
-void task_result(struct server *s, const struct request *r,
-                 const struct forward_reply *reply, enum error_code o);
+void task_result(struct server *s, const struct request *r, const struct forward_reply *reply,
+                 enum error_code o);
 /* Steps the tasks that are waiting or due. Returns true if more steps are due
  * immediately. */
 bool tasks_on_iteration(struct server *s);

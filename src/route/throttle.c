@@ -98,14 +98,13 @@ bool throttle_fits(const struct server *s, uint64_t bytes, bool grows)
 
 bool throttle_delays_input(const struct server *s, uint64_t bytes)
 {
-    return is_crowded(s, bytes) && draining_bytes(s) + s->route->throttle.queued_bytes >
-                                       throttle_share(s, DRAINING_PART);
+    return is_crowded(s, bytes) &&
+           draining_bytes(s) + s->route->throttle.queued_bytes > throttle_share(s, DRAINING_PART);
 }
 
 /* ---- waiting requests ---- */
 
-enum error_code throttle_wait(struct server *s, struct request *r,
-                              enum shard_refusal refusal)
+enum error_code throttle_wait(struct server *s, struct request *r, enum shard_refusal refusal)
 {
     struct throttle *t = &s->route->throttle;
     struct throttle_group *g = &server_group_state(s, r->group)->route->throttle;
@@ -115,8 +114,7 @@ enum error_code throttle_wait(struct server *s, struct request *r,
     g->waits = t->has_waiters = r->throttled = true;
     if (refusal == SHARD_AWAITS_MEMORY) t->drains_all = true;
     if (throttle_needed(s) > t->iteration_max) t->retries = true;
-    if (!is_within(s, g->since, THROTTLE_STUCK_MS) &&
-        !is_within(s, r->born, THROTTLE_STUCK_MS))
+    if (!is_within(s, g->since, THROTTLE_STUCK_MS) && !is_within(s, r->born, THROTTLE_STUCK_MS))
         return ERROR_NOQUORUM;
     /* An older server does not extend its timeout, and would report UNCERTAIN. */
     if (r->origin == FROM_PEER && s->meta.cluster.feature < META_FEATURE_THROTTLE &&
@@ -129,16 +127,14 @@ enum error_code throttle_wait(struct server *s, struct request *r,
 static struct instant delayed_at(const struct server *s, const struct group_state *gs,
                                  const struct request *r)
 {
-    if (r->state == REQUEST_WAITING && group_state_leads(gs))
-        return gs->route->throttle.last;
+    if (r->state == REQUEST_WAITING && group_state_leads(gs)) return gs->route->throttle.last;
     /* A waiting request may be queued after a request that was forwarded. */
     const struct request *sent = r->state == REQUEST_WAITING ? r->queue->first : r;
     const bool deposed = gs->shard != NULL && sent->term.v != 0 &&
-                         sent->term.v < shard_term(gs->shard).v &&
-                         !shard_is_site(gs->shard) && !shard_is_acceptor(gs->shard);
+                         sent->term.v < shard_term(gs->shard).v && !shard_is_site(gs->shard) &&
+                         !shard_is_acceptor(gs->shard);
 
-    if (sent->state != REQUEST_SENT || deposed ||
-        !is_within(s, sent->born, FORWARDED_MS_MAX))
+    if (sent->state != REQUEST_SENT || deposed || !is_within(s, sent->born, FORWARDED_MS_MAX))
         return (struct instant){0};
     return throttle_waiters_at(s, sent->target);
 }
@@ -179,8 +175,7 @@ static uint64_t largest_checkpoint_bytes(const struct server *s)
 {
     const struct group_state *gs = server_group_state_find(s, s->route->throttle.largest);
 
-    return gs != NULL && gs->shard != NULL ? shard_memory_use(gs->shard).checkpoint_bytes
-                                           : 0;
+    return gs != NULL && gs->shard != NULL ? shard_memory_use(gs->shard).checkpoint_bytes : 0;
 }
 
 void throttle_count(struct server *s, struct group_state *gs)
@@ -230,8 +225,7 @@ static void extend_commits(struct server *s, const struct group_state *gs)
     const uint64_t end_ns = s->now.ns + server_request_timeout_ns(s);
 
     if (!gs->route->throttle.paused || !throttle_replicas_hold(s, gs)) return;
-    for (struct pending_reply *a = gs->route->awaiting; a != NULL;
-         a = a->condition_next) {
+    for (struct pending_reply *a = gs->route->awaiting; a != NULL; a = a->condition_next) {
         if (!is_within(s, a->awaiting_at, THROTTLE_STUCK_MS)) continue;
         if (a->deadline.ns < end_ns) a->deadline.ns = end_ns;
         s->route->throttle.throttled_at = s->now;
@@ -247,8 +241,7 @@ static void sweep(struct server *s)
     t->swept_at = s->now;
     t->changes++;
     t->wants_checkpoints = true;
-    if (s->phase == PHASE_RUNNING &&
-        (t->base_bytes == 0 || throttle_needed(s) < t->base_bytes))
+    if (s->phase == PHASE_RUNNING && (t->base_bytes == 0 || throttle_needed(s) < t->base_bytes))
         t->base_bytes = throttle_needed(s);
     for (uint32_t i = 0; t->held_since.ns != 0 && i < s->n_slots; i++)
         throttle_count(s, s->all_groups[i]);
@@ -266,20 +259,18 @@ static void assess(struct server *s, bool drains)
     struct throttle *t = &s->route->throttle;
     const uint64_t sixteenth = throttle_share(s, 16);
     const uint64_t checkpoint = disk_has_space(s) ? largest_checkpoint_bytes(s) : 0;
-    const uint64_t unwritten = t->memtable_bytes +
-                               (s->wal != NULL ? wal_backlog(s->wal) : 0);
+    const uint64_t unwritten = t->memtable_bytes + (s->wal != NULL ? wal_backlog(s->wal) : 0);
     const bool was_short = t->is_short;
 
     if (!drains) t->drains_all = false;
-    t->is_short = (drains &&
-                   (t->drains_all || is_crowded(s, t->wanted_bytes) || is_at_limit(s))) ||
-                  checkpoint > CHECKPOINT_HOLDS * sixteenth ||
-                  log_exceeds(s, LOG_HOLDS) || memtables_exceed_disk(s);
-    t->is_over = !disk_has_space(s) ? is_crowded(s, 0)
-                                    : checkpoint > CHECKPOINT_PAUSES * sixteenth ||
-                                          log_exceeds(s, LOG_PAUSES) ||
-                                          (unwritten > throttle_share(s, DRAINING_PART) &&
-                                           throttle_needed(s) > throttle_share(s, 1));
+    t->is_short = (drains && (t->drains_all || is_crowded(s, t->wanted_bytes) || is_at_limit(s))) ||
+                  checkpoint > CHECKPOINT_HOLDS * sixteenth || log_exceeds(s, LOG_HOLDS) ||
+                  memtables_exceed_disk(s);
+    t->is_over = !disk_has_space(s)
+                     ? is_crowded(s, 0)
+                     : checkpoint > CHECKPOINT_PAUSES * sixteenth || log_exceeds(s, LOG_PAUSES) ||
+                           (unwritten > throttle_share(s, DRAINING_PART) &&
+                            throttle_needed(s) > throttle_share(s, 1));
     if (t->is_short && !was_short) throttle_job_done(s);
 }
 

@@ -132,8 +132,7 @@ bool throttle_fits(const struct server *s, uint64_t bytes, bool grows);
 bool throttle_delays_input(const struct server *s, uint64_t bytes);
 /* Records that the shard has made `r` wait. Returns the error with which `r` must fail
  * instead, or ERROR_NONE. */
-enum error_code throttle_wait(struct server *s, struct request *r,
-                              enum shard_refusal refusal);
+enum error_code throttle_wait(struct server *s, struct request *r, enum shard_refusal refusal);
 /* Moves the deadline of `r` and returns true if the throttle has delayed `r` (T7). */
 bool throttle_extends(struct server *s, struct group_state *gs, struct request *r);
 /* Updates the totals after the group has produced its output, and frees the group's spare

@@ -72,8 +72,7 @@ bool throttle_message(struct server *s, const struct heard *heard)
     uint8_t signal, disk = DISK_OK;
 
     if (!get_u8(&in, &signal)) return false;
-    if (cursor_left(&in) > 0 && (!get_u8(&in, &disk) || disk >= DISK_STATE_END))
-        return false;
+    if (cursor_left(&in) > 0 && (!get_u8(&in, &disk) || disk >= DISK_STATE_END)) return false;
     if (find(s, heard->from) == NULL) {
         const struct throttle_peer fresh = {.id = heard->from};
         buf_put(&s->route->throttle.peers, &fresh, sizeof fresh);
@@ -93,8 +92,7 @@ static void send_signal(struct server *s, uint8_t signal, enum disk_state disk)
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id to = s->meta.servers[i]->id;
         size_t start;
-        struct buf *body = peer_say(s, to, (struct group_id){META_GROUP},
-                                    MESSAGE_THROTTLE, &start);
+        struct buf *body = peer_say(s, to, (struct group_id){META_GROUP}, MESSAGE_THROTTLE, &start);
         if (body == NULL) continue;
         buf_put_u8(body, signal);
         if (disk != DISK_OK) buf_put_u8(body, (uint8_t)disk);
@@ -117,8 +115,7 @@ static enum raft_pause pause_of(void *ctx, struct server_id id)
     const uint64_t most = unsent_bytes_max(s);
     const struct peer_unsent unsent = peer_unsent(s, id);
 
-    if (unsent.small_bytes > most || (signal_of(s, id) & SIGNAL_OVER))
-        return RAFT_PAUSE_ALL;
+    if (unsent.small_bytes > most || (signal_of(s, id) & SIGNAL_OVER)) return RAFT_PAUSE_ALL;
     return unsent.large_bytes > most ? RAFT_PAUSE_LARGE : RAFT_PAUSE_NONE;
 }
 
@@ -158,11 +155,9 @@ void throttle_signal(struct server *s, uint8_t signal, bool periodic)
     for (size_t i = 0; periodic && i < count_peers(s); i++) {
         struct throttle_peer *p = peer_at(s, i);
         if (s->now.ns > p->heard.ns + SIGNAL_LASTS_MS * MS_NS) set_signal(s, p, 0);
-        if (s->now.ns > p->heard.ns + DISK_STATE_LASTS_MS * MS_NS)
-            set_disk(s, p, DISK_OK);
+        if (s->now.ns > p->heard.ns + DISK_STATE_LASTS_MS * MS_NS) set_disk(s, p, DISK_OK);
     }
-    if (signal != t->signal || disk != t->disk ||
-        (periodic && (signal != 0 || disk != DISK_OK)))
+    if (signal != t->signal || disk != t->disk || (periodic && (signal != 0 || disk != DISK_OK)))
         send_signal(s, signal, disk);
     t->signal = signal;
     t->disk = disk;
@@ -200,8 +195,7 @@ struct instant throttle_signalled_since(const struct server *s, uint8_t signal)
 
     for (size_t i = 0; i < count_peers(s); i++) {
         const struct throttle_peer *p = peer_at(s, i);
-        if ((p->signal & signal) && (since.ns == 0 || p->since.ns < since.ns))
-            since = p->since;
+        if ((p->signal & signal) && (since.ns == 0 || p->since.ns < since.ns)) since = p->since;
     }
     return since;
 }

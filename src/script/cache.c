@@ -60,8 +60,7 @@ static void drop(struct scripts *s, struct script *script)
 
 /* Assigns `sandbox` to `script`. If the ring of sandboxes is full, frees the oldest
  * sandbox to make space. */
-static void take_sandbox(struct scripts *s, struct script *script,
-                         struct sandbox *sandbox)
+static void take_sandbox(struct scripts *s, struct script *script, struct sandbox *sandbox)
 {
     struct script **place = &s->sandboxed[s->next_sandbox++ % SCRIPT_SANDBOXES_MAX];
 
@@ -73,8 +72,7 @@ static void take_sandbox(struct scripts *s, struct script *script,
     script->sandbox = sandbox;
 }
 
-static struct sandbox *sandbox_of_text(const struct scripts *s, struct bytes text,
-                                       struct buf *why)
+static struct sandbox *sandbox_of_text(const struct scripts *s, struct bytes text, struct buf *why)
 {
     struct sandbox *sandbox = sandbox_new(s->mem);
 

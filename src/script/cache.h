@@ -53,8 +53,7 @@ struct scripts {
     void (*log)(void *ctx, int level, struct bytes text);
     /* Receives each command that a script executes, for MONITOR. NULL if no server has a
      * MONITOR client. */
-    void (*monitor)(void *ctx, uint8_t database, const struct bytes *args,
-                    uint32_t n_args);
+    void (*monitor)(void *ctx, uint8_t database, const struct bytes *args, uint32_t n_args);
     void *ctx;
     /* The clock for the run time limit. NULL in the simulator, which limits the number of
      * Lua instructions instead. */
@@ -109,9 +108,7 @@ static inline bool scripts_must_yield(const struct scripts *s)
  * patterns yields as a pipeline of slow scripts does. Accepts NULL. */
 static inline void scripts_charge_matching(struct scripts *s, uint64_t steps)
 {
-    enum {
-        STEP_NS = 8
-    }; /* A high estimate, so that matching yields sooner than scripts. */
+    enum { STEP_NS = 8 }; /* A high estimate, so that matching yields sooner than scripts. */
 
     if (s != NULL) s->spent_ns += steps * STEP_NS;
 }

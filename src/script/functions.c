@@ -14,8 +14,7 @@ bool function_name_good(struct bytes name)
     if (name.len == 0 || name.len > FUNCTION_NAME_MAX) return false;
     for (size_t i = 0; i < name.len; i++) {
         const uint8_t c = name.at[i], letter = c | LOWER;
-        if ((letter < 'a' || letter > 'z') && (c < '0' || c > '9') && c != '_')
-            return false;
+        if ((letter < 'a' || letter > 'z') && (c < '0' || c > '9') && c != '_') return false;
     }
     return true;
 }
@@ -58,8 +57,8 @@ bool function_next(struct cursor *in, struct function *out)
 {
     uint8_t described;
 
-    if (!get_blob(in, &out->name) || !get_u8(in, &out->flags) ||
-        !get_u8(in, &described) || !get_blob(in, &out->description))
+    if (!get_blob(in, &out->name) || !get_u8(in, &out->flags) || !get_u8(in, &described) ||
+        !get_blob(in, &out->description))
         return false;
     if (!described) out->description = (struct bytes){NULL, 0};
     return true;
@@ -108,8 +107,7 @@ struct library *functions_library(const struct functions *set, struct bytes name
 {
     const uint32_t at = place_of(set, name);
 
-    return at < set->n && bytes_equal(set->libraries[at]->name, name) ? set->libraries[at]
-                                                                      : NULL;
+    return at < set->n && bytes_equal(set->libraries[at]->name, name) ? set->libraries[at] : NULL;
 }
 
 void functions_remove(struct functions *set, struct bytes library)
@@ -158,10 +156,8 @@ bool functions_find(const struct functions *set, struct bytes name, struct funct
     const uint64_t hash = function_name_hash(name);
     for (uint32_t i = 0; i < set->n; i++) {
         out->library = set->libraries[i];
-        struct cursor in = {hmap_find(&out->library->by_name, hash),
-                            out->library->functions.end};
-        if (in.at != NULL && function_next(&in, out) && is_same_name(out->name, name))
-            return true;
+        struct cursor in = {hmap_find(&out->library->by_name, hash), out->library->functions.end};
+        if (in.at != NULL && function_next(&in, out) && is_same_name(out->name, name)) return true;
     }
     return false;
 }

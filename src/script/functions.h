@@ -77,5 +77,4 @@ void functions_clear(struct functions *set);
 /* Returns the library with this name, or NULL if there is none. */
 struct library *functions_library(const struct functions *set, struct bytes name);
 /* Looks up a function by name in all libraries. Returns false if there is none. */
-MUST_USE bool functions_find(const struct functions *set, struct bytes name,
-                             struct function *out);
+MUST_USE bool functions_find(const struct functions *set, struct bytes name, struct function *out);

@@ -104,8 +104,7 @@ struct string_operation internals_next_operation(lua_State *L)
     const int b = b_field < CONSTANT ? b_field + 1 : 0;
     const int c = c_field < CONSTANT ? c_field + 1 : 0;
 
-    if (opcode == LESS || opcode == AT_MOST)
-        return (struct string_operation){true, {b, c}};
+    if (opcode == LESS || opcode == AT_MOST) return (struct string_operation){true, {b, c}};
     if (opcode >= ADD && opcode <= POW) return (struct string_operation){false, {b, c}};
     if (opcode == NEGATE) return (struct string_operation){false, {b}};
     if (opcode == BEGIN_FOR) return (struct string_operation){false, {a, a + 1, a + 2}};

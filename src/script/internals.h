@@ -29,8 +29,7 @@ void *internals_intern_sampled(lua_State *L, const char *text,
 /* Returns the Lua string with this text, creating it if necessary. Unlike Lua's own
  * function, this hashes all bytes. Adds the length of each existing string that was
  * compared with the text to `*compared_bytes`. */
-void *internals_intern(lua_State *L, const char *text, size_t len,
-                       size_t *compared_bytes);
+void *internals_intern(lua_State *L, const char *text, size_t len, size_t *compared_bytes);
 
 /* Returns the number of slots, used or free, of the table at stack index `at`. */
 size_t internals_table_slots(lua_State *L, int at);

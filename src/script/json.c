@@ -70,13 +70,12 @@ static int setting_read(lua_State *L, enum setting which, int at)
     const char *const words[] = {"off", "on", most == AS_NULL ? "null" : NULL, NULL};
 
     if (settings[which].is_switch)
-        return lua_isboolean(L, at) ? lua_toboolean(L, at)
-                                    : luaL_checkoption(L, at, NULL, words);
+        return lua_isboolean(L, at) ? lua_toboolean(L, at) : luaL_checkoption(L, at, NULL, words);
     const lua_Number n = trunc(luaL_checknumber(L, at));
     if (n >= least && n <= most) return (int)n;
     /* As in Redis, the error names argument 1 regardless of which argument was wrong. */
-    return luaL_argerror(
-        L, 1, lua_pushfstring(L, "expected integer between %d and %d", least, most));
+    return luaL_argerror(L, 1,
+                         lua_pushfstring(L, "expected integer between %d and %d", least, most));
 }
 
 static void setting_push(lua_State *L, enum setting which)
@@ -157,8 +156,7 @@ static void put_number(struct output *t, int at)
     const int digits = *setting(t->L, PRECISION);
     char text[32];
 
-    if (!isfinite(n) && invalid == OFF)
-        refuse(t->L, LUA_TNUMBER, "must not be NaN or Inf");
+    if (!isfinite(n) && invalid == OFF) refuse(t->L, LUA_TNUMBER, "must not be NaN or Inf");
     if (!isfinite(n) && invalid == AS_NULL)
         output_put(t, "null", 4);
     else if (isnan(n))
@@ -204,10 +202,8 @@ static uint32_t list_length(lua_State *L)
     }
     sandbox_count(L, (size_t)n);
     const int ratio = *setting(L, SPARSE_RATIO);
-    if (ratio == 0 || most <= n * ratio || most <= *setting(L, SPARSE_SAFE))
-        return (uint32_t)most;
-    if (*setting(L, SPARSE_CONVERT) == OFF)
-        refuse(L, LUA_TTABLE, "excessively sparse array");
+    if (ratio == 0 || most <= n * ratio || most <= *setting(L, SPARSE_SAFE)) return (uint32_t)most;
+    if (*setting(L, SPARSE_CONVERT) == OFF) refuse(L, LUA_TTABLE, "excessively sparse array");
     return 0;
 }
 
@@ -334,8 +330,7 @@ static int fail(const struct source *s, const char *expected, enum token found)
     };
 
     return luaL_error(s->L, "Expected %s but found %s at character %d", expected,
-                      found == BROKEN ? s->broken : names[found],
-                      (int)(s->token - s->text) + 1);
+                      found == BROKEN ? s->broken : names[found], (int)(s->token - s->text) + 1);
 }
 
 /* Returns the value of the four hexadecimal digits at `at`, or -1 if they are invalid. */
@@ -443,8 +438,7 @@ static enum token take_number(struct source *s)
     const char *why = word ? "invalid token" : "invalid number";
 
     if (!word && *at != '-' && !is_digit(*at)) return breaks(s, at, "invalid token");
-    if (*setting(s->L, DECODE_INVALID) == OFF && !begins_as_json(at))
-        return breaks(s, at, why);
+    if (*setting(s->L, DECODE_INVALID) == OFF && !begins_as_json(at)) return breaks(s, at, why);
     while (is_digit(*at) || ((*at | 0x20) >= 'a' && (*at | 0x20) <= 'z') || *at == '.' ||
            *at == '-' || *at == '+')
         at++;
@@ -461,8 +455,7 @@ static enum token take_number(struct source *s)
 static enum token take(struct source *s)
 {
     static const char marks[] = "{}[]:,";
-    static const enum token tokens[] = {OBJ_BEGIN, OBJ_END, ARR_BEGIN,
-                                        ARR_END,   COLON,   COMMA};
+    static const enum token tokens[] = {OBJ_BEGIN, OBJ_END, ARR_BEGIN, ARR_END, COLON, COMMA};
 
     s->at += strspn(s->at, SPACE);
     s->token = s->at;
@@ -496,8 +489,8 @@ static void take_key(struct source *s, enum token key)
 static bool open_table(struct source *s, bool is_list, int depth)
 {
     if (depth > *setting(s->L, DECODE_DEPTH))
-        luaL_error(s->L, "Found too many nested data structures (%d) at character %d",
-                   depth, (int)(s->token - s->text) + 1);
+        luaL_error(s->L, "Found too many nested data structures (%d) at character %d", depth,
+                   (int)(s->token - s->text) + 1);
     luaL_checkstack(s->L, 8, "too many nested tables");
     lua_newtable(s->L);
     s->at += strspn(s->at, SPACE);
@@ -562,8 +555,7 @@ static int decode(lua_State *L)
 /* Implements cjson.new(): returns a `cjson` table with its own default settings. */
 static int create(lua_State *L)
 {
-    static const luaL_Reg functions[] = {
-        {"encode", encode}, {"decode", decode}, {"new", create}};
+    static const luaL_Reg functions[] = {{"encode", encode}, {"decode", decode}, {"new", create}};
     int *values = lua_newuserdata(L, SETTINGS * sizeof *values);
 
     lua_newtable(L);

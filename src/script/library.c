@@ -156,8 +156,7 @@ static void count_shifts(lua_State *L)
 
     count_moves(L, n);
     sandbox_count_unless_legacy(L, sandbox_parse_steps(L, 2));
-    if (n > MOVES_MAX)
-        sandbox_stop(L, "the position is too far from the end of the list");
+    if (n > MOVES_MAX) sandbox_stop(L, "the position is too far from the end of the list");
 }
 
 static int insert(lua_State *L)
@@ -259,8 +258,7 @@ static int unpack(lua_State *L)
     const lua_Number last = luaL_optnumber(L, 3, (lua_Number)lua_objlen(L, 1));
 
     if (first > last) return 0;
-    if (!(last - first < UNPACKED_MAX))
-        return luaL_error(L, "too many results to unpack");
+    if (!(last - first < UNPACKED_MAX)) return luaL_error(L, "too many results to unpack");
     return on_range(L);
 }
 
@@ -280,10 +278,9 @@ static const luaL_Reg base[] = {
 /* sin(), log() and similar functions are omitted, because their last digit depends on the
  * processor, and all replicas must get the same result. */
 static const luaL_Reg math[] = {
-    {"abs", on_numbers},  {"ceil", on_numbers}, {"floor", on_numbers},
-    {"fmod", on_numbers}, {"huge", NULL},       {"max", on_numbers},
-    {"min", on_numbers},  {"modf", on_numbers}, {"pi", NULL},
-    {"sqrt", on_numbers}, {NULL, NULL},
+    {"abs", on_numbers}, {"ceil", on_numbers}, {"floor", on_numbers}, {"fmod", on_numbers},
+    {"huge", NULL},      {"max", on_numbers},  {"min", on_numbers},   {"modf", on_numbers},
+    {"pi", NULL},        {"sqrt", on_numbers}, {NULL, NULL},
 };
 static const luaL_Reg string[] = {
     {"byte", on_range},
@@ -320,8 +317,7 @@ static void choose(lua_State *L, const luaL_Reg *e)
     }
 }
 
-static void open_part(lua_State *L, const char *name, lua_CFunction open,
-                      const luaL_Reg *e)
+static void open_part(lua_State *L, const char *name, lua_CFunction open, const luaL_Reg *e)
 {
     lua_pushcfunction(L, open);
     lua_call(L, 0, 0);
@@ -375,8 +371,7 @@ static struct place place_of(lua_State *L, int key)
 
     return (struct place){
         .table = lua_topointer(L, 1),
-        .text = lua_type(L, key) == LUA_TSTRING ? lua_tostring(L, key)
-                                                : lua_topointer(L, key),
+        .text = lua_type(L, key) == LUA_TSTRING ? lua_tostring(L, key) : lua_topointer(L, key),
         .number = is_number ? lua_tonumber(L, key) : 0,
     };
 }
@@ -445,8 +440,7 @@ static int collect(lua_State *L)
 
     switch (luaL_checkoption(L, 1, "collect", options)) {
     case COUNT:
-        lua_pushnumber(L,
-                       lua_gc(L, LUA_GCCOUNT, 0) + lua_gc(L, LUA_GCCOUNTB, 0) / 1024.0);
+        lua_pushnumber(L, lua_gc(L, LUA_GCCOUNT, 0) + lua_gc(L, LUA_GCCOUNTB, 0) / 1024.0);
         break;
     /* For collectgarbage("step"), report a finished collection cycle, because a script
      * may loop until the cycle has finished. */

@@ -22,8 +22,7 @@ struct run {
     struct buf *out;
 };
 
-static struct merge *create(struct mem *mem, struct bytes text, bool legacy,
-                            struct buf *why)
+static struct merge *create(struct mem *mem, struct bytes text, bool legacy, struct buf *why)
 {
     if (text.len > MERGE_TEXT_MAX) {
         buf_putf(why, NAME ": script too long: at most %d bytes", MERGE_TEXT_MAX);
@@ -98,7 +97,6 @@ bool merge_run(struct merge *m, struct bytes key, const struct bytes *values, ui
     /* Raise the instruction limit in proportion to the input size, so that the Lua
      * function can copy and parse values of any length. */
     if (!m->legacy)
-        bound.steps += (bound.bytes - MERGE_BYTES_MAX) / SANDBOX_PARSED_BYTES_PER_STEP *
-                       2;
+        bound.steps += (bound.bytes - MERGE_BYTES_MAX) / SANDBOX_PARSED_BYTES_PER_STEP * 2;
     return sandbox_run(m->sandbox, bound, run, &r, why);
 }

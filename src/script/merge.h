@@ -43,5 +43,5 @@ void merge_free(struct merge *m); /* Frees a merge function. Accepts NULL. */
 /* Runs the Lua merge function on the `n` concurrently written values of `key`, and
  * appends the combined value to `out`. On failure, returns false and appends the Lua
  * error or the exceeded limit to `why`. */
-MUST_USE bool merge_run(struct merge *m, struct bytes key, const struct bytes *values,
-                        uint32_t n, struct buf *out, struct buf *why);
+MUST_USE bool merge_run(struct merge *m, struct bytes key, const struct bytes *values, uint32_t n,
+                        struct buf *out, struct buf *why);

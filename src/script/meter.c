@@ -102,8 +102,7 @@ void meter_intern(struct meter *m, size_t len, size_t compared_bytes)
 {
     const size_t steps = compared_bytes / SANDBOX_COPIED_BYTES_PER_STEP;
 
-    if (m->steps_left > 0)
-        m->steps_left -= steps < m->steps_left ? steps : m->steps_left - 1;
+    if (m->steps_left > 0) m->steps_left -= steps < m->steps_left ? steps : m->steps_left - 1;
     m->steps_untimed += steps;
     if (len < LONG_STRING_BYTES || m->has_long_string) return;
     m->has_long_string = true;

@@ -100,9 +100,7 @@ static void put_plain(struct output *out)
     switch (lua_type(L, -1)) {
     case LUA_TSTRING: put_string(out); break;
     case LUA_TNUMBER: put_number(out, lua_tonumber(L, -1)); break;
-    case LUA_TBOOLEAN:
-        put(out, lua_toboolean(L, -1) ? BOOL_TRUE : BOOL_FALSE, 0, 0);
-        break;
+    case LUA_TBOOLEAN: put(out, lua_toboolean(L, -1) ? BOOL_TRUE : BOOL_FALSE, 0, 0); break;
     default: put(out, NIL, 0, 0);
     }
     lua_pop(L, 1);
@@ -332,12 +330,10 @@ static int unpack_part(lua_State *L, struct part p)
     /* The error text says "limit of", but prints the input length instead of the limit.
      * That is deliberate, because Redis does the same. */
     if (p.offset < 0 || p.limit < 0)
-        return luaL_error(L,
-                          "Invalid request to unpack with offset of %d and limit of %d.",
+        return luaL_error(L, "Invalid request to unpack with offset of %d and limit of %d.",
                           p.offset, (int)len);
     if ((size_t)p.offset > len)
-        return luaL_error(L, "Start offset %d greater than input length %d.", p.offset,
-                          (int)len);
+        return luaL_error(L, "Start offset %d greater than input length %d.", p.offset, (int)len);
     struct cursor in = {text + p.offset, text + len};
     for (; cursor_left(&in) > 0 && (all || n < p.limit); n++)
         take_value(L, &in);

@@ -28,7 +28,7 @@ enum {
     WHY_MAX = 250,
 };
 
-#define TIMED_OUT                                                                        \
+#define TIMED_OUT                                                                                  \
     "the script ran for more than %d ms; split the work, or raise busy-reply-threshold"
 
 /* A piece is one chunk of the arena that holds the Lua state. Memory is allocated from
@@ -93,15 +93,14 @@ static struct sandbox *sandbox_of(lua_State *L)
 }
 
 /* The linker makes Lua call this function instead of luaS_newlstr(); see internals.h. */
-__attribute__((used)) void *sandbox_create_string(
-    lua_State *L, const char *text, size_t len) __asm__("__wrap_luaS_newlstr");
+__attribute__((used)) void *sandbox_create_string(lua_State *L, const char *text,
+                                                  size_t len) __asm__("__wrap_luaS_newlstr");
 
 void *sandbox_create_string(lua_State *L, const char *text, size_t len)
 {
     size_t compared_bytes = 0;
 
-    if (len < INTERNALS_SAMPLED_LEN || lua_getallocf(L, NULL) != resize ||
-        sandbox_is_legacy(L))
+    if (len < INTERNALS_SAMPLED_LEN || lua_getallocf(L, NULL) != resize || sandbox_is_legacy(L))
         return internals_intern_sampled(L, text, len);
     void *string = internals_intern(L, text, len, &compared_bytes);
     meter_intern(&sandbox_of(L)->meter, len, compared_bytes);
@@ -137,8 +136,7 @@ static void stop_at_limit(lua_State *L)
     const struct meter *m = &sandbox_of(L)->meter;
     char why[WHY_MAX] = "too many steps";
 
-    if (m->timed_out)
-        snprintf(why, sizeof why, TIMED_OUT, (int)(m->timer.limit_ns / MS_NS));
+    if (m->timed_out) snprintf(why, sizeof why, TIMED_OUT, (int)(m->timer.limit_ns / MS_NS));
     sandbox_stop(L, why);
 }
 
@@ -280,8 +278,8 @@ static void begin(struct sandbox *b, struct sandbox_bound bound)
     meter_begin(&b->meter, bound.steps);
 }
 
-static bool call(struct sandbox *b, struct sandbox_bound bound, lua_CFunction f,
-                 void *arg, struct buf *why)
+static bool call(struct sandbox *b, struct sandbox_bound bound, lua_CFunction f, void *arg,
+                 struct buf *why)
 {
     begin(b, bound);
     if (lua_cpcall(b->lua, f, arg) == 0) return true;
@@ -292,8 +290,8 @@ static bool call(struct sandbox *b, struct sandbox_bound bound, lua_CFunction f,
     return false;
 }
 
-bool sandbox_run(struct sandbox *b, struct sandbox_bound bound, lua_CFunction f,
-                 void *arg, struct buf *why)
+bool sandbox_run(struct sandbox *b, struct sandbox_bound bound, lua_CFunction f, void *arg,
+                 struct buf *why)
 {
     const bool done = call(b, bound, f, arg, why);
     restore_state(b);
@@ -309,8 +307,8 @@ static bool save_or_restore(struct sandbox *b, bool done)
     return done;
 }
 
-bool sandbox_prepare(struct sandbox *b, struct sandbox_bound bound, lua_CFunction f,
-                     void *arg, struct buf *why)
+bool sandbox_prepare(struct sandbox *b, struct sandbox_bound bound, lua_CFunction f, void *arg,
+                     struct buf *why)
 {
     return save_or_restore(b, call(b, bound, f, arg, why));
 }
@@ -336,8 +334,7 @@ static size_t count_jumps(struct bytes text)
         if (at < text.len && is_in_name(text.at[at])) continue;
         const struct bytes word = {text.at + from, at - from};
         n += bytes_equal(word, BYTES_OF("or")) || bytes_equal(word, BYTES_OF("and")) ||
-             bytes_equal(word, BYTES_OF("elseif")) ||
-             bytes_equal(word, BYTES_OF("break"));
+             bytes_equal(word, BYTES_OF("elseif")) || bytes_equal(word, BYTES_OF("break"));
         from = at + 1;
     }
     return n;
@@ -351,16 +348,14 @@ static int load(lua_State *L)
     /* Reject bytecode. Lua does not verify bytecode, so crafted bytecode could escape the
      * sandbox. */
     if (l->text.len > 0 && text[0] == LUA_SIGNATURE[0])
-        return luaL_error(L, "%s: Lua bytecode is not accepted; send the source code",
-                          l->name);
+        return luaL_error(L, "%s: Lua bytecode is not accepted; send the source code", l->name);
     if (l->text.len > 0 && count_jumps(l->text) > JUMPS_MAX)
         return luaL_error(L,
                           "%s: script too complex: at most %d uses of 'and', 'or', "
                           "'elseif' and 'break'; split the script",
                           l->name, (int)JUMPS_MAX);
     lua_pushfstring(L, "=%s", l->name);
-    if (luaL_loadbuffer(L, text, l->text.len, lua_tostring(L, -1)) != 0)
-        return lua_error(L);
+    if (luaL_loadbuffer(L, text, l->text.len, lua_tostring(L, -1)) != 0) return lua_error(L);
     lua_setfield(L, LUA_REGISTRYINDEX, l->name);
     return 0;
 }

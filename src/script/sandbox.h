@@ -62,17 +62,16 @@ void sandbox_add(struct sandbox *b, lua_CFunction f);
 
 /* Compiles `text`, and stores the resulting function in the Lua registry under `name` for
  * all later runs. Returns false if the text cannot be compiled. */
-MUST_USE bool sandbox_load(struct sandbox *b, const char *name, struct bytes text,
-                           struct buf *why);
+MUST_USE bool sandbox_load(struct sandbox *b, const char *name, struct bytes text, struct buf *why);
 
 /* Calls f(L) within the limits of `bound`, with `arg` as a light userdata argument, and
  * then restores the Lua state. Returns false if `f` raises an error or reaches a limit. A
  * Lua error skips the rest of `f`, so `f` must not hold resources that need freeing. */
-MUST_USE bool sandbox_run(struct sandbox *b, struct sandbox_bound bound, lua_CFunction f,
-                          void *arg, struct buf *why);
+MUST_USE bool sandbox_run(struct sandbox *b, struct sandbox_bound bound, lua_CFunction f, void *arg,
+                          struct buf *why);
 /* Like sandbox_run(), but if the run succeeds, keeps the changes for all later runs. */
-MUST_USE bool sandbox_prepare(struct sandbox *b, struct sandbox_bound bound,
-                              lua_CFunction f, void *arg, struct buf *why);
+MUST_USE bool sandbox_prepare(struct sandbox *b, struct sandbox_bound bound, lua_CFunction f,
+                              void *arg, struct buf *why);
 /* Returns whether the last run was ended by a limit or by sandbox_stop(). */
 bool sandbox_was_stopped(const struct sandbox *b);
 

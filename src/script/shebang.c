@@ -6,8 +6,8 @@ enum { SHOWN_MAX = 128 };
 
 const char *script_flag_name(uint32_t bit)
 {
-    static const char *const names[SCRIPT_FLAGS_NAMED] = {
-        "no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"};
+    static const char *const names[SCRIPT_FLAGS_NAMED] = {"no-writes", "allow-oom", "allow-stale",
+                                                          "no-cluster", "allow-cross-slot-keys"};
 
     return names[bit];
 }
@@ -23,8 +23,7 @@ static bool take_prefix(struct bytes *text, const char *prefix)
 {
     const size_t len = strlen(prefix);
 
-    if (text->len < len || !bytes_equal_nocase((struct bytes){text->at, len}, prefix))
-        return false;
+    if (text->len < len || !bytes_equal_nocase((struct bytes){text->at, len}, prefix)) return false;
     *text = (struct bytes){text->at + len, text->len - len};
     return true;
 }
@@ -80,8 +79,7 @@ bool shebang_of_script(struct bytes text, uint8_t *flags, struct buf *why)
         for (struct cursor list = cursor_of(option); cursor_left(&list) > 0;) {
             const struct bytes name = take_word(&list, ",");
             const uint8_t flag = script_flag_named(name);
-            if (flag == 0)
-                return refuse(why, "Unexpected flag in script shebang: ", name);
+            if (flag == 0) return refuse(why, "Unexpected flag in script shebang: ", name);
             *flags |= flag;
         }
     }
@@ -102,17 +100,15 @@ bool shebang_of_library(struct bytes text, struct bytes *name, struct buf *why)
 
     struct cursor line = {text.at, shebang_skip(text).at};
     struct bytes engine = take_word(&line, BLANKS);
-    if (!take_prefix(&engine, "#!"))
-        return refuse(why, "Invalid library metadata", NO_WORD);
+    if (!take_prefix(&engine, "#!")) return refuse(why, "Invalid library metadata", NO_WORD);
     *name = (struct bytes){NULL, 0};
     while (cursor_left(&line) > 0) {
         struct bytes option = take_word(&line, BLANKS);
         if (!take_prefix(&option, "name="))
             return refuse(why, "Invalid metadata value given: ", option);
         if (name->at != NULL)
-            return refuse(
-                why, "Invalid metadata value, name argument was given multiple times",
-                NO_WORD);
+            return refuse(why, "Invalid metadata value, name argument was given multiple times",
+                          NO_WORD);
         *name = unquoted(option);
     }
     if (name->at == NULL) return refuse(why, "Library name was not given", NO_WORD);

@@ -51,8 +51,7 @@ static void take_setting(struct format *f)
     } else if (f->letter == '>' || f->letter == '<') {
         f->big_endian = f->letter == '>';
     } else if (f->letter != ' ') {
-        luaL_argerror(f->L, 1,
-                      lua_pushfstring(f->L, "invalid format option '%c'", f->letter));
+        luaL_argerror(f->L, 1, lua_pushfstring(f->L, "invalid format option '%c'", f->letter));
     }
 }
 
@@ -103,8 +102,7 @@ static int size(lua_State *L)
 
     while (next_field(&f)) {
         luaL_argcheck(L, f.letter != 's', 1, "option 's' has no fixed size");
-        luaL_argcheck(L, f.letter != 'c' || f.size > 0, 1,
-                      "option 'c0' has no fixed size");
+        luaL_argcheck(L, f.letter != 'c' || f.size > 0, 1, "option 'c0' has no fixed size");
         sum += padding(&f, sum) + f.size;
     }
     lua_pushnumber(L, (lua_Number)sum);
@@ -223,8 +221,7 @@ static int unpack(lua_State *L)
     lua_settop(L, UNPACK_ARGS);
     for (offset--; next_field(&f); offset += f.size) {
         offset += padding(&f, offset);
-        luaL_argcheck(L, offset <= len && f.size <= len - offset, 2,
-                      "data string too short");
+        luaL_argcheck(L, offset <= len && f.size <= len - offset, 2, "data string too short");
         luaL_checkstack(L, 2, "too many results");
         if (is_string(&f))
             push_string(&f, data + offset, len - offset);

@@ -10,5 +10,4 @@
 /* Removes one unused group state from the server and returns that state, or returns NULL.
  * The search continues at index *next of s->all_groups, and reduces *budget by the number of
  * states that it has examined and kept. */
-struct group_state *dropped_group_take(struct server *s, uint32_t *next,
-                                       uint32_t *budget);
+struct group_state *dropped_group_take(struct server *s, uint32_t *next, uint32_t *budget);

@@ -37,8 +37,7 @@ static void checkpoint_deletions(struct server *s, struct engine_care *care)
          care->groups_left > 0 && i < SEARCHED_MAX && started < CHECKPOINTS_MAX; i++) {
         if (--care->groups_left >= s->n_slots) continue;
         struct group_state *gs = s->all_groups[care->groups_left];
-        if (gs->shard == NULL || !store_has_unwritten_deletions(shard_store(gs->shard)))
-            continue;
+        if (gs->shard == NULL || !store_has_unwritten_deletions(shard_store(gs->shard))) continue;
         shard_want_checkpoint(gs->shard);
         group_state_touch(s, gs);
         started++;

@@ -6,8 +6,7 @@
 #include "shard/evict/limit.h"
 
 enum {
-    IDLE_MS =
-        1000, /* While no size changes, the other servers are asked at this interval. */
+    IDLE_MS = 1000, /* While no size changes, the other servers are asked at this interval. */
     /* After this many equal samples above the margin, the largest shards evidently cannot
      * evict, for example because their keys have no TTL. The other shards then evict too. */
     STALLED_SAMPLES = 10,
@@ -75,27 +74,23 @@ static uint64_t allowance_of(uint64_t bytes, uint64_t total, const struct policy
     const double maxmemory = (double)p->maxmemory_bytes;
     const double left = maxmemory + maxmemory / EVICT_MARGIN_PART - (double)total;
 
-    if (exceeds_margin(total, p) ||
-        (p->evict == EVICT_NONE && total > p->maxmemory_bytes))
+    if (exceeds_margin(total, p) || (p->evict == EVICT_NONE && total > p->maxmemory_bytes))
         return bytes;
     const double weight = ((double)bytes / (double)(total + 1) + 1.0 / p->shards) / 2;
     return bytes + (left > 0 ? (uint64_t)(left * weight) : 0) + 1;
 }
 
 /* Completes a sample from k->gather, or else from the local replicas. */
-static void set_budgets(struct server *s, struct balanced_keyspace *k,
-                        const struct policy *p)
+static void set_budgets(struct server *s, struct balanced_keyspace *k, const struct policy *p)
 {
     uint64_t sizes[POLICY_SHARDS_MAX], total = 0;
     const struct meta_shard *shard;
     uint32_t n = 0;
 
-    for (; n < POLICY_SHARDS_MAX && (shard = meta_shard_of(&s->meta, k->id, n)) != NULL;
-         n++) {
-        sizes[n] =
-            k->gather != NULL
-                ? reported_bytes(k->gather, shard->group)
-                : shard_data_size(server_group_state_find(s, shard->group)->shard).bytes;
+    for (; n < POLICY_SHARDS_MAX && (shard = meta_shard_of(&s->meta, k->id, n)) != NULL; n++) {
+        sizes[n] = k->gather != NULL
+                       ? reported_bytes(k->gather, shard->group)
+                       : shard_data_size(server_group_state_find(s, shard->group)->shard).bytes;
         total += sizes[n];
     }
     k->is_changing = total != k->total_bytes;
@@ -105,15 +100,13 @@ static void set_budgets(struct server *s, struct balanced_keyspace *k,
                                ? p->maxmemory_bytes / p->shards
                                : evict_common_limit(sizes, n, p->maxmemory_bytes);
     for (uint32_t i = 0; i < n; i++) {
-        struct group_state *gs = server_group_state_find(
-            s, meta_shard_of(&s->meta, k->id, i)->group);
+        struct group_state *gs = server_group_state_find(s,
+                                                         meta_shard_of(&s->meta, k->id, i)->group);
         const uint64_t reduced = sizes[i] - sizes[i] / EVICT_MARGIN_PART;
-        const uint64_t own = k->n_stalled >= STALLED_SAMPLES && reduced < limit ? reduced
-                                                                                : limit;
-        const struct shard_budget budget = {
-            .limit_bytes = own > 0 ? own : 1,
-            .allowance_bytes = allowance_of(sizes[i], total, p),
-            .is_full = total > p->maxmemory_bytes};
+        const uint64_t own = k->n_stalled >= STALLED_SAMPLES && reduced < limit ? reduced : limit;
+        const struct shard_budget budget = {.limit_bytes = own > 0 ? own : 1,
+                                            .allowance_bytes = allowance_of(sizes[i], total, p),
+                                            .is_full = total > p->maxmemory_bytes};
         if (group_state_replica(gs) != NULL && shard_set_budget(gs->shard, budget))
             group_state_retry(s, gs);
     }
@@ -159,8 +152,7 @@ void evict_balance_on_sweep(struct server *s, struct evict_balance *b)
 
     for (uint32_t i = 0; i < s->meta.n_keyspaces; i++) {
         const struct meta_keyspace *k = s->meta.keyspaces[i];
-        if (k->policy.maxmemory_bytes == 0 || k->policy.shards == 1 || k->policy.mirror)
-            continue;
+        if (k->policy.maxmemory_bytes == 0 || k->policy.shards == 1 || k->policy.mirror) continue;
         while (*at != NULL && (*at)->id < k->id)
             remove_at(s, at);
         if (*at == NULL || (*at)->id != k->id) {

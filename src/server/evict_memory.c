@@ -39,8 +39,7 @@ static void collect(struct server *s, const struct meta_keyspace *k, struct buf 
     for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, k->id, i)) != NULL; i++) {
         struct group_state *gs = server_group_state_find(s, shard->group);
         if (group_state_replica(gs) == NULL) continue;
-        const struct evicting e = {gs, in_pool, 0,
-                                   in_pool ? shard_data_size(gs->shard).bytes : 0};
+        const struct evicting e = {gs, in_pool, 0, in_pool ? shard_data_size(gs->shard).bytes : 0};
         buf_put(out, &e, sizeof e);
         n++;
     }
@@ -48,8 +47,7 @@ static void collect(struct server *s, const struct meta_keyspace *k, struct buf 
         ((struct evicting *)(void *)out->at)[first + i].n_siblings = n;
 }
 
-static uint64_t common_limit(struct server *s, struct evicting_list all,
-                             uint64_t pool_bytes)
+static uint64_t common_limit(struct server *s, struct evicting_list all, uint64_t pool_bytes)
 {
     struct buf sizes = buf_new(s->mem);
 
@@ -94,10 +92,9 @@ static bool limit_histories(const struct server *s, struct evicting_list all)
         struct history *h = shard_history(all.at[i].gs->shard);
         const uint64_t keys = store_count(shard_store(all.at[i].gs->shard));
         if (h == NULL) continue;
-        history_limit(h,
-                      s->mem->limit == 0 || total <= keys_max
-                          ? UINT64_MAX
-                          : (uint64_t)((double)keys / (double)total * (double)keys_max));
+        history_limit(h, s->mem->limit == 0 || total <= keys_max
+                             ? UINT64_MAX
+                             : (uint64_t)((double)keys / (double)total * (double)keys_max));
         has_shrunk |= history_advance(h, keys, s->now);
     }
     return has_shrunk;
@@ -114,11 +111,10 @@ static void compare_policy(struct server *s, struct evict_memory *m)
         return;
     m->has_compared_policy = true;
     if (given == EVICT_NONE || given == k->policy.evict) return;
-    server_log(
-        s, LOG_WARNING,
-        "ignored the setting maxmemory-policy %s: it applies only when a cluster is "
-        "created, and this cluster uses %s; change that with CONFIG SET",
-        policy_evict_redis_name(given), policy_evict_redis_name(k->policy.evict));
+    server_log(s, LOG_WARNING,
+               "ignored the setting maxmemory-policy %s: it applies only when a cluster is "
+               "created, and this cluster uses %s; change that with CONFIG SET",
+               policy_evict_redis_name(given), policy_evict_redis_name(k->policy.evict));
 }
 
 void evict_memory_on_sweep(struct server *s, struct evict_memory *m)

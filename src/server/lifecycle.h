@@ -16,9 +16,8 @@ struct lifecycle {
      * loop iteration, which shows the shards that the disk is making progress. */
     bool wal_alive;
     struct engine_care engine_care;
-    uint32_t
-        dropped_at;   /* Index of the next group that free_dropped_groups() examines. */
-    uint32_t trim_at; /* Index of the next group whose read cache is trimmed. */
+    uint32_t dropped_at; /* Index of the next group that free_dropped_groups() examines. */
+    uint32_t trim_at;    /* Index of the next group whose read cache is trimmed. */
     /* Number of consecutive groups that had no item to evict from the read cache. */
     uint32_t trim_in_vain;
     struct evict_balance evict_balance;

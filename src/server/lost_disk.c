@@ -136,6 +136,6 @@ void claimed_file_gone(struct server *s, int error)
 void claimed_join(struct server *s)
 {
     if (s->config.join.len == 0) s->config.join = bytes_of_str(s->identity.join);
-    server_log(s, LOG_INFO, "asking to rejoin the cluster at %.*s",
-               (int)s->config.join.len, (const char *)s->config.join.at);
+    server_log(s, LOG_INFO, "asking to rejoin the cluster at %.*s", (int)s->config.join.len,
+               (const char *)s->config.join.at);
 }

@@ -36,8 +36,7 @@ static bool writers_starve(const struct server *s)
 {
     const struct throttle *t = &s->route->throttle;
 
-    return t->is_short && t->has_waiters &&
-           s->now.ns > t->held_since.ns + WRITERS_WAIT_MS * MS_NS;
+    return t->is_short && t->has_waiters && s->now.ns > t->held_since.ns + WRITERS_WAIT_MS * MS_NS;
 }
 
 void multi_budget_check_log(struct server *s)

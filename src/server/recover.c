@@ -70,16 +70,14 @@ static uint64_t adopted_round(const struct server *s, const struct meta_shard *s
     const struct bytes prefix = meta_reshard_prefix(&s->meta);
     struct shard_closed closed;
 
-    if (!has_replica(gs) || prefix.len == 0 ||
-        !shard_closed(gs->shard, prefix, &closed) ||
+    if (!has_replica(gs) || prefix.len == 0 || !shard_closed(gs->shard, prefix, &closed) ||
         closed.keyspace != s->meta.planned.id)
         return 0;
     return shard_reshard_ended(gs->shard, shard->group);
 }
 
 /* Returns whether the round belongs to the attempt that the metadata describes. */
-static bool is_round_of_attempt(const struct server *s, struct group_id source,
-                                uint64_t round)
+static bool is_round_of_attempt(const struct server *s, struct group_id source, uint64_t round)
 {
     const struct meta *m = &s->meta;
     const struct group_range destinations = meta_reshard_destinations(m, source);
@@ -89,8 +87,7 @@ static bool is_round_of_attempt(const struct server *s, struct group_id source,
     for (uint32_t i = 0; i < destinations.n; i++) {
         const struct group_state *gs = server_group_state_find(
             s, (struct group_id){destinations.first.v + i});
-        if (has_replica(gs) && shard_reshard_ended(gs->shard, source) == round)
-            return true;
+        if (has_replica(gs) && shard_reshard_ended(gs->shard, source) == round) return true;
     }
     return false;
 }
@@ -101,9 +98,8 @@ static void repeat_cutover(struct server *s, struct shard *root)
 {
     for (uint32_t i = 0; i < s->meta.n_shards; i++) {
         const struct meta_shard *shard = s->meta.shards[i];
-        const uint64_t round = s->meta.reshard.kind == RESHARD_ADOPT
-                                   ? adopted_round(s, shard)
-                                   : missed_round(s, shard);
+        const uint64_t round = s->meta.reshard.kind == RESHARD_ADOPT ? adopted_round(s, shard)
+                                                                     : missed_round(s, shard);
         if (round == 0 || !is_round_of_attempt(s, shard->group, round)) continue;
 
         struct meta sealing = s->meta;
@@ -115,10 +111,9 @@ static void repeat_cutover(struct server *s, struct shard *root)
                   buf_bytes(&effects));
         buf_free(&effects);
         reconcile_rebuild(s);
-        server_log(
-            s, LOG_INFO,
-            "the resharding has cut over although this server's metadata lacks the "
-            "cutover; the recovery keeps the new shards");
+        server_log(s, LOG_INFO,
+                   "the resharding has cut over although this server's metadata lacks the "
+                   "cutover; the recovery keeps the new shards");
         return;
     }
 }
@@ -126,8 +121,7 @@ static void repeat_cutover(struct server *s, struct shard *root)
 /* Returns whether the shard can continue from the local replica. */
 static bool survives(const struct server *s, const struct meta_shard *shard)
 {
-    return has_replica(server_group_state_find(s, shard->group)) &&
-           missed_round(s, shard) == 0;
+    return has_replica(server_group_state_find(s, shard->group)) && missed_round(s, shard) == 0;
 }
 
 /* ---- the report ---- */
@@ -138,8 +132,7 @@ static void put_servers(struct server *s, const struct raft_members *c, struct b
 
     for (uint32_t i = 0; i < c->n_voters; i++) {
         if (c->voters[i].v == s->identity.server.v) continue;
-        buf_putf(out, "%s%s", first ? "" : ", ",
-                 meta_server_name(&s->meta, c->voters[i]));
+        buf_putf(out, "%s%s", first ? "" : ", ", meta_server_name(&s->meta, c->voters[i]));
         first = false;
     }
     buf_put_u8(out, 0);
@@ -152,14 +145,13 @@ static void tell_shard(struct server *s, const struct meta_shard *shard)
     const char *keyspace = k == NULL ? "(meta)" : k->name.at;
 
     if (!survives(s, shard)) {
-        server_log(
-            s, LOG_WARNING,
-            "shard %u of %s: %s, so ALL of the shard's data is lost; the shard will "
-            "be recreated empty",
-            shard->group.v, keyspace,
-            has_replica(gs)
-                ? "a resharding has moved the keys to shards that this server lacks"
-                : "this server has no replica");
+        server_log(s, LOG_WARNING,
+                   "shard %u of %s: %s, so ALL of the shard's data is lost; the shard will "
+                   "be recreated empty",
+                   shard->group.v, keyspace,
+                   has_replica(gs)
+                       ? "a resharding has moved the keys to shards that this server lacks"
+                       : "this server has no replica");
         return;
     }
     const struct raft_info info = shard_status(gs->shard);
@@ -171,12 +163,9 @@ static void tell_shard(struct server *s, const struct meta_shard *shard)
         s, LOG_INFO,
         "shard %u of %s: %s, log ends at index %llu in epoch %u, term %llu; entries up "
         "to index %llu are known to be committed, and later entries are kept too%s",
-        shard->group.v, keyspace, voter ? "voter" : "learner",
-        (unsigned long long)info.last.v, term_epoch(info.term),
-        (unsigned long long)term_number(info.term), (unsigned long long)sure,
-        info.needs_repair
-            ? "; THE LOG IS CORRUPT, and entries after the corruption are lost"
-            : "");
+        shard->group.v, keyspace, voter ? "voter" : "learner", (unsigned long long)info.last.v,
+        term_epoch(info.term), (unsigned long long)term_number(info.term), (unsigned long long)sure,
+        info.needs_repair ? "; THE LOG IS CORRUPT, and entries after the corruption are lost" : "");
     if (others.len > 1)
         server_log(s, LOG_WARNING,
                    "shard %u of %s: any writes after log index %llu that the other "
@@ -195,12 +184,11 @@ static void warn_of_unlisted_region(struct server *s, const struct meta_keyspace
     if (p->n_regions == 0 ||
         regions_row(p, meta_region_of(&s->meta, s->identity.server)) < p->n_regions)
         return;
-    server_log(
-        s, LOG_WARNING,
-        "keyspace %s: this server is OUTSIDE the keyspace's REGIONS, but stores its "
-        "new writes until a server of region '%s' joins; to prevent that, add such "
-        "a server before clients connect",
-        k->name.at, p->regions[0].name);
+    server_log(s, LOG_WARNING,
+               "keyspace %s: this server is OUTSIDE the keyspace's REGIONS, but stores its "
+               "new writes until a server of region '%s' joins; to prevent that, add such "
+               "a server before clients connect",
+               k->name.at, p->regions[0].name);
 }
 
 static void tell(struct server *s)
@@ -255,8 +243,7 @@ static void checkpoint_dropped(struct server *s)
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];
         const struct meta_shard *record = meta_shard(&s->meta, gs->group);
-        if (!has_replica(gs) ||
-            (record != NULL && !meta_is_former(record) && survives(s, record)))
+        if (!has_replica(gs) || (record != NULL && !meta_is_former(record) && survives(s, record)))
             continue;
         const struct raft_info info = shard_status(gs->shard);
         checkpoint(s, gs, info.last, term_epoch(info.term) + 1, info.config.version + 1);
@@ -273,8 +260,7 @@ static void skip_lost_keyspaces(struct server *s)
         struct shard_closed closed;
         struct bytes name;
         uint32_t skip = 0;
-        while (has_replica(gs) &&
-               shard_closed_next(gs->shard, &place, &skip, &name, &closed))
+        while (has_replica(gs) && shard_closed_next(gs->shard, &place, &skip, &name, &closed))
             if (closed.keyspace >= s->meta.cluster.next_keyspace)
                 s->meta.cluster.next_keyspace = closed.keyspace + 1;
     }

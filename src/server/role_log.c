@@ -21,8 +21,7 @@ static enum logged_role role_of(const struct server *s, const struct raft_info *
     if (info->role == RAFT_LEADER) return LOGGED_LEADER;
     if (info->role == RAFT_CANDIDATE) return LOGGED_CANDIDATE;
     if (raft_members_has_voter(&info->config, s->identity.server)) return LOGGED_FOLLOWER;
-    return raft_members_has(&info->config, s->identity.server) ? LOGGED_LEARNER
-                                                               : LOGGED_NOTHING;
+    return raft_members_has(&info->config, s->identity.server) ? LOGGED_LEARNER : LOGGED_NOTHING;
 }
 
 /* Returns whether the state `now` differs enough from `logged` to be logged. A replica
@@ -34,8 +33,7 @@ static bool is_change(const struct role_log *logged, const struct role_log *now)
     if (now->role == LOGGED_NOTHING) return false;
     if (now->role >= LOGGED_CANDIDATE)
         return now->role != logged->role || now->term.v != logged->term.v;
-    if (now->leader.v == 0)
-        return logged->role != LOGGED_NOTHING && now->role != logged->role;
+    if (now->leader.v == 0) return logged->role != LOGGED_NOTHING && now->role != logged->role;
     return now->role != logged->role || now->term.v != logged->term.v ||
            now->leader.v != logged->leader.v;
 }
@@ -54,17 +52,16 @@ static bool take_line(struct server *s, struct group_id group)
     return true;
 }
 
-static void describe(const struct server *s, struct group_id group,
-                     const struct role_log *now, struct buf *out)
+static void describe(const struct server *s, struct group_id group, const struct role_log *now,
+                     struct buf *out)
 {
     static const char *const names[] = {[LOGGED_LEARNER] = "learner",
                                         [LOGGED_FOLLOWER] = "follower",
                                         [LOGGED_CANDIDATE] = "candidate",
                                         [LOGGED_LEADER] = "leader"};
     const struct meta_shard *shard = meta_shard(&s->meta, group);
-    const struct meta_keyspace *keyspace = shard == NULL
-                                               ? NULL
-                                               : meta_keyspace(&s->meta, shard->keyspace);
+    const struct meta_keyspace *keyspace = shard == NULL ? NULL
+                                                         : meta_keyspace(&s->meta, shard->keyspace);
     char leader[META_LABEL_MAX];
 
     buf_putf(out, "now %s of shard %u", names[now->role], group.v);
@@ -78,8 +75,7 @@ static void describe(const struct server *s, struct group_id group,
     buf_put_u8(out, 0);
 }
 
-void role_log_update(struct server *s, const struct group_state *gs,
-                     struct role_log *logged)
+void role_log_update(struct server *s, const struct group_state *gs, struct role_log *logged)
 {
     if (gs->shard == NULL) *logged = (struct role_log){0};
     if (group_state_replica(gs) == NULL || shard_is_site(gs->shard)) return;
@@ -87,20 +83,17 @@ void role_log_update(struct server *s, const struct group_state *gs,
     const struct role_log now = {role_of(s, &info), info.term, info.leader};
     if (now.leader.v == 0 && logged->leader.v != 0) status_check_soon(s);
     if (!is_change(logged, &now)) return;
-    if (now.leader.v != 0 &&
-        (now.leader.v != logged->leader.v || now.term.v != logged->term.v))
+    if (now.leader.v != 0 && (now.leader.v != logged->leader.v || now.term.v != logged->term.v))
         status_leader_elected(s, gs->group, now.leader);
     *logged = now;
 
     struct buf text = buf_new(s->mem);
     describe(s, gs->group, &now, &text);
     const bool allowed = take_line(s, gs->group);
-    server_log(s, allowed ? LOG_INFO : LOG_DEBUG, "role change: %s",
-               (const char *)text.at);
+    server_log(s, allowed ? LOG_INFO : LOG_DEBUG, "role change: %s", (const char *)text.at);
     if (!allowed)
-        notice_event(
-            s, NOTICE_LEADS, 0, LOG_INFO,
-            "too many role changes to list (log level debug shows all); latest: %s",
-            (const char *)text.at);
+        notice_event(s, NOTICE_LEADS, 0, LOG_INFO,
+                     "too many role changes to list (log level debug shows all); latest: %s",
+                     (const char *)text.at);
     buf_free(&text);
 }

@@ -30,5 +30,4 @@ struct role_log {
 
 /* Logs the role of the local replica of `gs` if the role or the leader differs from
  * `logged`, and updates `logged`. */
-void role_log_update(struct server *s, const struct group_state *gs,
-                     struct role_log *logged);
+void role_log_update(struct server *s, const struct group_state *gs, struct role_log *logged);

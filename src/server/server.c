@@ -100,8 +100,7 @@ static void free_dropped_groups(struct server *s)
     uint32_t budget = s->n_slots < DROPPED_PER_SWEEP ? s->n_slots : DROPPED_PER_SWEEP;
 
     for (uint32_t i = 0; i < DROPPED_PER_SWEEP; i++) {
-        struct group_state *gs = dropped_group_take(s, &s->lifecycle->dropped_at,
-                                                    &budget);
+        struct group_state *gs = dropped_group_take(s, &s->lifecycle->dropped_at, &budget);
         if (gs == NULL) return;
         group_free(s, gs);
     }
@@ -127,8 +126,7 @@ static const struct peers_events peers_events = {
     .was_removed = holdings_on_removed,
 };
 
-struct server *server_new(const struct server_config *config, struct instant now,
-                          struct wall wall)
+struct server *server_new(const struct server_config *config, struct instant now, struct wall wall)
 {
     struct server *s = mem_zero(config->mem, sizeof *s);
     context_begin(s, config, now, wall);
@@ -148,8 +146,7 @@ struct server *server_new(const struct server_config *config, struct instant now
     http_begin(s);
     s->lifecycle = mem_zero(s->mem, sizeof *s->lifecycle);
     s->kept.bytes_max = s->config.limits.kept_bytes_max;
-    s->stores = (struct store_shared){.fetching = hmap_new(s->mem),
-                                      .new_fetches = buf_new(s->mem)};
+    s->stores = (struct store_shared){.fetching = hmap_new(s->mem), .new_fetches = buf_new(s->mem)};
     multi_budget_begin(s);
     scrub_begin(s);
     start_begin(s);
@@ -205,8 +202,7 @@ void server_iteration_took(struct server *s, uint64_t ns)
 {
     uint32_t span = 0;
 
-    for (uint64_t upto_ns = MS_NS / 10; ns > upto_ns && span + 1 < ITERATION_SPANS;
-         span++)
+    for (uint64_t upto_ns = MS_NS / 10; ns > upto_ns && span + 1 < ITERATION_SPANS; span++)
         upto_ns *= 10;
     s->stats.turns_took[span]++;
     histogram_add(&s->stats.iteration, ns, 1);
@@ -250,8 +246,7 @@ void server_take_wal(struct server *s, const struct wal_out *out)
             reshard_senders_on_load(s, done);
             continue;
         }
-        struct group_state *gs = server_group_state_find(
-            s, (struct group_id){(uint32_t)done->tag});
+        struct group_state *gs = server_group_state_find(s, (struct group_id){(uint32_t)done->tag});
         if (gs == NULL || gs->shard == NULL) continue;
         gs->loading = false;
         if (gs->controller->retiring == RETIRE_KEEP)
@@ -313,8 +308,7 @@ static void store_room_on_iteration(struct server *s)
 void server_fetch_done(struct server *s, uint64_t tag)
 {
     if (s->phase == PHASE_ENDED) return;
-    struct group_state *gs = server_group_state_find(s,
-                                                     store_fetch_done(&s->stores, tag));
+    struct group_state *gs = server_group_state_find(s, store_fetch_done(&s->stores, tag));
     if (gs != NULL) group_state_retry(s, gs);
 }
 
@@ -340,14 +334,13 @@ void server_job_done(struct server *s, struct kv_job *job, int error)
         server_exit(s, 1,
                     "the store in %s could not be written: %s; %s. No data is lost, "
                     "because the write-ahead log contains it",
-                    out_of_space_path(s, "store", path, sizeof path),
-                    file_error_text(error), file_error_remedy(error));
+                    out_of_space_path(s, "store", path, sizeof path), file_error_text(error),
+                    file_error_remedy(error));
         return;
     }
     if (file_error_is_transient(error)) store_lacks_room(s, error);
     engine_care_renew_readers(s, &s->lifecycle->engine_care);
-    if (clocks_job_done(s, job) || backup_time_job_done(s, job) ||
-        scrub_job_done(s, job, error))
+    if (clocks_job_done(s, job) || backup_time_job_done(s, job) || scrub_job_done(s, job, error))
         return;
     struct group_state *gs = hmap_remove(&s->jobs, job->id);
     /* Every storage job that was not handled above belongs to a Raft group. */
@@ -389,8 +382,7 @@ static void asks_on_iteration(struct server *s)
     if (s->route->ask_at.ns == 0 || s->now.ns < s->route->ask_at.ns) return;
     s->route->ask_at.ns = 0;
     for (uint32_t i = 0; i < s->n_watched; i++)
-        if (s->watched[i]->route->request_queues != NULL)
-            group_state_retry(s, s->watched[i]);
+        if (s->watched[i]->route->request_queues != NULL) group_state_retry(s, s->watched[i]);
 }
 
 static void timers_on_iteration(struct server *s)
@@ -401,15 +393,14 @@ static void timers_on_iteration(struct server *s)
         if (node == NULL || node->key > s->now.ns) break;
         heap_remove(&s->group_state_timers, node);
         struct group_state *gs =
-            (struct group_state *)(void *)((char *)node -
-                                           offsetof(struct group_state, timer));
+            (struct group_state *)(void *)((char *)node - offsetof(struct group_state, timer));
         if (gs->shard != NULL) shard_tick(gs->shard, s->now, s->wall);
         group_state_touch(s, gs);
     }
     while ((node = heap_min(&s->route->timers)) != NULL && node->key <= s->now.ns) {
         heap_remove(&s->route->timers, node);
-        request_timeout(s, (struct request *)(void *)((char *)node -
-                                                      offsetof(struct request, timer)));
+        request_timeout(s,
+                        (struct request *)(void *)((char *)node - offsetof(struct request, timer)));
     }
 }
 
@@ -420,8 +411,7 @@ static bool is_urgent(const struct server *s, const struct raft_msg *m)
            m->kind != RAFT_SNAPSHOT_REPLY && s->config.mutant != MUTANT_heartbeat_queued;
 }
 
-static void send_messages(struct server *s, const struct shard_out *out,
-                          struct group_state *gs)
+static void send_messages(struct server *s, const struct shard_out *out, struct group_state *gs)
 {
     for (uint32_t i = 0; i < out->n_msgs; i++) {
         size_t start;
@@ -472,8 +462,7 @@ static void send_multi_messages(struct server *s, const struct shard_out *out,
 static bool on_multi_message(struct server *s, const struct heard *heard)
 {
     struct group_state *gs = server_group_state_find(s, heard->group);
-    const bool has_room = s->wal_full == 0 && wal_room(s->wal) &&
-                          !s->route->throttle.is_over;
+    const bool has_room = s->wal_full == 0 && wal_room(s->wal) && !s->route->throttle.is_over;
 
     /* Ignore the message if this server has no replica of the shard. */
     if (gs == NULL || gs->shard == NULL) return true;
@@ -532,12 +521,11 @@ static void log_catch_up(struct server *s, const struct group_state *gs,
                    "changed, and the next attempt uses a full snapshot",
                    (unsigned)gs->group.v, name);
     else
-        server_log(
-            s, LOG_INFO,
-            "installed a snapshot of shard %u from server %s: received %llu bytes, "
-            "reused %llu bytes, sent %llu bytes of range summaries",
-            (unsigned)gs->group.v, name, (unsigned long long)c->received,
-            (unsigned long long)c->reused, (unsigned long long)c->summaries);
+        server_log(s, LOG_INFO,
+                   "installed a snapshot of shard %u from server %s: received %llu bytes, "
+                   "reused %llu bytes, sent %llu bytes of range summaries",
+                   (unsigned)gs->group.v, name, (unsigned long long)c->received,
+                   (unsigned long long)c->reused, (unsigned long long)c->summaries);
 }
 
 static void group_state_step(struct server *s, struct group_state *gs)
@@ -594,8 +582,7 @@ static void group_state_step(struct server *s, struct group_state *gs)
     run_job(s, gs);
     if (out.load_wanted && !gs->loading) {
         gs->loading = true;
-        wal_read(s->wal, gs->group.v, gs->group, out.load.from, out.load.upto,
-                 out.load.bytes_max);
+        wal_read(s->wal, gs->group.v, gs->group, out.load.from, out.load.upto, out.load.bytes_max);
     }
     if (out.released.v != 0) gs->controller->released = out.released;
     release(s, gs);
@@ -676,8 +663,7 @@ static bool expiry_goes_on(const struct server *s)
  * the rate is limited so that clients are barely delayed. */
 static void expiry_on_iteration(struct server *s)
 {
-    uint64_t entries = (s->now.ns - s->lifecycle->expired_at.ns) /
-                       (EXPIRE_ENTRY_MS * MS_NS);
+    uint64_t entries = (s->now.ns - s->lifecycle->expired_at.ns) / (EXPIRE_ENTRY_MS * MS_NS);
 
     if (entries == 0) return;
     s->lifecycle->expired_at = s->now;
@@ -711,8 +697,8 @@ static void sweep_group(struct server *s, struct group_state *gs)
  * quarter leaves space for other uses while the cache shrinks. */
 static void update_read_cache_limit(struct server *s)
 {
-    const uint64_t others = s->mem->used - s->kept.bytes +
-                            s->route->throttle.wanted_bytes + s->engine.memory_bytes;
+    const uint64_t others = s->mem->used - s->kept.bytes + s->route->throttle.wanted_bytes +
+                            s->engine.memory_bytes;
     const uint64_t limit = s->mem->limit == 0 ? UINT64_MAX : s->mem->limit;
     const uint64_t room = limit > others ? (limit - others) / 4 * 3 : 0;
     const uint64_t most = s->config.limits.kept_bytes_max;
@@ -752,9 +738,8 @@ static void sweep_on_iteration(struct server *s)
     free_dropped_groups(s);
     for (node = heap_min(&s->due); node != NULL && (int64_t)node->key < s->wall.ms;
          node = heap_min(&s->due)) {
-        struct group_state *gs =
-            (struct group_state *)(void *)((char *)(uintptr_t)node -
-                                           offsetof(struct group_state, due));
+        struct group_state *gs = (struct group_state *)(void *)((char *)(uintptr_t)node -
+                                                                offsetof(struct group_state, due));
         heap_remove(&s->due, &gs->due);
         group_state_watch(s, gs);
     }
@@ -805,8 +790,7 @@ static void checkpoints_on_iteration(struct server *s)
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];
         if (gs->shard == NULL) continue;
-        if (shard_applied(gs->shard).v == store_base(shard_store(gs->shard)).index.v)
-            continue;
+        if (shard_applied(gs->shard).v == store_base(shard_store(gs->shard)).index.v) continue;
         shard_want_checkpoint(gs->shard);
         group_state_touch(s, gs);
     }
@@ -832,8 +816,7 @@ static struct instant wake_of(struct server *s, bool more)
     if (s->phase == PHASE_STOPPING || s->route->departure.number != 0)
         sooner(&wake, (struct instant){s->now.ns + STOP_QUIET_MS * MS_NS / 4});
     if (expiry_goes_on(s))
-        sooner(&wake,
-               (struct instant){s->lifecycle->expired_at.ns + EXPIRE_ENTRY_MS * MS_NS});
+        sooner(&wake, (struct instant){s->lifecycle->expired_at.ns + EXPIRE_ENTRY_MS * MS_NS});
     node = heap_min(&s->group_state_timers);
     if (node != NULL) sooner(&wake, (struct instant){node->key});
     sooner(&wake, s->lifecycle->wal_wake);
@@ -853,8 +836,7 @@ static void scripts_resume(struct server *s)
 
     if (scripts_must_yield(scripts) && !scripts->has_yielded) return;
     for (uint32_t i = 0; scripts->has_yielded && i < s->n_slots; i++)
-        if (s->all_groups[i]->route->request_queues != NULL)
-            group_state_retry(s, s->all_groups[i]);
+        if (s->all_groups[i]->route->request_queues != NULL) group_state_retry(s, s->all_groups[i]);
     scripts->spent_ns = 0;
 }
 
@@ -903,8 +885,7 @@ void server_end_iteration(struct server *s, struct server_actions *out)
         more = multi_budget_end_iteration(s) || more;
         more = more || s->n_dirty > 0 || s->route->throttle.retries;
     }
-    if (s->phase != PHASE_ENDED && s->config.recover == RECOVER_NOT)
-        start_on_iteration(s);
+    if (s->phase != PHASE_ENDED && s->config.recover == RECOVER_NOT) start_on_iteration(s);
     if (s->client->stop == STOP_COMMAND) stop_begin(s);
     if (s->phase == PHASE_STOPPING) stop_on_iteration(s);
     if (s->phase == PHASE_RUNNING) stop_before_removal(s);

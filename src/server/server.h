@@ -41,8 +41,7 @@ struct server;
 /* Creates a server, reads its identity from the storage engine, and starts recovering the
  * write-ahead log. Clients may connect only after the SERVER_READY action. Never returns
  * NULL: a startup failure produces a SERVER_EXIT action in the first iteration. */
-struct server *server_new(const struct server_config *config, struct instant now,
-                          struct wall wall);
+struct server *server_new(const struct server_config *config, struct instant now, struct wall wall);
 /* Frees the server, after SERVER_EXIT or a simulated crash. */
 void server_free(struct server *s);
 

@@ -35,12 +35,7 @@
 #include "store/disk/engine_copy.h"
 #include "wal/wal_time.h"
 
-enum {
-    FORMAT_FIRST = 1,
-    FORMAT_SITES = 2,
-    FORMAT_CHECKSUMS = 3,
-    FORMAT_TERM_HISTORY = 4
-};
+enum { FORMAT_FIRST = 1, FORMAT_SITES = 2, FORMAT_CHECKSUMS = 3, FORMAT_TERM_HISTORY = 4 };
 
 struct identity_job {
     struct kv_job job;
@@ -58,8 +53,7 @@ static int clear_all(const struct kv_ops *ops, struct kv_txn *txn)
     struct bytes key, value;
     int error = 0;
 
-    for (size_t len = 1;
-         error == 0 && ops->txn_seek(txn, (struct bytes){from, len}, &key, &value);
+    for (size_t len = 1; error == 0 && ops->txn_seek(txn, (struct bytes){from, len}, &key, &value);
          len = key.len + 1) {
         memcpy(from, key.at, key.len);
         from[key.len] = 0;
@@ -97,10 +91,8 @@ void identity_save(struct server *s)
     j->engine = s->config.kv.engine;
     j->alone = s->identity.state == IDENTITY_JOINS;
     buf_free(&value);
-    j->job = (struct kv_job){.run = identity_run,
-                             .writes = true,
-                             .ops = s->config.kv.ops,
-                             .id = ++s->next_job};
+    j->job = (struct kv_job){
+        .run = identity_run, .writes = true, .ops = s->config.kv.ops, .id = ++s->next_job};
     s->lifecycle->identity_job = j;
     server_act(s, SERVER_JOB)->job = &j->job;
     s->n_jobs++;
@@ -135,11 +127,10 @@ static bool identity_load(struct server *s, bool *found)
     *found = s->config.kv.ops->get(s->kv_reader, BYTES_OF("I"), &value);
     if (!*found) return true;
     if (kv_is_corrupt(value)) {
-        server_exit(
-            s, 1,
-            "both copies of this server's identity in the store are corrupt; "
-            "start with an empty data directory and replace the server, or restore "
-            "a backup");
+        server_exit(s, 1,
+                    "both copies of this server's identity in the store are corrupt; "
+                    "start with an empty data directory and replace the server, or restore "
+                    "a backup");
         return false;
     }
     struct cursor in = cursor_of(value);
@@ -185,15 +176,13 @@ static void name_take(struct server *s)
  * effect. */
 static bool level_is_known(struct server *s)
 {
-    const struct group_state *gs = server_group_state_find(s,
-                                                           (struct group_id){META_GROUP});
+    const struct group_state *gs = server_group_state_find(s, (struct group_id){META_GROUP});
     struct meta_cluster cluster;
     struct item item;
 
     if (gs == NULL || gs->shard == NULL) return true;
     if (!store_find(shard_store(gs->shard), BYTES_OF("c"), &item)) return true;
-    return record_cluster_decode(item.value, &cluster) &&
-           cluster.feature <= s->config.feature;
+    return record_cluster_decode(item.value, &cluster) && cluster.feature <= s->config.feature;
 }
 
 /* Implements wal_time_fn. Only the entries of MODE raft and primary record their time. Recovery
@@ -204,8 +193,7 @@ static int64_t time_of_entry(void *ctx, const struct wal_record *record)
     const int64_t day_ms = 86400000, oldest_ms = s->wall.ms - 3650 * day_ms;
 
     if (s->wal_open) return s->wall.ms;
-    const int64_t ms = record->tag == RAFT_COMMAND ? entry_time_of(record->body).time_ms
-                                                   : 0;
+    const int64_t ms = record->tag == RAFT_COMMAND ? entry_time_of(record->body).time_ms : 0;
     return ms > oldest_ms && ms < s->wall.ms + day_ms ? ms : 0;
 }
 
@@ -256,8 +244,7 @@ static void load_shards(struct server *s)
     const struct kv_ops *ops = s->config.kv.ops;
     uint8_t from[5] = {'R', 0, 0, 0, 0};
     struct bytes key, value;
-    bool more = ops->seek_in(s->kv_reader, (struct bytes){from, sizeof from}, 1, &key,
-                             &value);
+    bool more = ops->seek_in(s->kv_reader, (struct bytes){from, sizeof from}, 1, &key, &value);
     struct buf groups = buf_new(s->mem);
     while (more && key.len == 5 && key.at[0] == 'R') {
         const uint32_t group = load_u32be(key.at + 1);
@@ -272,8 +259,7 @@ static void load_shards(struct server *s)
 static void restore(struct server *s, const struct wal_record *r)
 {
     if (r->kind == WAL_MARK) return;
-    if (s->config.mutant == MUTANT_site_rollback_unasked && r->kind == WAL_BASE &&
-        r->index.v == 0)
+    if (s->config.mutant == MUTANT_site_rollback_unasked && r->kind == WAL_BASE && r->index.v == 0)
         return;
     /* A WAL_FORGET record means that the group's earlier log records belong to a replica
      * that was removed from this server. Discard what was restored from them. */
@@ -302,11 +288,10 @@ static bool log_is_gone(struct server *s)
     for (uint32_t i = 0; i < s->n_slots; i++) {
         const struct group_state *gs = s->all_groups[i];
         if (gs->shard == NULL || !shard_lacks_log(gs->shard)) continue;
-        server_log(
-            s, LOG_ERROR,
-            "missing files in wal/: the store contains shard %u, but the write-ahead log "
-            "does not; this replica does not vote until other replicas have repaired it",
-            gs->group.v);
+        server_log(s, LOG_ERROR,
+                   "missing files in wal/: the store contains shard %u, but the write-ahead log "
+                   "does not; this replica does not vote until other replicas have repaired it",
+                   gs->group.v);
         gone = gone || s->config.n_wal_files == 0;
     }
     return gone;
@@ -331,10 +316,9 @@ static void opened(struct server *s, const struct wal_out *out)
     s->wal_open = true;
     s->durable = s->checkpoint_lsn = out->durable;
     if (out->torn)
-        server_log(
-            s, LOG_INFO,
-            "truncated the write-ahead log: the last record was not written whole, which "
-            "is normal after a crash; that record was never acknowledged");
+        server_log(s, LOG_INFO,
+                   "truncated the write-ahead log: the last record was not written whole, which "
+                   "is normal after a crash; that record was never acknowledged");
     for (uint32_t i = 0; i < out->n_damage; i++)
         server_log(s, LOG_ERROR,
                    "corrupt write-ahead log in file wal-%08x at offset %llu: this server "
@@ -441,10 +425,9 @@ void start_begin(struct server *s)
         return;
     }
     if (!known && s->config.n_wal_files > 0) {
-        server_exit(
-            s, 1,
-            "the data directory has a write-ahead log but no identity, so files are "
-            "missing; restore the whole directory, or start with an empty directory");
+        server_exit(s, 1,
+                    "the data directory has a write-ahead log but no identity, so files are "
+                    "missing; restore the whole directory, or start with an empty directory");
         return;
     }
     if (known) {
@@ -475,8 +458,7 @@ void start_begin(struct server *s)
 void start_on_iteration(struct server *s)
 {
     if (bootstrap_on_iteration(s)) {
-        server_log(s, LOG_INFO,
-                   "creating the cluster: all servers in --join are without data");
+        server_log(s, LOG_INFO, "creating the cluster: all servers in --join are without data");
         found(s);
     }
     if (s->phase == PHASE_JOINING && s->lifecycle->identity_job == NULL &&
@@ -499,8 +481,8 @@ static void not_joined(struct server *s, struct bytes why)
     bootstrap_join_refused(s, why);
     if (hash == s->lifecycle->join_why) return;
     s->lifecycle->join_why = hash;
-    server_log(s, LOG_WARNING, "not joined yet, retrying every second: %.*s",
-               (int)why.len, (const char *)why.at);
+    server_log(s, LOG_WARNING, "not joined yet, retrying every second: %.*s", (int)why.len,
+               (const char *)why.at);
     if (glob_match(BYTES_OF("*sennit cluster *"), why)) shell_log_tls_options(s);
 }
 
@@ -539,8 +521,8 @@ void start_job_done(struct server *s, int error)
     if (error != 0) {
         char path[OUT_OF_SPACE_PATH_MAX];
         server_exit(s, 1, "this server's identity can't be written to %s: %s; %s",
-                    out_of_space_path(s, "store", path, sizeof path),
-                    file_error_text(error), file_error_remedy(error));
+                    out_of_space_path(s, "store", path, sizeof path), file_error_text(error),
+                    file_error_remedy(error));
         return;
     }
     if (s->identity.state == IDENTITY_CLAIMED) {
@@ -566,6 +548,5 @@ void start_free(struct server *s)
     if (s->wal != NULL) wal_free(s->wal);
     if (s->lifecycle->identity_job != NULL)
         mem_free(s->mem, s->lifecycle->identity_job, sizeof *s->lifecycle->identity_job);
-    if (s->kv_reader != NULL)
-        s->config.kv.ops->reader_close(s->config.kv.engine, s->kv_reader);
+    if (s->kv_reader != NULL) s->config.kv.ops->reader_close(s->config.kv.engine, s->kv_reader);
 }

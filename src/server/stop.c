@@ -20,8 +20,7 @@ static void end(struct server *s, const char *text)
 {
     const char *reason = engine_care_restart_reason(s);
 
-    if (reason != NULL && s->client->stop != STOP_SIGNAL &&
-        s->client->stop != STOP_COMMAND)
+    if (reason != NULL && s->client->stop != STOP_SIGNAL && s->client->stop != STOP_COMMAND)
         server_exit(s, SERVER_AGAIN, "%s", reason);
     else
         server_exit(s, 0, "%s", text);
@@ -68,15 +67,13 @@ static bool transfer_leadership(struct server *s, struct group_state *gs)
 
 /* Returns whether a reachable replica of a MODE multi shard lacks a write from before the time
  * `before`. That write would be unavailable until the restart. */
-static bool has_lagging_site(struct server *s, struct group_state *gs,
-                             struct instant before)
+static bool has_lagging_site(struct server *s, struct group_state *gs, struct instant before)
 {
     struct causal_site other;
 
     if (gs->shard == NULL || !shard_is_site(gs->shard)) return false;
     for (uint32_t i = 0; shard_site(gs->shard, i, s->now, s->wall, &other); i++)
-        if (other.up && other.behind_ns > 0 &&
-            other.behind_ns + MS_NS >= s->now.ns - before.ns)
+        if (other.up && other.behind_ns > 0 && other.behind_ns + MS_NS >= s->now.ns - before.ns)
             return true;
     return false;
 }
@@ -191,8 +188,7 @@ void stop_on_iteration(struct server *s)
         if (owes_reply(gs)) s->lifecycle->stop_owed = s->now;
     }
     /* A transfer that does not succeed must leave time for the departure. */
-    if (!waits || s->route->departure.number != 0 ||
-        s->now.ns + limit_ns / 3 >= deadline_ns)
+    if (!waits || s->route->departure.number != 0 || s->now.ns + limit_ns / 3 >= deadline_ns)
         waits = !depart(s) || waits;
     if ((waits || is_still_needed(s)) && s->now.ns < deadline_ns) return;
     /* Write each shard's commit index to the write-ahead log. After the restart, this

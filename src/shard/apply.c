@@ -98,8 +98,8 @@ struct budget {
 /* Applies the entry's effects from `*in` on, until they end or a part of the budget `most`
  * is used up. Returns the work done. If `staged` is set, the store already has the effects, and
  * they are only reported to on_effect(). */
-static uint64_t apply_effects(struct shard *s, const struct raft_entry *entry,
-                              struct cursor *in, bool staged, struct budget most)
+static uint64_t apply_effects(struct shard *s, const struct raft_entry *entry, struct cursor *in,
+                              bool staged, struct budget most)
 {
     struct effect e;
     /* Changes of collection elements are first collected in the store's overlay (staged)
@@ -139,14 +139,12 @@ static uint64_t apply_effects(struct shard *s, const struct raft_entry *entry,
 }
 
 /* Applies a whole entry, and returns the work done. */
-static uint64_t apply_payload(struct shard *s, const struct raft_entry *entry,
-                              bool staged)
+static uint64_t apply_payload(struct shard *s, const struct raft_entry *entry, bool staged)
 {
     store_release(s->store);
     if (s->site == NULL && s->acceptor == NULL) {
         struct cursor in = entry_effects(entry->payload, NULL);
-        return apply_effects(s, entry, &in, staged,
-                             (struct budget){UINT64_MAX, UINT64_MAX});
+        return apply_effects(s, entry, &in, staged, (struct budget){UINT64_MAX, UINT64_MAX});
     }
     if (!staged) (s->site != NULL ? site_replay : acceptor_replay)(s, entry);
     return entry_weight(entry->payload);
@@ -196,8 +194,8 @@ static void report_applied(struct shard *s)
     /* The event may append to the log, so first propose the entry that the requests of
      * this iteration share. */
     evaluation_close(s);
-    raft_step(s->raft, &(struct raft_event){
-                           .kind = RAFT_APPLIED, .now = s->now, .index = s->applied});
+    raft_step(s->raft,
+              &(struct raft_event){.kind = RAFT_APPLIED, .now = s->now, .index = s->applied});
 }
 
 /* Moves the staged changes of the entries up to `upto` to the memtable, and returns the
@@ -214,16 +212,14 @@ static uint64_t commit_staged(struct shard *s, struct log_index upto)
  * to on_effect(), and MODE multi and MODE paxos replay an entry as a whole. */
 static bool has_steps(const struct shard *s, const struct raft_entry *e, bool staged)
 {
-    return apply_is_large(s, e) && e->kind == RAFT_COMMAND &&
-           s->config.on_effect == NULL &&
+    return apply_is_large(s, e) && e->kind == RAFT_COMMAND && s->config.on_effect == NULL &&
            (staged || (s->site == NULL && s->acceptor == NULL));
 }
 
 static void begin_steps(struct shard *s, const struct raft_entry *e, bool staged)
 {
     s->partial = (struct shard_partial){.index = e->index, .staged = staged};
-    if (!staged)
-        s->partial.offset = (size_t)(entry_effects(e->payload, NULL).at - e->payload.at);
+    if (!staged) s->partial.offset = (size_t)(entry_effects(e->payload, NULL).at - e->payload.at);
 }
 
 /* Continues the large entry in s->partial with about `most` units of work, and returns
@@ -239,8 +235,8 @@ static uint64_t apply_step(struct shard *s, uint64_t most)
         is_done = store_commit_some(s->store, e.index, most);
         work = before - store_count_staged(s->store);
     } else {
-        struct cursor in = cursor_of((struct bytes){e.payload.at + s->partial.offset,
-                                                    e.payload.len - s->partial.offset});
+        struct cursor in = cursor_of(
+            (struct bytes){e.payload.at + s->partial.offset, e.payload.len - s->partial.offset});
         work = apply_effects(s, &e, &in, false, (struct budget){most, UINT64_MAX});
         s->partial.offset = e.payload.len - cursor_left(&in);
         is_done = cursor_left(&in) == 0;
@@ -251,14 +247,12 @@ static uint64_t apply_step(struct shard *s, uint64_t most)
 
 /* Applies an entry that is not large, and returns the work done. If the entry's range
  * removals alone take `most` units of work, leaves the rest in s->partial. */
-static uint64_t apply_small(struct shard *s, const struct raft_entry *e, bool staged,
-                            uint64_t most)
+static uint64_t apply_small(struct shard *s, const struct raft_entry *e, bool staged, uint64_t most)
 {
     if (staged || s->config.on_effect != NULL || s->site != NULL || s->acceptor != NULL)
         return apply_payload(s, e, staged);
     struct cursor in = entry_effects(e->payload, NULL);
-    const uint64_t work = apply_effects(s, e, &in, false,
-                                        (struct budget){UINT64_MAX, most});
+    const uint64_t work = apply_effects(s, e, &in, false, (struct budget){UINT64_MAX, most});
 
     if (UNLIKELY(cursor_left(&in) > 0))
         s->partial = (struct shard_partial){.index = e->index,
@@ -277,8 +271,7 @@ static uint64_t apply_entries(struct shard *s, struct log_index commit, uint64_t
     const bool fits = store_count_staged(s->store) <= most;
     uint64_t work = 0, weight = 0;
 
-    for (uint32_t n = 0; s->applied.v < commit.v && work < most && weight < WEIGHT_MAX;
-         n++) {
+    for (uint32_t n = 0; s->applied.v < commit.v && work < most && weight < WEIGHT_MAX; n++) {
         const struct raft_entry e = next_entry(s);
         /* An entry that this leader proposed in its current term is already in the
          * store's overlay of uncommitted changes. So is an entry that this follower has
@@ -328,9 +321,8 @@ void apply_committed(struct shard *s, struct log_index commit)
     const struct log_index before = s->applied;
 
     if (s->applied.v < commit.v && !shard_is_halted(s)) {
-        const uint64_t done = shard_is_applying(s)
-                                  ? apply_step(s, allowance(s))
-                                  : apply_entries(s, commit, allowance(s));
+        const uint64_t done = shard_is_applying(s) ? apply_step(s, allowance(s))
+                                                   : apply_entries(s, commit, allowance(s));
         if (work != NULL) {
             work->applied += done;
             work->apply_left -= done < work->apply_left ? done : work->apply_left;

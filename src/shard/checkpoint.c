@@ -115,8 +115,7 @@ static bool is_table_large(const struct shard *s)
     if (bytes < bound) return false;
     if (kept == NULL || kept->bytes + bytes >= kept->bytes_max) return true;
     const uint64_t logged_least = LOGGED_TIMES * s->config.table_bytes_max;
-    return bytes >= TABLE_TIMES * bound ||
-           s->logged >= checkpoint_bound(logged_least, data_bytes);
+    return bytes >= TABLE_TIMES * bound || s->logged >= checkpoint_bound(logged_least, data_bytes);
 }
 
 /* Data that will not be read soon, such as a queue's backlog, is marked "evict first". It
@@ -134,8 +133,7 @@ void checkpoint_on_idle(struct shard *s)
 static bool checkpoint_due(const struct shard *s)
 {
     return s->want_checkpoint || store_is_frozen(s->store) || is_mixed(s) ||
-           s->digest_needs_checkpoint || is_table_large(s) ||
-           store_quarantine_is_unsaved(s->store);
+           s->digest_needs_checkpoint || is_table_large(s) || store_quarantine_is_unsaved(s->store);
 }
 
 void shard_save(struct shard *s, const struct raft_config *config, struct buf *out)
@@ -165,8 +163,7 @@ void checkpoint_freeze(struct shard *s)
 /* Freezes the memtable and starts the checkpoint job. A large checkpoint is written in
  * several storage transactions. After a crash in between, only the log can complete it.
  * So such a checkpoint waits until the WAL is synced, even under DURABILITY memory. */
-static void start_checkpoint(struct shard *s, const struct wal *wal,
-                             struct shard_out *out)
+static void start_checkpoint(struct shard *s, const struct wal *wal, struct shard_out *out)
 {
     if (site_recovery_delays_checkpoint(s)) {
         s->retry_at.ns = s->now.ns + SYNC_POLL_MS * MS_NS;
@@ -187,8 +184,7 @@ static void start_checkpoint(struct shard *s, const struct wal *wal,
     start(s, job, SHARD_JOB_CHECKPOINT, out);
 }
 
-void checkpoint_on_iteration(struct shard *s, const struct wal *wal,
-                             struct shard_out *out)
+void checkpoint_on_iteration(struct shard *s, const struct wal *wal, struct shard_out *out)
 {
     if (s->install.active || s->applied.v == 0 || shard_is_halted(s)) return;
     if (shard_is_applying(s) && !s->config.bug_partial_checkpoint) return;
@@ -204,9 +200,8 @@ void checkpoint_on_iteration(struct shard *s, const struct wal *wal,
     if (checkpoint_due(s) && !repair_delays_checkpoint(s)) start_checkpoint(s, wal, out);
     if (s->job != NULL) return;
     if (s->want_digest && !s->digest_needs_checkpoint) {
-        struct kv_job *job = s->site != NULL
-                                 ? site_digest(s)
-                                 : store_digest(s->store, NULL, s->acceptor != NULL);
+        struct kv_job *job = s->site != NULL ? site_digest(s)
+                                             : store_digest(s->store, NULL, s->acceptor != NULL);
         if (job != NULL) start(s, job, SHARD_JOB_DIGEST, out);
         return;
     }
@@ -293,6 +288,5 @@ void shard_job_done(struct shard *s, struct kv_job *job, int error, struct insta
         s->want_digest = false;
         if (s->site != NULL) site_digest_done(s);
     }
-    if (kind == SHARD_JOB_SWEEP && error != 0)
-        s->retry_at.ns = now.ns + JOB_RETRY_MS * MS_NS;
+    if (kind == SHARD_JOB_SWEEP && error != 0) s->retry_at.ns = now.ns + JOB_RETRY_MS * MS_NS;
 }

@@ -120,8 +120,7 @@ static bool key_refused(struct shard *s, struct bytes key, bool writes)
     return meta_key_prefix(key, &name) && name_refuses(s, name, writes);
 }
 
-static bool command_refused(struct shard *s, const struct shard_request *q, uint32_t i,
-                            bool whole)
+static bool command_refused(struct shard *s, const struct shard_request *q, uint32_t i, bool whole)
 {
     const struct command *c = q->commands[i];
     const bool writes = (c->flags & CF_WRITE) != 0;
@@ -167,8 +166,8 @@ bool shard_closed(struct shard *s, struct bytes name, struct shard_closed *out)
     return find(s, name, out);
 }
 
-bool shard_closed_next(struct shard *s, struct key_place *place, uint32_t *skip,
-                       struct bytes *name, struct shard_closed *out)
+bool shard_closed_next(struct shard *s, struct key_place *place, uint32_t *skip, struct bytes *name,
+                       struct shard_closed *out)
 {
     const struct key_place end = system_kind_place(SYSTEM_CLOSED + 1);
     struct key_place from = *place, at;
@@ -176,8 +175,7 @@ bool shard_closed_next(struct shard *s, struct key_place *place, uint32_t *skip,
     struct item item;
 
     if (from.v == 0) from = system_kind_place(SYSTEM_CLOSED);
-    if (!store_walk(s->store, from, *skip, &at, &key, &item) || at.v >= end.v)
-        return false;
+    if (!store_walk(s->store, from, *skip, &at, &key, &item) || at.v >= end.v) return false;
     *skip = at.v == place->v ? *skip + 1 : 1;
     *place = at;
     *name = (struct bytes){key.at + 1, key.len - 1};
@@ -207,15 +205,14 @@ enum shard_refusal shard_close(struct shard *s, struct bytes name, uint32_t keys
         if (!find(s, name, &old)) e.flags |= EFFECT_CREATED;
     }
     effect_encode(&effects, &e);
-    const enum shard_refusal refusal = shard_propose_effects(s, buf_bytes(&effects),
-                                                             &condition);
+    const enum shard_refusal refusal = shard_propose_effects(s, buf_bytes(&effects), &condition);
     buf_free(&value);
     buf_free(&effects);
     return refusal;
 }
 
-static void count_key(struct bytes key, const struct item *item, struct bytes name,
-                      struct wall now, struct shard_count *c)
+static void count_key(struct bytes key, const struct item *item, struct bytes name, struct wall now,
+                      struct shard_count *c)
 {
     struct bytes prefix;
 
@@ -226,8 +223,8 @@ static void count_key(struct bytes key, const struct item *item, struct bytes na
         c->keys++;
 }
 
-void shard_count_prefix(struct shard *s, struct bytes name, struct wall now,
-                        uint32_t steps, struct shard_count *c)
+void shard_count_prefix(struct shard *s, struct bytes name, struct wall now, uint32_t steps,
+                        struct shard_count *c)
 {
     struct key_place at;
     struct bytes key;

@@ -78,9 +78,7 @@ static bool find(struct shard *s, struct bytes key, struct item *out)
 
     if (s->site == NULL) return store_find(s->store, key, out);
     if (s->request != NULL) return site_find(s, key, out);
-    return store_try(s->store, run_site_find,
-                     &(struct site_lookup){s, key, out, &found}) &&
-           found;
+    return store_try(s->store, run_site_find, &(struct site_lookup){s, key, out, &found}) && found;
 }
 
 /* Ends the running command if it has read a corrupt record and shares its log entry. The
@@ -112,8 +110,7 @@ static bool view_find(void *ctx, struct bytes key, struct item *out)
  * the value, which are no longer needed and are normally longer than that header. Then
  * applies `staged`, the stored form of `e`, to the uncommitted state. Returns false, with
  * nothing changed, if the entry cannot be built in that buffer. */
-static bool emit_in_place(struct shard *s, const struct effect *e,
-                          const struct effect *staged)
+static bool emit_in_place(struct shard *s, const struct effect *e, const struct effect *staged)
 {
     struct block *lent = e->block != NULL ? e->block : s->lent;
     const size_t lent_at = e->block != NULL ? 0 : s->lent_at;
@@ -170,8 +167,7 @@ static void entry_block_own(struct shard *s)
 /* Adds an effect with a large value to the current log entry. The value is copied at most
  * once, into the block that holds the entry. The store's uncommitted state and the Raft
  * log both refer to that block. */
-static void emit_large(struct shard *s, const struct effect *e,
-                       const struct effect *staged)
+static void emit_large(struct shard *s, const struct effect *e, const struct effect *staged)
 {
     const bool same_value = staged->value.at == e->value.at;
     struct effect own = *e, shown = *staged;
@@ -213,18 +209,15 @@ void shard_put(struct shard *s, const struct effect *e, const struct effect *sta
         raft_hurry(s->raft);
         seal_note(s, e);
     }
-    if (UNLIKELY(s->awaits != NULL) && e->type != ITEM_STRING)
-        s->awaits(s->awaits_ctx, e);
+    if (UNLIKELY(s->awaits != NULL) && e->type != ITEM_STRING) s->awaits(s->awaits_ctx, e);
     if (notifications_is_tracked(s)) notifications_note(s, staged);
-    if ((e->flags & EFFECT_EXPIRED) != 0 && s->config.counts != NULL)
-        s->config.counts->expired++;
+    if ((e->flags & EFFECT_EXPIRED) != 0 && s->config.counts != NULL) s->config.counts->expired++;
     if (UNLIKELY(e->value.len >= BLOCK_BYTES_MIN)) {
         emit_large(s, e, staged);
         return;
     }
     shard_log(s, e);
-    if (s->site == NULL || !site_applies(s, staged))
-        store_stage(s->store, s->next_index, staged);
+    if (s->site == NULL || !site_applies(s, staged)) store_stage(s->store, s->next_index, staged);
     if (staged->kind != EFFECT_PUT && (staged->flags & EFFECT_SYSTEM) == 0)
         s->cleared = s->next_index;
     if (UNLIKELY(staged->kind == EFFECT_WIPE)) source_note_flush(s);
@@ -251,22 +244,20 @@ static void view_emit(void *ctx, const struct effect *e)
     store_allow_page_fetch(s->store, false);
     /* In MODE multi the `expired` event is sent when the key is removed, not each time
      * that the expired key is read. */
-    if (UNLIKELY(s->events != NULL) &&
-        (s->site == NULL || (e->flags & EFFECT_EXPIRED) == 0))
+    if (UNLIKELY(s->events != NULL) && (s->site == NULL || (e->flags & EFFECT_EXPIRED) == 0))
         event_effect(s->events, e);
     shard_emit(s, e);
 }
 
-static bool view_walk(void *ctx, struct key_place from, uint32_t skip,
-                      struct key_place *place, struct bytes *key, struct item *out)
+static bool view_walk(void *ctx, struct key_place from, uint32_t skip, struct key_place *place,
+                      struct bytes *key, struct item *out)
 {
     struct shard *s = ctx;
     const bool found = store_walk(s->store, from, skip, place, key, out);
     evaluation_saw(s, false, NULL);
     if (UNLIKELY(s->acceptor != NULL)) acceptor_walked(s, from, found ? place : NULL);
-    return found &&
-           (s->site == NULL || store_try(s->store, run_site_show,
-                                         &(struct site_lookup){s, *key, out, NULL}));
+    return found && (s->site == NULL ||
+                     store_try(s->store, run_site_show, &(struct site_lookup){s, *key, out, NULL}));
 }
 
 static uint64_t view_count(void *ctx)
@@ -277,8 +268,7 @@ static uint64_t view_count(void *ctx)
     return store_count(s->store);
 }
 
-static void view_read(void *ctx, struct bytes key, uint64_t from, uint64_t len,
-                      struct buf *out)
+static void view_read(void *ctx, struct bytes key, uint64_t from, uint64_t len, struct buf *out)
 {
     const struct shard *s = ctx;
     store_read(s->store, key, from, len, out);
@@ -325,8 +315,7 @@ static bool orders_hashes(const struct shard *s)
 {
     const struct meta *m = s->config.meta;
 
-    return s->site == NULL &&
-           (m == NULL || m->cluster.feature >= META_FEATURE_HASH_ORDER);
+    return s->site == NULL && (m == NULL || m->cluster.feature >= META_FEATURE_HASH_ORDER);
 }
 
 /* Returns whether commands may log batch effects. MODE multi and MODE paxos replicate
@@ -346,8 +335,7 @@ static bool has_used_lent(const struct shard *s)
     return s->lent != NULL && s->entry_block != NULL;
 }
 
-static struct block *view_share(void *ctx, struct bytes key, const struct item *item,
-                                bool *waits)
+static struct block *view_share(void *ctx, struct bytes key, const struct item *item, bool *waits)
 {
     struct shard *s = ctx;
     const struct shard_request *q = s->request;
@@ -357,8 +345,7 @@ static struct block *view_share(void *ctx, struct bytes key, const struct item *
         return store_share(s->store, key, item, NULL);
     struct block *block = store_share(s->store, key, item, &needs_verification);
     /* The earlier commands of a request cannot be undone in a shared entry. */
-    if (!needs_verification || has_used_lent(s) || (s->shares && q->n_commands > 1))
-        return block;
+    if (!needs_verification || has_used_lent(s) || (s->shares && q->n_commands > 1)) return block;
     if (q->verification != NULL) {
         value_verification_free(s->config.mem, *q->verification);
         *q->verification = value_verification_new(s->config.mem, key, item);
@@ -392,8 +379,7 @@ static struct error_keyspace view_keyspace(void *ctx)
     return keyspace_error_names(keyspace_of_group(s->config.meta, s->config.group));
 }
 
-void shard_reply_error(struct shard *s, struct reply *reply, enum error_code o,
-                       const char *command)
+void shard_reply_error(struct shard *s, struct reply *reply, enum error_code o, const char *command)
 {
     char text[ERROR_FORMAT_MAX];
 

@@ -40,8 +40,8 @@ void corruption_check_system_items(struct shard *s)
     struct item item;
 
     /* The store halts when the walk meets a corrupt item of this kind. */
-    for (uint32_t skip = 0;
-         store_walk(s->store, from, skip, &at, &key, &item) && at.v < end.v; from = at)
+    for (uint32_t skip = 0; store_walk(s->store, from, skip, &at, &key, &item) && at.v < end.v;
+         from = at)
         skip = at.v == from.v ? skip + 1 : 1;
 }
 
@@ -61,16 +61,14 @@ bool corruption_is_replaced_by(const struct shard_request *q)
 {
     if (q->n_commands != 1 || q->n_watches > 0) return false;
     const enum command_id id = q->commands[0]->id;
-    return id == COMMAND_DEL || id == COMMAND_UNLINK ||
-           (id == COMMAND_SET && q->n_args[0] == 3);
+    return id == COMMAND_DEL || id == COMMAND_UNLINK || (id == COMMAND_SET && q->n_args[0] == 3);
 }
 
 /* Advances *at to the request's next key that is corrupt. Returns false at the end. */
 static bool next_corrupt_key(struct shard *s, const struct shard_request *q, uint32_t *at)
 {
     while ((*at = command_next_key(q->commands[0], *at, q->args[0], q->n_args[0])) != 0)
-        if (q->args[0][*at].len <= KEY_MAX &&
-            !store_is_readable(s->store, q->args[0][*at]))
+        if (q->args[0][*at].len <= KEY_MAX && !store_is_readable(s->store, q->args[0][*at]))
             return true;
     return false;
 }
@@ -85,14 +83,12 @@ static void emit_clear(struct shard *s, struct bytes key)
 }
 
 /* DEL reports a key as deleted only if the key exists, so an empty string replaces it. */
-static void emit_placeholder(struct shard *s, const struct shard_request *q,
-                             struct bytes key)
+static void emit_placeholder(struct shard *s, const struct shard_request *q, struct bytes key)
 {
     if (q->commands[0]->id == COMMAND_SET) return;
-    shard_emit(s, &(struct effect){.kind = EFFECT_PUT,
-                                   .flags = EFFECT_CREATED,
-                                   .type = ITEM_STRING,
-                                   .key = key});
+    shard_emit(s,
+               &(struct effect){
+                   .kind = EFFECT_PUT, .flags = EFFECT_CREATED, .type = ITEM_STRING, .key = key});
 }
 
 /* A MODE multi write must list the versions that it replaces, and those are unreadable. The
@@ -144,8 +140,7 @@ void corruption_cut_entry(struct shard *s, size_t len)
         store_stage(s->store, s->next_index, &e);
 }
 
-bool corruption_run_or_halt(struct shard *s, void (*run)(const void *arg),
-                            const void *arg)
+bool corruption_run_or_halt(struct shard *s, void (*run)(const void *arg), const void *arg)
 {
     struct store *const store = s->store;
     const uint64_t before = store_failures(store);
@@ -209,14 +204,13 @@ static void receive_message(const void *arg)
     *m->is_valid = acceptor_receive(m->s, m->from, m->body, m->block, m->has_room);
 }
 
-bool corruption_acceptor_receive(struct shard *s, struct server_id from,
-                                 struct bytes body, struct block *block, bool has_room)
+bool corruption_acceptor_receive(struct shard *s, struct server_id from, struct bytes body,
+                                 struct block *block, bool has_room)
 {
     bool is_valid = true;
 
     (void)corruption_run_or_halt(
-        s, receive_message,
-        &(struct acceptor_message){s, from, body, block, has_room, &is_valid});
+        s, receive_message, &(struct acceptor_message){s, from, body, block, has_room, &is_valid});
     return is_valid;
 }
 
@@ -234,8 +228,7 @@ static void end_acceptor_iteration(const void *arg)
 
 void corruption_acceptor_on_iteration(struct shard *s, struct shard_out *out)
 {
-    if (!corruption_run_or_halt(s, end_acceptor_iteration,
-                                &(struct acceptor_iteration){s, out}))
+    if (!corruption_run_or_halt(s, end_acceptor_iteration, &(struct acceptor_iteration){s, out}))
         out->n_letters = 0;
 }
 

@@ -46,8 +46,7 @@ void corruption_replace_keys(struct shard *s, const struct shard_request *q);
 void corruption_cut_entry(struct shard *s, size_t len);
 /* Calls run(arg), and halts the replica if that call meets a corrupt record. This is for
  * work whose results go to other replicas. Returns false if the replica is halted. */
-bool corruption_run_or_halt(struct shard *s, void (*run)(const void *arg),
-                            const void *arg);
+bool corruption_run_or_halt(struct shard *s, void (*run)(const void *arg), const void *arg);
 /* Calls run(arg), which is background work of a MODE multi replica. If a page is corrupt,
  * abandons the entry of that work and returns false. */
 bool corruption_site_try(struct shard *s, void (*run)(const void *arg), const void *arg);
@@ -55,7 +54,7 @@ bool corruption_site_try(struct shard *s, void (*run)(const void *arg), const vo
 bool corruption_site_expire(struct shard *s, struct wall now);
 /* These call acceptor_receive(), acceptor_on_iteration() and site_state_step() through
  * corruption_run_or_halt(). The last returns false if the replica is halted. */
-bool corruption_acceptor_receive(struct shard *s, struct server_id from,
-                                 struct bytes body, struct block *block, bool has_room);
+bool corruption_acceptor_receive(struct shard *s, struct server_id from, struct bytes body,
+                                 struct block *block, bool has_room);
 void corruption_acceptor_on_iteration(struct shard *s, struct shard_out *out);
 bool corruption_site_state_step(struct shard *s);

@@ -43,15 +43,13 @@ static bool has_one_log(const struct shard *s)
     return s->site == NULL && s->acceptor == NULL;
 }
 
-void entry_time_put(const struct shard *s, struct buf *out,
-                    const struct entry_time *prepare)
+void entry_time_put(const struct shard *s, struct buf *out, const struct entry_time *prepare)
 {
     const struct meta *m = s->config.meta;
     uint8_t meta[RESOLVING_BYTES];
 
     if (m == NULL || m->cluster.feature < META_FEATURE_ENTRY_TIME ||
-        s->config.group.v == META_GROUP || s->config.without_entry_times ||
-        !has_one_log(s))
+        s->config.group.v == META_GROUP || s->config.without_entry_times || !has_one_log(s))
         return;
     store_time(meta, s->entry_time.ms);
     if (prepare != NULL) {
@@ -67,14 +65,12 @@ void entry_time_update(const struct shard *s, struct bytes payload)
 
     if (!has_one_log(s)) return;
     (void)entry_effects(payload, &meta);
-    if (meta.len >= TIME_BYTES)
-        store_time((uint8_t *)(uintptr_t)meta.at, s->entry_time.ms);
+    if (meta.len >= TIME_BYTES) store_time((uint8_t *)(uintptr_t)meta.at, s->entry_time.ms);
 }
 
 void entry_time_note(struct shard *s, struct bytes payload)
 {
-    if (has_one_log(s))
-        entry_time_advance(s, (struct wall){entry_time_of(payload).time_ms});
+    if (has_one_log(s)) entry_time_advance(s, (struct wall){entry_time_of(payload).time_ms});
 }
 
 struct shard_watermark shard_watermark(struct shard *s, struct wall now)
@@ -87,8 +83,7 @@ struct shard_watermark shard_watermark(struct shard *s, struct wall now)
     struct shard_watermark w = {.time_ms = s->entry_time.ms, .last = raft_last(s->raft)};
     (void)shard_n_open(s, &w.n_prepared);
     while (w.n_prepared > 0 && (o = shard_open_next(s, &at)) != NULL)
-        if (o->state == TXN_PREPARED &&
-            (oldest == NULL || o->change.v < oldest->change.v))
+        if (o->state == TXN_PREPARED && (oldest == NULL || o->change.v < oldest->change.v))
             oldest = o;
     if (oldest != NULL) {
         w.prepared_index = oldest->change;

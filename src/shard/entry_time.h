@@ -37,7 +37,7 @@ struct shard_watermark {
      * example because a resharding may have moved the shard's keys. */
     int64_t time_ms;
     struct log_index last;
-    uint32_t n_prepared; /* Transactions that are prepared but not resolved. */
+    uint32_t n_prepared;             /* Transactions that are prepared but not resolved. */
     struct log_index prepared_index; /* The oldest of their PREPARE entries, or 0. */
 };
 
@@ -50,8 +50,7 @@ struct shard_watermark shard_watermark(struct shard *s, struct wall now);
 
 /* Appends the metadata of an entry to `out`, if this shard's entries have times. `prepare`
  * is NULL, or has the prepared_ms and prepared_index of a resolving entry. */
-void entry_time_put(const struct shard *s, struct buf *out,
-                    const struct entry_time *prepare);
+void entry_time_put(const struct shard *s, struct buf *out, const struct entry_time *prepare);
 /* Overwrites the time in the payload of the entry that is about to be proposed. */
 void entry_time_update(const struct shard *s, struct bytes payload);
 /* Advances the shard's time to that of an applied entry. */

@@ -75,8 +75,7 @@ static bool may_grow(const struct shard_request *q)
 /* Decides on a write while memory or the disk is scarce. A part of a cross-shard
  * transaction never waits here, because its other parts hold locks. Such a transaction
  * waits before it starts. */
-static enum shard_refusal may_write_scarce(const struct shard *s,
-                                           const struct shard_request *q)
+static enum shard_refusal may_write_scarce(const struct shard *s, const struct shard_request *q)
 {
     const bool grows = may_grow(q);
 
@@ -90,8 +89,7 @@ static enum shard_refusal may_write_scarce(const struct shard *s,
     return commits && (q->pressure & PRESSURE_HOLDS_ALL) ? SHARD_THROTTLED : SHARD_TAKEN;
 }
 
-static enum shard_refusal may_propose(const struct shard *s,
-                                      const struct shard_request *q)
+static enum shard_refusal may_propose(const struct shard *s, const struct shard_request *q)
 {
     switch (raft_may_propose(s->raft)) {
     case RAFT_PROPOSED: break;
@@ -114,8 +112,7 @@ static enum shard_refusal may_write(const struct shard *s, const struct shard_re
 {
     const enum shard_refusal refusal = may_propose(s, q);
 
-    if (LIKELY(s->eviction == NULL) || refusal != SHARD_TAKEN || !writes(q))
-        return refusal;
+    if (LIKELY(s->eviction == NULL) || refusal != SHARD_TAKEN || !writes(q)) return refusal;
     return admit_request(s, q);
 }
 
@@ -180,11 +177,10 @@ bool shard_sees_deadline(struct shard *s, const struct shard_request *q)
 /* Undoes all changes of the request, and removes its replies from offset `start` to
  * offset `at` of `out`. If a script was stopped, its error at `at` remains as the reply.
  * If the request has to wait and be retried, no reply remains. */
-static void undo(struct shard *s, const struct shard_request *q, struct buf *out,
-                 size_t start, size_t at)
+static void undo(struct shard *s, const struct shard_request *q, struct buf *out, size_t start,
+                 size_t at)
 {
-    if (s->config.evict_bugs.rollback_counted && s->eviction != NULL)
-        (void)size_add_entry(s);
+    if (s->config.evict_bugs.rollback_counted && s->eviction != NULL) (void)size_add_entry(s);
     if (!s->config.data_bugs.script_stays) {
         store_unstage(s->store, s->next_index);
         absent_keys_undone(s);
@@ -208,18 +204,15 @@ static void undo(struct shard *s, const struct shard_request *q, struct buf *out
 static enum error_code full_error(const struct shard *s, const struct shard_request *q)
 {
     if (q->log_full || s->disk_full) return ERROR_FULL_DISK;
-    if (UNLIKELY(s->eviction != NULL) && writes(q) && admit_refuses_script(s, q))
-        return ERROR_OOM;
-    if (LIKELY((q->pressure & (PRESSURE_FULL | PRESSURE_HOLDS_GROWTH)) == 0))
-        return ERROR_NONE;
+    if (UNLIKELY(s->eviction != NULL) && writes(q) && admit_refuses_script(s, q)) return ERROR_OOM;
+    if (LIKELY((q->pressure & (PRESSURE_FULL | PRESSURE_HOLDS_GROWTH)) == 0)) return ERROR_NONE;
     return q->claims && !(q->pressure & PRESSURE_FULL) ? ERROR_NONE : ERROR_FULL_MEMORY;
 }
 
 /* Undoes a request that has met a corrupt record, and refuses it. Its replies begin at
  * offset `start`, and its effects at offset `entry_len` of a shared entry. */
 static NOT_INLINED void refuse_corrupt(struct shard *s, const struct shard_request *q,
-                                       struct reply *reply, size_t start,
-                                       size_t entry_len)
+                                       struct reply *reply, size_t start, size_t entry_len)
 {
     const bool wrote = s->entry.len != entry_len || s->entry_block != NULL;
 
@@ -253,8 +246,8 @@ static void check_paxos_limits(const void *arg)
 }
 
 /* Undoes the request and returns true if it has made a MODE paxos collection too large. */
-static bool refuse_too_large(struct shard *s, const struct shard_request *q,
-                             struct reply *reply, size_t start)
+static bool refuse_too_large(struct shard *s, const struct shard_request *q, struct reply *reply,
+                             size_t start)
 {
     const size_t at = reply->out->len;
     bool exceeds = false;
@@ -279,15 +272,14 @@ static bool script_lacked_space(const struct command_call *call, size_t at)
 {
     const struct buf *out = call->reply->out;
 
-    if (LIKELY(call->full == ERROR_NONE) || !command_is_script(call->command))
-        return false;
+    if (LIKELY(call->full == ERROR_NONE) || !command_is_script(call->command)) return false;
     const struct bytes text = bytes_of_str(error_row(call->full)->text);
     return out->len > at + text.len && out->at[at] == '-' &&
            memcmp(out->at + at + 1, text.at, text.len) == 0;
 }
 
-static bool run_commands(struct shard *s, const struct shard_request *q,
-                         struct reply *reply, bool may_write_now)
+static bool run_commands(struct shard *s, const struct shard_request *q, struct reply *reply,
+                         bool may_write_now)
 {
     const uint64_t from = command_reply_bytes(reply, q->far);
     s->request = q;
@@ -348,8 +340,8 @@ static bool run_commands(struct shard *s, const struct shard_request *q,
 }
 
 /* Runs a request that the rules in mirror.h concern. */
-static bool run_in_mirror(struct shard *s, const struct shard_request *q,
-                          struct reply *reply, bool may_write_now)
+static bool run_in_mirror(struct shard *s, const struct shard_request *q, struct reply *reply,
+                          bool may_write_now)
 {
     const enum error_code refusal = shard_mirror_refusal(s, q);
     const uint64_t before = s->view.entry_bytes(s);
@@ -359,14 +351,13 @@ static bool run_in_mirror(struct shard *s, const struct shard_request *q,
         shard_reply_error(s, reply, refusal, NULL);
         return false;
     }
-    if (!run_commands(s, q, reply, may_write_now && (q->imports || !s->limit.mirror)))
-        return false;
+    if (!run_commands(s, q, reply, may_write_now && (q->imports || !s->limit.mirror))) return false;
     if (s->view.entry_bytes(s) != before) mirror_note_effects(s, q);
     return true;
 }
 
-bool evaluation_run_commands(struct shard *s, const struct shard_request *q,
-                             struct reply *reply, bool may_write_now)
+bool evaluation_run_commands(struct shard *s, const struct shard_request *q, struct reply *reply,
+                             bool may_write_now)
 {
     return UNLIKELY(mirror_is_involved(s, q)) ? run_in_mirror(s, q, reply, may_write_now)
                                               : run_commands(s, q, reply, may_write_now);
@@ -450,8 +441,7 @@ void evaluation_begin(struct shard *s, struct wall now)
 /* Sets the reply condition for a write: the reply waits for the commit of the current log
  * entry. The commit also proves that this server is still the leader, so no separate
  * confirmation is needed. */
-static void condition_write(const struct shard *s,
-                            struct shard_reply_condition *condition)
+static void condition_write(const struct shard *s, struct shard_reply_condition *condition)
 {
     condition->index = condition->saw = s->next_index;
     condition->wrote = true;
@@ -467,14 +457,11 @@ static void condition_read(struct shard *s, enum policy_read read,
     if (s->proves) read = s->config.lock_bugs.unproved ? READ_ANY : READ_LINEARIZABLE;
     /* The leader's lease is checked after the data was read. So a process pause during
      * the read cannot produce a stale reply. */
-    if (read == READ_LINEARIZABLE)
-        condition->round = raft_read(s->raft, RAFT_READ_ROUND, s->now);
-    if (read == READ_LEASE)
-        condition->round = raft_read(s->raft, RAFT_READ_LEASE, s->now);
+    if (read == READ_LINEARIZABLE) condition->round = raft_read(s->raft, RAFT_READ_ROUND, s->now);
+    if (read == READ_LEASE) condition->round = raft_read(s->raft, RAFT_READ_LEASE, s->now);
 }
 
-void evaluation_end(struct shard *s, enum policy_read read,
-                    struct shard_reply_condition *condition)
+void evaluation_end(struct shard *s, enum policy_read read, struct shard_reply_condition *condition)
 {
     *condition = (struct shard_reply_condition){.term = s->lead_term};
     if (has_effects(s)) {
@@ -560,8 +547,7 @@ static bool may_return_unloaded_value(struct shard *s, const struct shard_reques
     for (uint32_t i = 0; i < q->n_commands; i++) {
         const struct bytes *args = q->args[i];
         if (!may_return_string(q->commands[i], q->n_args[i])) continue;
-        for (uint32_t at = 0;
-             (at = command_next_key(q->commands[i], at, args, q->n_args[i])) != 0;)
+        for (uint32_t at = 0; (at = command_next_key(q->commands[i], at, args, q->n_args[i])) != 0;)
             if (args[at].len <= KEY_MAX && store_find(s->store, args[at], &item) &&
                 item.value.at == NULL && item.value.len > 0)
                 return true;
@@ -579,8 +565,7 @@ static bool may_return_unloaded_value(struct shard *s, const struct shard_reques
  * id. */
 static bool may_share(struct shard *s, const struct shard_request *q)
 {
-    if (q->lent != NULL || q->n_watches > 0 || UNLIKELY(shard_is_corrupt(s)))
-        return false;
+    if (q->lent != NULL || q->n_watches > 0 || UNLIKELY(shard_is_corrupt(s))) return false;
     if (s->site == NULL) return is_plain(q);
     /* An EXEC may be undone to await memory, or the verification of a value. */
     if (q->exec && (q->pressure != 0 || may_return_unloaded_value(s, q))) return false;
@@ -588,9 +573,8 @@ static bool may_share(struct shard *s, const struct shard_request *q)
            (!site_names_versions(q) || s->config.bugs.one_dot);
 }
 
-static void run_shared(struct shard *s, const struct shard_request *q,
-                       struct reply *reply, struct shard_reply_condition *condition,
-                       bool may_write_now)
+static void run_shared(struct shard *s, const struct shard_request *q, struct reply *reply,
+                       struct shard_reply_condition *condition, bool may_write_now)
 {
     if (s->open && (s->site == NULL || s->site->now.ms == q->now.ms))
         s->seen.v = s->saw.v = 0;
@@ -700,8 +684,7 @@ static bool is_as_expected(struct bytes expects, struct bytes replies)
     return true;
 }
 
-static enum txn_vote try_run(struct shard *s, const struct shard_request *q,
-                             struct reply *reply)
+static enum txn_vote try_run(struct shard *s, const struct shard_request *q, struct reply *reply)
 {
     const enum error_code fenced = lock_fences(s, q);
     const size_t start = reply->out->len;
@@ -721,8 +704,8 @@ static enum txn_vote try_run(struct shard *s, const struct shard_request *q,
     return TXN_YES;
 }
 
-enum txn_vote evaluation_try(struct shard *s, const struct shard_request *q,
-                             struct reply *reply, struct buf *effects)
+enum txn_vote evaluation_try(struct shard *s, const struct shard_request *q, struct reply *reply,
+                             struct buf *effects)
 {
     evaluation_begin(s, q->now);
     enum txn_vote vote = q->dedup.len > 0 ? try_deduplicated(s, q, reply) : TXN_YES;
@@ -748,8 +731,7 @@ static bool reads_too_late(const struct shard *s, enum policy_read read)
  * server had before the restart. */
 static bool calls_stale_function(const struct shard *s, const struct shard_request *q)
 {
-    if (LIKELY(s->config.scripts == NULL || !s->config.scripts->functions_stale))
-        return false;
+    if (LIKELY(s->config.scripts == NULL || !s->config.scripts->functions_stale)) return false;
     for (uint32_t i = 0; i < q->n_commands; i++)
         if (command_is_fcall(q->commands[i])) return true;
     return false;
@@ -763,8 +745,7 @@ static bool is_scan(const struct command *c)
 
 bool evaluation_must_yield(const struct shard *s, const struct shard_request *q)
 {
-    if (LIKELY(s->config.scripts == NULL || !scripts_must_yield(s->config.scripts)))
-        return false;
+    if (LIKELY(s->config.scripts == NULL || !scripts_must_yield(s->config.scripts))) return false;
     for (uint32_t i = 0; i < q->n_commands; i++)
         if (command_is_script(q->commands[i]) || is_scan(q->commands[i])) return true;
     return false;
@@ -796,8 +777,7 @@ static enum shard_refusal may_run(struct shard *s, const struct shard_request *q
 }
 
 static enum shard_refusal run_request(struct shard *s, const struct shard_request *q,
-                                      struct reply *reply,
-                                      struct shard_reply_condition *condition)
+                                      struct reply *reply, struct shard_reply_condition *condition)
 {
     /* After a process pause, requests arrive before the shard's next tick. Advance the
      * time here, or a lease that expired during the pause would still look valid. */
@@ -838,8 +818,8 @@ static enum shard_refusal run_request(struct shard *s, const struct shard_reques
     return SHARD_TAKEN;
 }
 
-enum shard_refusal shard_run(struct shard *s, const struct shard_request *q,
-                             struct reply *reply, struct shard_reply_condition *condition)
+enum shard_refusal shard_run(struct shard *s, const struct shard_request *q, struct reply *reply,
+                             struct shard_reply_condition *condition)
 {
     enum shard_refusal refusal;
     uint32_t attempts = 0;
@@ -878,14 +858,12 @@ void shard_await(struct shard *s, shard_staged_fn *staged, void *ctx)
 static enum shard_refusal watched_may_end(struct shard *s, const struct shard_request *q)
 {
     for (uint32_t i = 0; s->site == NULL && i < q->n_watches; i++)
-        if (evaluation_is_past(s, q->watches[i].key, q->now))
-            return shard_may_write(s, q);
+        if (evaluation_is_past(s, q->watches[i].key, q->now)) return shard_may_write(s, q);
     return SHARD_TAKEN;
 }
 
 enum shard_refusal shard_watch(struct shard *s, const struct shard_request *q,
-                               struct log_index *changes,
-                               struct shard_reply_condition *condition)
+                               struct log_index *changes, struct shard_reply_condition *condition)
 {
     const enum shard_refusal refusal = may_run(s, q);
     if (refusal != SHARD_TAKEN) return refusal;
@@ -918,8 +896,7 @@ uint64_t shard_unchanged(const struct shard *s, struct log_index *change)
 
 void evaluation_mark(struct shard *s, struct log_index applied)
 {
-    if (s->lead_term.v == 0 || s->now.ns < s->moments[1].at.ns + UNCHANGED_MS * MS_NS)
-        return;
+    if (s->lead_term.v == 0 || s->now.ns < s->moments[1].at.ns + UNCHANGED_MS * MS_NS) return;
     s->moments[0] = s->moments[1];
     s->moments[1] = (struct shard_moment){s->now, applied};
 }
@@ -945,8 +922,8 @@ enum shard_refusal shard_propose_effects(struct shard *s, struct bytes effects,
     return SHARD_TAKEN;
 }
 
-enum shard_condition_state shard_reply_condition(
-    const struct shard *s, const struct shard_reply_condition *condition)
+enum shard_condition_state shard_reply_condition(const struct shard *s,
+                                                 const struct shard_reply_condition *condition)
 {
     if (condition->term.v == 0) return CONDITION_MET;
     if (condition->agreed) return acceptor_condition(s, condition);

@@ -11,8 +11,7 @@ enum { STAGED = 200 }; /* The number of changed items at which an entry is compl
 static bool is_due(struct shard *s, struct wall now)
 {
     struct wall first;
-    return !mirror_keeps_expired(s) && store_next_deadline(s->store, &first) &&
-           first.ms < now.ms;
+    return !mirror_keeps_expired(s) && store_next_deadline(s->store, &first) && first.ms < now.ms;
 }
 
 void expiry_sweep_dead(struct shard *s, uint64_t staged_max)
@@ -25,8 +24,7 @@ void expiry_sweep_dead(struct shard *s, uint64_t staged_max)
         /* Copy the key, because the pointer that the store returned is valid only until
          * the next store call. */
         key.at = memcpy(copy, key.at, key.len);
-        shard_emit(s, &(struct effect){
-                          .kind = EFFECT_SWEEP, .flags = EFFECT_SYSTEM, .key = key});
+        shard_emit(s, &(struct effect){.kind = EFFECT_SWEEP, .flags = EFFECT_SYSTEM, .key = key});
         if (s->config.counts != NULL && !store_find_system(s->store, key, &item))
             s->config.counts->swept++;
     }
@@ -70,13 +68,11 @@ bool shard_expire(struct shard *s, struct wall now, struct instant at)
     /* A key expires only when `now` is after its expiry time, so look for expiry times up
      * to 1 ms before `now`. */
     const struct wall due = {mirror_keeps_expired(s) ? 0 : now.ms - 1};
-    if (shard_remembered(s) == 0 && !store_due(s->store, due, &steps, &key))
-        return is_due(s, now);
+    if (shard_remembered(s) == 0 && !store_due(s->store, due, &steps, &key)) return is_due(s, now);
 
     evaluation_begin(s, now);
     uint32_t gone = 0;
-    for (uint32_t n = 0; n < KEYS_PER_ENTRY && store_due(s->store, due, &steps, &key);
-         n += gone) {
+    for (uint32_t n = 0; n < KEYS_PER_ENTRY && store_due(s->store, due, &steps, &key); n += gone) {
         const bool must_stay = txn_has_claimed(s, key) || reshard_is_frozen(s, key);
         gone = must_stay ? 0 : command_expire(&s->view, key, now);
         if (gone == 0) break;

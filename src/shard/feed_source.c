@@ -15,13 +15,12 @@ struct shard_reply_condition shard_feed_barrier(struct shard *s, struct instant 
 }
 
 /* Under ACK async, an ordinary reply condition is met before the commit. */
-enum shard_condition_state shard_feed_barrier_state(
-    const struct shard *s, const struct shard_reply_condition *barrier)
+enum shard_condition_state shard_feed_barrier_state(const struct shard *s,
+                                                    const struct shard_reply_condition *barrier)
 {
     const enum shard_condition_state state = shard_reply_condition(s, barrier);
 
-    return state == CONDITION_MET && s->applied.v < barrier->index.v ? CONDITION_PENDING
-                                                                     : state;
+    return state == CONDITION_MET && s->applied.v < barrier->index.v ? CONDITION_PENDING : state;
 }
 
 void shard_feed_retain(struct shard *s, struct log_index floor)

@@ -8,8 +8,8 @@
  * that are now in its log are applied. */
 struct shard_reply_condition shard_feed_barrier(struct shard *s, struct instant now);
 /* Works like shard_reply_condition() for the result of shard_feed_barrier(). */
-enum shard_condition_state shard_feed_barrier_state(
-    const struct shard *s, const struct shard_reply_condition *barrier);
+enum shard_condition_state shard_feed_barrier_state(const struct shard *s,
+                                                    const struct shard_reply_condition *barrier);
 /* Keeps the log entries after `floor`, which must not be below an index that the replica has
  * already released. 0 ends the retention. */
 void shard_feed_retain(struct shard *s, struct log_index floor);

@@ -48,8 +48,7 @@ bool fetch_delays_request(struct shard *s, const struct shard_request *q)
 void fetch_begin_pages(struct shard *s, const struct shard_request *q)
 {
     store_allow_page_fetch(s->store, q->fetch != NULL && q->n_commands == 1 && !q->exec &&
-                                         !q->claims &&
-                                         !command_is_script(q->commands[0]));
+                                         !q->claims && !command_is_script(q->commands[0]));
 }
 
 bool fetch_end_pages(struct shard *s, const struct shard_request *q)

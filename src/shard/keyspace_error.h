@@ -25,8 +25,7 @@ static inline struct error_keyspace keyspace_error_names(const struct meta_keysp
 
 /* Works like error_format() for the keyspace `k`, which may be NULL. */
 static inline const char *keyspace_error(enum error_code o, const char *command,
-                                         const struct meta_keyspace *k,
-                                         char out[ERROR_FORMAT_MAX])
+                                         const struct meta_keyspace *k, char out[ERROR_FORMAT_MAX])
 {
     return error_format(o, command, keyspace_error_names(k), out);
 }

@@ -16,15 +16,13 @@ static bool may_match_elsewhere(const struct shard *s, const struct key_pattern 
 {
     const struct meta *m = s->config.meta;
 
-    if (s->acceptor != NULL &&
-        (!pattern->has_slot || pattern->slot != s->acceptor->bucket))
+    if (s->acceptor != NULL && (!pattern->has_slot || pattern->slot != s->acceptor->bucket))
         return true;
     if (m == NULL || s->config.bug_lists_part) return false;
     const uint8_t database = meta_group_database(m, s->config.group);
     for (uint32_t k = 0; k < m->n_keyspaces; k++) {
         const struct meta_shard *shard;
-        for (uint32_t i = 0; (shard = meta_shard_of(m, m->keyspaces[k]->id, i)) != NULL;
-             i++)
+        for (uint32_t i = 0; (shard = meta_shard_of(m, m->keyspaces[k]->id, i)) != NULL; i++)
             if (shard->group.v != s->config.group.v &&
                 key_pattern_may_match(pattern, m, database, shard))
                 return true;
@@ -48,8 +46,8 @@ static bool must_wait(struct shard *s)
     return s->refused != SHARD_TAKEN;
 }
 
-enum error_code listing_check(void *ctx, const struct bytes *glob,
-                              struct key_place *begin, struct key_place *end)
+enum error_code listing_check(void *ctx, const struct bytes *glob, struct key_place *begin,
+                              struct key_place *end)
 {
     struct shard *s = ctx;
     struct key_pattern pattern;

@@ -29,8 +29,7 @@ void log_reader_free(struct log_reader *r);
 /* Gets the effects of the entry r->next, which must exist. They are valid until the log or
  * the reader changes, and are empty for an entry that is no command. Returns false if the
  * entry must be loaded first. */
-MUST_USE bool log_reader_peek(struct log_reader *r, const struct raft *raft,
-                              struct bytes *payload);
+MUST_USE bool log_reader_peek(struct log_reader *r, const struct raft *raft, struct bytes *payload);
 /* Continues with the following entry. */
 void log_reader_advance(struct log_reader *r);
 /* Returns true once for each time that the caller must read entries from r->next on with

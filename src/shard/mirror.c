@@ -22,15 +22,14 @@ static struct effect put_effect(struct bytes key, struct bytes value, bool exist
 
 static enum write_record record_find(struct shard *s, struct item *item)
 {
-    if (!store_find_system(s->store, (struct bytes){record_key, 1}, item))
-        return RECORD_ABSENT;
+    if (!store_find_system(s->store, (struct bytes){record_key, 1}, item)) return RECORD_ABSENT;
     return bytes_equal(item->value, BYTES_OF("\1")) ? RECORD_WRITTEN : RECORD_UNWRITTEN;
 }
 
 static struct effect record_effect(bool written, bool exists)
 {
-    return put_effect((struct bytes){record_key, 1},
-                      written ? BYTES_OF("\1") : BYTES_OF("\0"), exists);
+    return put_effect((struct bytes){record_key, 1}, written ? BYTES_OF("\1") : BYTES_OF("\0"),
+                      exists);
 }
 
 /* Logs the write record in an entry of its own. As part of a cross-shard transaction, two
@@ -42,8 +41,7 @@ static enum shard_refusal record_create(struct shard *s)
     struct shard_reply_condition condition;
 
     effect_encode(&effects, &e);
-    const enum shard_refusal refusal = shard_propose_effects(s, buf_bytes(&effects),
-                                                             &condition);
+    const enum shard_refusal refusal = shard_propose_effects(s, buf_bytes(&effects), &condition);
     buf_free(&effects);
     s->untracked_term.v = 0;
     return refusal;
@@ -51,11 +49,9 @@ static enum shard_refusal record_create(struct shard *s)
 
 /* Returns whether the shard has no write record, or a committed record of a client's write.
  * An uncommitted record may still be undone. */
-static bool is_final(const struct shard *s, enum write_record record,
-                     const struct item *item)
+static bool is_final(const struct shard *s, enum write_record record, const struct item *item)
 {
-    return record == RECORD_ABSENT ||
-           (record == RECORD_WRITTEN && item->change.v <= s->applied.v);
+    return record == RECORD_ABSENT || (record == RECORD_WRITTEN && item->change.v <= s->applied.v);
 }
 
 bool mirror_tracks_writes(struct shard *s)
@@ -72,11 +68,9 @@ bool mirror_awaits_commit(struct shard *s)
 {
     struct item item;
 
-    if (s->site != NULL || s->acceptor != NULL || s->config.mirror_bugs.acks_early)
-        return false;
+    if (s->site != NULL || s->acceptor != NULL || s->config.mirror_bugs.acks_early) return false;
     if (s->limit.mirror) return true;
-    return s->untracked_term.v != s->lead_term.v &&
-           !is_final(s, record_find(s, &item), &item);
+    return s->untracked_term.v != s->lead_term.v && !is_final(s, record_find(s, &item), &item);
 }
 
 static bool has_write(const struct shard_request *q, bool counts_scripts)
@@ -109,8 +103,7 @@ bool mirror_was_written(struct shard *s)
     struct item item;
     const enum write_record record = record_find(s, &item);
 
-    return record == RECORD_WRITTEN ||
-           (record == RECORD_ABSENT && store_count(s->store) > 0);
+    return record == RECORD_WRITTEN || (record == RECORD_ABSENT && store_count(s->store) > 0);
 }
 
 void mirror_set_write_record(struct shard *s, bool is_written)

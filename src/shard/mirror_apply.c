@@ -12,8 +12,7 @@
 
 enum { CONTACT_BYTES = 2 * sizeof(uint64_t) };
 
-static struct bytes item_key(uint8_t out[SYSTEM_KEY_MAX], struct bytes name,
-                             bool of_contact)
+static struct bytes item_key(uint8_t out[SYSTEM_KEY_MAX], struct bytes name, bool of_contact)
 {
     check(name.len + 2 <= SYSTEM_KEY_MAX);
     out[0] = SYSTEM_MIRROR;
@@ -54,10 +53,8 @@ static enum error_code refusal_of_key(struct shard *s, struct bytes key)
 {
     const struct meta *m = s->config.meta;
 
-    if (m != NULL && !meta_group_has(m, s->config.group, key))
-        return ERROR_EFFECTS_FOREIGN;
-    return close_refuses_key(s, key, true) || reshard_is_frozen(s, key) ? ERROR_CLOSED
-                                                                        : ERROR_NONE;
+    if (m != NULL && !meta_group_has(m, s->config.group, key)) return ERROR_EFFECTS_FOREIGN;
+    return close_refuses_key(s, key, true) || reshard_is_frozen(s, key) ? ERROR_CLOSED : ERROR_NONE;
 }
 
 static enum error_code key_refusal(void *ctx, const struct effect *e)
@@ -65,8 +62,7 @@ static enum error_code key_refusal(void *ctx, const struct effect *e)
     struct shard *s = ctx;
     struct shard_seal seal;
 
-    if (e->kind == EFFECT_WIPE)
-        return shard_reshard_seal(s, &seal) ? ERROR_CLOSED : ERROR_NONE;
+    if (e->kind == EFFECT_WIPE) return shard_reshard_seal(s, &seal) ? ERROR_CLOSED : ERROR_NONE;
     const enum error_code refusal = refusal_of_key(s, e->key);
     if (refusal != ERROR_NONE || e->kind != EFFECT_RENAME) return refusal;
     if (source_will_separate(s, e->key, e->value)) return ERROR_CLOSED;
@@ -85,18 +81,15 @@ static void put_item(struct shard *s, struct bytes key, struct bytes value)
                                    .value = value});
 }
 
-static void put_progress(struct shard *s, const struct command_call *call,
-                         int64_t source_ms)
+static void put_progress(struct shard *s, const struct command_call *call, int64_t source_ms)
 {
     const bool lags = source_ms > 0 && source_ms < call->now.ms;
     uint8_t key[SYSTEM_KEY_MAX], contact[CONTACT_BYTES];
 
     put_item(s, item_key(key, call->args[2], false), call->args[4]);
     store_u64le(contact, (uint64_t)call->now.ms);
-    store_u64le(contact + sizeof(uint64_t),
-                lags ? (uint64_t)(call->now.ms - source_ms) : 0);
-    put_item(s, item_key(key, call->args[2], true),
-             (struct bytes){contact, sizeof contact});
+    store_u64le(contact + sizeof(uint64_t), lags ? (uint64_t)(call->now.ms - source_ms) : 0);
+    put_item(s, item_key(key, call->args[2], true), (struct bytes){contact, sizeof contact});
 }
 
 static enum error_code cursor_refusal(struct shard *s, const struct command_call *call)
@@ -107,8 +100,7 @@ static enum error_code cursor_refusal(struct shard *s, const struct command_call
 
     if (!bytes_equal(call->args[2], own_name(s, name))) return ERROR_CURSOR_NAME;
     if (call->args[4].len > MIRROR_CURSOR_MAX) return ERROR_POSITION_SIZE;
-    const bool found = store_find_system(s->store, item_key(key, call->args[2], false),
-                                         &item);
+    const bool found = store_find_system(s->store, item_key(key, call->args[2], false), &item);
     evaluation_saw(s, found, &item);
     return bytes_equal(found ? item.value : BYTES_OF(""), call->args[3]) ||
                    s->config.mirror_bugs.ignores_cursor
@@ -125,8 +117,7 @@ static enum error_code apply(struct shard *s, const struct command_call *call)
     if (call->n_args == 7 && !parse_i64(call->args[6], &source_ms)) return ERROR_NOT_INT;
     enum error_code refusal = cursor_refusal(s, call);
     if (refusal == ERROR_NONE)
-        refusal = bulk_refusal(call, call->args[2],
-                               (struct bulk_size){.bytes = call->args[5].len});
+        refusal = bulk_refusal(call, call->args[2], (struct bulk_size){.bytes = call->args[5].len});
     if (refusal == ERROR_NONE) refusal = mirror_effects_emit(&effects, call->args[5]);
     if (refusal != ERROR_NONE) return refusal;
     if (effects.has_wiped) mirror_set_write_record(s, false);
@@ -140,8 +131,7 @@ void mirror_apply(struct shard *s, const struct command_call *call)
     s->lent = NULL;
     /* The request does not name its keys, so it waits for every prepared transaction. */
     if (txn_meets_any_write(s)) s->refused = SHARD_CLAIMED;
-    const enum error_code refusal = s->refused != SHARD_TAKEN ? ERROR_CLAIMED
-                                                              : apply(s, call);
+    const enum error_code refusal = s->refused != SHARD_TAKEN ? ERROR_CLAIMED : apply(s, call);
     *call->stopped = refusal != ERROR_NONE;
     if (refusal != ERROR_NONE)
         shard_reply_error(s, call->reply, refusal, NULL);
@@ -182,13 +172,11 @@ struct mirror_progress shard_mirror_progress(struct shard *s, struct wall now)
          store_walk(s->store, from, skip, &at, &key, &item) && key.at[0] == SYSTEM_MIRROR;
          from = at) {
         skip = at.v == from.v ? skip + 1 : 1;
-        const uint32_t n = mirror_cursor_name_shards(
-            (struct bytes){key.at + 1, key.len - 1});
+        const uint32_t n = mirror_cursor_name_shards((struct bytes){key.at + 1, key.len - 1});
         const bool is_current = n == count_shards(s);
         if (n == 0 || key.len > sizeof name || item.value.len == 0) continue;
         if (!is_current && progress.state == MIRROR_SNAPSHOT) continue;
-        progress.state = mirror_cursor_is_partial(item.value) ? MIRROR_SNAPSHOT
-                                                              : MIRROR_FOLLOWING;
+        progress.state = mirror_cursor_is_partial(item.value) ? MIRROR_SNAPSHOT : MIRROR_FOLLOWING;
         name_len = key.len - 1;
         memcpy(name, key.at + 1, name_len);
         if (is_current) break;
@@ -206,8 +194,7 @@ void mirror_reply_status(struct shard *s, const struct command_call *call)
     char name[MIRROR_NAME_MAX];
     uint8_t key[SYSTEM_KEY_MAX];
     struct item item;
-    const bool found = store_find_system(s->store,
-                                         item_key(key, own_name(s, name), false), &item);
+    const bool found = store_find_system(s->store, item_key(key, own_name(s, name), false), &item);
 
     evaluation_saw(s, false, NULL);
     reply_map(r, PAIRS);

@@ -124,8 +124,7 @@ void notifications_sweep(struct notifications *n, struct wall now)
 {
     struct heap_node *due;
 
-    while ((due = heap_min(&n->lapses_due)) != NULL &&
-           (!n->tracked || (int64_t)due->key < now.ms))
+    while ((due = heap_min(&n->lapses_due)) != NULL && (!n->tracked || (int64_t)due->key < now.ms))
         lapse_end(n, due);
     if (n->changed.len == 0 && n->changed.cap > KEPT_BYTES) buf_free(&n->changed);
     if (n->events.out.cap + n->events.changes.cap + n->events.keys.cap > KEPT_BYTES)
@@ -140,8 +139,7 @@ void notifications_site_expired(struct shard *s, struct bytes key)
 {
     const struct effect e = {.kind = EFFECT_CLEAR, .flags = EFFECT_EXPIRED, .key = key};
 
-    if (s->events != NULL && s->site->ids[0].v == s->config.self.v)
-        event_effect(s->events, &e);
+    if (s->events != NULL && s->site->ids[0].v == s->config.self.v) event_effect(s->events, &e);
 }
 
 /* The header that precedes one request's events in shard.held_events. */
@@ -180,9 +178,8 @@ static enum shard_condition_state fate_of(const struct shard *s, const struct he
         return acceptor_condition(s, &(struct shard_reply_condition){.round = h->ticket});
     if (h->entry.index.v > s->applied.v)
         return s->applied_term.v > h->entry.term.v ? CONDITION_LOST : CONDITION_PENDING;
-    return s->site != NULL || shard_position(s, &h->entry) == POSITION_HERE
-               ? CONDITION_MET
-               : CONDITION_LOST;
+    return s->site != NULL || shard_position(s, &h->entry) == POSITION_HERE ? CONDITION_MET
+                                                                            : CONDITION_LOST;
 }
 
 bool shard_holds_events(const struct shard *s)

@@ -18,15 +18,13 @@ static bool is_lost(const struct shard *s, const struct shard_position *p)
     const struct meta *m = s->config.meta;
     struct causal_site other;
 
-    if (writer.v != s->config.self.v && (m == NULL || !meta_was_removed(m, writer)))
-        return false;
+    if (writer.v != s->config.self.v && (m == NULL || !meta_was_removed(m, writer))) return false;
     for (uint32_t i = 0; causal_site(s->site->causal, i, s->now, &other); i++)
         if (!other.up || !other.follows) return false;
     return site_copies(s, p) == 0;
 }
 
-enum shard_position_state site_position_state(const struct shard *s,
-                                              const struct shard_position *p)
+enum shard_position_state site_position_state(const struct shard *s, const struct shard_position *p)
 {
     const struct dot dot = {p->term.v, p->index.v};
 
@@ -37,8 +35,7 @@ enum shard_position_state site_position_state(const struct shard *s,
 void shard_cover_reply(struct shard *s, const struct shard_position *seen, bool log_full,
                        struct shard_reply_condition *condition)
 {
-    if (s->site == NULL || condition->saw.v == 0 ||
-        (condition->wrote && condition->index.v != 0))
+    if (s->site == NULL || condition->saw.v == 0 || (condition->wrote && condition->index.v != 0))
         return;
 
     /* By default the position sent with the reply names this replica's own last durable
@@ -74,8 +71,8 @@ static bool acceptor_has_logged(const struct shard *s, const struct shard_positi
     return ballot_compare(paxos_on_disk(s->acceptor->core, bucket), write) >= 0;
 }
 
-enum shard_position_state shard_logged(const struct shard *s,
-                                       const struct shard_position *p, struct lsn *end)
+enum shard_position_state shard_logged(const struct shard *s, const struct shard_position *p,
+                                       struct lsn *end)
 {
     const struct raft_info info = shard_status(s);
     bool logged;
@@ -84,8 +81,7 @@ enum shard_position_state shard_logged(const struct shard *s,
     if (s->acceptor != NULL) {
         logged = acceptor_has_logged(s, p);
     } else if (s->site != NULL) {
-        logged = vector_of(causal_durable_vector(s->site->causal), p->term.v) >=
-                 p->index.v;
+        logged = vector_of(causal_durable_vector(s->site->causal), p->term.v) >= p->index.v;
     } else {
         const enum shard_position_state state = shard_position(s, p);
         if (state != POSITION_HERE) return state;
@@ -112,8 +108,7 @@ struct shard_position shard_position_at(const struct shard *s, struct log_index 
 
 /* A leader compares the position with the whole log, and a follower with the entries that
  * reads can see. Two entries with the same index and term are identical [RAFT 5.3]. */
-enum shard_position_state shard_position(const struct shard *s,
-                                         const struct shard_position *p)
+enum shard_position_state shard_position(const struct shard *s, const struct shard_position *p)
 {
     if (p->index.v == 0) return POSITION_HERE;
     if (s->site != NULL) return site_position_state(s, p);

@@ -29,5 +29,5 @@ void shard_cover_reply(struct shard *s, const struct shard_position *seen, bool 
 /* Returns POSITION_HERE if the write at `p` has been written to this replica's
  * write-ahead log. The write is then on disk as soon as that log is synced up to
  * `*end`. */
-enum shard_position_state shard_logged(const struct shard *s,
-                                       const struct shard_position *p, struct lsn *end);
+enum shard_position_state shard_logged(const struct shard *s, const struct shard_position *p,
+                                       struct lsn *end);

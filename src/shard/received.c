@@ -80,8 +80,8 @@ static bool stage(struct shard *s, const struct raft_entry *entry)
  * same as for a leader's uncommitted entries. */
 static bool may_stage(const struct shard *s)
 {
-    return s->received.waits.v <= s->applied.v && !s->install.active &&
-           !shard_is_halted(s) && s->received.upto.v < s->applied.v + AHEAD_MAX &&
+    return s->received.waits.v <= s->applied.v && !s->install.active && !shard_is_halted(s) &&
+           s->received.upto.v < s->applied.v + AHEAD_MAX &&
            s->received.bytes < s->config.raft.uncommitted_bytes_max;
 }
 
@@ -97,8 +97,7 @@ void shard_show(struct shard *s, enum policy_read read)
         return;
     }
     s->received.upto = shard_shown(s);
-    for (uint32_t work = 0;
-         s->received.upto.v < last.v && work < AHEAD_MAX && may_stage(s);) {
+    for (uint32_t work = 0; s->received.upto.v < last.v && work < AHEAD_MAX && may_stage(s);) {
         const struct log_index next = {s->received.upto.v + 1};
         const bool there = raft_entry_at(s->raft, next, &entry);
         check(there);

@@ -84,15 +84,13 @@ const char *integrity_problem(enum integrity_state state)
 
 bool shard_is_stranded(const struct shard *s)
 {
-    return s->site != NULL && shard_is_corrupt(s) &&
-           causal_must_send_state(s->site->causal);
+    return s->site != NULL && shard_is_corrupt(s) && causal_must_send_state(s->site->causal);
 }
 
 const char *shard_integrity_problem(const struct shard *s)
 {
     if (!shard_is_stranded(s)) return integrity_problem(shard_integrity(s));
-    return shard_is_halted(s) ? HALTED_TEXT INTEGRITY_STRANDED
-                              : CORRUPT_TEXT INTEGRITY_STRANDED;
+    return shard_is_halted(s) ? HALTED_TEXT INTEGRITY_STRANDED : CORRUPT_TEXT INTEGRITY_STRANDED;
 }
 
 void shard_set_survivor_state(struct shard *s, enum integrity_state state)
@@ -235,8 +233,7 @@ bool repair_delays_checkpoint(const struct shard *s)
 
 static void freeze_at_index(struct shard *s, struct shard_repair *r)
 {
-    if (s->applied.v < r->index.v || shard_is_applying(s) || store_is_frozen(s->store))
-        return;
+    if (s->applied.v < r->index.v || shard_is_applying(s) || store_is_frozen(s->store)) return;
     checkpoint_freeze(s);
     r->index = s->applied;
     r->step = STEP_CHECKPOINTS;

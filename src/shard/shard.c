@@ -118,8 +118,7 @@ static void raft_recreate(struct shard *s, const struct raft_start *start)
     s->raft = raft_new(&s->config.raft, start);
 }
 
-void shard_found(struct shard *s, const struct raft_config *config, uint32_t epoch,
-                 bool first)
+void shard_found(struct shard *s, const struct raft_config *config, uint32_t epoch, bool first)
 {
     /* A new group starts as if it had a checkpoint at log index 1. A base index (the
      * index of the checkpoint) of 0 therefore always means an empty replica. */
@@ -279,8 +278,7 @@ static struct raft_event event_of(struct shard *s, enum raft_event_kind kind)
      * it first, because the event may append to the log. */
     evaluation_close(s);
     /* A partly applied MODE multi entry has reserved the next log index. */
-    if (s->site != NULL &&
-        (kind == RAFT_CHANGE || kind == RAFT_EPOCH || kind == RAFT_DECREE))
+    if (s->site != NULL && (kind == RAFT_CHANGE || kind == RAFT_EPOCH || kind == RAFT_DECREE))
         site_finish_entry(s);
     return (struct raft_event){.kind = kind, .now = s->now};
 }
@@ -301,8 +299,8 @@ bool shard_receive(struct shard *s, const struct raft_msg *m, struct instant now
     return m->kind != RAFT_SNAPSHOT_REPLY || transfer_reply(s, m);
 }
 
-static bool on_peer_event(struct shard *s, enum raft_event_kind kind,
-                          struct server_id peer, struct instant now)
+static bool on_peer_event(struct shard *s, enum raft_event_kind kind, struct server_id peer,
+                          struct instant now)
 {
     s->now = now;
     if (s->site != NULL) {
@@ -403,8 +401,7 @@ void shard_loaded(struct shard *s, const struct wal_read_done *done, struct inst
     raft_step(s->raft, &ev);
 }
 
-void shard_change_config(struct shard *s, const struct raft_config *next,
-                         struct instant now)
+void shard_change_config(struct shard *s, const struct raft_config *next, struct instant now)
 {
     s->now = now;
     if (lock_carry_delays_change(s, next)) return;
@@ -580,8 +577,7 @@ static void write_log(struct shard *s, const struct raft_out *r, struct wal *wal
         s->logged_commit.v = r->state.trust == RAFT_TRUST_WHOLE ? r->state.commit.v : 0;
         s->logged_commit_at = lsn;
     }
-    const bool is_lazy = r->lazy &&
-                         !reshard_needs_sync(s, r->append_from, r->append_upto);
+    const bool is_lazy = r->lazy && !reshard_needs_sync(s, r->append_from, r->append_upto);
     for (uint64_t i = r->append_from.v; i != 0 && i <= r->append_upto.v; i++) {
         struct raft_entry e;
         const bool there = raft_entry_at(s->raft, (struct log_index){i}, &e);
@@ -607,8 +603,7 @@ static void write_log(struct shard *s, const struct raft_out *r, struct wal *wal
 static void release_messages(struct shard *s, struct shard_out *out)
 {
     if (s->out_cap < s->n_held) {
-        s->out_msgs = mem_resize(s->config.mem, s->out_msgs,
-                                 s->out_cap * sizeof *s->out_msgs,
+        s->out_msgs = mem_resize(s->config.mem, s->out_msgs, s->out_cap * sizeof *s->out_msgs,
                                  s->held_cap * sizeof *s->out_msgs);
         s->out_cap = s->held_cap;
     }
@@ -637,13 +632,11 @@ static void take_rounds(struct shard *s, const struct raft_out *r)
         }
         if (s->n_rounds == s->rounds_cap) {
             const uint32_t cap = s->rounds_cap == 0 ? 4 : 2 * s->rounds_cap;
-            s->rounds = mem_resize(s->config.mem, s->rounds,
-                                   s->rounds_cap * sizeof *s->rounds,
+            s->rounds = mem_resize(s->config.mem, s->rounds, s->rounds_cap * sizeof *s->rounds,
                                    cap * sizeof *s->rounds);
             s->rounds_cap = cap;
         }
-        s->rounds[s->n_rounds++] = (struct shard_round){r->reads[i].round,
-                                                        r->reads[i].index};
+        s->rounds[s->n_rounds++] = (struct shard_round){r->reads[i].round, r->reads[i].index};
     }
 }
 
@@ -694,8 +687,8 @@ void shard_take_discarded(struct shard *s, struct shard_out *out)
     pass_discarded(&r, out);
 }
 
-void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
-                         struct wall wall, struct shard_out *out)
+void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now, struct wall wall,
+                         struct shard_out *out)
 {
     s->now = now;
     s->wall = wall;
@@ -871,8 +864,7 @@ void shard_verify(const struct shard *s)
     check(s->lead_term.v == 0 || s->received.upto.v == 0);
     /* The store has uncommitted changes only on a leader, or on a follower that shows
      * uncommitted entries to reads (S2 in shard_state.h). */
-    check(s->lead_term.v != 0 || s->received.upto.v > s->applied.v ||
-          !store_has_staged(s->store));
+    check(s->lead_term.v != 0 || s->received.upto.v > s->applied.v || !store_has_staged(s->store));
     /* Each pending batch of log writes is newer than the last durable batch (S3 in
      * shard_state.h). */
     for (uint32_t i = 0; i < s->n_pending; i++)

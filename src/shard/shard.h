@@ -186,7 +186,7 @@ struct shard_counts {
     /* Bytes of snapshots and range summaries that were sent and received, and bytes of
      * snapshots that were copied from the replica's old data (catch_up/ranges.h). */
     uint64_t snapshot_bytes_sent, snapshot_bytes_received, snapshot_bytes_reused;
-    uint64_t snapshot_fallbacks; /* Differential snapshots that failed verification. */
+    uint64_t snapshot_fallbacks;      /* Differential snapshots that failed verification. */
     uint64_t conflicts[CONFLICT_END]; /* MODE multi conflicts, by conflict policy. */
     struct paxos_counts paxos;
     /* Elections that these replicas started, and new terms with a leader that they saw.
@@ -251,12 +251,12 @@ struct shard_config {
     uint32_t snapshot_small_bytes;
     /* Bug: the sender of a snapshot treats a range that differs as unchanged. */
     bool bug_range_same;
-    bool bug_range_resent;  /* Bug: the sender of a snapshot sends unchanged ranges. */
-    uint32_t dedup_max;     /* Maximum number of remembered request ids. */
-    uint64_t dedup_keep_ns; /* Minimum time that a request id is remembered. */
+    bool bug_range_resent;       /* Bug: the sender of a snapshot sends unchanged ranges. */
+    uint32_t dedup_max;          /* Maximum number of remembered request ids. */
+    uint64_t dedup_keep_ns;      /* Minimum time that a request id is remembered. */
     struct causal_config causal; /* Timeouts and limits for MODE multi. */
     struct paxos_config paxos;   /* Timeouts for MODE paxos. */
-    int64_t clock_skew_ms; /* Assumed maximum difference between two servers' clocks. */
+    int64_t clock_skew_ms;       /* Assumed maximum difference between two servers' clocks. */
     /* The bug fields are deliberate bugs for the simulator. All are false in
      * production. */
     bool bug_once_unlogged; /* Bug: request ids are remembered only by the leader. */
@@ -319,8 +319,7 @@ struct shard *shard_new(const struct shard_config *config, struct instant now);
  * In MODE multi each replica has a local group of which it is the only voter. There,
  * `first` means that the other replicas have no data either. Otherwise the replica must
  * catch up before serving. */
-void shard_found(struct shard *s, const struct raft_config *config, uint32_t epoch,
-                 bool first);
+void shard_found(struct shard *s, const struct raft_config *config, uint32_t epoch, bool first);
 /* Replays one WAL record of this group during startup. */
 void shard_restore(struct shard *s, const struct wal_record *record);
 /* Marks the replica as needing repair because its log may lack entries
@@ -451,10 +450,8 @@ struct shard_watch {
 /* Evaluates a request on the leader's newest state. Appends the replies to `reply` and
  * sets the `condition` for sending them. Any result other than SHARD_TAKEN means that
  * nothing was changed or appended. */
-MUST_USE enum shard_refusal shard_run(struct shard *s,
-                                      const struct shard_request *request,
-                                      struct reply *reply,
-                                      struct shard_reply_condition *condition);
+MUST_USE enum shard_refusal shard_run(struct shard *s, const struct shard_request *request,
+                                      struct reply *reply, struct shard_reply_condition *condition);
 /* Returns SHARD_TAKEN if the shard would accept `request` as a write now, and otherwise
  * the reason for refusing it. The request's keys are not checked. */
 MUST_USE enum shard_refusal shard_may_write(const struct shard *s,
@@ -493,16 +490,14 @@ MUST_USE bool shard_freed(struct shard *s, uint64_t *what);
  * ignored. */
 void shard_wants_no_more(struct shard *s, uint64_t ticket);
 /* Returns the WAIT argument of a LOCK ACQUIRE command in ms, or 0 for other commands. */
-uint64_t shard_patience(const struct command *command, const struct bytes *args,
-                        uint32_t n_args);
+uint64_t shard_patience(const struct command *command, const struct bytes *args, uint32_t n_args);
 /* Returns the number of held locks. Only the leader tracks this number. */
 uint64_t shard_locks(const struct shard *s);
 
 /* ---- blocking commands on the leader (src/route/blocking/waiters.h) ---- */
 /* Returns the refusal that shard_run() would give if the request's keys cannot be
  * accessed now, otherwise SHARD_TAKEN. Evaluates nothing. */
-MUST_USE enum shard_refusal shard_may_run(struct shard *s,
-                                          const struct shard_request *request);
+MUST_USE enum shard_refusal shard_may_run(struct shard *s, const struct shard_request *request);
 /* Returns a read-only view of the leader's data, valid until the next call on the shard.
  * The view may contain uncommitted data, which must not be sent to a client. */
 const struct view *shard_view(struct shard *s, struct wall now);
@@ -540,8 +535,7 @@ bool shard_sees_deadline(struct shard *s, const struct shard_request *request);
  * its last change in `changes`, or 0 if the key is absent. request->position is the
  * position that the client's earlier WATCH commands saw. If a failover has discarded that
  * position, every result is SHARD_CHANGE_NEVER. */
-MUST_USE enum shard_refusal shard_watch(struct shard *s,
-                                        const struct shard_request *request,
+MUST_USE enum shard_refusal shard_watch(struct shard *s, const struct shard_request *request,
                                         struct log_index *changes,
                                         struct shard_reply_condition *condition);
 /* Returns, in ns, a lower bound on how long a key has been unchanged and free of
@@ -550,11 +544,11 @@ MUST_USE enum shard_refusal shard_watch(struct shard *s,
 uint64_t shard_unchanged(const struct shard *s, struct log_index *change);
 /* Proposes already encoded effects as one entry on the leader, for example changes of the
  * cluster metadata. */
-MUST_USE enum shard_refusal shard_propose_effects(
-    struct shard *s, struct bytes effects, struct shard_reply_condition *condition);
+MUST_USE enum shard_refusal shard_propose_effects(struct shard *s, struct bytes effects,
+                                                  struct shard_reply_condition *condition);
 /* Returns whether a reply condition is met, is still pending, or can never be met. */
-enum shard_condition_state shard_reply_condition(
-    const struct shard *s, const struct shard_reply_condition *condition);
+enum shard_condition_state shard_reply_condition(const struct shard *s,
+                                                 const struct shard_reply_condition *condition);
 /* Releases a reply condition that the caller no longer waits for. */
 void shard_condition_end(struct shard *s, const struct shard_reply_condition *condition);
 
@@ -563,8 +557,7 @@ void shard_condition_end(struct shard *s, const struct shard_reply_condition *co
 struct shard_position shard_position_at(const struct shard *s, struct log_index index);
 /* Returns whether this replica has reached a position, may still reach it, or never
  * will. */
-enum shard_position_state shard_position(const struct shard *s,
-                                         const struct shard_position *p);
+enum shard_position_state shard_position(const struct shard *s, const struct shard_position *p);
 
 /* ---- closed prefixes (close.c) ----
  *
@@ -595,12 +588,12 @@ bool shard_closed(struct shard *s, struct bytes name, struct shard_closed *out);
 /* Iterates over the key prefixes that the shard refuses, and returns false at the end.
  * Start with `place` and `skip` set to 0, and do not call shard_close() during the
  * iteration. `name` is valid until the next call. */
-bool shard_closed_next(struct shard *s, struct key_place *place, uint32_t *skip,
-                       struct bytes *name, struct shard_closed *out);
+bool shard_closed_next(struct shard *s, struct key_place *place, uint32_t *skip, struct bytes *name,
+                       struct shard_closed *out);
 /* Logs one entry that makes the shard refuse keys with the prefix `name`, or serve them
  * again if `level` is CLOSING_NOT. */
-MUST_USE enum shard_refusal shard_close(struct shard *s, struct bytes name,
-                                        uint32_t keyspace, enum shard_closing level);
+MUST_USE enum shard_refusal shard_close(struct shard *s, struct bytes name, uint32_t keyspace,
+                                        enum shard_closing level);
 
 /* Progress of shard_count_prefix(). Zero the struct before the first call. */
 struct shard_count {
@@ -611,8 +604,8 @@ struct shard_count {
 };
 /* Continues to count the keys with the prefix `name`, including uncommitted ones. One
  * call visits about `steps` keys. */
-void shard_count_prefix(struct shard *s, struct bytes name, struct wall now,
-                        uint32_t steps, struct shard_count *c);
+void shard_count_prefix(struct shard *s, struct bytes name, struct wall now, uint32_t steps,
+                        struct shard_count *c);
 
 /* Asks the leader for its commit index (Raft ReadIndex), and returns the number of this
  * round for shard_round_done(). Call this on a follower. */
@@ -653,8 +646,7 @@ struct shard_position shard_session(struct shard *s);
 /* Sets the list of a MODE multi shard's replicas, including this one, and the list's
  * version. The call may be repeated with the same list. A leaving server stays on the
  * list until no replica needs its writes. */
-void shard_sites(struct shard *s, uint64_t version, const struct server_id *ids,
-                 uint32_t n);
+void shard_sites(struct shard *s, uint64_t version, const struct server_id *ids, uint32_t n);
 /* Returns whether this MODE multi replica has received all writes of the leaving server
  * `leaver`, and `leaver` accepts no new writes. */
 bool shard_has_all_of(const struct shard *s, struct server_id leaver);
@@ -667,8 +659,7 @@ bool shard_sites_ready(const struct shard *s, const struct server_id *ids, uint3
  * the message is malformed. `has_room` says whether the WAL and memory have space for
  * other servers' writes. */
 MUST_USE bool shard_hear(struct shard *s, struct server_id from, struct bytes body,
-                         struct block *block, bool has_room, struct instant now,
-                         struct wall wall);
+                         struct block *block, bool has_room, struct instant now, struct wall wall);
 
 /* Gets the replication status of the i-th other replica of a MODE multi shard. Returns
  * false if there is no such replica. */
@@ -693,8 +684,7 @@ struct shard_site_info {
 };
 /* Returns this MODE multi replica's tombstone and conflict statistics. Stops counting the
  * keys that await removal at `count_most`. */
-struct shard_site_info shard_site_info(struct shard *s, struct wall now,
-                                       uint64_t count_most);
+struct shard_site_info shard_site_info(struct shard *s, struct wall now, uint64_t count_most);
 
 /* ---- MODE paxos acceptors (paxos/acceptor.h) ---- */
 /* Returns whether the replica belongs to a MODE paxos shard. */
@@ -704,15 +694,14 @@ bool shard_is_acceptor(const struct shard *s);
 bool shard_prefetch(struct shard *s, struct bytes key, struct instant now);
 /* Sets the Paxos members. During a membership change a quorum also needs a majority of
  * `old`. */
-void shard_members(struct shard *s, uint64_t epoch, const struct server_id *ids,
-                   uint32_t n, const struct server_id *old, uint32_t n_old);
+void shard_members(struct shard *s, uint64_t epoch, const struct server_id *ids, uint32_t n,
+                   const struct server_id *old, uint32_t n_old);
 /* These two functions call paxos_pause() and paxos_has_pending_writes(). */
 bool shard_pause_writes(struct shard *s, uint64_t epoch, bool has_old);
 bool shard_has_pending_writes(const struct shard *s);
 /* Stores the current members in `ids` and returns their number. Returns 0 during a
  * membership change. */
-uint32_t shard_members_now(const struct shard *s,
-                           struct server_id ids[PAXOS_MEMBERS_MAX]);
+uint32_t shard_members_now(const struct shard *s, struct server_id ids[PAXOS_MEMBERS_MAX]);
 /* Returns the acceptor's Paxos status and counters. */
 struct paxos_info shard_agreement(const struct shard *s, struct instant now);
 /* Returns whether this replica has every write that was acknowledged before `since`. If
@@ -753,8 +742,7 @@ uint64_t shard_remembered(const struct shard *s);
 /* Returns the error for a client's write to a mirror or an import's write to another shard
  * (mirror.h), or ERROR_NONE. A client's script may run in a mirror, where its write
  * commands fail. */
-enum error_code shard_mirror_refusal(const struct shard *s,
-                                     const struct shard_request *q);
+enum error_code shard_mirror_refusal(const struct shard *s, const struct shard_request *q);
 /* Returns whether a background job of the storage engine, such as a checkpoint, is
  * running for this shard. */
 bool shard_busy(const struct shard *s);
@@ -778,8 +766,7 @@ bool shard_wake(struct shard *s, struct server_id leader, struct instant now);
  * serve reads then. */
 bool shard_is_applying(const struct shard *s);
 /* Moves the timeouts that wait for server `busy` by `ns`. See raft_excuse(). */
-void shard_excuse(struct shard *s, struct server_id busy, uint64_t ns,
-                  struct instant now);
+void shard_excuse(struct shard *s, struct server_id busy, uint64_t ns, struct instant now);
 /* Reports that the WAL is synced up to `durable` and written up to `written`. `alive`
  * means that the disk has made progress since the last call, possibly only for other
  * shards. */
@@ -796,8 +783,7 @@ void shard_loaded(struct shard *s, const struct wal_read_done *done, struct inst
 /* Requests a membership change. If the change removes this leader, the leader first logs
  * the locks' remaining times (txn/lock_carry.c), and shard_status() reports
  * `transferring` meanwhile. The caller must then request the change again. */
-void shard_change_config(struct shard *s, const struct raft_config *next,
-                         struct instant now);
+void shard_change_config(struct shard *s, const struct raft_config *next, struct instant now);
 /* Transfers leadership to `to` after logging the locks' remaining times. If `to` is 0,
  * the most up-to-date voter is chosen. */
 void shard_transfer(struct shard *s, struct server_id to, struct instant now);
@@ -836,9 +822,8 @@ struct shard_catch_up {
  * entries between the two indexes is unknown. */
 struct log_comparison {
     struct log_index held_upto; /* The shard has the entries up to this index. */
-    struct log_index
-        lost_from; /* The entries from this index on are lost, unless it is 0. */
-    bool is_final; /* A later comparison would show no more. */
+    struct log_index lost_from; /* The entries from this index on are lost, unless it is 0. */
+    bool is_final;              /* A later comparison would show no more. */
 };
 
 /* The output of one event loop iteration, on which the caller must act. */
@@ -895,8 +880,8 @@ struct shard_out {
  * and fills in `out`. `wall` is 0 while the wall-clock time is unknown. Replicas in MODE
  * multi and MODE paxos do not serve until the time is known; MODE multi needs it to
  * timestamp writes. */
-void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
-                         struct wall wall, struct shard_out *out);
+void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now, struct wall wall,
+                         struct shard_out *out);
 /* Reports in out->discarded the entries that wait for the commit of their replacement. Call
  * this before the replica is deleted. */
 void shard_take_discarded(struct shard *s, struct shard_out *out);

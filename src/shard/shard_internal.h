@@ -32,8 +32,7 @@ void txn_rebuild(struct shard *s);
 /* Updates the in-memory state of cross-shard transactions if the effect `e`, whether
  * committed or not, changes a transaction's record. `inherited` means that an earlier
  * leader logged the effect. */
-void txn_note(struct shard *s, struct log_index index, const struct effect *e,
-              bool inherited);
+void txn_note(struct shard *s, struct log_index index, const struct effect *e, bool inherited);
 /* Drops the parts of the cross-shard transaction state that are valid for only one leader
  * term, such as the queues of waiting requests. Called when this replica stops
  * leading. */
@@ -122,8 +121,7 @@ void hold_copy(struct shard *s);
 void checkpoint_on_idle(struct shard *s);
 /* Starts the shard's next storage job if one is due: writing a checkpoint, hashing a
  * checkpoint (digest), or deleting obsolete data from the storage engine. */
-void checkpoint_on_iteration(struct shard *s, const struct wal *wal,
-                             struct shard_out *out);
+void checkpoint_on_iteration(struct shard *s, const struct wal *wal, struct shard_out *out);
 /* Handles the end of a checkpoint job. */
 void checkpoint_done(struct shard *s, int error);
 /* Returns the index up to which the log may be truncated. */
@@ -155,8 +153,7 @@ struct raft_msg transfer_reply_for(struct shard *s, struct server_id to,
 /* Starts to install a snapshot, given its first piece, which begins with the Raft
  * membership. Sets `rest` to the bytes after the membership. Returns false if the piece
  * is malformed. */
-bool transfer_install_begin(struct shard *s, const struct raft_msg *m,
-                            struct bytes *rest);
+bool transfer_install_begin(struct shard *s, const struct raft_msg *m, struct bytes *rest);
 /* Returns whether `m` belongs to the snapshot that is being installed. */
 bool transfer_is_installing(const struct shard *s, const struct raft_msg *m);
 /* Abandons the incoming snapshot. */
@@ -178,8 +175,8 @@ struct instant transfer_wake(const struct shard *s);
 /* Implements view.may_list (listing.c). Returns the error for a script that may not list
  * the keys matching `glob`. Sets `begin` and `end` to the range of the key order to
  * scan. */
-enum error_code listing_check(void *ctx, const struct bytes *glob,
-                              struct key_place *begin, struct key_place *end);
+enum error_code listing_check(void *ctx, const struct bytes *glob, struct key_place *begin,
+                              struct key_place *end);
 
 /* ---- command_view.c ---- */
 /* Sets up s->view, through which commands access a new replica. */
@@ -209,8 +206,8 @@ void shard_log(struct shard *s, const struct effect *e);
 bool evaluation_must_yield(const struct shard *s, const struct shard_request *q);
 /* Runs the request's commands without checking watched keys or FENCE tokens. Returns
  * false if a script was stopped; this function has then undone all changes. */
-bool evaluation_run_commands(struct shard *s, const struct shard_request *q,
-                             struct reply *reply, bool may_write_now);
+bool evaluation_run_commands(struct shard *s, const struct shard_request *q, struct reply *reply,
+                             bool may_write_now);
 /* Begins a new log entry. Add effects with shard_emit(), then call evaluation_end(). */
 void evaluation_begin(struct shard *s, struct wall now);
 /* Proposes the current log entry if it contains changes. Sets `condition` to what must
@@ -219,13 +216,12 @@ void evaluation_end(struct shard *s, enum policy_read read,
                     struct shard_reply_condition *condition);
 /* Returns the reason why the request cannot be evaluated now, such as locked keys, or
  * SHARD_TAKEN if it can. */
-MUST_USE enum shard_refusal evaluation_may_run(struct shard *s,
-                                               const struct shard_request *q);
+MUST_USE enum shard_refusal evaluation_may_run(struct shard *s, const struct shard_request *q);
 /* Evaluates this shard's part of a cross-shard transaction and returns the vote. The
  * commands' replies are appended to `reply`. Their changes are appended to `effects` and
  * then undone in the store. */
-enum txn_vote evaluation_try(struct shard *s, const struct shard_request *q,
-                             struct reply *reply, struct buf *effects);
+enum txn_vote evaluation_try(struct shard *s, const struct shard_request *q, struct reply *reply,
+                             struct buf *effects);
 /* Records the applied index with the current time, so that shard_unchanged() can tell how
  * long a key has been unchanged. `applied` is the index from before this event loop
  * iteration. */
@@ -241,8 +237,7 @@ static inline uint32_t entry_weight(struct bytes payload)
 {
     enum { REQUEST_BYTES = 256 };
 
-    return 1 + (uint32_t)(payload.len < SHARED_BYTES ? payload.len : SHARED_BYTES) /
-                   REQUEST_BYTES;
+    return 1 + (uint32_t)(payload.len < SHARED_BYTES ? payload.len : SHARED_BYTES) / REQUEST_BYTES;
 }
 /* Proposes the log entry that several requests of this iteration share, if there is one.
  * evaluation_begin() also does this. */
@@ -255,8 +250,7 @@ bool evaluation_run(struct shard *s, const struct shard_request *q, struct reply
 
 /* Like evaluation_run(), but also stores the request's CLIENT REQUEST id and reply, so
  * that a retry is not executed again. */
-bool evaluation_dedup(struct shard *s, const struct shard_request *q,
-                      struct reply *reply);
+bool evaluation_dedup(struct shard *s, const struct shard_request *q, struct reply *reply);
 
 /* ---- paxos/ ----
  *
@@ -303,16 +297,15 @@ bool acceptor_has_collections(const struct shard *s);
  * allows. The caller must then undo the request. */
 bool acceptor_exceeds_limits(struct shard *s);
 /* Implements shard_run() for MODE paxos. */
-enum shard_refusal acceptor_run(struct shard *s, const struct shard_request *q,
-                                struct reply *reply,
+enum shard_refusal acceptor_run(struct shard *s, const struct shard_request *q, struct reply *reply,
                                 struct shard_reply_condition *condition);
 /* Implements shard_watch() for MODE paxos. */
 enum shard_refusal acceptor_watch(struct shard *s, const struct shard_request *q,
                                   struct log_index *changes,
                                   struct shard_reply_condition *condition);
 /* Implements shard_reply_condition() for MODE paxos. */
-enum shard_condition_state acceptor_condition(
-    const struct shard *s, const struct shard_reply_condition *condition);
+enum shard_condition_state acceptor_condition(const struct shard *s,
+                                              const struct shard_reply_condition *condition);
 /* Implements shard_expire() for MODE paxos. */
 bool acceptor_expire(struct shard *s, struct wall now);
 /* Implements shard_hear() for MODE paxos. */
@@ -403,8 +396,7 @@ void site_show(struct shard *s, struct bytes key, struct item *item);
 /* Returns whether a request with this CLIENT REQUEST id was already executed. If so,
  * writes the original reply, or an error if that reply is unavailable or the id belongs
  * to other commands. */
-bool dedup_repeat_reply(struct shard *s, const struct shard_request *q,
-                        struct reply *reply);
+bool dedup_repeat_reply(struct shard *s, const struct shard_request *q, struct reply *reply);
 /* Returns whether the shard can store another request id. */
 bool dedup_has_space(const struct shard *s);
 /* Adds the request's id and reply to the current entry. */
@@ -447,8 +439,7 @@ enum error_code lock_fences(struct shard *s, const struct shard_request *q);
 void lock_run(void *ctx, const struct command_call *call);
 /* Adds the remaining time of at most `most` locks to the current log entry. Starts at the
  * scan position (`place`, `skip`) and advances it. Returns false after the last lock. */
-bool lock_emit_remaining(struct shard *s, struct key_place *place, uint32_t *skip,
-                         uint32_t most);
+bool lock_emit_remaining(struct shard *s, struct key_place *place, uint32_t *skip, uint32_t most);
 
 /* ---- txn/lock_carry.c ---- */
 /* Returns true if a leadership transfer to `to` must wait until this leader has logged

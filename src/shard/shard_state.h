@@ -94,8 +94,8 @@ struct shard_received {
 /* The large entry that is being applied in steps (apply.c). */
 struct shard_partial {
     struct log_index index; /* If not above shard.applied, there is no such entry. */
-    size_t offset; /* The offset of the next effect in the payload, unless `staged`. */
-    bool staged;   /* The entry's remaining changes are in the overlay. */
+    size_t offset;          /* The offset of the next effect in the payload, unless `staged`. */
+    bool staged;            /* The entry's remaining changes are in the overlay. */
 };
 
 /* Samples of the applied index over time. txn/dedup.c uses them to find the age of a
@@ -196,7 +196,7 @@ struct shard_reshard {
     struct key_place delete_at;
     struct term delete_term;
     uint64_t delete_round;
-    struct buf hidden_prefix; /* The prefix of the keys that view.has_left() reports. */
+    struct buf hidden_prefix;      /* The prefix of the keys that view.has_left() reports. */
     struct reshard_source *source; /* The leader's streams (reshard/source.h), or NULL. */
 };
 

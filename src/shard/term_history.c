@@ -7,8 +7,7 @@
 
 enum {
     TERMS_MAX = 64,
-    SAVED_HISTORY =
-        3, /* Format byte in a checkpoint. MODE multi and paxos use 1 and 2. */
+    SAVED_HISTORY = 3, /* Format byte in a checkpoint. MODE multi and paxos use 1 and 2. */
 };
 
 struct term_end {
@@ -31,8 +30,7 @@ static bool decode(struct cursor in, struct term_ends *out)
     for (out->n = 0; cursor_left(&in) > 0; out->at[out->n++] = end) {
         if (out->n == TERMS_MAX || !get_varint(&in, &terms) || !get_varint(&in, &entries))
             return false;
-        if (terms > UINT64_MAX - end.term.v || entries > UINT64_MAX - end.index.v)
-            return false;
+        if (terms > UINT64_MAX - end.term.v || entries > UINT64_MAX - end.index.v) return false;
         end.term.v += terms;
         end.index.v += entries;
     }
@@ -65,8 +63,7 @@ static void get_own(const struct shard *s, struct term_ends *out)
     const bool is_valid = decode(cursor_of(buf_bytes(&s->ended_terms)), out);
 
     check(is_valid && out->n < TERMS_MAX);
-    if (s->applied.v > 0)
-        out->at[out->n++] = (struct term_end){s->applied_term, s->applied};
+    if (s->applied.v > 0) out->at[out->n++] = (struct term_end){s->applied_term, s->applied};
 }
 
 static bool has_history(const struct shard *s)
@@ -120,8 +117,7 @@ void term_history_save(const struct shard *s, struct buf *out)
 {
     const struct meta *m = s->config.meta;
 
-    if (!has_history(s) || m == NULL || m->cluster.feature < META_FEATURE_HOLDINGS)
-        return;
+    if (!has_history(s) || m == NULL || m->cluster.feature < META_FEATURE_HOLDINGS) return;
     buf_put_u8(out, SAVED_HISTORY);
     shard_put_term_history(s, out);
 }
@@ -182,8 +178,7 @@ static struct log_index first_lost(const struct raft *raft, const struct term_en
     const struct term_end oldest = ends->at[0], newest = ends->at[ends->n - 1];
     const struct log_index base = raft_base(raft), last = raft_last(raft);
 
-    for (struct log_index at = {(held.v > base.v ? held.v : base.v) + 1};
-         at.v <= last.v;) {
+    for (struct log_index at = {(held.v > base.v ? held.v : base.v) + 1}; at.v <= last.v;) {
         const struct term term = raft_term_at(raft, at);
         const bool is_older = term.v < oldest.term.v && at.v < oldest.index.v;
         const bool is_newer = term.v >= newest.term.v && at.v > newest.index.v;
@@ -193,27 +188,24 @@ static struct log_index first_lost(const struct raft *raft, const struct term_en
     return (struct log_index){0};
 }
 
-static void compare(const struct raft *raft, const struct term_ends *ends,
-                    struct log_comparison *c)
+static void compare(const struct raft *raft, const struct term_ends *ends, struct log_comparison *c)
 {
     const struct log_index held = last_held(raft, ends), last = raft_last(raft);
     const struct log_index lost = first_lost(raft, ends, held);
 
     if (held.v > c->held_upto.v) c->held_upto = held;
-    if (lost.v != 0 && (c->lost_from.v == 0 || lost.v < c->lost_from.v))
-        c->lost_from = lost;
+    if (lost.v != 0 && (c->lost_from.v == 0 || lost.v < c->lost_from.v)) c->lost_from = lost;
     c->is_final |= held.v == last.v || lost.v != 0 ||
                    raft_term_at(raft, last).v < ends->at[0].term.v;
 }
 
-bool shard_compare_term_history(const struct shard *s, struct bytes history,
-                                uint32_t epoch, struct log_comparison *c)
+bool shard_compare_term_history(const struct shard *s, struct bytes history, uint32_t epoch,
+                                struct log_comparison *c)
 {
     struct term_ends ends;
 
     if (!decode(cursor_of(history), &ends)) return false;
-    if (ends.n > 0 && term_epoch(ends.at[ends.n - 1].term) >= epoch)
-        compare(s->raft, &ends, c);
+    if (ends.n > 0 && term_epoch(ends.at[ends.n - 1].term) >= epoch) compare(s->raft, &ends, c);
     return true;
 }
 

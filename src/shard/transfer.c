@@ -101,8 +101,7 @@ void transfer_wanted(struct shard *s, struct server_id to)
     /* No sender is free if all are still sending snapshots to former members of the
      * group. In that case, report to the Raft core that this transfer has failed. */
     if (x == NULL) {
-        const struct raft_event ev = {
-            .kind = RAFT_SNAPSHOT_SENT, .now = s->now, .peer = to};
+        const struct raft_event ev = {.kind = RAFT_SNAPSHOT_SENT, .now = s->now, .peer = to};
         raft_step(s->raft, &ev);
         return;
     }
@@ -119,8 +118,7 @@ void transfer_wanted(struct shard *s, struct server_id to)
 void transfer_ready(struct shard *s)
 {
     for (uint32_t i = 0; i < s->n_senders; i++)
-        if (s->senders[i].to.v != 0 && s->senders[i].snap == NULL)
-            sender_start(s, &s->senders[i]);
+        if (s->senders[i].to.v != 0 && s->senders[i].snap == NULL) sender_start(s, &s->senders[i]);
 }
 
 void transfer_peer_lost(struct shard *s, struct server_id peer)
@@ -172,8 +170,7 @@ bool transfer_reply(struct shard *s, const struct raft_msg *m)
 {
     struct shard_sender *x = sender_of(s, m->from);
     if (x == NULL || x->snap == NULL) return true;
-    if (m->index.v != store_snapshot_base(x->snap).index.v ||
-        !snapshot_sender_expects(x, m))
+    if (m->index.v != store_snapshot_base(x->snap).index.v || !snapshot_sender_expects(x, m))
         return true; /* The reply belongs to an earlier snapshot, so ignore it. */
     x->heard = s->now;
     if (m->flags & (RAFT_REJECT | RAFT_DONE))
@@ -257,9 +254,8 @@ static void send_pieces(struct shard *s, struct shard_sender *x, bool ask_again)
     while (x->sent < held || ask_again) {
         ask_again = false;
         const uint64_t left = held - x->sent;
-        const uint64_t len = left < s->config.snapshot_piece_bytes
-                                 ? left
-                                 : s->config.snapshot_piece_bytes;
+        const uint64_t len = left < s->config.snapshot_piece_bytes ? left
+                                                                   : s->config.snapshot_piece_bytes;
         const bool last = x->end_read && x->sent + len == held;
         x->paced = space == 0 || !transfer_rate_take(s, len);
         if (x->paced) return;
@@ -388,8 +384,7 @@ void transfer_overtaken(struct shard *s, struct log_index commit)
     /* The entry after the last applied one is in our log, so a leader is now sending log
      * entries instead of the snapshot. The rest of the snapshot may never arrive, so
      * abort its installation. */
-    if (raft_entry_at(s->raft, (struct log_index){s->applied.v + 1}, &e))
-        transfer_install_abort(s);
+    if (raft_entry_at(s->raft, (struct log_index){s->applied.v + 1}, &e)) transfer_install_abort(s);
 }
 
 bool transfer_install_begin(struct shard *s, const struct raft_msg *m, struct bytes *rest)
@@ -428,8 +423,7 @@ static void receive_plain(struct shard *s, const struct raft_msg *m)
     struct bytes bytes = m->data;
     if (s->config.counts != NULL) s->config.counts->snapshot_bytes_received += bytes.len;
     if (s->receiver != NULL || !transfer_is_installing(s, m)) {
-        if (s->job == NULL && (in->active || s->receiver != NULL))
-            transfer_install_abort(s);
+        if (s->job == NULL && (in->active || s->receiver != NULL)) transfer_install_abort(s);
         if (s->job != NULL || m->offset != 0) {
             request_restart(s, m);
             return;
@@ -446,14 +440,12 @@ static void receive_plain(struct shard *s, const struct raft_msg *m)
     /* Do not acknowledge the piece while much received data is still unwritten, which
      * slows down the sender. An empty piece is only a liveness check and always gets a
      * reply. */
-    if (m->data.len == 0 || in->backlog.len <= s->config.snapshot_piece_bytes)
-        answer(s, 0);
+    if (m->data.len == 0 || in->backlog.len <= s->config.snapshot_piece_bytes) answer(s, 0);
 }
 
 bool transfer_receive(struct shard *s, const struct raft_msg *m)
 {
-    if (m->flags & (RAFT_OFFER | RAFT_DIFFERENTIAL))
-        return snapshot_receiver_receive(s, m);
+    if (m->flags & (RAFT_OFFER | RAFT_DIFFERENTIAL)) return snapshot_receiver_receive(s, m);
     receive_plain(s, m);
     return true;
 }
@@ -478,8 +470,7 @@ static void feed(struct shard *s)
 {
     struct shard_install *in = &s->install;
     if (in->backlog.len == 0 || in->whole) return;
-    const bool paced = s->receiver == NULL &&
-                       in->backlog.len > s->config.snapshot_piece_bytes;
+    const bool paced = s->receiver == NULL && in->backlog.len > s->config.snapshot_piece_bytes;
     switch (store_install_take(s->store, buf_bytes(&in->backlog))) {
     case STORE_INSTALL_MORE: break;
     case STORE_INSTALL_WHOLE: in->whole = true; break;

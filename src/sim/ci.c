@@ -97,8 +97,7 @@ static void tell_failure(const struct run_options *order, const struct report *r
     struct run_options smallest = *order;
     struct report r = *report;
 
-    printf("FAILED plan %s, seed %" PRIu64 "\n%s\n", order->plan->name, order->seed,
-           report->text);
+    printf("FAILED plan %s, seed %" PRIu64 "\n%s\n", order->plan->name, order->seed, report->text);
     run_shrink(&smallest, &r, SHRINK_TRIES);
     printf("shrunk: %s\n", r.text);
     print_schedule(&smallest);
@@ -128,8 +127,7 @@ static uint32_t count_feed_seeds(const struct ci_options *order)
 }
 
 /* Returns the additional seed with this number, or 0 if the plan needs none. */
-static uint64_t feed_seed(const struct ci_options *order, const struct plan *plan,
-                          uint32_t number)
+static uint64_t feed_seed(const struct ci_options *order, const struct plan *plan, uint32_t number)
 {
     const uint64_t seed = FEED_SEEDS_FIRST + (order->first_seed + number) % FEED_SEEDS;
 
@@ -188,14 +186,12 @@ static bool plan_done(void *ctx, uint32_t i, const struct run_options *order,
 
     for (uint32_t k = 0; k < MARK_END; k++)
         t->marks[plan][k] += report->marks[k];
-    if (report->longest_ns > t->longest_ns[plan])
-        t->longest_ns[plan] = report->longest_ns;
+    if (report->longest_ns > t->longest_ns[plan]) t->longest_ns[plan] = report->longest_ns;
     if (is_plain && order->seed == replay_seed(t->order, order->plan))
         t->to_replay[plan] = outcome_of(report);
     if (report->verdict == REPORT_PASSED) {
         t->good[plan]++;
-        if (order->seed < 64 && is_plain)
-            t->sound_seeds[plan] |= UINT64_C(1) << order->seed;
+        if (order->seed < 64 && is_plain) t->sound_seeds[plan] |= UINT64_C(1) << order->seed;
         return true;
     }
     /* Shrinking is slow, so later failures get only their first line. */
@@ -221,8 +217,7 @@ static void plan_verdict(struct tally *t, uint32_t plan)
     printf(" longest wait for a reply %" PRIu64 " ms\n", t->longest_ns[plan] / MS_NS);
     for (uint32_t i = 0; i < p->n_marks && t->order->marks; i++) {
         if (t->marks[plan][p->marks[i]] > 0) continue;
-        printf("FAILED plan %s: no seed reached the mark: %s\n", p->name,
-               mark_text(p->marks[i]));
+        printf("FAILED plan %s: no seed reached the mark: %s\n", p->name, mark_text(p->marks[i]));
         ok = false;
     }
     count(t, ok);
@@ -324,12 +319,10 @@ static void run_replays(struct tally *t)
         }
         order.salt = 0xb9;
         run_in_child(&order, &second);
-        const bool ok = first.trace == second.trace &&
-                        first.happened == second.happened &&
+        const bool ok = first.trace == second.trace && first.happened == second.happened &&
                         first.verdict == second.verdict;
         if (!ok)
-            printf("FAILED plan %s, seed %" PRIu64
-                   " is not deterministic: a second run differs\n",
+            printf("FAILED plan %s, seed %" PRIu64 " is not deterministic: a second run differs\n",
                    order.plan->name, order.seed);
         same += ok;
         n++;
@@ -347,7 +340,7 @@ struct hunted {
 };
 
 static const struct hunted mutants[MUTANT_END] = {
-#define MUTANT(name_, broken_, runs_max_, ...)                                           \
+#define MUTANT(name_, broken_, runs_max_, ...)                                                     \
     [MUTANT_##name_] = {#name_, broken_, runs_max_, {__VA_ARGS__}},
 #include "context/mutant.def"
 #undef MUTANT
@@ -489,8 +482,8 @@ static void hunt_finish(struct hunt *h)
                                   .done = hunt_done});
     count(h->tally, h->caught);
     if (h->caught)
-        printf("mutant caught: %s (%s): plan %s, seed %" PRIu64 ": %s\n", m->name,
-               m->broken, h->plan->name, h->seed, h->text);
+        printf("mutant caught: %s (%s): plan %s, seed %" PRIu64 ": %s\n", m->name, m->broken,
+               h->plan->name, h->seed, h->text);
     else
         printf("FAILED mutant not caught within %u runs: %s (%s)\n", m->runs_max, m->name,
                m->broken);

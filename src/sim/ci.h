@@ -23,7 +23,7 @@ struct ci_options {
     /* Requires every event that a plan must cover (mark, see report.h). A plan gets
      * additional seeds while one of its marks is missing. */
     bool marks;
-    bool long_plans; /* Includes the plans for which ci_is_long() is true. */
+    bool long_plans;                  /* Includes the plans for which ci_is_long() is true. */
     struct distance_options distance; /* Applies to the seeds of the plans. */
     /* Path of the file that lists the regression seeds, which are seeds that failed in
      * the past, or NULL. */

@@ -47,15 +47,7 @@ enum { RUN_SECONDS_MAX = 1200 };
 enum { RUN_SECONDS_MAX = 120 };
 #endif
 
-enum mode {
-    MODE_NONE,
-    MODE_SEED,
-    MODE_CI,
-    MODE_LONG,
-    MODE_SAMPLE,
-    MODE_MUTANTS,
-    MODE_LIST
-};
+enum mode { MODE_NONE, MODE_SEED, MODE_CI, MODE_LONG, MODE_SAMPLE, MODE_MUTANTS, MODE_LIST };
 
 struct arguments {
     enum mode mode;
@@ -141,8 +133,7 @@ static void read_keep(struct run_options *run, const char *keep)
             wrong("--keep needs comma-separated fault numbers", keep);
         run->left_out[i] = false;
         at = *end == ',' ? end + 1 : end;
-        if (*end != ',' && *end != 0)
-            wrong("--keep needs comma-separated fault numbers", keep);
+        if (*end != ',' && *end != 0) wrong("--keep needs comma-separated fault numbers", keep);
     }
 }
 
@@ -162,16 +153,15 @@ static int run_seed(const struct arguments *a)
     for (uint32_t i = 0; i < plan_count(); i++) {
         struct run_options order = a->run;
         struct report r;
-        if (order.plan != NULL ? order.plan != plan_at(i) : ci_is_long(plan_at(i)))
-            continue;
+        if (order.plan != NULL ? order.plan != plan_at(i) : ci_is_long(plan_at(i))) continue;
         order.plan = plan_at(i);
         if (a->here) run_here(&order);
         run_in_child(&order, &r);
         const bool ok = r.verdict == REPORT_PASSED;
         printf("%s plan %s, seed %" PRIu64 ", trace %016" PRIx64 ", %" PRIu64
                " events, %.1f s of virtual time\n",
-               ok ? "passed" : "FAILED", order.plan->name, order.seed, r.trace,
-               r.happened, (double)r.ended_ns / 1e9);
+               ok ? "passed" : "FAILED", order.plan->name, order.seed, r.trace, r.happened,
+               (double)r.ended_ns / 1e9);
         if (r.text[0] != 0) printf("%s\n", r.text);
         for (uint32_t k = 0; k < MARK_END; k++)
             if (order.verbose && r.marks[k] > 0)

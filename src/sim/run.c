@@ -44,8 +44,8 @@
 
 enum { JOBS_MAX = 64 };
 
-static const uint64_t setup_ns = 90 * SEC_NS, calm_ns = 240 * SEC_NS,
-                      settle_ns = 15 * SEC_NS, repair_ns = 60 * SEC_NS;
+static const uint64_t setup_ns = 90 * SEC_NS, calm_ns = 240 * SEC_NS, settle_ns = 15 * SEC_NS,
+                      repair_ns = 60 * SEC_NS;
 
 /* ---- the phases of a run ---- */
 
@@ -53,8 +53,8 @@ static bool converged(struct world *w)
 {
     /* Test whether the replicas have converged only after every 64th simulation event,
      * because the test is slower than processing an event. */
-    return w->time.happened % 64 == 0 && bootstrap_has_formed(w) &&
-           checks_converged(w, NULL) && sites_converged(w, NULL);
+    return w->time.happened % 64 == 0 && bootstrap_has_formed(w) && checks_converged(w, NULL) &&
+           sites_converged(w, NULL);
 }
 
 static void wait_converged(struct world *w, uint64_t limit_ns, const char *when)
@@ -70,8 +70,8 @@ static void wait_converged(struct world *w, uint64_t limit_ns, const char *when)
                (const char *)why.at);
 }
 
-static void wait_clients(struct world *w, bool (*until)(struct world *w),
-                         uint64_t limit_ns, const char *when)
+static void wait_clients(struct world *w, bool (*until)(struct world *w), uint64_t limit_ns,
+                         const char *when)
 {
     struct buf why = buf_new(&w->mem);
 
@@ -92,8 +92,7 @@ static bool is_led(struct world *w)
 static void make_keyspaces(struct world *w)
 {
     const bool goes = (w->plan->traits & PLAN_BEGIN_SHORT) != 0;
-    const uint32_t machine = goes ? (uint32_t)prng_below(&w->faults, w->plan->machines)
-                                  : 0;
+    const uint32_t machine = goes ? (uint32_t)prng_below(&w->faults, w->plan->machines) : 0;
     const bool before = goes && prng_chance(&w->faults, 500);
 
     if (before) {
@@ -141,8 +140,7 @@ static void set_up(struct world *w)
     /* A slow connection attempt delays a server's first command (pubsub/sync.c). The limits
      * on latency in a run without faults apply only to servers that have started. */
     if (w->schedule.n == 0 && !w->plan->is_swarm)
-        wait_clients(w, all_execute_commands, setup_ns,
-                     "a server does not finish its start");
+        wait_clients(w, all_execute_commands, setup_ns, "a server does not finish its start");
 }
 
 static void run_fault_phase(struct world *w)
@@ -186,20 +184,16 @@ static void wait_repaired(struct world *w)
 
 static void run_quiet_period(struct world *w)
 {
-    wait_clients(w, lost_disk_all_back, calm_ns,
-                 "a server that lost its disk has not rejoined");
+    wait_clients(w, lost_disk_all_back, calm_ns, "a server that lost its disk has not rejoined");
     if (flipped_byte_is_planned(w->plan)) wait_repaired(w);
     clients_probe(w);
-    wait_clients(w, clients_operator_done, calm_ns,
-                 "in the quiet period, a write is not accepted");
+    wait_clients(w, clients_operator_done, calm_ns, "in the quiet period, a write is not accepted");
     clients_stop(w);
     multi_clients_finish(w);
-    wait_clients(w, clients_quiet, calm_ns,
-                 "in the quiet period, a client gets no reply");
+    wait_clients(w, clients_quiet, calm_ns, "in the quiet period, a client gets no reply");
     wait_clients(w, reshard_operator_finished, repair_ns,
                  "in the quiet period, a resharding does not finish (RS8)");
-    wait_clients(w, multi_clients_finished, calm_ns,
-                 "in the quiet period, a client gets no reply");
+    wait_clients(w, multi_clients_finished, calm_ns, "in the quiet period, a client gets no reply");
     queue_clients_finish(w);
     wait_clients(w, queue_clients_finished, calm_ns,
                  "in the quiet period, a blocked client gets no job (Q4)");
@@ -220,8 +214,7 @@ static void run_quiet_period(struct world *w)
     wait_clients(w, collection_clients_finished, calm_ns,
                  "in the quiet period, a collection is not read, expired or swept (E3)");
     cross_shard_finish(w);
-    wait_clients(w, cross_shard_finished, calm_ns,
-                 "in the quiet period, a client gets no reply");
+    wait_clients(w, cross_shard_finished, calm_ns, "in the quiet period, a client gets no reply");
     wait_clients(w, cross_shard_forgotten, settle_ns,
                  "in the quiet period, a shard still has an open transaction (A4)");
     shard_backup_client_finish(w);
@@ -238,8 +231,7 @@ static void run_quiet_period(struct world *w)
     wait_converged(w, calm_ns, "in the quiet period");
     multi_feed_readers_catch_up(w, calm_ns);
     clients_finish(w);
-    wait_clients(w, clients_finished, calm_ns,
-                 "in the quiet period, a key cannot be read");
+    wait_clients(w, clients_finished, calm_ns, "in the quiet period, a key cannot be read");
     feed_readers_catch_up(w, calm_ns);
     wait_converged(w, calm_ns, "in the quiet period");
 }
@@ -280,8 +272,7 @@ _Noreturn void run_here(const struct run_options *order)
     }
     w->mutant = order->mutant;
     /* The limit is on processor time, so that a busy machine cannot fail a run. */
-    (void)setitimer(ITIMER_PROF,
-                    &(struct itimerval){.it_value.tv_sec = order->seconds_max}, NULL);
+    (void)setitimer(ITIMER_PROF, &(struct itimerval){.it_value.tv_sec = order->seconds_max}, NULL);
     if (plan_is_scale(w->plan))
         scale_run(w);
     else

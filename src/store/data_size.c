@@ -17,8 +17,7 @@ static uint64_t size_at(uint64_t place, uint64_t key_len, uint64_t value_len)
 
 /* ---- the count ---- */
 
-static bool count_item(void *ctx, struct key_place place, struct bytes key,
-                       const struct item *item)
+static bool count_item(void *ctx, struct key_place place, struct bytes key, const struct item *item)
 {
     struct data_size *size = ctx;
 
@@ -33,8 +32,7 @@ void data_size_count(struct store *s, struct data_size *size, uint32_t steps)
         .from = {size->upto}, .steps = steps, .visit = count_item, .ctx = size};
 
     if (scan.from.v < first_page && !store_scan(s, &scan)) scan.from.v = first_page;
-    if (scan.from.v >= first_page && !store_scan(s, &scan))
-        scan.from.v = DATA_SIZE_COMPLETE;
+    if (scan.from.v >= first_page && !store_scan(s, &scan)) scan.from.v = DATA_SIZE_COMPLETE;
     size->upto = scan.from.v;
 }
 
@@ -91,15 +89,13 @@ static void remove_committed(struct store *s, struct change *c, const struct nod
 
 /* Returns the first staged node of the newest entry that follows all wipes of that entry,
  * and sets *wiped if the entry has a wipe. */
-static const struct node *first_of_entry(const struct store *s, struct log_index index,
-                                         bool *wiped)
+static const struct node *first_of_entry(const struct store *s, struct log_index index, bool *wiped)
 {
     const struct node *first = node_change(s->first_staged).v == index.v
                                    ? s->first_staged
                                    : node_links(s->draft.before)->later;
 
-    for (const struct node *n = first; s->wipes > 0 && n != NULL;
-         n = node_links(n)->later) {
+    for (const struct node *n = first; s->wipes > 0 && n != NULL; n = node_links(n)->later) {
         if (n->what != NODE_WIPE) continue;
         first = node_links(n)->later;
         *wiped = true;
@@ -125,8 +121,7 @@ void data_size_add_entry(struct store *s, struct log_index index, struct data_si
         if (!n->hides && n->more <= 0 && s->wipes == 0) remove_committed(s, &c, n);
     }
     /* Subtract the replaced versions that earlier uncommitted entries had staged. */
-    for (const struct node *n = wiped ? NULL : s->draft.hidden; n != NULL;
-         n = node_links(n)->next)
+    for (const struct node *n = wiped ? NULL : s->draft.hidden; n != NULL; n = node_links(n)->next)
         if (is_counted(&c, n) && node_change(n).v < index.v) c.removed += size_of_node(n);
     const int64_t growth = wiped ? 0 : page_undo_growth(s, index, c.upto);
     *(growth > 0 ? &c.added : &c.removed) += (uint64_t)(growth > 0 ? growth : -growth);

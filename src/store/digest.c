@@ -85,8 +85,7 @@ static uint64_t hash_collection(const struct look *l, struct bytes at)
 
     collection_open(&c, l->r.value, NULL, NULL);
     const struct page root = page_open(c.tree.root);
-    return hash64_pair(at, head, hash64_seed(c.head, c.tree.count)) +
-           hash_elements(&root, c.id);
+    return hash64_pair(at, head, hash64_seed(c.head, c.tree.count)) + hash_elements(&root, c.id);
 }
 
 static uint64_t hash_record(const struct look *l)
@@ -109,9 +108,8 @@ static uint64_t hash_value(void *ctx, struct bytes value)
 
     if (value.at == NULL) return hash_pieces(ctx, value.len, h);
     for (uint32_t n = 0; n < piece_count(value.len); n++)
-        h = hash64_seed((struct bytes){value.at + (uint64_t)n * STORE_PIECE_BYTES,
-                                       piece_len(value.len, n)},
-                        h);
+        h = hash64_seed(
+            (struct bytes){value.at + (uint64_t)n * STORE_PIECE_BYTES, piece_len(value.len, n)}, h);
     return h;
 }
 
@@ -122,13 +120,11 @@ static uint64_t hash_cell(struct look *l)
     struct job *job = l->job;
     struct cell_digest d = {job->cells->from_ms, hash_value, l, job->timed};
 
-    if (l->r.type == ITEM_MARK ||
-        key_place_kind((struct key_place){l->at.place}) != PLACE_KEY)
+    if (l->r.type == ITEM_MARK || key_place_kind((struct key_place){l->at.place}) != PLACE_KEY)
         return 0;
     cells_load(job->cells, job->source, &l->at, &l->r);
     uint64_t h = cell_digest(&job->cells->cell, &d);
-    if (meta_is_crdt_collection(l->r.meta))
-        h += cells_digest(job->cells, job->source, &l->r, &d);
+    if (meta_is_crdt_collection(l->r.meta)) h += cells_digest(job->cells, job->source, &l->r, &d);
     job->timed = d.timed;
     return h == 0 ? 0 : hash64_seed((struct bytes){l->key.at + 5, l->key.len - 5}, h);
 }
@@ -148,8 +144,8 @@ static void note_bucket(struct look *l)
     const struct bytes ballots = {in.at, cursor_left(&in)};
     check(get_varint(&in, &accepted));
     if (accepted != 0)
-        l->job->ballots += hash64_pair((struct bytes){l->key.at + 5, l->key.len - 5},
-                                       ballots, l->key.len);
+        l->job->ballots += hash64_pair((struct bytes){l->key.at + 5, l->key.len - 5}, ballots,
+                                       l->key.len);
 }
 
 /* A collection whose tree the job reads from the storage engine. */
@@ -199,8 +195,7 @@ static uint64_t hash_agreed(struct look *l)
     store_u64le(deadline, (uint64_t)l->r.deadline_ms);
     const bool pieces = (l->r.flags & RECORD_PIECES) != 0;
     const struct bytes value = {pieces ? NULL : l->r.value.at, l->r.length};
-    uint64_t h = item_has_fields(l->r.type) ? hash_agreed_elements(l)
-                                            : hash_value(l, value);
+    uint64_t h = item_has_fields(l->r.type) ? hash_agreed_elements(l) : hash_value(l, value);
     h = hash64_seed((struct bytes){deadline, sizeof deadline}, h);
     h = hash64_seed(l->r.meta, h);
     return hash64_seed((struct bytes){l->key.at + 5, l->key.len - 5}, h);
@@ -259,12 +254,10 @@ struct kv_job *store_digest(struct store *s, struct cells *cells, bool agreed)
     s->job->source = mem_alloc(s->config.mem, sizeof *s->job->source);
     *s->job->source = (struct checkpoint_reader){
         .ops = s->config.kv.ops, .reader = reader, .gen = s->root.gen};
-    if (store_checkpoint_is_tainted(s))
-        ekey_kind(&s->job->source->corrupt, 'Q', s->root.gen);
+    if (store_checkpoint_is_tainted(s)) ekey_kind(&s->job->source->corrupt, 'Q', s->root.gen);
     s->job->cells = cells;
     s->job->agreed = agreed;
-    s->job->digest_mem = (struct mem){.resize = s->config.mem->resize,
-                                      .ctx = s->config.mem->ctx};
+    s->job->digest_mem = (struct mem){.resize = s->config.mem->resize, .ctx = s->config.mem->ctx};
     root_copy(&s->job->root, s->config.mem, &s->root);
     return kv;
 }

@@ -56,8 +56,7 @@ void due_take_over(struct store *s)
 
     if (memtable_first_due(s->frozen, &deadline_ms) == NULL) return;
     ekey_due(&first, s->root.gen, deadline_ms, 0, (struct bytes){0});
-    if (bytes_compare(ekey_bytes(&first), due_from(s, &room)) < 0)
-        look_from(s, ekey_bytes(&first));
+    if (bytes_compare(ekey_bytes(&first), due_from(s, &room)) < 0) look_from(s, ekey_bytes(&first));
 }
 
 void due_unpark(struct store *s)
@@ -84,8 +83,7 @@ static bool engine_due(struct store *s, int64_t *deadline_ms, struct data_key *a
         struct bytes key, value;
         struct ekey room;
         const struct kv_ops *ops = s->config.kv.ops;
-        bool any = ops->seek_in(s->reader, due_from(s, &room), GEN_PREFIX_BYTES, &key,
-                                &value);
+        bool any = ops->seek_in(s->reader, due_from(s, &room), GEN_PREFIX_BYTES, &key, &value);
 
         /* A key whose entry is lost still expires when a command reads the key. */
         while (any && ekey_is_of(key, 'T', s->root.gen) &&
@@ -130,9 +128,7 @@ static bool first_due(struct store *s, struct candidate *out)
 
     for (uint32_t i = 0; i < 2; i++) {
         int64_t deadline_ms;
-        struct hint *hint = tables[i] != NULL
-                                ? memtable_first_due(tables[i], &deadline_ms)
-                                : NULL;
+        struct hint *hint = tables[i] != NULL ? memtable_first_due(tables[i], &deadline_ms) : NULL;
         if (hint == NULL || (any && out->deadline_ms <= deadline_ms)) continue;
         *out = (struct candidate){tables[i], hint, {0}, deadline_ms};
         any = true;
@@ -174,8 +170,7 @@ static bool candidate_key(struct store *s, const struct candidate *c, struct byt
     struct bytes value;
     struct record r;
     ekey_data(&at, s->root.gen, c->at.place, c->at.suffix);
-    if (!s->config.kv.ops->get(s->reader, ekey_bytes(&at), &value) ||
-        !record_decode(value, &r))
+    if (!s->config.kv.ops->get(s->reader, ekey_bytes(&at), &value) || !record_decode(value, &r))
         return false;
     *key = r.key;
     return true;
@@ -184,8 +179,7 @@ static bool candidate_key(struct store *s, const struct candidate *c, struct byt
 /* Returns true if the candidate `c` is the expiry time of the newest committed version of
  * `key`, and that version is not corrupt. The expiry index keeps an outdated entry when a
  * corrupt record is overwritten, so the record must be read. */
-static bool is_current(struct store *s, const struct candidate *c, uint64_t place,
-                       struct bytes key)
+static bool is_current(struct store *s, const struct candidate *c, uint64_t place, struct bytes key)
 {
     const uint64_t failures = s->failures;
     struct record r;
@@ -206,9 +200,8 @@ bool store_due(struct store *s, struct wall now, uint32_t *steps, struct bytes *
     struct candidate c;
 
     for (; *steps > 0 && first_due(s, &c) && c.deadline_ms <= now.ms; --*steps) {
-        const uint64_t place = c.memtable != NULL
-                                   ? memtable_node(c.memtable, c.hint->number)->place
-                                   : c.at.place;
+        const uint64_t place = c.memtable != NULL ? memtable_node(c.memtable, c.hint->number)->place
+                                                  : c.at.place;
         struct bytes at;
         bool hidden;
 
@@ -266,8 +259,7 @@ uint64_t store_count_due(struct store *s, struct wall now, uint64_t most)
     if (s->frozen != NULL) n += count_hints(s->frozen, now, most - n);
     if (s->root.gen == 0 || (s->frozen != NULL && s->frozen->wiped)) return n;
     struct ekey room;
-    bool more = kv->seek_in(s->reader, due_from(s, &room), GEN_PREFIX_BYTES, &key,
-                            &value);
+    bool more = kv->seek_in(s->reader, due_from(s, &room), GEN_PREFIX_BYTES, &key, &value);
     for (; more && n < most && ekey_is_of(key, 'T', s->root.gen); n++) {
         if (due_key_decode(key, &deadline_ms, &at) && deadline_ms > now.ms) break;
         more = kv->next(s->reader, &key, &value);

@@ -11,8 +11,7 @@ enum { RUNNING_MAX = 1 << 16 };
 
 struct group_id store_fetch_done(struct store_shared *shared, uint64_t tag)
 {
-    return (struct group_id){
-        (uint32_t)((uintptr_t)hmap_remove(&shared->fetching, tag) - 1)};
+    return (struct group_id){(uint32_t)((uintptr_t)hmap_remove(&shared->fetching, tag) - 1)};
 }
 
 static uint64_t fetch_record(struct store *s, uint64_t place, struct bytes key)
@@ -108,8 +107,8 @@ static void search_element(const void *arg)
 
 uint64_t store_fetch_effect(struct store *s, const struct effect *e, bool merges)
 {
-    if ((e->flags & EFFECT_SYSTEM) != 0 || e->type >= ITEM_PAGE ||
-        e->kind == EFFECT_WIPE || e->kind == EFFECT_SWEEP || e->kind == EFFECT_RENAME)
+    if ((e->flags & EFFECT_SYSTEM) != 0 || e->type >= ITEM_PAGE || e->kind == EFFECT_WIPE ||
+        e->kind == EFFECT_SWEEP || e->kind == EFFECT_RENAME)
         return 0;
     if (!merges && !effect_reads_data(e) && !ttl_count_is_active(s)) return 0;
     const uint64_t tag = store_fetch_key(s, e->key), failures = s->failures;

@@ -10,8 +10,7 @@ static bool overlaps(struct bytes list, uint64_t first, uint64_t last)
 {
     struct lost_range r;
 
-    for (struct cursor in = cursor_of(list);
-         get_u64(&in, &r.first) && get_u64(&in, &r.last);)
+    for (struct cursor in = cursor_of(list); get_u64(&in, &r.first) && get_u64(&in, &r.last);)
         if (r.first <= r.last && r.first <= last && first <= r.last) return true;
     return false;
 }
@@ -32,8 +31,7 @@ int lost_ranges_add(const struct kv_ops *ops, struct kv_txn *txn, uint32_t gen,
     memcpy(list, old.at, old.len);
     store_u64le(list + old.len, range.first);
     store_u64le(list + old.len + sizeof range.first, range.last);
-    return ops->put(txn, ekey_bytes(&key),
-                    (struct bytes){list, old.len + LOST_RANGE_BYTES});
+    return ops->put(txn, ekey_bytes(&key), (struct bytes){list, old.len + LOST_RANGE_BYTES});
 }
 
 bool lost_ranges_exist(struct kv kv)
@@ -59,8 +57,7 @@ void lost_ranges_load(struct store *s)
         !s->config.kv.ops->get(s->reader, ekey_bytes(&key), &list))
         return;
     quarantine_note_lost(s, list);
-    if (kv_is_corrupt(list) ||
-        overlaps(list, system, system + (UINT64_C(1) << KEY_PLACE_BITS) - 1))
+    if (kv_is_corrupt(list) || overlaps(list, system, system + (UINT64_C(1) << KEY_PLACE_BITS) - 1))
         store_halt(s);
 }
 
@@ -83,11 +80,10 @@ static void count_records(struct kv kv, struct root *root)
     struct ekey from;
 
     ekey_kind(&from, 'D', root->gen);
-    for (bool more = kv.ops->seek_in(reader, ekey_bytes(&from), from.len, &key, &value);
-         more; more = kv.ops->next(reader, &key, &value)) {
+    for (bool more = kv.ops->seek_in(reader, ekey_bytes(&from), from.len, &key, &value); more;
+         more = kv.ops->next(reader, &key, &value)) {
         if (data_key_decode(key, &at))
-            counts_record(&counts, at.place,
-                          record_decode(value, &r) ? r.type : ITEM_STRING);
+            counts_record(&counts, at.place, record_decode(value, &r) ? r.type : ITEM_STRING);
         kv.ops->release(reader, NULL, 0);
     }
     kv.ops->reader_close(kv.engine, reader);
@@ -118,12 +114,10 @@ static int accept_loss(struct kv_job *job, struct kv_txn *txn)
     return rc;
 }
 
-struct accept_loss_job accept_loss_job(struct kv kv, struct mem *mem,
-                                       struct group_id group)
+struct accept_loss_job accept_loss_job(struct kv kv, struct mem *mem, struct group_id group)
 {
-    return (struct accept_loss_job){
-        .job = {.run = accept_loss, .writes = true, .ops = kv.ops},
-        .kv = kv,
-        .mem = mem,
-        .group = group};
+    return (struct accept_loss_job){.job = {.run = accept_loss, .writes = true, .ops = kv.ops},
+                                    .kv = kv,
+                                    .mem = mem,
+                                    .group = group};
 }

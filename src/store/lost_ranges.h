@@ -42,8 +42,7 @@ struct accept_loss_job {
     bool had_loss; /* The result: whether the shard had lost ranges. */
 };
 /* Returns such a job. */
-struct accept_loss_job accept_loss_job(struct kv kv, struct mem *mem,
-                                       struct group_id group);
+struct accept_loss_job accept_loss_job(struct kv kv, struct mem *mem, struct group_id group);
 
 /* ---- for use within src/store ---- */
 /* Reads the list of the store's generation. Halts the store if system items may be lost. */

@@ -39,16 +39,14 @@ uint64_t place_of_page(struct store *s, struct tree_id id, uint64_t number)
 {
     struct at_hand *h = &s->at_hand;
 
-    if (UNLIKELY(h->first == 0 || h->id.entry != id.entry || h->id.nth != id.nth))
-        turn_to(h, id);
+    if (UNLIKELY(h->first == 0 || h->id.entry != id.entry || h->id.nth != id.nth)) turn_to(h, id);
     return page_place_at(h->first, number);
 }
 
 /* Looks up a collection's B+tree page in the small cache of recently used pages (struct
  * hand). Returns the page's in-memory version (node), or NULL. Each command needs several
  * pages, so this lookup avoids even building the page's key. */
-static inline struct node *page_at_hand(struct store *s, struct tree_id id,
-                                        uint64_t number)
+static inline struct node *page_at_hand(struct store *s, struct tree_id id, uint64_t number)
 {
     struct node *n = hand_at(&s->at_hand, place_of_page(s, id, number));
 
@@ -58,15 +56,13 @@ static inline struct node *page_at_hand(struct store *s, struct tree_id id,
 /* Returns the newest in-memory version (node) of page `number` of the collection `id`, or
  * NULL if there is none. The node holds a B+tree page, a large element value or a
  * deletion marker. */
-static NOT_INLINED struct node *page_in_memory(struct store *s, struct tree_id id,
-                                               uint64_t number)
+static NOT_INLINED struct node *page_in_memory(struct store *s, struct tree_id id, uint64_t number)
 {
     uint8_t key[PAGE_KEY_BYTES];
     bool hidden;
 
     page_key(key, id, number);
-    return newest_find(s, place_of_page(s, id, number), (struct bytes){key, sizeof key},
-                       &hidden);
+    return newest_find(s, place_of_page(s, id, number), (struct bytes){key, sizeof key}, &hidden);
 }
 
 struct bytes store_peek_page(struct store *s, struct tree_id id, uint64_t number)
@@ -74,16 +70,14 @@ struct bytes store_peek_page(struct store *s, struct tree_id id, uint64_t number
     const struct node *n = page_at_hand(s, id, number);
 
     if (n == NULL) n = page_in_memory(s, id, number);
-    return n != NULL && node_type(n) == ITEM_PAGE ? node_page(n)
-                                                  : (struct bytes){NULL, 0};
+    return n != NULL && node_type(n) == ITEM_PAGE ? node_page(n) : (struct bytes){NULL, 0};
 }
 
 /* Returns a B+tree page that the collection refers to and that must therefore exist. The
  * storage engine is searched even if s->kept.whole says that all keys are in memory. That
  * flag does not cover pages: some pages, such as those of lists, are evicted from memory
  * without clearing the flag. */
-static NOT_INLINED struct bytes page_find(struct store *s, struct tree_id id,
-                                          uint64_t number)
+static NOT_INLINED struct bytes page_find(struct store *s, struct tree_id id, uint64_t number)
 {
     const struct node *n = page_in_memory(s, id, number);
     uint8_t key[PAGE_KEY_BYTES];
@@ -120,8 +114,8 @@ void store_read_page(struct store *s, struct tree_id id, uint64_t number, struct
     if (value.at != NULL || value.len == 0)
         buf_put(out, value.at, value.len);
     else
-        read_at(s, place_of_page(s, id, number), (struct bytes){key, sizeof key}, 0,
-                value.len, out);
+        read_at(s, place_of_page(s, id, number), (struct bytes){key, sizeof key}, 0, value.len,
+                out);
 }
 
 /* ---- staging ---- */
@@ -140,8 +134,8 @@ static struct bytes shelf_peek(void *ctx, uint64_t number)
     return store_peek_page(shelf->s, shelf->id, number);
 }
 
-static struct node *shelf_stage(const struct shelf *shelf, uint64_t number,
-                                enum item_type type, struct bytes content, size_t spare)
+static struct node *shelf_stage(const struct shelf *shelf, uint64_t number, enum item_type type,
+                                struct bytes content, size_t spare)
 {
     const struct effect *e = shelf->e;
     uint8_t key[PAGE_KEY_BYTES];
@@ -197,8 +191,7 @@ static void shelf_put(void *ctx, uint64_t number, struct bytes content, bool apa
 }
 
 /* Applies an edit to the root page, if that page is the end of shelf->record. */
-static bool edit_root(const struct shelf *shelf, struct bytes root,
-                      const struct page_edit *edit)
+static bool edit_root(const struct shelf *shelf, struct bytes root, const struct page_edit *edit)
 {
     struct node *n = shelf->record;
 
@@ -211,8 +204,7 @@ static bool edit_root(const struct shelf *shelf, struct bytes root,
 }
 
 /* Applies an edit to the committed page `n` if possible. */
-static bool edit_committed(const struct shelf *shelf, struct node *n,
-                           const struct page_edit *edit)
+static bool edit_committed(const struct shelf *shelf, struct node *n, const struct page_edit *edit)
 {
     if (!shelf->is_final)
         return shelf->record != NULL && page_undo_edit(shelf->s, n, shelf->index, edit);
@@ -221,8 +213,7 @@ static bool edit_committed(const struct shelf *shelf, struct node *n,
     return true;
 }
 
-static bool shelf_edit(void *ctx, uint64_t number, struct bytes page,
-                       const struct page_edit *edit)
+static bool shelf_edit(void *ctx, uint64_t number, struct bytes page, const struct page_edit *edit)
 {
     const struct shelf *shelf = ctx;
 
@@ -235,8 +226,7 @@ static bool shelf_edit(void *ctx, uint64_t number, struct bytes page,
 
     const size_t len = page_edit_size(edit, page.len);
     if (!is_own(shelf, n) || !node_has_room(n, len))
-        n = shelf_stage(shelf, number, ITEM_PAGE, page,
-                        len > page.len ? len - page.len : 0);
+        n = shelf_stage(shelf, number, ITEM_PAGE, page, len > page.len ? len - page.len : 0);
     node_edit_page(n, edit);
     return true;
 }
@@ -319,12 +309,10 @@ static void record_write(const struct shelf *shelf, const struct item *item,
 static bool cannot_merge(const struct item *item, const struct effect *e)
 {
     return e->kind == EFFECT_PUT &&
-           (e->type != item->type ||
-            (e->type == ITEM_ZSET && (e->flags & EFFECT_CREATED) != 0));
+           (e->type != item->type || (e->type == ITEM_ZSET && (e->flags & EFFECT_CREATED) != 0));
 }
 
-void elements_stage(struct store *s, struct log_index index, const struct effect *e,
-                    bool is_final)
+void elements_stage(struct store *s, struct log_index index, const struct effect *e, bool is_final)
 {
     struct shelf shelf = {.s = s, .index = index, .e = e, .is_final = is_final};
     const struct tree_pages pages = {.find = shelf_find,
@@ -433,8 +421,7 @@ static bool dead_from(struct store *s, struct key_place from, struct bytes *key)
     struct key_place place;
     struct item item;
 
-    if (!store_walk(s, from, 0, &place, key, &item) || key->at[0] != SYSTEM_DEAD)
-        return false;
+    if (!store_walk(s, from, 0, &place, key, &item) || key->at[0] != SYSTEM_DEAD) return false;
     s->dead_at = place;
     return true;
 }
@@ -471,17 +458,16 @@ void elements_sweep(struct store *s, struct log_index index, struct bytes dead)
     memcpy(key, dead.at + 1, dead.len - 1);
     const uint64_t first = page_place_of(page).v;
     from.v = item.value.len == sizeof next ? load_u64le(item.value.at) : first;
-    while ((more = store_walk(s, from, skip, &at, &found, &item) &&
-                   page_place_is_same(at.v, first)) &&
-           n < PAGES_MAX) {
+    while (
+        (more = store_walk(s, from, skip, &at, &found, &item) && page_place_is_same(at.v, first)) &&
+        n < PAGES_MAX) {
         const bool same = memcmp(found.at, key, dead.len - 1) == 0;
         skip = same ? 0 : at.v == from.v ? skip + 1 : 1;
         from = at;
         if (!same) continue;
         memcpy(key, found.at, sizeof key);
-        stage_node(s,
-                   &(struct node_content){
-                       .what = NODE_GONE, .place = at.v, .key = page, .change = index});
+        stage_node(s, &(struct node_content){
+                          .what = NODE_GONE, .place = at.v, .key = page, .change = index});
         n++;
     }
     store_u64le(next, from.v);

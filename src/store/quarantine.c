@@ -91,8 +91,8 @@ struct store_corruption store_corruption(const struct store *s)
 {
     if (LIKELY(s->quarantine == NULL)) return (struct store_corruption){0};
     const uint32_t n_lost = (uint32_t)(s->quarantine->lost.len / LOST_RANGE_BYTES);
-    return (struct store_corruption){s->quarantine->n_active + n_lost,
-                                     s->quarantine->lacks_records, s->is_halted};
+    return (struct store_corruption){s->quarantine->n_active + n_lost, s->quarantine->lacks_records,
+                                     s->is_halted};
 }
 
 uint64_t store_failures(const struct store *s)
@@ -138,8 +138,7 @@ void quarantine_note_missing(struct store *s)
 
 void quarantine_clear_missing(struct store *s)
 {
-    if (s->quarantine != NULL)
-        s->quarantine->lacks_records = s->quarantine->is_lack_logged = false;
+    if (s->quarantine != NULL) s->quarantine->lacks_records = s->quarantine->is_lack_logged = false;
 }
 
 void quarantine_note_lost(struct store *s, struct bytes list)
@@ -159,8 +158,7 @@ static struct quarantined *find(const struct store *s, const struct data_key *at
     const struct quarantine *q = s->quarantine;
 
     for (uint32_t i = 0; q != NULL && i < q->n; i++)
-        if (q->at[i].place == at->place &&
-            bytes_equal(name_bytes(&q->at[i].suffix), at->suffix))
+        if (q->at[i].place == at->place && bytes_equal(name_bytes(&q->at[i].suffix), at->suffix))
             return &q->at[i];
     return NULL;
 }
@@ -219,8 +217,7 @@ void quarantine_add(struct store *s, const struct data_key *item)
     if (q->n == ENTRIES_MAX) return;
     if (q->n == q->cap) {
         const uint32_t cap = q->cap == 0 ? 1 : 2 * q->cap;
-        q->at = mem_resize(s->config.mem, q->at, q->cap * sizeof *q->at,
-                           cap * sizeof *q->at);
+        q->at = mem_resize(s->config.mem, q->at, q->cap * sizeof *q->at, cap * sizeof *q->at);
         q->cap = cap;
     }
     q->at[q->n] = (struct quarantined){.place = at.place};
@@ -266,8 +263,7 @@ bool quarantine_has_record(const struct store *s, const struct data_key *at)
     return kind_of(at->place) != PLACE_PAGE && find(s, at) != NULL;
 }
 
-uint32_t item_tree_ids(struct store *s, const struct item *item,
-                       struct tree_id ids[ITEM_TREES_MAX])
+uint32_t item_tree_ids(struct store *s, const struct item *item, struct tree_id ids[ITEM_TREES_MAX])
 {
     bool has_pages = false;
     uint32_t n = 0;
@@ -278,8 +274,7 @@ uint32_t item_tree_ids(struct store *s, const struct item *item,
 
     struct crdt_collection b;
     static_assert(ITEM_TREES_MAX == 1 + CRDT_COLLECTION_TYPES, "all trees fit");
-    crdt_collection_open(&b, item->value, &(struct crdt_collection_pages){0},
-                         s->config.mem);
+    crdt_collection_open(&b, item->value, &(struct crdt_collection_pages){0}, s->config.mem);
     if (b.cells.c.tree.last > 0) ids[n++] = b.cells.c.id;
     for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
         if (b.types[i].c.tree.last > 0) ids[n++] = b.types[i].c.id;
@@ -337,8 +332,7 @@ void quarantine_commit(struct store *s, const struct node *n)
         return;
     }
     if (q->n_active == 0 || kind_of(n->place) == PLACE_PAGE) return;
-    replace(q, find(s, &(struct data_key){n->place, suffix_of(key, room)}),
-            node_change(n));
+    replace(q, find(s, &(struct data_key){n->place, suffix_of(key, room)}), node_change(n));
     if (node_is_system(n) && key.len == 1 + TREE_ID_BYTES && key.at[0] == SYSTEM_DEAD) {
         const struct data_key page = first_page(key.at + 1, room);
         replace(q, find(s, &page), node_change(n));
@@ -372,8 +366,7 @@ static bool is_still_corrupt(const struct store *s, struct bytes ekey)
     struct record r;
 
     const bool is_corrupt = kv.ops->get(reader, ekey, &value) &&
-                            (ekey.at[0] == 'D' ? !record_decode(value, &r)
-                                               : kv_is_corrupt(value));
+                            (ekey.at[0] == 'D' ? !record_decode(value, &r) : kv_is_corrupt(value));
     kv.ops->reader_close(kv.engine, reader);
     return is_corrupt;
 }
@@ -404,8 +397,7 @@ bool store_next_finding(struct store *s, struct store_finding *out)
         if (e->is_logged) continue;
         e->is_logged = true;
         if (e == find_orphan_pages(s)) continue;
-        *out = (struct store_finding){FOUND_KEY,
-                                      name_bytes(e->has_owner ? &e->owner : &e->suffix)};
+        *out = (struct store_finding){FOUND_KEY, name_bytes(e->has_owner ? &e->owner : &e->suffix)};
         if (out->key.len > STORE_KEY_INLINE) out->key.len = STORE_KEY_INLINE;
         if (kind == PLACE_SYSTEM) out->kind = FOUND_SYSTEM;
         if (kind == PLACE_PAGE && !e->has_owner) out->kind = FOUND_COLLECTION;
@@ -447,14 +439,12 @@ void quarantine_load(struct store *s)
     struct ekey key;
 
     ekey_kind(&key, 'Q', s->root.gen);
-    if (s->root.gen == 0 || !s->config.kv.ops->get(s->reader, ekey_bytes(&key), &value))
-        return;
+    if (s->root.gen == 0 || !s->config.kv.ops->get(s->reader, ekey_bytes(&key), &value)) return;
     if (kv_is_corrupt(value)) {
         store_halt(s);
         return;
     }
-    for (struct cursor in = cursor_of(value);
-         get_u64(&in, &at.place) && get_blob(&in, &at.suffix);)
+    for (struct cursor in = cursor_of(value); get_u64(&in, &at.place) && get_blob(&in, &at.suffix);)
         quarantine_add(s, &at);
     list_of(s)->is_unsaved = false;
 }
@@ -487,9 +477,8 @@ int quarantine_write(const struct job *job, const struct batch *b)
 
     if (!job->saves_quarantine) return 0;
     ekey_kind(&key, 'Q', b->gen);
-    return job->quarantine.len > 0
-               ? b->ops->put(b->txn, ekey_bytes(&key), job->quarantine)
-               : b->ops->remove(b->txn, ekey_bytes(&key));
+    return job->quarantine.len > 0 ? b->ops->put(b->txn, ekey_bytes(&key), job->quarantine)
+                                   : b->ops->remove(b->txn, ekey_bytes(&key));
 }
 
 void quarantine_end_save(struct store *s, bool is_new_generation)

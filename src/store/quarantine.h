@@ -28,8 +28,7 @@ void quarantine_clear_missing(struct store *s);
 /* Returns true if the item's record in the storage engine is in quarantine. */
 bool quarantine_has_record(const struct store *s, const struct data_key *at);
 /* Returns true if the user key `key` holds a collection that is in quarantine. */
-bool quarantine_has_collection(struct store *s, struct bytes key,
-                               const struct item *item);
+bool quarantine_has_collection(struct store *s, struct bytes key, const struct item *item);
 enum { ITEM_TREES_MAX = 5 };
 /* Writes the ids of the item's trees that have separate pages to `ids`, and returns their
  * number. A CRDT collection has several trees. */

@@ -30,10 +30,8 @@ void recount_begin_job(struct store *s)
     struct job *job = s->job;
 
     job->written = r->written;
-    job->written.is_unknown |= store_checkpoint_is_tainted(s) ||
-                               s->config.bug_flags_trusted;
-    job->counts_before = (struct counts){s->frozen->wiped ? 0 : s->root.keys,
-                                         s->root.system};
+    job->written.is_unknown |= store_checkpoint_is_tainted(s) || s->config.bug_flags_trusted;
+    job->counts_before = (struct counts){s->frozen->wiped ? 0 : s->root.keys, s->root.system};
     job->corrects_counts = r->is_confirmed && !s->frozen->wiped;
     if (job->corrects_counts) job->count_error = r->digest_error;
 }
@@ -112,9 +110,8 @@ bool store_confirm_digest(struct store *s, struct log_index index)
 {
     struct recount *r = &s->recount;
 
-    if (s->digest.index.v == index.v &&
-        (r->digest_error.keys != 0 || r->digest_error.system != 0 ||
-         store_corruption(s).lacks_records))
+    if (s->digest.index.v == index.v && (r->digest_error.keys != 0 || r->digest_error.system != 0 ||
+                                         store_corruption(s).lacks_records))
         r->is_confirmed = true;
     return r->is_confirmed;
 }

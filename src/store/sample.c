@@ -25,8 +25,7 @@ static void next_in_memtable(struct key_ref *at, struct runs_walk *walk)
     at->number = item.number;
 }
 
-static void set_engine_key(const struct store *s, struct layers *l, bool exists,
-                           struct bytes key)
+static void set_engine_key(const struct store *s, struct layers *l, bool exists, struct bytes key)
 {
     struct key_ref *at = &l->at[ENGINE];
     struct data_key item = {0};
@@ -40,8 +39,7 @@ static void set_engine_key(const struct store *s, struct layers *l, bool exists,
 
 static void layers_open(struct layers *l, struct store *s, uint64_t from)
 {
-    const struct memtable *tables[] = {s->memtable,
-                                       s->memtable->wiped ? NULL : s->frozen};
+    const struct memtable *tables[] = {s->memtable, s->memtable->wiped ? NULL : s->frozen};
     bool is_wiped = false;
     struct bytes key;
     struct ekey first;
@@ -58,8 +56,8 @@ static void layers_open(struct layers *l, struct store *s, uint64_t from)
     if (is_wiped || s->root.gen == 0) return;
     ekey_data(&first, s->root.gen, from, (struct bytes){NULL, 0});
     l->at[ENGINE].place.v = from;
-    const bool exists = s->config.kv.ops->seek_in(s->reader, ekey_bytes(&first),
-                                                  GEN_PREFIX_BYTES, &key, &l->record);
+    const bool exists = s->config.kv.ops->seek_in(s->reader, ekey_bytes(&first), GEN_PREFIX_BYTES,
+                                                  &key, &l->record);
     set_engine_key(s, l, exists, key);
 }
 
@@ -122,8 +120,7 @@ void key_sample_prefetch(const struct key_sample *sample, uint32_t i)
 {
     const struct key_ref *ref = &sample->refs[i];
 
-    if (ref->memtable != NULL)
-        node_prefetch_head(memtable_node(ref->memtable, ref->number));
+    if (ref->memtable != NULL) node_prefetch_head(memtable_node(ref->memtable, ref->number));
 }
 
 struct bytes key_sample_key(const struct key_sample *sample, uint32_t i)
@@ -131,6 +128,5 @@ struct bytes key_sample_key(const struct key_sample *sample, uint32_t i)
     const struct key_ref *ref = &sample->refs[i];
 
     if (ref->memtable != NULL) return node_key(memtable_node(ref->memtable, ref->number));
-    return ref->len > 0 ? (struct bytes){sample->copies.at + ref->number, ref->len}
-                        : BYTES_OF("");
+    return ref->len > 0 ? (struct bytes){sample->copies.at + ref->number, ref->len} : BYTES_OF("");
 }

@@ -19,8 +19,7 @@ struct store_scan {
     uint64_t deleted; /* Increased by the number of deleted items that were passed. */
     /* Returns false to end the scan. The arguments are valid only during the call, which
      * must not use the store. */
-    bool (*visit)(void *ctx, struct key_place place, struct bytes key,
-                  const struct item *item);
+    bool (*visit)(void *ctx, struct key_place place, struct bytes key, const struct item *item);
     void *ctx;
 };
 

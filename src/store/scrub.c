@@ -90,8 +90,7 @@ void store_scrub_job_done(struct store *s)
     } else {
         scrub_step_close(step, s->config.kv);
         scrub->records += step->records;
-        for (struct cursor in = cursor_of(buf_bytes(&step->corrupt));
-             get_blob(&in, &key);)
+        for (struct cursor in = cursor_of(buf_bytes(&step->corrupt)); get_blob(&in, &key);)
             (void)store_report_corrupt(s, key);
     }
     if (step->rewrites.len > 0 || !step->is_last || scrub->must_restart) return;

@@ -16,12 +16,7 @@
 
 /* Limits for the pools of free chunks (struct grave). Some freed memory is kept for
  * reuse, because fresh memory costs one page fault per page. */
-enum {
-    GRAVE_CHUNKS_A_CALL = 2,
-    GRAVE_PART = 8,
-    GRAVE_SMALL_BYTES = 8 << 20,
-    GRAVE_LEFT_PART = 64
-};
+enum { GRAVE_CHUNKS_A_CALL = 2, GRAVE_PART = 8, GRAVE_SMALL_BYTES = 8 << 20, GRAVE_LEFT_PART = 64 };
 enum { COMMIT_AHEAD = 8 };
 
 static void read_root(struct store *s)
@@ -193,8 +188,7 @@ uint64_t store_staged_bytes(const struct store *s)
 
 uint64_t store_memtable_bytes(const struct store *s)
 {
-    return memtable_bytes(s->memtable) +
-           (s->frozen != NULL ? memtable_bytes(s->frozen) : 0);
+    return memtable_bytes(s->memtable) + (s->frozen != NULL ? memtable_bytes(s->frozen) : 0);
 }
 
 void grave_on_iteration(struct store *s)
@@ -206,8 +200,7 @@ void grave_on_iteration(struct store *s)
     if (s->grave_small.bytes > GRAVE_SMALL_BYTES ||
         s->grave_small.bytes > mem_left(s->config.mem) / GRAVE_LEFT_PART)
         grave_empty(&s->grave_small, GRAVE_CHUNKS_A_CALL);
-    count_unused(s, old_index_bytes +
-                        (s->grave.bytes > enough ? s->grave.bytes - enough : 0));
+    count_unused(s, old_index_bytes + (s->grave.bytes > enough ? s->grave.bytes - enough : 0));
 }
 
 void store_free_buffers(struct store *s)
@@ -253,8 +246,7 @@ static bool is_key(uint64_t place)
     return !key_place_is_system((struct key_place){place});
 }
 
-struct node *staged_find(const struct store *s, uint64_t place, struct bytes key,
-                         bool *hidden)
+struct node *staged_find(const struct store *s, uint64_t place, struct bytes key, bool *hidden)
 {
     struct node *n = overlay_find(&s->overlay, place, key);
 
@@ -262,8 +254,7 @@ struct node *staged_find(const struct store *s, uint64_t place, struct bytes key
     return n;
 }
 
-struct node *committed_find(struct store *s, uint64_t place, struct bytes key,
-                            bool *hidden)
+struct node *committed_find(struct store *s, uint64_t place, struct bytes key, bool *hidden)
 {
     const uint64_t *entry = index_find(&s->index, place, key);
     const bool none = s->kept.whole || s->memtable->wiped ||
@@ -311,8 +302,7 @@ static void engine_item(const struct record *r, struct item *out)
     };
 }
 
-void store_read(struct store *s, struct bytes key, uint64_t from, uint64_t len,
-                struct buf *out)
+void store_read(struct store *s, struct bytes key, uint64_t from, uint64_t len, struct buf *out)
 {
     read_at(s, key_place_of(key).v, key, from, len, out);
 }
@@ -325,8 +315,8 @@ void read_fails(struct store *s, uint64_t place, struct bytes key)
     store_unwind(s);
 }
 
-void read_at(struct store *s, uint64_t place, struct bytes key, uint64_t from,
-             uint64_t len, struct buf *out)
+void read_at(struct store *s, uint64_t place, struct bytes key, uint64_t from, uint64_t len,
+             struct buf *out)
 {
     uint8_t room[SUFFIX_MAX];
     struct record r;
@@ -342,8 +332,7 @@ void read_at(struct store *s, uint64_t place, struct bytes key, uint64_t from,
         struct bytes piece;
 
         ekey_piece(&piece_at, s->root.gen, place, suffix_of(key, room), n);
-        if (!piece_read(s->config.kv.ops, s->reader, &piece_at, piece_len(r.length, n),
-                        &piece))
+        if (!piece_read(s->config.kv.ops, s->reader, &piece_at, piece_len(r.length, n), &piece))
             read_fails(s, place, key);
         const uint64_t part = len < piece.len - at ? len : piece.len - at;
         buf_put(out, piece.at + at, part);
@@ -435,8 +424,8 @@ static int8_t more_keys(const struct effect *e)
 
 /* Creates the node (in-memory version of a key) that results from the logged state change
  * `e`. Returns NULL if `e` changes nothing. */
-static struct node *make_node(struct store *s, struct log_index index,
-                              const struct effect *e, uint64_t place)
+static struct node *make_node(struct store *s, struct log_index index, const struct effect *e,
+                              uint64_t place)
 {
     struct node_content of = {
         .what = NODE_RECORD,
@@ -460,8 +449,7 @@ static struct node *make_node(struct store *s, struct log_index index,
     case EFFECT_IMPORT: of.late = true; break;
     case EFFECT_DEADLINE:
         if (!find_at(s, place, e->key, &item)) return NULL;
-        if (item.value.at == NULL && item.value.len > 0)
-            read = read_whole(s, e->key, &item);
+        if (item.value.at == NULL && item.value.len > 0) read = read_whole(s, e->key, &item);
         if (of.meta.len == 0) of.meta = item.meta;
         of.value = item.value;
         of.block = item.block;
@@ -475,9 +463,7 @@ static struct node *make_node(struct store *s, struct log_index index,
                                    .key = e->key,
                                    .change = index};
         break;
-    case EFFECT_WIPE:
-        of = (struct node_content){.what = NODE_WIPE, .change = index};
-        break;
+    case EFFECT_WIPE: of = (struct node_content){.what = NODE_WIPE, .change = index}; break;
     /* These four kinds of effect change collections, and stage_elements() handles
      * them. */
     case EFFECT_REMOVE:
@@ -640,19 +626,16 @@ static struct node *own_version(const struct store *s, const struct node_content
 {
     bool hidden;
 
-    if (of->type != ITEM_PAGE && !item_has_fields(of->type) &&
-        !meta_is_crdt_collection(of->meta))
+    if (of->type != ITEM_PAGE && !item_has_fields(of->type) && !meta_is_crdt_collection(of->meta))
         return NULL;
     if (of->more != 0 || of->block != NULL) return NULL;
-    if (s->last_staged == NULL || node_change(s->last_staged).v != of->change.v)
-        return NULL;
+    if (s->last_staged == NULL || node_change(s->last_staged).v != of->change.v) return NULL;
     struct node *n = hand_find(&s->at_hand, of->place, of->key);
     if (n == NULL)
         n = staged_find(s, of->place, of->key, &hidden);
     else if (!hand_is_staged(&s->at_hand, of->place))
         return NULL;
-    return n != NULL && n->what == NODE_RECORD && node_change(n).v == of->change.v ? n
-                                                                                   : NULL;
+    return n != NULL && n->what == NODE_RECORD && node_change(n).v == of->change.v ? n : NULL;
 }
 
 struct node *stage_node(struct store *s, const struct node_content *of)
@@ -674,8 +657,8 @@ static bool is_of_elements(const struct effect *e)
 /* Applies the effect `e` to a collection, as uncommitted (staged) changes. Returns false
  * if `e` deletes the whole key; the caller must then also stage the deletion of the key's
  * own record. */
-static bool stage_elements(struct store *s, struct log_index index,
-                           const struct effect *e, bool is_final)
+static bool stage_elements(struct store *s, struct log_index index, const struct effect *e,
+                           bool is_final)
 {
     if (s->config.bugs.unburied && (e->flags & EFFECT_EXPIRED) != 0) return false;
     if (e->kind == EFFECT_CLEAR)
@@ -821,8 +804,7 @@ static void queue_cut(struct store *s, struct node *last)
 static struct node *draft_undo(struct store *s)
 {
     const struct draft *d = &s->draft;
-    struct node *first = d->before != NULL ? node_links(d->before)->later
-                                           : s->first_staged;
+    struct node *first = d->before != NULL ? node_links(d->before)->later : s->first_staged;
 
     for (struct node *next, *n = d->hidden; n != NULL; n = next) {
         next = node_links(n)->next;

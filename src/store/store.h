@@ -169,17 +169,16 @@ void store_expected(struct store *s);
 /* Appends `len` bytes of a key's value to `out`, starting at offset `from`. Use this for
  * a value above 1 MB that is not in memory: the storage engine holds such a value in
  * pieces, and lookups and walks return only its length. */
-void store_read(struct store *s, struct bytes key, uint64_t from, uint64_t len,
-                struct buf *out);
+void store_read(struct store *s, struct bytes key, uint64_t from, uint64_t len, struct buf *out);
 /* Finds the first key whose sort position (place) is at or after `from`. Several keys can
  * share a position, so the first `skip` keys of the first position found are skipped.
  * Sets *place, *key and *out to the key's position, name and item. Includes uncommitted
  * changes and omits MODE multi tombstones. Returns false at the end. */
-bool store_walk(struct store *s, struct key_place from, uint32_t skip,
-                struct key_place *place, struct bytes *key, struct item *out);
+bool store_walk(struct store *s, struct key_place from, uint32_t skip, struct key_place *place,
+                struct bytes *key, struct item *out);
 /* Like store_walk(), but includes MODE multi tombstones. */
-bool store_walk_all(struct store *s, struct key_place from, uint32_t skip,
-                    struct key_place *place, struct bytes *key, struct item *out);
+bool store_walk_all(struct store *s, struct key_place from, uint32_t skip, struct key_place *place,
+                    struct bytes *key, struct item *out);
 /* Returns the number of keys, including uncommitted changes. */
 uint64_t store_count(const struct store *s);
 struct store_ttls {
@@ -221,8 +220,7 @@ struct bytes store_peek_page(struct store *s, struct tree_id id, uint64_t number
 struct tree_finger *store_finger(struct store *s);
 /* Appends page `number` of the collection `id` to `out`. Unlike store_page(), this also
  * works for a large element value that the storage engine holds in 1 MB pieces. */
-void store_read_page(struct store *s, struct tree_id id, uint64_t number,
-                     struct buf *out);
+void store_read_page(struct store *s, struct tree_id id, uint64_t number, struct buf *out);
 
 /* Starts loading a large value from the storage engine incrementally. Returns a reference
  * to a block (a reference-counted buffer) that later store_fill() calls fill with the
@@ -355,8 +353,7 @@ struct store_snapshot *store_snapshot_open_old(struct store *s);
  * Only the last record includes its checksum, so equal items give equal records. Returns
  * false at the end, or if the snapshot has failed. Do not mix this function with
  * store_snapshot_read(). */
-bool store_snapshot_next(struct store_snapshot *snap, uint64_t *place,
-                         struct bytes *record);
+bool store_snapshot_next(struct store_snapshot *snap, uint64_t *place, struct bytes *record);
 /* Appends a record from store_snapshot_next() to `stream`, in the form that
  * store_install_take() accepts. *chain is the checksum of the previous record, or 0. */
 void store_snapshot_frame(struct buf *stream, struct bytes record, uint64_t *chain);
@@ -364,11 +361,7 @@ void store_snapshot_frame(struct buf *stream, struct bytes record, uint64_t *cha
 void store_snapshot_close(struct store_snapshot *snap);
 
 /* ---- receiving a snapshot, which replaces the shard's data when complete ---- */
-enum store_install_result {
-    STORE_INSTALL_MORE = 1,
-    STORE_INSTALL_WHOLE,
-    STORE_INSTALL_BROKEN
-};
+enum store_install_result { STORE_INSTALL_MORE = 1, STORE_INSTALL_WHOLE, STORE_INSTALL_BROKEN };
 /* Starts receiving a snapshot of the state at the log position `base`, and abandons any
  * unfinished snapshot. */
 void store_install_begin(struct store *s, const struct store_base *base);
@@ -377,8 +370,7 @@ uint64_t store_install_offset(const struct store *s);
 /* Accepts and validates the next bytes of the snapshot stream. The result says whether
  * the stream is incomplete, complete or invalid. Do not call this while
  * store_install_job() has a job to return or that job is running. */
-MUST_USE enum store_install_result store_install_take(struct store *s,
-                                                      struct bytes piece);
+MUST_USE enum store_install_result store_install_take(struct store *s, struct bytes piece);
 /* Returns a background job that writes the snapshot records received so far. The job that
  * writes the last records also makes the snapshot the shard's current data. Returns NULL
  * if no job is needed or the store already has a job. */

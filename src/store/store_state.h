@@ -383,7 +383,7 @@ struct store {
     bool next_known, next_any;
     int64_t next_ms;
 
-    struct job *job; /* NULL while no job runs, which saves memory in idle shards. */
+    struct job *job;         /* NULL while no job runs, which saves memory in idle shards. */
     struct install *install; /* NULL unless a snapshot is being received. */
     struct taken taken;
     bool installed;
@@ -455,8 +455,7 @@ void hand_close(struct store *s);
 
 /* Looks up `key` in the cache of recently used collection records and B+tree pages.
  * Returns NULL on a miss. */
-static inline struct node *hand_find(const struct at_hand *h, uint64_t place,
-                                     struct bytes key)
+static inline struct node *hand_find(const struct at_hand *h, uint64_t place, struct bytes key)
 {
     struct node *n = hand_at(h, place);
 
@@ -480,12 +479,11 @@ struct node *newest_find(struct store *s, uint64_t place, struct bytes key, bool
 bool find_at(struct store *s, uint64_t place, struct bytes key, struct item *out);
 /* Looks up an item in the storage engine only, and adds the item to the read cache if
  * there is space. Returns true if the item exists. */
-bool engine_find_item(struct store *s, uint64_t place, struct bytes key,
-                      struct item *out);
+bool engine_find_item(struct store *s, uint64_t place, struct bytes key, struct item *out);
 /* Like store_read(), but the caller passes the item's sort position `place`. The item
  * need not be a user key. */
-void read_at(struct store *s, uint64_t place, struct bytes key, uint64_t from,
-             uint64_t len, struct buf *out);
+void read_at(struct store *s, uint64_t place, struct bytes key, uint64_t from, uint64_t len,
+             struct buf *out);
 /* Adds a new, uncommitted (staged) version of a key or B+tree page to the store and
  * returns that version. If the same log entry has already created a version of this
  * collection record or page, that version is overwritten if possible. */
@@ -500,8 +498,7 @@ struct tree_id elements_new_id(struct store *s, struct log_index index);
  * changed B+tree pages and the collection's record become uncommitted (staged) changes.
  * `is_final` means that log entry `index` is already committed, so pages may be modified
  * in place. */
-void elements_stage(struct store *s, struct log_index index, const struct effect *e,
-                    bool is_final);
+void elements_stage(struct store *s, struct log_index index, const struct effect *e, bool is_final);
 /* Prepares the deletion of `key`. If the key is a collection with separate B+tree pages,
  * adds an uncommitted internal record (system item) that lists the collection as deleted,
  * so that the pages are removed later in batches. */
@@ -529,13 +526,11 @@ void garbage_note(struct store *s);
 bool engine_find(struct store *s, uint64_t place, struct bytes key, struct record *out);
 /* Returns the key's newest committed version (node) in memory, or NULL. Sets *hidden to
  * true if that result is final, so that the storage engine need not be searched. */
-struct node *committed_find(struct store *s, uint64_t place, struct bytes key,
-                            bool *hidden);
+struct node *committed_find(struct store *s, uint64_t place, struct bytes key, bool *hidden);
 /* Returns the key's newest uncommitted version (node), or NULL. Sets *hidden to true if
  * the key's committed state is out of date, because such a version exists or an
  * uncommitted FLUSHALL has deleted the key. */
-struct node *staged_find(const struct store *s, uint64_t place, struct bytes key,
-                         bool *hidden);
+struct node *staged_find(const struct store *s, uint64_t place, struct bytes key, bool *hidden);
 
 /* Returns a few memory chunks to the allocator if the store's pools of free chunks are
  * too large. */
@@ -547,8 +542,7 @@ void grave_on_iteration(struct store *s);
 struct node *read_cache_put(struct store *s, const struct node *n);
 /* Adds a record that was read from the storage engine to the read cache, if there is
  * space. */
-void read_cache_remember(struct store *s, uint64_t place, struct bytes key,
-                         const struct record *r);
+void read_cache_remember(struct store *s, uint64_t place, struct bytes key, const struct record *r);
 /* Marks the committed key version `n` as dead (its memory is reclaimable) after a newer
  * version has replaced it. */
 void read_cache_die(struct store *s, struct node *n);
@@ -656,8 +650,7 @@ enum stream_kind { STREAM_HEAD = 1, STREAM_ITEM, STREAM_PIECE, STREAM_END };
 enum {
     STREAM_FORMAT = 1,
     STREAM_FRAME = 4 + 8,
-    STREAM_BODY_MAX = 512 + RECORD_HEAD + 16 + KEY_MAX + ITEM_META_MAX +
-                      STORE_PIECE_BYTES,
+    STREAM_BODY_MAX = 512 + RECORD_HEAD + 16 + KEY_MAX + ITEM_META_MAX + STORE_PIECE_BYTES,
 };
 
 struct stream_spot {

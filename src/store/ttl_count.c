@@ -47,10 +47,8 @@ static int64_t expiry_ms(struct item item)
 
 int64_t ttl_of_record(const struct record *r)
 {
-    return expiry_ms((struct item){.type = r->type,
-                                   .deadline_ms = r->deadline_ms,
-                                   .meta = r->meta,
-                                   .value = r->value});
+    return expiry_ms((struct item){
+        .type = r->type, .deadline_ms = r->deadline_ms, .meta = r->meta, .value = r->value});
 }
 
 int64_t ttl_of_node(const struct node *n)
@@ -101,8 +99,7 @@ void ttl_count_commit(struct store *s, const struct node *old, const struct node
 {
     if (key_place_kind((struct key_place){n->place}) != PLACE_KEY) return;
     if (ttl_count_is_active(s))
-        ttl_sum_add(&s->ttls, old != NULL ? ttl_of_node(old) : replaced_on_disk(s, n),
-                    -1);
+        ttl_sum_add(&s->ttls, old != NULL ? ttl_of_node(old) : replaced_on_disk(s, n), -1);
     ttl_sum_add(&s->ttls, ttl_of_node(n), 1);
 }
 
@@ -120,16 +117,15 @@ static void count_entry(const struct kv_ops *ops, struct ttl_scan *scan, struct 
 
     if (!due_key_decode(key, &due_ms, &at)) return;
     ekey_data(&record_key, scan->gen, at.place, at.suffix);
-    if (ops->get(scan->reader, ekey_bytes(&record_key), &value) &&
-        record_decode(value, &r) && record_due_ms(&r) == due_ms)
+    if (ops->get(scan->reader, ekey_bytes(&record_key), &value) && record_decode(value, &r) &&
+        record_due_ms(&r) == due_ms)
         ttl_sum_add(&scan->found, ttl_of_record(&r), 1);
 }
 
 static void scan_some(const struct kv_ops *ops, struct ttl_scan *scan, uint32_t entries)
 {
     struct bytes key, value;
-    bool more = ops->seek_in(scan->reader, ekey_bytes(&scan->next), GEN_PREFIX_BYTES,
-                             &key, &value);
+    bool more = ops->seek_in(scan->reader, ekey_bytes(&scan->next), GEN_PREFIX_BYTES, &key, &value);
 
     scan->found = (struct ttl_sum){0};
     for (; more && ekey_is_of(key, 'T', scan->gen); entries--) {

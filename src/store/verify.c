@@ -40,8 +40,7 @@ static void verify_draft(const struct store *s)
     const uint64_t index = node_change(s->last_staged).v;
     struct counts count = d->count_newest;
     uint64_t staged = d->staged;
-    for (const struct node *n = d->before != NULL ? node_links(d->before)->later
-                                                  : s->first_staged;
+    for (const struct node *n = d->before != NULL ? node_links(d->before)->later : s->first_staged;
          n != NULL; n = node_links(n)->later) {
         check(node_change(n).v == index);
         counts_add(&count, n);
@@ -104,8 +103,7 @@ static bool is_in(const struct memtable *t, const struct node *n)
 }
 
 /* Subtracts from `ttls` the key versions in a memtable that no later change has replaced. */
-static void subtract_ttls(const struct store *s, const struct memtable *t,
-                          struct ttl_sum *ttls)
+static void subtract_ttls(const struct store *s, const struct memtable *t, struct ttl_sum *ttls)
 {
     for (uint32_t i = 0; t != NULL && i < t->n; i++) {
         const struct node *n = memtable_node(t, i);
@@ -133,8 +131,7 @@ static bool verify_engine(const struct store *s, struct ttl_sum *ttls)
     if (wiped || s->root.gen == 0) return true;
     ekey_kind(&from, 'D', s->root.gen);
     bool more = ops->seek(s->reader, ekey_bytes(&from), &key, &value);
-    for (; more && ekey_is_of(key, 'D', s->root.gen);
-         more = ops->next(s->reader, &key, &value)) {
+    for (; more && ekey_is_of(key, 'D', s->root.gen); more = ops->next(s->reader, &key, &value)) {
         if (kv_is_corrupt(value)) return false;
         check(data_key_decode(key, &at) && record_decode(value, &r));
         const struct bytes whole = (r.flags & RECORD_LONG_KEY) != 0 ? r.key : at.suffix;
@@ -169,8 +166,7 @@ void store_verify(const struct store *s)
     if (s->frozen != NULL) verify_frozen(s);
     /* The frozen memtable stays the same while a checkpoint job writes it, and a finished
      * job has no read transaction (S3 in store_state.h). */
-    if (s->job != NULL && s->job->kind == JOB_CHECKPOINT)
-        check(s->job->frozen == s->frozen);
+    if (s->job != NULL && s->job->kind == JOB_CHECKPOINT) check(s->job->frozen == s->frozen);
     /* A shard that has no data in the storage engine (generation 0) counts no keys there
      * (S4 in store_state.h). */
     check((s->root.gen != 0) || (s->root.keys == 0));

@@ -52,8 +52,8 @@ static void show_node(struct layer *l, const struct node *n)
     l->suffix = suffix_of(node_key(n), l->room);
 }
 
-static void show_record(const struct merge *m, struct layer *l, bool any,
-                        struct bytes key, struct bytes record)
+static void show_record(const struct merge *m, struct layer *l, bool any, struct bytes key,
+                        struct bytes record)
 {
     struct data_key at = {0};
 
@@ -123,8 +123,8 @@ static void add_engine(struct merge *m, uint64_t from)
 
     if (m->s->root.gen == 0) return;
     ekey_data(&at, m->s->root.gen, from, (struct bytes){NULL, 0});
-    const bool any = m->s->config.kv.ops->seek_in(m->s->reader, ekey_bytes(&at),
-                                                  GEN_PREFIX_BYTES, &key, &record);
+    const bool any = m->s->config.kv.ops->seek_in(m->s->reader, ekey_bytes(&at), GEN_PREFIX_BYTES,
+                                                  &key, &record);
     l->node = NULL;
     show_record(m, l, any, key, record);
     m->layers++;
@@ -183,14 +183,12 @@ static void pass(struct merge *m, struct layer *best)
 
 /* Sets *key and *out to the record at the engine's iterator. Returns false if the record
  * is corrupt. A corrupt page is returned without its content, so that it can be swept. */
-static bool give_record(struct store *s, const struct layer *l, struct bytes *key,
-                        struct item *out)
+static bool give_record(struct store *s, const struct layer *l, struct bytes *key, struct item *out)
 {
     const struct data_key at = {l->place, l->suffix};
     struct record r = {.type = ITEM_PAGE};
     const bool is_valid = record_decode(l->record, &r) &&
-                          (LIKELY(s->quarantine == NULL) ||
-                           !quarantine_has_record(s, &at));
+                          (LIKELY(s->quarantine == NULL) || !quarantine_has_record(s, &at));
 
     if (!is_valid && (key_place_kind((struct key_place){at.place}) != PLACE_PAGE ||
                       at.suffix.len != PAGE_KEY_BYTES)) {
@@ -274,14 +272,14 @@ static bool walk(struct store *s, struct key_place from, uint32_t skip, bool mar
     return false;
 }
 
-bool store_walk(struct store *s, struct key_place from, uint32_t skip,
-                struct key_place *place, struct bytes *key, struct item *out)
+bool store_walk(struct store *s, struct key_place from, uint32_t skip, struct key_place *place,
+                struct bytes *key, struct item *out)
 {
     return walk(s, from, skip, false, place, key, out);
 }
 
-bool store_walk_all(struct store *s, struct key_place from, uint32_t skip,
-                    struct key_place *place, struct bytes *key, struct item *out)
+bool store_walk_all(struct store *s, struct key_place from, uint32_t skip, struct key_place *place,
+                    struct bytes *key, struct item *out)
 {
     return walk(s, from, skip, true, place, key, out);
 }
@@ -297,10 +295,8 @@ static bool scan_item(struct store *s, struct store_scan *scan, const struct lay
         scan->deleted++;
         return --scan->steps > 0;
     }
-    scan->steps -= 1 + (int64_t)((l->node == NULL ? l->record.len : key.len) /
-                                 SCAN_BYTES_PER_STEP);
-    return scan->visit(scan->ctx, (struct key_place){l->place}, key, &item) &&
-           scan->steps > 0;
+    scan->steps -= 1 + (int64_t)((l->node == NULL ? l->record.len : key.len) / SCAN_BYTES_PER_STEP);
+    return scan->visit(scan->ctx, (struct key_place){l->place}, key, &item) && scan->steps > 0;
 }
 
 bool store_scan(struct store *s, struct store_scan *scan)

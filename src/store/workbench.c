@@ -58,8 +58,8 @@ static void view_emit(void *ctx, const struct effect *e)
     store_stage(w->store, (struct log_index){1}, e);
 }
 
-static bool view_walk(void *ctx, struct key_place from, uint32_t skip,
-                      struct key_place *place, struct bytes *key, struct item *out)
+static bool view_walk(void *ctx, struct key_place from, uint32_t skip, struct key_place *place,
+                      struct bytes *key, struct item *out)
 {
     return store_walk(store_of(ctx), from, skip, place, key, out);
 }
@@ -69,8 +69,7 @@ static uint64_t view_count(void *ctx)
     return store_count(store_of(ctx));
 }
 
-static void view_read(void *ctx, struct bytes key, uint64_t from, uint64_t len,
-                      struct buf *out)
+static void view_read(void *ctx, struct bytes key, uint64_t from, uint64_t len, struct buf *out)
 {
     store_read(store_of(ctx), key, from, len, out);
 }
@@ -95,8 +94,8 @@ static enum error_code view_touch(void *ctx, struct bytes key, bool writes)
     return ERROR_CROSSSLOT;
 }
 
-void workbench_run(struct workbench *w, const struct command *command,
-                   const struct bytes *args, uint32_t n_args, struct reply *reply)
+void workbench_run(struct workbench *w, const struct command *command, const struct bytes *args,
+                   uint32_t n_args, struct reply *reply)
 {
     const struct view view = {
         .ctx = w,

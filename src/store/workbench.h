@@ -19,8 +19,8 @@ struct workbench *workbench_new(struct mem *mem, struct wall now);
 /* Frees the temporary store `w` and all its data. */
 void workbench_free(struct workbench *w);
 /* Executes a command on the temporary store `w` and writes the result to `reply`. */
-void workbench_run(struct workbench *w, const struct command *command,
-                   const struct bytes *args, uint32_t n_args, struct reply *reply);
+void workbench_run(struct workbench *w, const struct command *command, const struct bytes *args,
+                   uint32_t n_args, struct reply *reply);
 /* Returns the number of effects (state changes) that commands have produced in the
  * temporary store `w`, which is about one per element written. */
 uint64_t workbench_effects(const struct workbench *w);

@@ -32,8 +32,7 @@ static bool entry_is_sound(const struct page *p, uint32_t at, struct bytes *suff
     if (!get_varint(&c, &head) || head / 2 > cursor_left(&c)) return false;
     if (!get_bytes(&c, (size_t)(head / 2), suffix)) return false;
     if (p->level > 0)
-        return head % 2 == 0 && get_varint(&c, &number) &&
-               cursor_left(&c) == count_bytes(p);
+        return head % 2 == 0 && get_varint(&c, &number) && cursor_left(&c) == count_bytes(p);
     return head % 2 == 0 || (get_varint(&c, &number) && get_varint(&c, &length));
 }
 
@@ -43,11 +42,9 @@ static bool frame_is_sound(struct bytes in)
     struct bytes prefix;
     uint8_t level;
 
-    if (in.len > UINT32_MAX || !get_u8(&c, &level) || !get_blob(&c, &prefix))
-        return false;
+    if (in.len > UINT32_MAX || !get_u8(&c, &level) || !get_blob(&c, &prefix)) return false;
     const uint32_t n = load_u16le(in.at + in.len - sizeof(uint16_t));
-    return n < PAGE_ENTRIES_MAX &&
-           n * page_end_bytes(in.len) + sizeof(uint16_t) <= cursor_left(&c);
+    return n < PAGE_ENTRIES_MAX && n * page_end_bytes(in.len) + sizeof(uint16_t) <= cursor_left(&c);
 }
 
 bool page_is_sound(struct bytes in)
@@ -171,7 +168,7 @@ struct sought {
     /* The search key without the prefix that all keys in the page share. */
     struct bytes rest;
     uint64_t head; /* The first 8 bytes of `rest`, padded with zeros. */
-    bool too; /* Count an entry that equals the search key as being before that key. */
+    bool too;      /* Count an entry that equals the search key as being before that key. */
 };
 
 static inline struct sought sought_of(struct bytes key, size_t prefix_len, bool too)
@@ -188,8 +185,7 @@ static inline struct sought sought_of(struct bytes key, size_t prefix_len, bool 
     return s;
 }
 
-static NOT_INLINED uint32_t is_before_by_rest(struct bytes suffix, struct bytes rest,
-                                              bool too)
+static NOT_INLINED uint32_t is_before_by_rest(struct bytes suffix, struct bytes rest, bool too)
 {
     if (suffix.len <= sizeof(uint64_t) || rest.len <= sizeof(uint64_t))
         return suffix.len < rest.len + too;
@@ -210,12 +206,10 @@ static inline uint32_t is_before(const uint8_t *at, const struct sought *s)
 
 static inline const uint8_t *entry_begin(const struct page *p, size_t place)
 {
-    return p->body +
-           (place > 0 ? load_u16le(p->ends + (place - 1) * sizeof(uint16_t)) : 0);
+    return p->body + (place > 0 ? load_u16le(p->ends + (place - 1) * sizeof(uint16_t)) : 0);
 }
 
-static NOT_INLINED uint32_t search_slowly(const struct page *p, struct bytes key,
-                                          bool too)
+static NOT_INLINED uint32_t search_slowly(const struct page *p, struct bytes key, bool too)
 {
     uint32_t at = 0;
 
@@ -229,8 +223,7 @@ static NOT_INLINED uint32_t search_slowly(const struct page *p, struct bytes key
 /* Returns the number of entries before `key`. If `too` is true, an entry equal to the key
  * is counted as well, and the result may be 1 instead of 0, because both select the first
  * child of an interior page. */
-static inline uint32_t search(const struct page *p, struct bytes key, bool too,
-                              uint32_t guess)
+static inline uint32_t search(const struct page *p, struct bytes key, bool too, uint32_t guess)
 {
     uint32_t low = 0, n = p->n;
 
@@ -239,8 +232,7 @@ static inline uint32_t search(const struct page *p, struct bytes key, bool too,
     if (guess != PAGE_NO_GUESS) {
         const uint32_t at = guess < n ? guess : n;
         const uint32_t here = at < n && is_before(entry_begin(p, at), &s);
-        const uint32_t before = at <= (uint32_t)too ||
-                                is_before(entry_begin(p, at - 1), &s);
+        const uint32_t before = at <= (uint32_t)too || is_before(entry_begin(p, at - 1), &s);
         if (before > here) return at;
     }
     for (; n > 1; n -= n / 2)
@@ -354,8 +346,8 @@ static const struct bytes nothing = {NULL, 0};
 
 /* Starts building a page on the same tree level as `like`. The common prefix of the new
  * page's keys is `prefix` followed by `more`. */
-static void begin(struct writer *w, struct buf *out, const struct page *like,
-                  struct bytes prefix, struct bytes more)
+static void begin(struct writer *w, struct buf *out, const struct page *like, struct bytes prefix,
+                  struct bytes more)
 {
     w->out = out;
     w->prefix_len = prefix.len + more.len;
@@ -369,8 +361,8 @@ static void begin(struct writer *w, struct buf *out, const struct page *like,
     w->body = out->len;
 }
 
-static void put_entry(struct writer *w, struct bytes suffix, struct bytes more,
-                      struct bytes value, bool apart)
+static void put_entry(struct writer *w, struct bytes suffix, struct bytes more, struct bytes value,
+                      bool apart)
 {
     check(w->n < PAGE_ENTRIES_MAX);
     buf_put_varint(w->out, (suffix.len + more.len) * 2 + apart);
@@ -404,15 +396,14 @@ static void copy(struct writer *w, const struct page *source, uint32_t from, uin
     const size_t both = w->prefix_len < p->prefix.len ? w->prefix_len : p->prefix.len;
     for (uint32_t i = from; i < to; i++) {
         const struct entry e = entry_at(p, i);
-        put_entry(w, behind(p->prefix, both), behind(e.suffix, w->prefix_len - both),
-                  e.value, e.apart);
+        put_entry(w, behind(p->prefix, both), behind(e.suffix, w->prefix_len - both), e.value,
+                  e.apart);
     }
 }
 
 static void finish(const struct writer *w)
 {
-    const size_t n = w->n,
-                 each = page_end_bytes(w->out->len + (n + 1) * sizeof(uint16_t));
+    const size_t n = w->n, each = page_end_bytes(w->out->len + (n + 1) * sizeof(uint16_t));
     uint8_t *ends = buf_extend(w->out, n * each);
 
     if (each == sizeof(uint16_t))
@@ -444,8 +435,8 @@ void page_new(struct buf *out, uint8_t level)
     finish(&w);
 }
 
-void page_put(struct buf *out, const struct page *p, uint32_t at, uint32_t end,
-              struct bytes key, struct bytes value, bool apart)
+void page_put(struct buf *out, const struct page *p, uint32_t at, uint32_t end, struct bytes key,
+              struct bytes value, bool apart)
 {
     const bool alone = at == 0 && end == p->n, keeps = !alone && has_prefix(p, key);
     const size_t len = alone ? key.len : keeps ? p->prefix.len : shared(p->prefix, key);
@@ -460,8 +451,8 @@ void page_put(struct buf *out, const struct page *p, uint32_t at, uint32_t end,
     finish(&w);
 }
 
-void page_set(struct buf *out, const struct page *p, uint32_t at, uint32_t end,
-              struct bytes value, bool apart)
+void page_set(struct buf *out, const struct page *p, uint32_t at, uint32_t end, struct bytes value,
+              bool apart)
 {
     const struct entry e = {entry_at(p, at).suffix, value, apart, at, end};
     struct writer w;
@@ -527,8 +518,7 @@ void page_part(struct buf *out, const struct page *p, uint32_t from, uint32_t to
     finish(&w);
 }
 
-void page_join(struct buf *out, const struct page *a, const struct page *b,
-               struct bytes first)
+void page_join(struct buf *out, const struct page *a, const struct page *b, struct bytes first)
 {
     const struct entry e = entry_at(b, 0);
     struct bytes prefix = {a->prefix.at, shared(a->prefix, b->prefix)};

@@ -118,11 +118,11 @@ uint32_t page_find_rank(const struct page *p, uint64_t count, uint64_t *rank);
 void page_new(struct buf *out, uint8_t level);
 /* Builds a copy of `p` in which one new entry replaces the positions [at, end). If `at`
  * equals `end`, the entry is inserted. */
-void page_put(struct buf *out, const struct page *p, uint32_t at, uint32_t end,
-              struct bytes key, struct bytes value, bool apart);
-/* Like page_put(), but the new entry keeps the key of the entry at position `at`. */
-void page_set(struct buf *out, const struct page *p, uint32_t at, uint32_t end,
+void page_put(struct buf *out, const struct page *p, uint32_t at, uint32_t end, struct bytes key,
               struct bytes value, bool apart);
+/* Like page_put(), but the new entry keeps the key of the entry at position `at`. */
+void page_set(struct buf *out, const struct page *p, uint32_t at, uint32_t end, struct bytes value,
+              bool apart);
 /* Builds a copy of `p` without the positions [at, end). */
 void page_cut(struct buf *out, const struct page *p, uint32_t at, uint32_t end);
 /* Builds a copy of `p` without the entries for whose positions `gone` is true. */
@@ -136,5 +136,4 @@ void page_part(struct buf *out, const struct page *p, uint32_t from, uint32_t to
  * gets the key `first`. In an interior page, searches ignore the first entry's key, so
  * that key need not be a lower bound for its child. The entry is no longer first in the
  * merged page, so it needs a correct key. */
-void page_join(struct buf *out, const struct page *a, const struct page *b,
-               struct bytes first);
+void page_join(struct buf *out, const struct page *a, const struct page *b, struct bytes first);

@@ -31,8 +31,7 @@ bool page_edit_put(struct page_edit *out, const struct page *p, const struct ent
     if (len > PAGE_EDIT_BYTES_MAX || p->size + len + END_BYTES > UINT16_MAX) return false;
     check(page_edit_cut(out, p, e->at, e->end));
     if (e->suffix.len > 0) memcpy(buffer + head_len, e->suffix.at, e->suffix.len);
-    if (e->value.len > 0)
-        memcpy(buffer + head_len + e->suffix.len, e->value.at, e->value.len);
+    if (e->value.len > 0) memcpy(buffer + head_len + e->suffix.len, e->value.at, e->value.len);
     out->with = (struct bytes){buffer, len};
     return true;
 }

@@ -43,8 +43,7 @@ static inline size_t page_edit_size(const struct page_edit *e, size_t size)
 
 /* Returns the edit that undoes `e`, which must remove at most one entry. `old` is a copy
  * of the bytes that `e` replaces. */
-static inline struct page_edit page_edit_inverse(const struct page_edit *e,
-                                                 const uint8_t *old)
+static inline struct page_edit page_edit_inverse(const struct page_edit *e, const uint8_t *old)
 {
     return (struct page_edit){{old, e->cut},
                               e->offset,
@@ -55,8 +54,7 @@ static inline struct page_edit page_edit_inverse(const struct page_edit *e,
 
 /* Sets *out to an edit that removes the entries [at, end). Returns false if the page has
  * more than 65535 bytes. */
-bool page_edit_cut(struct page_edit *out, const struct page *p, uint32_t at,
-                   uint32_t end);
+bool page_edit_cut(struct page_edit *out, const struct page *p, uint32_t at, uint32_t end);
 /* Sets *out to an edit that replaces the entries [e->at, e->end) with `e`, which is encoded
  * into `buffer`. Returns false if the entry or the page is too large. */
 bool page_edit_put(struct page_edit *out, const struct page *p, const struct entry *e,

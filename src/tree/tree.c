@@ -7,8 +7,7 @@
 
 /* ---- the stored form ---- */
 
-void tree_open(struct tree *t, struct bytes stored, const struct tree_pages *pages,
-               struct mem *mem)
+void tree_open(struct tree *t, struct bytes stored, const struct tree_pages *pages, struct mem *mem)
 {
     static const uint8_t empty[6] = {0}; /* The stored form of an empty tree. */
 
@@ -141,8 +140,8 @@ static inline struct tree_way *way_expected(struct tree_finger *f, uint64_t head
                         (sizeof f->expected / sizeof *f->expected)];
 }
 
-uint32_t tree_finger_expect(struct tree_finger *f, const struct page *page,
-                            uint64_t number, struct bytes key)
+uint32_t tree_finger_expect(struct tree_finger *f, const struct page *page, uint64_t number,
+                            struct bytes key)
 {
     struct tree_way *way = way_expected(f, head_of(key));
     const uint32_t at = page->level > 0 ? page_find_below(page, key, PAGE_NO_GUESS)
@@ -155,8 +154,7 @@ uint32_t tree_finger_expect(struct tree_finger *f, const struct page *page,
 }
 
 /* Positions `w` at `key`, or where the key would be inserted. Returns the leaf. */
-static const struct page *descend(struct tree_walk *w, const struct tree *t,
-                                  struct bytes key)
+static const struct page *descend(struct tree_walk *w, const struct tree *t, struct bytes key)
 {
     struct tree_finger *f = t->pages->finger;
     struct tree_way none = {0}, *way = f != NULL ? &f->last : &none;
@@ -176,8 +174,7 @@ static const struct page *descend(struct tree_walk *w, const struct tree *t,
     return &s->page;
 }
 
-static bool entry_of(const struct page *p, struct bytes key, uint32_t at,
-                     struct entry *out)
+static bool entry_of(const struct page *p, struct bytes key, uint32_t at, struct entry *out)
 {
     return page_entry(p, at, out) && page_is_at(p, out, key);
 }
@@ -342,14 +339,12 @@ static void put_children(struct change *c, const struct page *up, uint32_t below
 
     const struct page above = page_open(buf_bytes(&c->next));
     c->at = below + 1;
-    page_put(&c->page, &above, c->at, c->at, key, page_below_value(up, children[1], room),
-             false);
+    page_put(&c->page, &above, c->at, c->at, key, page_below_value(up, children[1], room), false);
 }
 
 /* Splits c->page and stores both halves, the second under a new page number. Afterwards
  * c->page holds the updated parent. */
-static void split(struct change *c, uint64_t number, const struct page *up,
-                  uint32_t below)
+static void split(struct change *c, uint64_t number, const struct page *up, uint32_t below)
 {
     const struct page whole = page_open(buf_bytes(&c->page));
     const uint32_t at = middle(&whole, c->at);
@@ -431,8 +426,7 @@ static void write_root(struct change *c)
 
 /* Stores c->page as page `number`, or drops, splits or merges that page. Returns true if
  * the parent's entries changed; c->page then holds the updated parent. */
-static bool write_page(struct change *c, uint64_t number, const struct page *up,
-                       uint32_t below)
+static bool write_page(struct change *c, uint64_t number, const struct page *up, uint32_t below)
 {
     const struct page now = page_open(buf_bytes(&c->page));
 
@@ -446,8 +440,7 @@ static bool write_page(struct change *c, uint64_t number, const struct page *up,
         split(c, number, up, below);
         return true;
     }
-    if (c->more < 0 && now.size < SMALL_PAGE_BYTES && join(c, number, up, below))
-        return true;
+    if (c->more < 0 && now.size < SMALL_PAGE_BYTES && join(c, number, up, below)) return true;
     put_page(c, number, &c->page);
     return false;
 }
@@ -473,8 +466,7 @@ static void edit_root(struct change *c, const struct page_edit *edit)
 }
 
 /* Applies an edit to the page at `depth` on the root-to-leaf path c->path. */
-static inline void edit_page(struct change *c, uint32_t depth,
-                             const struct page_edit *edit)
+static inline void edit_page(struct change *c, uint32_t depth, const struct page_edit *edit)
 {
     const struct tree_pages *pages = c->t->pages;
     const struct bytes page = page_bytes(&c->path.step[depth].page);
@@ -493,8 +485,8 @@ static inline void edit_page(struct change *c, uint32_t depth,
 static inline void overwrite(struct change *c, uint32_t depth, struct bytes old,
                              const uint8_t *with)
 {
-    const struct page_edit edit = page_edit_overwrite(
-        page_bytes(&c->path.step[depth].page), old, with);
+    const struct page_edit edit = page_edit_overwrite(page_bytes(&c->path.step[depth].page), old,
+                                                      with);
 
     edit_page(c, depth, &edit);
 }
@@ -557,8 +549,7 @@ static bool restructures(const struct change *c, const struct page_edit *edit)
     if (after.n == 0) return true;
     if (path->depth == 0) return is_too_long(&after, TREE_PAGE_MAX);
     return path->step->page.n == 1 ||
-           (c->more < 0 ? after.size < SMALL_PAGE_BYTES
-                        : is_too_long(&after, page_max(&after)));
+           (c->more < 0 ? after.size < SMALL_PAGE_BYTES : is_too_long(&after, page_max(&after)));
 }
 
 /* Ends a change that is an edit of the leaf. */
@@ -686,8 +677,8 @@ static struct run run_read(struct cursor in)
     while (get_blob(&in, &key) && get_blob(&in, &value) && value.len < TREE_APART_MIN) {
         if (run.n == 0) run = (struct run){run.elements, key, key.len, 0};
         const size_t len = (size_t)(in.at - run.elements.at);
-        const size_t prefix_len = sort_common_len(
-            (struct bytes){run.first.at, run.prefix_len}, key);
+        const size_t prefix_len = sort_common_len((struct bytes){run.first.at, run.prefix_len},
+                                                  key);
         const size_t size = PAGE_HEAD + len + ENTRY_HEAD * run.n - prefix_len * run.n;
 
         if (size > page_max(&(struct page){.n = run.n + 1})) break;
@@ -724,8 +715,7 @@ static bool append_leaf(struct tree *t, struct bytes first, struct cursor *in)
 
     check(page_entry_before(leaf, leaf->n, &last));
     page_put_key(leaf, &last, &c.part);
-    const struct bytes border = {first.at,
-                                 sort_common_len(buf_bytes(&c.part), first) + 1};
+    const struct bytes border = {first.at, sort_common_len(buf_bytes(&c.part), first) + 1};
     const struct below children[] = {{c.path.step[c.path.depth].number, leaf->n},
                                      {++t->last, run.n}};
     const struct tree_step *up = &c.path.step[--c.path.depth];
@@ -756,8 +746,8 @@ void tree_put_all(struct tree *t, struct bytes elements)
 /* Removes at most `most` elements before the key `to` from this leaf, starting at c->at,
  * and returns their number. Sets *rest if the leaf has elements after the removed
  * range. */
-static uint64_t cut_here(struct change *c, const struct page *leaf, struct bytes to,
-                         uint64_t most, bool *rest)
+static uint64_t cut_here(struct change *c, const struct page *leaf, struct bytes to, uint64_t most,
+                         bool *rest)
 {
     const uint32_t end = to.len > 0 ? page_seek(leaf, to, c->at + 1) : leaf->n;
     struct entry e = {.end = c->at};
@@ -825,8 +815,7 @@ uint64_t tree_cut(struct tree *t, struct bytes from, struct bytes to, uint64_t m
 
 /* Removes the marked elements of the leaf that holds the element at `rank`, whose bit in
  * `marks` is *bit. Advances *bit past the leaf. */
-static void remove_marked_here(struct tree *t, uint64_t rank, struct bytes marks,
-                               uint64_t *bit)
+static void remove_marked_here(struct tree *t, uint64_t rank, struct bytes marks, uint64_t *bit)
 {
     bool gone[PAGE_ENTRIES_MAX];
     struct change c;
@@ -869,8 +858,7 @@ void tree_seek(struct tree_walk *w, const struct tree *t, struct bytes key)
 
 void tree_seek_rank(struct tree_walk *w, const struct tree *t, uint64_t rank)
 {
-    struct tree_way none,
-        *way = t->pages->finger != NULL ? &t->pages->finger->last : &none;
+    struct tree_way none, *way = t->pages->finger != NULL ? &t->pages->finger->last : &none;
     struct tree_step *s = step_first(w, t);
     uint64_t count = t->count;
 

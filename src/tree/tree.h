@@ -77,8 +77,7 @@ struct tree_pages {
     /* Applies an edit that removes at most one entry to page `number`, whose content is
      * `page`. Number 0 is the root inside the stored form, which may only be edited in
      * place. If this callback is NULL or returns false, the tree copies the page instead. */
-    bool (*edit)(void *ctx, uint64_t number, struct bytes page,
-                 const struct page_edit *edit);
+    bool (*edit)(void *ctx, uint64_t number, struct bytes page, const struct page_edit *edit);
     struct tree_finger *finger; /* The cache of recent search positions, or NULL. */
     /* Like find(), but `number` need not exist in this tree. Returns empty bytes if there
      * is no page with that number in memory. This callback may be NULL. */
@@ -125,8 +124,8 @@ bool tree_find(const struct tree *t, struct bytes key, struct element *out);
 /* Searches `page`, which has the given page number, for `key` and caches the position for a
  * later search. Returns the position of the child or, in a leaf, of the key. Call this for
  * each page from the root down. The start of the key suffices, if it has at least 8 bytes. */
-uint32_t tree_finger_expect(struct tree_finger *f, const struct page *page,
-                            uint64_t number, struct bytes key);
+uint32_t tree_finger_expect(struct tree_finger *f, const struct page *page, uint64_t number,
+                            struct bytes key);
 /* Returns the number of elements whose keys are less than `key`. */
 uint64_t tree_rank(const struct tree *t, struct bytes key);
 
@@ -134,8 +133,7 @@ uint64_t tree_rank(const struct tree *t, struct bytes key);
 bool tree_put(struct tree *t, struct bytes key, struct bytes value);
 /* Does the same as tree_put(). If the element is new, sets *rank to its index in key
  * order. */
-bool tree_put_ranked(struct tree *t, struct bytes key, struct bytes value,
-                     uint64_t *rank);
+bool tree_put_ranked(struct tree *t, struct bytes key, struct bytes value, uint64_t *rank);
 /* Inserts or replaces `elements`, a sequence of blob key and blob value. Elements in key
  * order that come after all existing keys are stored at a cost per page. */
 void tree_put_all(struct tree *t, struct bytes elements);

@@ -14,8 +14,7 @@ enum { FETCHES_MAX = 3 };
 /* Returns how long a PREPARE may wait for locked keys in this shard. Transactions avoid
  * deadlocks by locking shards in group id order. If a shard with a higher id was prepared
  * first, that order is broken, so the wait is short. */
-static uint64_t claim_wait_ms(const struct server *s, const struct transaction *x,
-                              uint32_t group)
+static uint64_t claim_wait_ms(const struct server *s, const struct transaction *x, uint32_t group)
 {
     if (!x->is_sequential || x->reserver != NULL) return 0;
     if (group >= x->round->first.v) return ms_until(s, x->ends.ns);
@@ -74,18 +73,15 @@ static void put_groups(struct buf *out, const struct transaction *x, uint32_t i)
     if (n > TXN_LEVEL_3_GROUPS) qsort(out->at, n, sizeof(uint32_t), by_id);
 }
 
-static void put_head(struct server *s, struct request *r, const struct transaction *x,
-                     uint32_t i)
+static void put_head(struct server *s, struct request *r, const struct transaction *x, uint32_t i)
 {
     uint8_t number[sizeof(uint64_t)];
     struct buf groups = buf_new(s->mem), expects = buf_new(s->mem);
     const struct group_id group = x->plan->parts[i].group;
-    const uint64_t reservation = x->reserver != NULL ? reserver_number(x->reserver, group)
-                                                     : 0;
+    const uint64_t reservation = x->reserver != NULL ? reserver_number(x->reserver, group) : 0;
 
     put_groups(&groups, x, i);
-    if (group.v != x->round->first.v || x->plan->unknown)
-        plan_expects(x->plan, i, &expects);
+    if (group.v != x->round->first.v || x->plan->unknown) plan_expects(x->plan, i, &expects);
     store_u64le(number, reservation);
     const struct prepare_head head = {
         .txn = {x->round->id, buf_bytes(&groups)},
@@ -210,8 +206,7 @@ void attempt_end(struct server *s, struct transaction *x, enum txn_end end)
 
 void attempt_note_conflict(struct transaction *x)
 {
-    x->reserves = x->plan->level_4 &&
-                  x->plan->server->config.mutant != MUTANT_txn_unreserved;
+    x->reserves = x->plan->level_4 && x->plan->server->config.mutant != MUTANT_txn_unreserved;
     x->is_sequential |= !x->reserves;
     x->renews |= x->reserves && !x->conflicted;
     x->conflicted = true;

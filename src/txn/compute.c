@@ -73,16 +73,14 @@ static enum base base_of(const struct command *c)
 
 /* Fetches the size class of each source, and returns the index of the base. Sets `filters`
  * if some source is larger than the base. */
-static uint32_t choose_base(struct plan *p, struct sources *s, enum base how,
-                            bool *filters)
+static uint32_t choose_base(struct plan *p, struct sources *s, enum base how, bool *filters)
 {
     uint32_t base = 0;
 
     p->selects = true;
     for (uint32_t i = 0; i < s->n; i++) {
         struct source *one = &s->at[i];
-        const struct bytes reply = plan_ask(p, ":0\r\n",
-                                            PLAN_ARGS(BYTES_OF("TXSIZE"), one->key));
+        const struct bytes reply = plan_ask(p, ":0\r\n", PLAN_ARGS(BYTES_OF("TXSIZE"), one->key));
         if (!reply_read_int(reply, &one->size_class)) one->size_class = 0;
         if (how == BASE_SMALLEST && one->size_class < s->at[base].size_class) base = i;
     }
@@ -92,8 +90,7 @@ static uint32_t choose_base(struct plan *p, struct sources *s, enum base how,
 }
 
 /* Fetches those members of `one` that are also in the payload `members`. */
-static void fetch_part(struct plan *p, struct source *one, struct bytes members,
-                       bool asks)
+static void fetch_part(struct plan *p, struct source *one, struct bytes members, bool asks)
 {
     if (asks)
         one->dump = plan_ask(p, "", PLAN_ARGS(BYTES_OF("TXFILTER"), one->key, members));
@@ -108,15 +105,14 @@ static void fetch_whole(struct plan *p, struct source *one, bool asks)
     if (one->size_class == TXSIZE_OTHER)
         fetch_part(p, one, BYTES_OF(""), asks);
     else
-        one->dump = plan_dump(
-            p, one->key, one->size_class == 0 ? TXSIZE_SMALL : p->limits->combined, asks);
+        one->dump = plan_dump(p, one->key,
+                              one->size_class == 0 ? TXSIZE_SMALL : p->limits->combined, asks);
 }
 
 /* Adds one command per source that fetches it. If `asks`, the plan depends on the replies,
  * which are stored in `s`. The command for the base comes first, and the others follow in
  * order. Returns the index of the base. */
-static uint32_t fetch(struct plan *p, const struct command *c, struct sources *s,
-                      bool asks)
+static uint32_t fetch(struct plan *p, const struct command *c, struct sources *s, bool asks)
 {
     struct bytes members = BYTES_OF("");
     bool filters = false;
@@ -189,10 +185,9 @@ static bool copy_in(struct workbench *w, const struct source *one, struct reply 
     struct bytes value;
 
     if (!reply_read_bulk(&in, &value)) return true;
-    workbench_run(w, command_row(COMMAND_RESTORE),
-                  PLAN_ARGS(BYTES_OF("RESTORE"), one->key, BYTES_OF("0"), value,
-                            BYTES_OF("REPLACE")),
-                  out);
+    workbench_run(
+        w, command_row(COMMAND_RESTORE),
+        PLAN_ARGS(BYTES_OF("RESTORE"), one->key, BYTES_OF("0"), value, BYTES_OF("REPLACE")), out);
     if (out->out->at[start] == '-') return false;
     out->out->len = start;
     return true;
@@ -259,15 +254,14 @@ static struct bytes put_result(struct plan *p, struct bytes key, struct bytes du
     return value;
 }
 
-static void store_from_copies(struct plan *p, const struct plan_call *call,
-                              struct sources *s, struct bytes to, struct reply *told)
+static void store_from_copies(struct plan *p, const struct plan_call *call, struct sources *s,
+                              struct bytes to, struct reply *told)
 {
     struct buf dump = buf_new(p->server->mem);
     struct bytes until = BYTES_OF(":-1\r\n");
 
     (void)fetch(p, call->command, s, true);
-    if (merges(call->command))
-        until = plan_ask(p, "", PLAN_ARGS(BYTES_OF("PEXPIRETIME"), to));
+    if (merges(call->command)) until = plan_ask(p, "", PLAN_ARGS(BYTES_OF("PEXPIRETIME"), to));
     if (p->unknown || p->failure != ERROR_NONE) return;
     struct workbench *w = run_on_copies(p, call, s, told);
     if (told->out->at[0] != '-')
@@ -286,15 +280,14 @@ static bool are_in_one_shard(const struct plan *p, const struct sources *s)
     const struct meta *m = &p->server->meta;
 
     for (uint32_t i = 1; i < s->n; i++)
-        if (meta_route(m, p->database, s->at[i].key) !=
-            meta_route(m, p->database, s->at[0].key))
+        if (meta_route(m, p->database, s->at[i].key) != meta_route(m, p->database, s->at[0].key))
             return false;
     return true;
 }
 
 /* Lets the shard of the sources compute the result. */
-static void store_from_shard(struct plan *p, const struct plan_call *call,
-                             const struct sources *s, struct bytes to, struct reply *told)
+static void store_from_shard(struct plan *p, const struct plan_call *call, const struct sources *s,
+                             struct bytes to, struct reply *told)
 {
     const uint32_t n = 2 + s->n + call->n_args;
     struct bytes *args = mem_alloc(s->mem, n * sizeof *args);
@@ -330,6 +323,5 @@ void compute_plan_store(struct plan *p, const struct plan_call *call, struct rep
      * the EXEC may rely on that. */
     if (error_is_reply(p->limits->moves_much, buf_bytes(told->out)))
         p->failure = p->limits->moves_much;
-    if (error_is_reply(ERROR_FULL_MEMORY, buf_bytes(told->out)))
-        p->failure = ERROR_FULL_MEMORY;
+    if (error_is_reply(ERROR_FULL_MEMORY, buf_bytes(told->out))) p->failure = ERROR_FULL_MEMORY;
 }

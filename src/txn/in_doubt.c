@@ -49,11 +49,9 @@ struct asks { /* The transactions in one status request to one shard. */
 /* Returns whether the transaction's coordinator has restarted or is unreachable. */
 static bool is_orphan(const struct server *s, const struct txn_id *id)
 {
-    if (id->server.v == s->identity.server.v)
-        return id->incarnation.v != s->incarnation.v;
+    if (id->server.v == s->identity.server.v) return id->incarnation.v != s->incarnation.v;
     const struct peer *p = peer_find(s, id->server);
-    return p == NULL || peer_way(s, id->server).v == 0 ||
-           p->incarnation.v != id->incarnation.v;
+    return p == NULL || peer_way(s, id->server).v == 0 || p->incarnation.v != id->incarnation.v;
 }
 
 /* Returns whether the coordinator of `id`, whose last request arrived at `since`, is
@@ -121,8 +119,7 @@ static void heard(struct server *s, struct group_state *gs, const struct txn_id 
     }
     const uint32_t n = txn_n_groups(&o->txn), i = index_of(&o->txn, from);
     /* A hub that is PREPARED says nothing about the remaining shards (C4 in txn.h). */
-    const bool waits_for_hub = o->state == TXN_PREPARED &&
-                               index_of(&o->txn, gs->group) == n &&
+    const bool waits_for_hub = o->state == TXN_PREPARED && index_of(&o->txn, gs->group) == n &&
                                s->config.mutant != MUTANT_txn_trusts_hub;
     if (i == n || waits_for_hub) return;
     o->n_heard += !o->heard[i];
@@ -152,8 +149,8 @@ static bool are_states(struct bytes reply, uint32_t n)
     return reply.len == n;
 }
 
-static void asks_done(struct server *s, struct request *r,
-                      const struct forward_reply *reply, enum error_code o)
+static void asks_done(struct server *s, struct request *r, const struct forward_reply *reply,
+                      enum error_code o)
 {
     struct asks *asks = r->ctx;
     struct group_state *gs = server_group_state(s, asks->from);
@@ -316,8 +313,7 @@ static void note_late(struct doubts *d, const struct txn_open *o, struct group_i
 {
     d->late++;
     for (uint32_t i = 0; i < txn_n_groups(&o->txn); i++)
-        if (txn_group(&o->txn, i).v != own.v && !o->heard[i])
-            note_group(d, txn_group(&o->txn, i));
+        if (txn_group(&o->txn, i).v != own.v && !o->heard[i]) note_group(d, txn_group(&o->txn, i));
 }
 
 void doubts_add(const struct server *s, const struct group_state *gs, struct doubts *d)
@@ -329,7 +325,6 @@ void doubts_add(const struct server *s, const struct group_state *gs, struct dou
     if (group_state_leads(gs)) (void)shard_n_open(gs->shard, &prepared);
     d->prepared += prepared;
     while (prepared > 0 && (o = shard_open_next(gs->shard, &at)) != NULL)
-        if (o->state == TXN_PREPARED &&
-            s->now.ns >= o->since.ns + server_timeout_ns(s, LATE_MS, 4))
+        if (o->state == TXN_PREPARED && s->now.ns >= o->since.ns + server_timeout_ns(s, LATE_MS, 4))
             note_late(d, o, gs->group);
 }

@@ -9,8 +9,8 @@
 
 bool move_is(const struct command *c)
 {
-    return c->id == COMMAND_MSETNX || c->id == COMMAND_RENAME ||
-           c->id == COMMAND_RENAMENX || c->id == COMMAND_COPY || c->id == COMMAND_MOVE;
+    return c->id == COMMAND_MSETNX || c->id == COMMAND_RENAME || c->id == COMMAND_RENAMENX ||
+           c->id == COMMAND_COPY || c->id == COMMAND_MOVE;
 }
 
 /* Adds an EXISTS of `key` to the plan, and returns whether the plan expects the key to
@@ -37,8 +37,7 @@ static void set_all_new(struct plan *p, const struct bytes *args, uint32_t n_arg
 
 static void note_expiry(struct plan *p, int64_t ms)
 {
-    if (ms > 0 && (p->first_expiry.ms == 0 || ms < p->first_expiry.ms))
-        p->first_expiry.ms = ms;
+    if (ms > 0 && (p->first_expiry.ms == 0 || ms < p->first_expiry.ms)) p->first_expiry.ms = ms;
 }
 
 /* Updates p->first_expiry with the expiry time of each field of a dumped hash. The
@@ -54,8 +53,8 @@ static void note_field_expiries(struct plan *p, struct bytes dump)
 
     if (!get_u8(&in, &kind) || kind != KIND_HASH_TIMED) return;
     if (!get_u64(&in, &base_ms) || !undump_count(&in, &n)) return;
-    while (n-- > 0 && undump_count(&in, &offset) &&
-           undump_string(&in, &unpacked, &name) && undump_string(&in, &unpacked, &value))
+    while (n-- > 0 && undump_count(&in, &offset) && undump_string(&in, &unpacked, &name) &&
+           undump_string(&in, &unpacked, &value))
         if (offset > 0) note_expiry(p, (int64_t)(base_ms + offset - 1));
     buf_free(&unpacked);
 }
@@ -77,8 +76,8 @@ void move_put(struct plan *p, struct bytes key, struct bytes value, struct bytes
     note_expiry(p, ms);
     note_field_expiries(p, value);
     const struct bytes deadline = {(const uint8_t *)text, format_i64(text, ms)};
-    plan_require(p, PLAN_ARGS(BYTES_OF("RESTORE"), key, deadline, value,
-                              BYTES_OF("REPLACE"), BYTES_OF("ABSTTL")));
+    plan_require(p, PLAN_ARGS(BYTES_OF("RESTORE"), key, deadline, value, BYTES_OF("REPLACE"),
+                              BYTES_OF("ABSTTL")));
 }
 
 /* Handles a value that is too large to move between shards. Fails the whole transaction,
@@ -89,14 +88,13 @@ static void refuse_large(struct plan *p, const struct destination *to, struct re
 {
     const struct bytes absent = BYTES_OF("+none\r\n");
 
-    if (to->replace ||
-        bytes_equal(plan_ask(p, "", PLAN_ARGS(BYTES_OF("TYPE"), to->key)), absent))
+    if (to->replace || bytes_equal(plan_ask(p, "", PLAN_ARGS(BYTES_OF("TYPE"), to->key)), absent))
         p->failure = p->limits->moves_much;
     reply_int(told, 0);
 }
 
-static void move(struct plan *p, enum command_id id, struct bytes key,
-                 const struct destination *to, struct reply *told)
+static void move(struct plan *p, enum command_id id, struct bytes key, const struct destination *to,
+                 struct reply *told)
 {
     const struct bytes dump = plan_dump(p, key, p->limits->moved, true);
     const struct bytes until = plan_ask(p, "", PLAN_ARGS(BYTES_OF("PEXPIRETIME"), key));
@@ -132,8 +130,7 @@ void move_plan(struct plan *p, const struct plan_call *call, struct reply *told)
 
     if (id == COMMAND_MSETNX) plan_claim_all(p, call);
     if (id == COMMAND_COPY || id == COMMAND_MOVE)
-        wrong = destination_read(call->command, call->args, call->n_args, p->database,
-                                 &to);
+        wrong = destination_read(call->command, call->args, call->n_args, p->database, &to);
     if (wrong != ERROR_NONE)
         reply_error(told, error_row(wrong)->text);
     else if (id == COMMAND_MSETNX)

@@ -86,8 +86,7 @@ struct plan *plan_new(struct server *s, const struct client_ctx *c, bool exec)
 
 static struct expected *expected_at(const struct buf *all, size_t i)
 {
-    return i < all->len / sizeof(struct expected) ? (struct expected *)(void *)all->at + i
-                                                  : NULL;
+    return i < all->len / sizeof(struct expected) ? (struct expected *)(void *)all->at + i : NULL;
 }
 
 static void expected_free(struct buf *all)
@@ -138,8 +137,7 @@ struct plan_part *plan_part_of(const struct plan *p, struct group_id group)
 void plan_claim(struct plan *p, struct bytes key, bool writes)
 {
     const struct meta *m = &p->server->meta;
-    const struct meta_shard *shard = p->lists_claims ? meta_route(m, p->database, key)
-                                                     : NULL;
+    const struct meta_shard *shard = p->lists_claims ? meta_route(m, p->database, key) : NULL;
 
     if (shard == NULL || meta_has_sites(m, shard)) return;
     const struct plan_claim claim = {shard->group, txn_claim(key, writes)};
@@ -240,8 +238,7 @@ static struct plan_part *part_of_all(struct plan *p, const struct command *c,
     return part_of(p, at == 0 ? BYTES_OF("") : args[at]);
 }
 
-static struct plan_part *put_args(struct plan *p, const struct bytes *args,
-                                  uint32_t n_args)
+static struct plan_part *put_args(struct plan *p, const struct bytes *args, uint32_t n_args)
 {
     const struct command *container, *c = command_find(args, n_args, &container);
     struct plan_part *part = part_of_all(p, c, args, n_args);
@@ -289,16 +286,14 @@ static struct expected *next_learned(struct plan *p)
 {
     struct expected *e;
 
-    while ((e = expected_at(&p->learned, p->next_learned)) != NULL &&
-           e->call <= p->call) {
+    while ((e = expected_at(&p->learned, p->next_learned)) != NULL && e->call <= p->call) {
         p->next_learned++;
         if (e->call == p->call && !e->required) return e;
     }
     return NULL;
 }
 
-struct bytes plan_ask(struct plan *p, const char *first, const struct bytes *args,
-                      uint32_t n_args)
+struct bytes plan_ask(struct plan *p, const char *first, const struct bytes *args, uint32_t n_args)
 {
     struct plan_part *part = put_args(p, args, n_args);
     struct expected *learned = next_learned(p), e = {.reply = buf_new(p->server->mem)};
@@ -390,8 +385,7 @@ static enum joining join_of(const struct command *c)
 
 bool plan_splits(const struct command *c)
 {
-    return join_of(c) != JOIN_NOT || move_is(c) || take_is(c) || streams_is(c) ||
-           compute_is(c);
+    return join_of(c) != JOIN_NOT || move_is(c) || take_is(c) || streams_is(c) || compute_is(c);
 }
 
 static void key_by_key(struct plan *p, const struct command *c, const struct bytes *args,
@@ -416,8 +410,8 @@ static void plan_command(struct plan *p, const struct plan_call *call)
     p->origin = c;
     if (c->id == COMMAND_SELECT) {
         put_planned(p, JOIN_TOLD, plan_select, call);
-    } else if (request_route(p->server, p->database, c, call->args, call->n_args, &gs,
-                             &keyspace, &o)) {
+    } else if (request_route(p->server, p->database, c, call->args, call->n_args, &gs, &keyspace,
+                             &o)) {
         put_join(p, JOIN_ONE, 1);
         plan_put(p, call->args, call->n_args);
     } else if (o != ERROR_CROSSSLOT || !plan_splits(c)) {
@@ -565,8 +559,7 @@ bool plan_learn(struct plan *p, uint32_t part, struct bytes replies)
 
 /* Joins the replies of a command that was split key by key. If any reply is an error,
  * that error is the whole reply. */
-static bool join_keys(enum joining how, const struct bytes *replies, uint32_t n,
-                      struct reply *out)
+static bool join_keys(enum joining how, const struct bytes *replies, uint32_t n, struct reply *out)
 {
     int64_t sum = 0;
 
@@ -577,19 +570,17 @@ static bool join_keys(enum joining how, const struct bytes *replies, uint32_t n,
         struct cursor in = cursor_of(replies[i]);
         int64_t count = 1;
         if (how == JOIN_SUM && !reply_read_int(replies[i], &count)) return false;
-        if (how == JOIN_LIST && (!reply_read_head(&in, '*', &count) || count != 1))
-            return false;
+        if (how == JOIN_LIST && (!reply_read_head(&in, '*', &count) || count != 1)) return false;
         sum += count;
-        if (how == JOIN_ONE || how == JOIN_LIST)
-            buf_put(out->out, in.at, cursor_left(&in));
+        if (how == JOIN_ONE || how == JOIN_LIST) buf_put(out->out, in.at, cursor_left(&in));
     }
     if (how == JOIN_SUM) reply_int(out, sum);
     if (how == JOIN_OK) reply_ok(out);
     return true;
 }
 
-static bool join_one(const struct plan *p, const struct plan_call *call,
-                     struct cursor *joins, struct cursor *parts, struct reply *out)
+static bool join_one(const struct plan *p, const struct plan_call *call, struct cursor *joins,
+                     struct cursor *parts, struct reply *out)
 {
     struct bytes told = {NULL, 0};
     uint8_t how;

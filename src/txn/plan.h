@@ -74,9 +74,9 @@ struct plan {
     const struct plan_limits *limits;
     uint8_t resp;
     uint8_t first_database; /* The client's database before the first command. */
-    bool exec;     /* The plan is for an EXEC, so the client gets an array of replies. */
-    bool no_touch; /* The value of forward.no_touch in each request. */
-    bool imports;  /* The client has sent CLIENT IMPORT ON. */
+    bool exec;              /* The plan is for an EXEC, so the client gets an array of replies. */
+    bool no_touch;          /* The value of forward.no_touch in each request. */
+    bool imports;           /* The client has sent CLIENT IMPORT ON. */
     const struct command *origin; /* The client command that is being planned. */
     /* The client's commands and watches, encoded as in struct forward. */
     struct buf watches, commands;
@@ -162,8 +162,7 @@ void plan_expects(const struct plan *p, uint32_t part, struct buf *out);
 bool plan_learn(struct plan *p, uint32_t part, struct bytes replies);
 /* Builds the client's reply. replies[i] has the concatenated replies of the shard
  * p->parts[i]. Returns false if they do not match the plan's commands. */
-MUST_USE bool plan_join(const struct plan *p, const struct bytes *replies,
-                        struct buf *out);
+MUST_USE bool plan_join(const struct plan *p, const struct bytes *replies, struct buf *out);
 
 /* ---- helpers for the planners in move.c, take.c, streams.c and compute.c ---- */
 
@@ -177,8 +176,8 @@ struct plan_call { /* One command of the client. */
  * gets the reply of the last added command. The plan may be made several times. A learned reply is used again if its plan_ask() has the same arguments, and the same position among the calls for this client command. */
 typedef void plan_fn(struct plan *p, const struct plan_call *call, struct reply *told);
 
-#define PLAN_ARGS(...)                                                                   \
-    (const struct bytes[]){__VA_ARGS__},                                                 \
+#define PLAN_ARGS(...)                                                                             \
+    (const struct bytes[]){__VA_ARGS__},                                                           \
         sizeof((const struct bytes[]){__VA_ARGS__}) / sizeof(struct bytes)
 
 /* Adds a command to the plan, for the shard of the command's key. */
@@ -189,8 +188,7 @@ void plan_require(struct plan *p, const struct bytes *args, uint32_t n_args);
  * expected reply: the one from the last attempt, or else the guess `first`. If the actual
  * reply differs, the plan is made again. An empty `first` means that there is no guess,
  * so the reply must be fetched first. */
-struct bytes plan_ask(struct plan *p, const char *first, const struct bytes *args,
-                      uint32_t n_args);
+struct bytes plan_ask(struct plan *p, const char *first, const struct bytes *args, uint32_t n_args);
 /* Declares that a later plan may use `key`, although this plan has no command for it. */
 void plan_claim(struct plan *p, struct bytes key, bool writes);
 /* Calls plan_claim() for a write to each key of the command. */

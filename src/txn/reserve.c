@@ -63,8 +63,7 @@ struct reserver *reserver_new(struct server *s, struct task *task, struct plan *
     if (n > 0) qsort(claims, n, sizeof *claims, by_group);
     for (size_t i = 0; i < n; i++) {
         if (i == 0 || claims[i].group.v != claims[i - 1].group.v) {
-            struct target t = {r, claims[i].group, buf_new(s->mem),
-                               .reply = buf_new(s->mem)};
+            struct target t = {r, claims[i].group, buf_new(s->mem), .reply = buf_new(s->mem)};
             buf_put_u64(&t.argument, 0);
             buf_put(&r->targets, &t, sizeof t);
             r->n++;
@@ -145,8 +144,8 @@ void reserver_end(struct reserver *r)
 
 /* ---- requests ---- */
 
-static void on_reply(struct server *s, struct request *request,
-                     const struct forward_reply *reply, enum error_code o)
+static void on_reply(struct server *s, struct request *request, const struct forward_reply *reply,
+                     enum error_code o)
 {
     struct target *t = request->ctx;
     struct reserver *r = t->reserver;
@@ -167,8 +166,7 @@ static void on_reply(struct server *s, struct request *request,
 /* Returns a shard's commands up to the last one whose reply the plan depends on. */
 static struct bytes commands_to_read(const struct plan_part *part)
 {
-    return part == NULL ? BYTES_OF("")
-                        : (struct bytes){part->commands.at, part->asked_len};
+    return part == NULL ? BYTES_OF("") : (struct bytes){part->commands.at, part->asked_len};
 }
 
 static uint64_t hash_of(struct bytes commands)

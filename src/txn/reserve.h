@@ -32,8 +32,7 @@ enum reserve_result {
 struct reserver *reserver_new(struct server *s, struct task *task, struct plan *plan);
 /* Handles the replies that have arrived and sends the next requests. A request waits for
  * locked keys at most `wait_ms`. `time_ms` is the evaluation time, as in a PREPARE. */
-MUST_USE enum reserve_result reserver_step(struct reserver *r, uint64_t wait_ms,
-                                           int64_t time_ms);
+MUST_USE enum reserve_result reserver_step(struct reserver *r, uint64_t wait_ms, int64_t time_ms);
 /* Returns the number of the reservation in a shard, or 0 if there is none. */
 uint64_t reserver_number(const struct reserver *r, struct group_id group);
 /* Records that a shard has voted yes, which has ended its reservation. */

@@ -48,15 +48,13 @@ static bool is_uncertain(const struct call *c)
 
     if (c->outcome != ERROR_NONE)
         return c->outcome == ERROR_UNCERTAIN || c->outcome == ERROR_UNCERTAIN_LATE;
-    return error_is_reply(ERROR_UNCERTAIN, reply) ||
-           error_is_reply(ERROR_UNCERTAIN_LATE, reply);
+    return error_is_reply(ERROR_UNCERTAIN, reply) || error_is_reply(ERROR_UNCERTAIN_LATE, reply);
 }
 
 /* Sends the decision to one shard, for an attempt that the transaction has abandoned. A
  * shard whose vote is unknown may have prepared. It gets TXN_LEFT, which makes it ask the
  * other shards for the outcome (X2 in transact.h). */
-static void send_decision(struct server *s, const struct round *c,
-                          const struct call *call)
+static void send_decision(struct server *s, const struct round *c, const struct call *call)
 {
     const struct group_id group = call->group;
 
@@ -67,8 +65,8 @@ static void send_decision(struct server *s, const struct round *c,
         txn_settle(s, group, &c->id, TXN_LEFT);
 }
 
-void round_call_done(struct server *s, struct request *r,
-                     const struct forward_reply *reply, enum error_code o)
+void round_call_done(struct server *s, struct request *r, const struct forward_reply *reply,
+                     enum error_code o)
 {
     struct call *call = r->ctx;
     struct round *c = call->round;
@@ -138,8 +136,7 @@ enum verdict round_verdict(const struct round *c, const struct call **no)
 
 /* If the message is lost, the shards resolve the transaction among themselves
  * (in_doubt.c). */
-void txn_settle(struct server *s, struct group_id group, const struct txn_id *id,
-                enum txn_end end)
+void txn_settle(struct server *s, struct group_id group, const struct txn_id *id, enum txn_end end)
 {
     struct request *r = request_new(s, FORWARD_SETTLE, group, 2);
     const struct forward f = {.kind = FORWARD_SETTLE, .resp = 2, .n_commands = 1};

@@ -48,13 +48,12 @@ enum verdict {
 };
 
 /* Returns a round with a new transaction id and an unsent call for each part of the plan. */
-struct round *round_new(struct server *s, const struct plan *plan,
-                        enum forward_kind kind);
+struct round *round_new(struct server *s, const struct plan *plan, enum forward_kind kind);
 /* Frees a round that has no request in flight. */
 void round_free(struct server *s, struct round *c);
 /* Records a shard's reply. This is the `done` callback of the round's requests. */
-void round_call_done(struct server *s, struct request *r,
-                     const struct forward_reply *reply, enum error_code o);
+void round_call_done(struct server *s, struct request *r, const struct forward_reply *reply,
+                     enum error_code o);
 /* Detaches an attempt (`c`) from its transaction and sends the decision `end` to the
  * shards. round_call_done() handles later replies and frees `c`; the caller must not use `c`
  * again. */

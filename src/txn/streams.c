@@ -44,19 +44,17 @@ static bool is_id(const struct plan *p, struct bytes id)
 /* Returns the index of the first of the `n` streams for which XREADGROUP will return an
  * error, such as for a missing consumer group or an invalid id. Returns `n` if there is
  * none. */
-static uint32_t first_refused(struct plan *p, const struct bytes *args, uint32_t keys,
-                              uint32_t n)
+static uint32_t first_refused(struct plan *p, const struct bytes *args, uint32_t keys, uint32_t n)
 {
     const uint32_t group = value_of(args, keys, "group");
     uint32_t first = n;
 
     for (uint32_t i = 0; group != 0 && i < n; i++) {
-        const struct bytes reply = plan_ask(
-            p, "*0\r\n",
-            PLAN_ARGS(BYTES_OF("XPENDING"), args[keys + i], args[group], BYTES_OF("-"),
-                      BYTES_OF("+"), BYTES_OF("0")));
-        if (first == n && (reply.at[0] == '-' || !is_id(p, args[keys + n + i])))
-            first = i;
+        const struct bytes reply = plan_ask(p, "*0\r\n",
+                                            PLAN_ARGS(BYTES_OF("XPENDING"), args[keys + i],
+                                                      args[group], BYTES_OF("-"), BYTES_OF("+"),
+                                                      BYTES_OF("0")));
+        if (first == n && (reply.at[0] == '-' || !is_id(p, args[keys + n + i]))) first = i;
     }
     return first;
 }

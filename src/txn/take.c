@@ -10,14 +10,11 @@
 
 static void move_member(struct plan *p, const struct plan_call *call, struct reply *told)
 {
-    const struct bytes source = call->args[1], target = call->args[2],
-                       member = call->args[3];
+    const struct bytes source = call->args[1], target = call->args[2], member = call->args[3];
     const struct bytes is_member = BYTES_OF("SISMEMBER"), yes = BYTES_OF(":1\r\n");
-    const struct bytes exists = plan_ask(p, ":1\r\n",
-                                         PLAN_ARGS(BYTES_OF("EXISTS"), source));
+    const struct bytes exists = plan_ask(p, ":1\r\n", PLAN_ARGS(BYTES_OF("EXISTS"), source));
     const struct bytes has = plan_ask(p, ":1\r\n", PLAN_ARGS(is_member, source, member));
-    const struct bytes takes = plan_ask(p, ":0\r\n",
-                                        PLAN_ARGS(is_member, target, member));
+    const struct bytes takes = plan_ask(p, ":0\r\n", PLAN_ARGS(is_member, target, member));
 
     if (!bytes_equal(exists, yes)) return;
     told->out->len = 0;
@@ -35,8 +32,7 @@ static void move_element(struct plan *p, const struct plan_call *call, struct re
     const bool from_left = has_sides && bytes_equal_nocase(call->args[3], "left");
     const bool to_left = !has_sides || bytes_equal_nocase(call->args[4], "left");
     const struct bytes end = bytes_of_str(from_left ? "0" : "-1");
-    const struct bytes found = plan_ask(p, "",
-                                        PLAN_ARGS(BYTES_OF("LINDEX"), source, end));
+    const struct bytes found = plan_ask(p, "", PLAN_ARGS(BYTES_OF("LINDEX"), source, end));
     /* Check only that the target is a list or absent. LRANGE with an empty range gives
      * the same reply for every list and for an absent key, so concurrent changes to the
      * list do not invalidate the plan. */
@@ -64,10 +60,8 @@ static void pop_first(struct plan *p, const struct plan_call *call, struct reply
     uint32_t chosen = 0, last = 0, n = 0;
     struct bytes one[ARGS_MAX];
 
-    for (uint32_t at = first; at != 0;
-         at = command_next_key(c, at, call->args, call->n_args)) {
-        const struct bytes exists = plan_ask(
-            p, "", PLAN_ARGS(BYTES_OF("EXISTS"), call->args[at]));
+    for (uint32_t at = first; at != 0; at = command_next_key(c, at, call->args, call->n_args)) {
+        const struct bytes exists = plan_ask(p, "", PLAN_ARGS(BYTES_OF("EXISTS"), call->args[at]));
         if (chosen == 0 && bytes_equal(exists, BYTES_OF(":1\r\n"))) chosen = at;
         last = at;
     }

@@ -54,11 +54,9 @@ static struct bytes replies_of(const struct transaction *x, uint32_t i)
     return (struct bytes){in.at, cursor_left(&in)};
 }
 
-const char *txn_error_text(const struct plan *p, enum error_code o,
-                           char out[ERROR_FORMAT_MAX])
+const char *txn_error_text(const struct plan *p, enum error_code o, char out[ERROR_FORMAT_MAX])
 {
-    return keyspace_error(o, NULL, keyspace_of_group(&p->server->meta, p->wrong_mode),
-                          out);
+    return keyspace_error(o, NULL, keyspace_of_group(&p->server->meta, p->wrong_mode), out);
 }
 
 /* Ends the transaction with the error `o` from plan_make(). Returns true, like
@@ -83,8 +81,7 @@ static bool replan(struct server *s, struct transaction *x)
     x->last = ERROR_TXNABORT;
     task_pause(s, s->now);
     x->plan->lists_claims |= x->reserves;
-    const enum error_code o = client_ctx == NULL ? ERROR_TXNABORT
-                                                 : plan_make(x->plan, client_ctx);
+    const enum error_code o = client_ctx == NULL ? ERROR_TXNABORT : plan_make(x->plan, client_ctx);
     return o != ERROR_NONE && plan_failed(x, o);
 }
 
@@ -115,9 +112,8 @@ static void publish(struct server *s, const struct transaction *x)
         forward_next_command(&f, args);
         const struct command *c = command_find(args, n, &container);
         if (c != NULL && (c->id == COMMAND_PUBLISH || c->id == COMMAND_SPUBLISH))
-            outbox_put(&s->route->said,
-                       c->id == COMMAND_PUBLISH ? CHANNEL_NAME : CHANNEL_SHARD, args[1],
-                       args[2]);
+            outbox_put(&s->route->said, c->id == COMMAND_PUBLISH ? CHANNEL_NAME : CHANNEL_SHARD,
+                       args[1], args[2]);
         mem_free(s->mem, args, n * sizeof *args);
     }
     route_publish(s);
@@ -145,8 +141,7 @@ static void join_replies(struct server *s, struct transaction *x)
 
     for (uint32_t i = 0; i < n; i++)
         replies[i] = replies_of(x, i);
-    if (!plan_join(x->plan, replies, &x->task.answer->bytes))
-        task_fail(&x->task, ERROR_UNCERTAIN);
+    if (!plan_join(x->plan, replies, &x->task.answer->bytes)) task_fail(&x->task, ERROR_UNCERTAIN);
     mem_free(s->mem, replies, n * sizeof *replies);
 }
 
@@ -356,8 +351,7 @@ static bool fit_to_first(struct transaction *x)
  * because they may use the same keys. */
 static bool has_earlier(const struct pending_reply *own)
 {
-    const struct pending_reply *a = own->client_ctx != NULL ? own->client_ctx->answers
-                                                            : own;
+    const struct pending_reply *a = own->client_ctx != NULL ? own->client_ctx->answers : own;
 
     /* Skip the pending replies that belong to the same client command as `own`. An EXEC
      * that runs in several steps has a pending reply of its own, queued before the reply
@@ -399,8 +393,8 @@ static enum shard_position_state check_session(struct server *s, struct transact
     struct client_ctx *c = x->task.answer->client_ctx;
 
     for (uint32_t i = 0; source_positions_matter(s, c) && i < x->plan->n_parts; i++) {
-        const enum shard_position_state state = source_positions_check(
-            s, c, x->plan->parts[i].group);
+        const enum shard_position_state state = source_positions_check(s, c,
+                                                                       x->plan->parts[i].group);
         if (state == POSITION_AHEAD) x->last = ERROR_STALE;
         if (state != POSITION_HERE) return state;
     }
@@ -420,8 +414,7 @@ static bool is_overdue(const struct server *s, struct transaction *x)
     const uint64_t half_ns = server_request_timeout_ns(s) / 2;
     const bool is_sealing = s->meta.reshard.phase == RESHARD_SEALING;
 
-    if (x->renews || x->cutover != last_cutover(&s->meta))
-        x->ends.ns = s->now.ns + half_ns;
+    if (x->renews || x->cutover != last_cutover(&s->meta)) x->ends.ns = s->now.ns + half_ns;
     x->renews = false;
     x->cutover = last_cutover(&s->meta);
     const struct instant ends = {x->ends.ns + (is_sealing ? half_ns : 0)};
@@ -433,8 +426,7 @@ static bool is_overdue(const struct server *s, struct transaction *x)
  * overtaking. Returns false if the transaction must fail instead. */
 static bool queue_last_attempt(const struct server *s, struct transaction *x)
 {
-    if (x->has_queued || !x->plan->level_4 || x->last != ERROR_TXNABORT ||
-        x->ends.ns == 0)
+    if (x->has_queued || !x->plan->level_4 || x->last != ERROR_TXNABORT || x->ends.ns == 0)
         return false;
     if (s->config.mutant == MUTANT_txn_never_queues) return false;
     x->has_queued = true;
@@ -452,8 +444,7 @@ static bool start_attempt(struct server *s, struct transaction *x)
 
     /* The keyspaces have changed, so a watched key may now be in another shard, where the
      * log index from WATCH has no meaning. Treat the watched keys as changed. */
-    if (p->n_watches > 0 && p->routed < s->meta.version_keyspaces)
-        return is_changed(s, x);
+    if (p->n_watches > 0 && p->routed < s->meta.version_keyspaces) return is_changed(s, x);
     /* If the client has disconnected, do not start another attempt. */
     if (t->answer->client_ctx == NULL) return task_fail(t, x->last);
     if (x->reserver != NULL) return reserve(s, x);
@@ -462,8 +453,7 @@ static bool start_attempt(struct server *s, struct transaction *x)
     if (is_overdue(s, x) && !queue_last_attempt(s, x)) return task_fail(t, x->last);
     /* The shards that refused the last attempt may have been replaced, so do not wait. */
     if (p->made < s->meta.version_keyspaces) x->begins.ns = x->doubled = 0;
-    if (p->stale || p->made < s->meta.version_keyspaces ||
-        (x->reserves && !p->lists_claims)) {
+    if (p->stale || p->made < s->meta.version_keyspaces || (x->reserves && !p->lists_claims)) {
         p->lists_claims |= x->reserves;
         const enum error_code o = plan_make(p, t->answer->client_ctx);
         if (o != ERROR_NONE) return plan_failed(x, o);
@@ -471,8 +461,7 @@ static bool start_attempt(struct server *s, struct transaction *x)
     if (s->now.ns < x->begins.ns) task_pause(s, x->begins);
     if (s->now.ns < x->begins.ns || has_earlier(t->answer)) return false;
     const enum shard_position_state session = check_session(s, x);
-    if (session != POSITION_HERE)
-        return session == POSITION_LOST && task_fail(t, ERROR_LOST);
+    if (session != POSITION_HERE) return session == POSITION_LOST && task_fail(t, ERROR_LOST);
     if (!x->reserves || attempt_reads_without_locks(x)) {
         attempt_begin(s, x);
         return false;
@@ -500,12 +489,11 @@ static bool step(struct server *s, struct task *t)
     case VERDICT_NO: return refused(s, x, no);
     case VERDICT_UNCERTAIN:
         attempt_end(s, x, bug ? TXN_ENDS : TXN_LEFT);
-        return task_fail(t, x->plan->writes && !x->plan->unknown ? ERROR_UNCERTAIN
-                                                                 : ERROR_NOQUORUM);
+        return task_fail(t,
+                         x->plan->writes && !x->plan->unknown ? ERROR_UNCERTAIN : ERROR_NOQUORUM);
     case VERDICT_OPEN: break;
     }
-    if (c->n_out == 0 && c->first.v != 0 && !c->fitted && !fit_to_first(x))
-        return replan(s, x);
+    if (c->n_out == 0 && c->first.v != 0 && !c->fitted && !fit_to_first(x)) return replan(s, x);
     if (c->n_out == 0) attempt_ask_next(s, x);
     if (c->n_out == 0)
         task_pause(s, s->now);
@@ -577,6 +565,5 @@ void transact_request(struct server *s, const struct request *r, struct forward 
 
 bool transact_is_allowed(const struct server *s)
 {
-    return s->meta.cluster.feature >= META_FEATURE_TXN &&
-           s->config.limits.cross_shard != 0;
+    return s->meta.cluster.feature >= META_FEATURE_TXN && s->config.limits.cross_shard != 0;
 }

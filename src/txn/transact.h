@@ -34,8 +34,7 @@ void transact(struct server *s, struct client_ctx *c, struct plan *plan);
 /* Runs a rerouted request whose keys are now in several shards (route/reroute.h). */
 transact_fn transact_request;
 /* Writes the text of the error `o` from plan_make() to `out`, and returns `out`. */
-const char *txn_error_text(const struct plan *p, enum error_code o,
-                           char out[ERROR_FORMAT_MAX]);
+const char *txn_error_text(const struct plan *p, enum error_code o, char out[ERROR_FORMAT_MAX]);
 /* Resolves the in-doubt transactions of a shard that this server leads, and removes
  * finished ones (in_doubt.c). Call this periodically. */
 void doubt_sweep(struct server *s, struct group_state *gs);
@@ -56,5 +55,4 @@ void doubts_add(const struct server *s, const struct group_state *gs, struct dou
 
 /* ---- internal to src/txn ---- */
 /* Sends a transaction's outcome to a shard. */
-void txn_settle(struct server *s, struct group_id group, const struct txn_id *id,
-                enum txn_end end);
+void txn_settle(struct server *s, struct group_id group, const struct txn_id *id, enum txn_end end);

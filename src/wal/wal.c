@@ -68,8 +68,7 @@ struct wal_op *wal_op_give(struct wal *wal, enum wal_job job, uint32_t arg)
     /* No file operation is issued after a fatal error (W8 in wal_state.h). */
     check(!wal->failed);
 
-    struct wal_flying *flying = WAL_PUSH(wal, wal->flying, wal->n_flying,
-                                         wal->cap_flying);
+    struct wal_flying *flying = WAL_PUSH(wal, wal->flying, wal->n_flying, wal->cap_flying);
     *flying = (struct wal_flying){.op = {.id = wal->op_next++}, .job = job, .arg = arg};
     return &flying->op;
 }
@@ -98,24 +97,21 @@ static struct wal_flying flying_take(struct wal *wal, uint64_t id)
 
     const struct wal_flying taken = wal->flying[i];
     wal->n_flying--;
-    memmove(&wal->flying[i], &wal->flying[i + 1],
-            (wal->n_flying - i) * sizeof *wal->flying);
+    memmove(&wal->flying[i], &wal->flying[i + 1], (wal->n_flying - i) * sizeof *wal->flying);
     return taken;
 }
 
 void wal_fail(struct wal *wal, const struct wal_op *op, int error)
 {
     static const char *const done[] = {
-        [WAL_OP_CREATE] = "created", [WAL_OP_READ] = "read",
-        [WAL_OP_WRITE] = "written",  [WAL_OP_SYNC] = "synced",
-        [WAL_OP_REMOVE] = "removed",
+        [WAL_OP_CREATE] = "created", [WAL_OP_READ] = "read",      [WAL_OP_WRITE] = "written",
+        [WAL_OP_SYNC] = "synced",    [WAL_OP_REMOVE] = "removed",
     };
 
     if (wal->failed) return;
     wal->failed = true;
-    snprintf(wal->text, sizeof wal->text, "wal-%08x could not be %s: %s; %s",
-             (unsigned)op->file, done[op->kind], file_error_text(error),
-             file_error_remedy(error));
+    snprintf(wal->text, sizeof wal->text, "wal-%08x could not be %s: %s; %s", (unsigned)op->file,
+             done[op->kind], file_error_text(error), file_error_remedy(error));
 }
 
 /* Records that a write or sync failed for lack of a resource. The data that is not
@@ -133,8 +129,7 @@ static struct wal_part *part_of(struct wal *wal, const struct wal_segment *segme
     struct wal_batch *batch = &wal->gather;
     if (batch->n_parts > 0) {
         struct wal_part *last = &batch->parts[batch->n_parts - 1];
-        if (last->seq == segment->seq && last->offset > 0 && last->block == NULL)
-            return last;
+        if (last->seq == segment->seq && last->offset > 0 && last->block == NULL) return last;
     }
     struct wal_part *part = WAL_PUSH(wal, batch->parts, batch->n_parts, batch->cap_parts);
     *part = (struct wal_part){
@@ -147,8 +142,7 @@ static struct wal_part *part_of(struct wal *wal, const struct wal_segment *segme
 
 /* Adds a record body that is in a reference-counted buffer (record->block) to the batch
  * without copying the body. The body is split into parts of at most WAL_SYNC_BYTES. */
-static void block_put(struct wal *wal, struct wal_segment *segment,
-                      const struct wal_record *record)
+static void block_put(struct wal *wal, struct wal_segment *segment, const struct wal_record *record)
 {
     struct wal_batch *batch = &wal->gather;
     const uint8_t *at = record->body.at;
@@ -156,8 +150,7 @@ static void block_put(struct wal *wal, struct wal_segment *segment,
 
     while (left > 0) {
         const size_t len = left < WAL_SYNC_BYTES ? left : WAL_SYNC_BYTES;
-        struct wal_part *part = WAL_PUSH(wal, batch->parts, batch->n_parts,
-                                         batch->cap_parts);
+        struct wal_part *part = WAL_PUSH(wal, batch->parts, batch->n_parts, batch->cap_parts);
         *part = (struct wal_part){
             .seq = segment->seq,
             .offset = wal_offset_of(segment, segment->end),
@@ -190,13 +183,12 @@ static uint64_t record_put(struct wal *wal, struct wal_segment *segment,
 
     if (record->block == NULL) {
         part_of(wal, segment)->len += size;
-        segment->chain = wal_record_put(buf_extend(&wal->gather.bytes, size), record,
-                                        &stand);
+        segment->chain = wal_record_put(buf_extend(&wal->gather.bytes, size), record, &stand);
         segment->end += size;
     } else {
         part_of(wal, segment)->len += WAL_RECORD_HEAD;
-        segment->chain = wal_record_put_head(
-            buf_extend(&wal->gather.bytes, WAL_RECORD_HEAD), record, &stand);
+        segment->chain = wal_record_put_head(buf_extend(&wal->gather.bytes, WAL_RECORD_HEAD),
+                                             record, &stand);
         segment->end += WAL_RECORD_HEAD;
         block_put(wal, segment, record);
         check(segment->end == stand.lsn + size);
@@ -379,8 +371,7 @@ static uint32_t part_give(struct wal *wal, const struct wal_part *part)
     /* A segment has a file before it is written to (W6 in wal_state.h). */
     check(segment->bound);
 
-    const struct buf *from = part->block != NULL ? &part->block->bytes
-                                                 : &wal->flight.bytes;
+    const struct buf *from = part->block != NULL ? &part->block->bytes : &wal->flight.bytes;
     struct wal_op *op = wal_op_give(wal, WAL_JOB_BATCH_WRITE, 0);
     op->kind = WAL_OP_WRITE;
     op->file = segment->file;
@@ -440,8 +431,7 @@ static struct instant beside_due(const struct wal *wal)
 
     if (wal->written <= wal->durable || wal->beside.active || flies || wal->stuck)
         return (struct instant){0};
-    if (wal->durable < wal->sync_wanted && wal->written >= wal->sync_wanted)
-        return wal->synced;
+    if (wal->durable < wal->sync_wanted && wal->written >= wal->sync_wanted) return wal->synced;
     if (wal->written - wal->durable >= beside_bytes(wal)) return wal->synced;
     return (struct instant){wal->synced.ns + wal->config.sync_every_ns};
 }
@@ -672,8 +662,7 @@ static void finish(struct wal *wal, uint64_t id_from, struct wal_out *out)
     wal_verify(wal);
 }
 
-void wal_open(struct wal *wal, const struct wal_file *files, uint32_t n,
-              struct wal_out *out)
+void wal_open(struct wal *wal, const struct wal_file *files, uint32_t n, struct wal_out *out)
 {
     check(wal->phase == WAL_NEW);
 
@@ -694,8 +683,7 @@ void wal_end_iteration(struct wal *wal, struct instant now, struct wal_out *out)
     finish(wal, id_from, out);
 }
 
-static void on_done(struct wal *wal, const struct wal_flying *done, int error,
-                    uint64_t got)
+static void on_done(struct wal *wal, const struct wal_flying *done, int error, uint64_t got)
 {
     const bool is_write = done->op.kind == WAL_OP_WRITE || done->op.kind == WAL_OP_SYNC;
     const bool waits = file_error_is_transient(error) && wal->phase == WAL_OPEN;
@@ -724,8 +712,8 @@ static void on_done(struct wal *wal, const struct wal_flying *done, int error,
     }
 }
 
-void wal_op_done(struct wal *wal, uint64_t id, int error, uint64_t got,
-                 struct instant now, struct wal_out *out)
+void wal_op_done(struct wal *wal, uint64_t id, int error, uint64_t got, struct instant now,
+                 struct wal_out *out)
 {
     const uint64_t id_from = wal->op_next;
 

@@ -347,8 +347,7 @@ void wal_free(struct wal *wal);
  * group needs repair. No recovered segment is reused or removed until the records
  * appended before the next wal_end_iteration() are durable. A corrupt segment therefore
  * never disappears before the corruption is recorded. */
-void wal_open(struct wal *wal, const struct wal_file *files, uint32_t n,
-              struct wal_out *out);
+void wal_open(struct wal *wal, const struct wal_file *files, uint32_t n, struct wal_out *out);
 
 /* Appends a record to the current batch and returns the LSN after the record. The record
  * is durable once wal_out.durable reaches that LSN. The body is copied unless
@@ -396,7 +395,7 @@ void wal_end_iteration(struct wal *wal, struct instant now, struct wal_out *out)
 /* Reports that the host has completed the file operation `id`. `error` is 0 or an errno,
  * and `got` is the number of bytes read. `out` may contain further operations to
  * execute. */
-void wal_op_done(struct wal *wal, uint64_t id, int error, uint64_t got,
-                 struct instant now, struct wal_out *out);
+void wal_op_done(struct wal *wal, uint64_t id, int error, uint64_t got, struct instant now,
+                 struct wal_out *out);
 /* Checks the invariants in wal_state.h and aborts if one is violated. */
 void wal_verify(const struct wal *wal);

@@ -59,8 +59,8 @@ void wal_batch_free(struct wal *wal, struct wal_batch *batch)
 /* Returns true if `part` directly follows `last`, so that one write can cover both. */
 static bool goes_on(const struct wal_part *last, const struct wal_part *part)
 {
-    return last->block == NULL && part->block == NULL && !last->sync &&
-           last->seq == part->seq && last->offset + last->len == part->offset;
+    return last->block == NULL && part->block == NULL && !last->sync && last->seq == part->seq &&
+           last->offset + last->len == part->offset;
 }
 
 static void part_add(struct wal *wal, struct wal_batch *into, const struct wal_part *part,

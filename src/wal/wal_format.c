@@ -12,10 +12,8 @@ enum {
     KIND_BITS = 4,
     KIND_MASK = 15,
 };
-static const char head_magic[MAGIC_LEN] = {'S', 'N', 'T', 'W',
-                                           'A', 'L', 0,   FORMAT_VERSION};
-static const char note_magic[MAGIC_LEN] = {'S', 'N', 'T', 'W',
-                                           'E', 'N', 'D', FORMAT_VERSION};
+static const char head_magic[MAGIC_LEN] = {'S', 'N', 'T', 'W', 'A', 'L', 0, FORMAT_VERSION};
+static const char note_magic[MAGIC_LEN] = {'S', 'N', 'T', 'W', 'E', 'N', 'D', FORMAT_VERSION};
 
 #define SEQ_SHORT_MASK ((UINT64_C(1) << SEQ_SHORT_BITS) - 1)
 
@@ -49,8 +47,8 @@ uint32_t wal_head_put(uint8_t at[WAL_SEGMENT_HEAD], const struct wal_head *head)
     return (uint32_t)crc;
 }
 
-enum wal_head_verdict wal_head_get(const uint8_t at[WAL_SEGMENT_HEAD],
-                                   struct wal_head *out, uint32_t *chain_out)
+enum wal_head_verdict wal_head_get(const uint8_t at[WAL_SEGMENT_HEAD], struct wal_head *out,
+                                   uint32_t *chain_out)
 {
     const uint64_t crc = load_u64le(at + 8);
     const struct wal_head head = {
@@ -137,8 +135,7 @@ static uint32_t head_put(uint8_t *at, const struct wal_record *record,
     return (uint32_t)crc;
 }
 
-uint32_t wal_record_put(uint8_t *at, const struct wal_record *record,
-                        const struct wal_stand *stand)
+uint32_t wal_record_put(uint8_t *at, const struct wal_record *record, const struct wal_stand *stand)
 {
     const uint64_t size = wal_record_size(record->body.len);
 
@@ -155,15 +152,14 @@ uint32_t wal_record_put_head(uint8_t at[WAL_RECORD_HEAD], const struct wal_recor
                              const struct wal_stand *stand)
 {
     static const uint8_t zeros[8];
-    const size_t padding = wal_record_size(record->body.len) - WAL_RECORD_HEAD -
-                           record->body.len;
+    const size_t padding = wal_record_size(record->body.len) - WAL_RECORD_HEAD - record->body.len;
 
     return head_put(at, record, stand,
                     hash64_pair(record->body, (struct bytes){zeros, padding}, 0));
 }
 
-enum wal_verdict wal_record_get(struct bytes in, uint64_t room, uint64_t seq,
-                                uint64_t lsn, struct wal_seen *out)
+enum wal_verdict wal_record_get(struct bytes in, uint64_t room, uint64_t seq, uint64_t lsn,
+                                struct wal_seen *out)
 {
     const uint8_t *at = in.at;
     check(in.len >= WAL_RECORD_HEAD);
@@ -209,8 +205,8 @@ uint64_t wal_record_skip(struct bytes in, uint64_t lsn)
     return skipped;
 }
 
-bool wal_record_probe(struct bytes in, uint64_t room, uint64_t seq_max,
-                      struct wal_stand *out, uint64_t *size_out)
+bool wal_record_probe(struct bytes in, uint64_t room, uint64_t seq_max, struct wal_stand *out,
+                      uint64_t *size_out)
 {
     const uint8_t *at = in.at;
     check(in.len >= WAL_RECORD_HEAD);
@@ -219,8 +215,7 @@ bool wal_record_probe(struct bytes in, uint64_t room, uint64_t seq_max,
     const uint64_t lsn = load_u64le(at + 16);
     const uint64_t watermark = load_u64le(at + 24);
     const uint64_t size = wal_record_size(load_u32le(at + 32));
-    if (lsn % 8 != 0 || lsn > UINT64_MAX / 2 || watermark > lsn || size > room)
-        return false;
+    if (lsn % 8 != 0 || lsn > UINT64_MAX / 2 || watermark > lsn || size > room) return false;
 
     /* The record stores only the low bits of its segment's number. Assume the highest
      * number up to `seq_max` that ends in these bits. */

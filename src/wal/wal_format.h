@@ -81,8 +81,8 @@ struct wal_seen {
 /* Decodes and verifies the record at the start of `in`, which must be at least
  * WAL_RECORD_HEAD bytes long. The record must belong to segment `seq`, have the given
  * `lsn` and be at most `room` bytes long. *out is set whenever the header is valid. */
-MUST_USE enum wal_verdict wal_record_get(struct bytes in, uint64_t room, uint64_t seq,
-                                         uint64_t lsn, struct wal_seen *out);
+MUST_USE enum wal_verdict wal_record_get(struct bytes in, uint64_t room, uint64_t seq, uint64_t lsn,
+                                         struct wal_seen *out);
 
 /* Returns how many bytes at the start of `in` certainly begin no record. `lsn` is the LSN
  * of the first byte. The result is a multiple of 8, and leaves room for a record header.

@@ -56,8 +56,7 @@ static void place_put(struct wal *wal, struct wal_group *group, struct wal_place
             gone++;
         group->n_places -= gone;
         if (gone > 0)
-            memmove(group->places, group->places + gone,
-                    group->n_places * sizeof *group->places);
+            memmove(group->places, group->places + gone, group->n_places * sizeof *group->places);
     }
     *WAL_PUSH(wal, group->places, group->n_places, group->cap_places) = place;
     group->since_place = 0;
@@ -84,8 +83,8 @@ static struct wal_need *need_of(struct wal *wal, struct wal_segment *segment,
     return &segment->needs[group->slot];
 }
 
-static void on_entry(struct wal *wal, struct wal_segment *segment,
-                     const struct wal_record *record, uint64_t lsn)
+static void on_entry(struct wal *wal, struct wal_segment *segment, const struct wal_record *record,
+                     uint64_t lsn)
 {
     struct wal_group *group = group_of(wal, record->group, segment->seq);
     const uint64_t index = record->index.v;
@@ -112,16 +111,14 @@ static void on_entry(struct wal *wal, struct wal_segment *segment,
 }
 
 /* Marks all of the group's existing entries as obsolete. */
-static void group_void(struct wal *wal, struct wal_segment *segment,
-                       struct wal_group *group)
+static void group_void(struct wal *wal, struct wal_segment *segment, struct wal_group *group)
 {
     if (group->slot_seq == segment->seq) segment->needs[group->slot].highest = 0;
     group->since_seq = segment->seq;
     places_cut(wal, group, 0);
 }
 
-static void on_base(struct wal *wal, struct wal_segment *segment,
-                    const struct wal_record *record)
+static void on_base(struct wal *wal, struct wal_segment *segment, const struct wal_record *record)
 {
     struct wal_group *group = group_of(wal, record->group, segment->seq);
     const bool clears = record->body.len > 0 && record->body.at[0] == 1;
@@ -146,8 +143,8 @@ static void on_base(struct wal *wal, struct wal_segment *segment,
     if (clears) group->base.at[0] = 0;
 }
 
-void wal_record_note(struct wal *wal, struct wal_segment *segment,
-                     const struct wal_record *record, uint64_t lsn)
+void wal_record_note(struct wal *wal, struct wal_segment *segment, const struct wal_record *record,
+                     uint64_t lsn)
 {
     struct wal_group *group;
 

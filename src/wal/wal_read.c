@@ -37,8 +37,7 @@ void wal_reads_trim(struct wal *wal)
 void wal_read(struct wal *wal, uint64_t tag, struct group_id group, struct log_index from,
               struct log_index upto, uint64_t bytes_max)
 {
-    *WAL_PUSH(wal, wal->requests, wal->n_requests,
-              wal->cap_requests) = (struct wal_request){
+    *WAL_PUSH(wal, wal->requests, wal->n_requests, wal->cap_requests) = (struct wal_request){
         .tag = tag,
         .group = group,
         .from = from.v,
@@ -124,8 +123,7 @@ bool wal_has_entry_after(const struct wal *wal, struct group_id id, struct lsn l
 {
     const struct wal_group *group = wal_group_find(wal, id);
 
-    return group != NULL && group->n_places > 0 &&
-           group->places[group->n_places - 1].lsn >= lsn.v;
+    return group != NULL && group->n_places > 0 && group->places[group->n_places - 1].lsn >= lsn.v;
 }
 
 /* Returns the file offset at which the current wal_read() request can stop reading this
@@ -182,8 +180,8 @@ static void fetch_next(struct wal *wal)
         return;
     }
     const size_t n = places_upto(group, fetch->next);
-    const struct wal_segment *segment =
-        n > 0 ? wal_segment_at(wal, group->places[n - 1].lsn) : NULL;
+    const struct wal_segment *segment = n > 0 ? wal_segment_at(wal, group->places[n - 1].lsn)
+                                              : NULL;
     if (segment == NULL) {
         fetch_end(wal, false);
         return;
@@ -224,14 +222,12 @@ void wal_reads_tend(struct wal *wal)
 /* Copies a record into the result of the current wal_read() request. The buffer `bodies`
  * may still move, so the copy's body pointer holds an offset into that buffer until the
  * request ends. */
-static void record_keep(struct wal_fetch *fetch, struct wal *wal,
-                        const struct wal_record *record)
+static void record_keep(struct wal_fetch *fetch, struct wal *wal, const struct wal_record *record)
 {
     const size_t at = fetch->bodies.len;
 
     buf_put(&fetch->bodies, record->body.at, record->body.len);
-    struct wal_record *kept = WAL_PUSH(wal, fetch->records, fetch->n_records,
-                                       fetch->cap_records);
+    struct wal_record *kept = WAL_PUSH(wal, fetch->records, fetch->n_records, fetch->cap_records);
     *kept = *record;
     kept->body.at = (const uint8_t *)(uintptr_t)at;
 }
@@ -251,8 +247,8 @@ static bool fetch_full(const struct wal *wal)
     const struct wal_fetch *fetch = &wal->fetch;
     const uint64_t held_max = wal->config.read_bytes_max / 2;
 
-    return fetch->n_records > 0 && (fetch->bodies.len >= fetch->request.bytes_max ||
-                                    fetch->bodies.len >= held_max);
+    return fetch->n_records > 0 &&
+           (fetch->bodies.len >= fetch->request.bytes_max || fetch->bodies.len >= held_max);
 }
 
 /* Collects the requested entries from the `got` bytes that were just read. Returns false
@@ -271,8 +267,8 @@ static bool window_take(struct wal *wal, const struct wal_segment *segment,
         const uint64_t lsn = segment->base + (fetch->pos - WAL_SEGMENT_HEAD);
         struct wal_seen seen;
         const enum wal_verdict verdict = wal_record_get(
-            (struct bytes){fetch->window + in, got - in}, fetch->limit - fetch->pos,
-            segment->seq, lsn, &seen);
+            (struct bytes){fetch->window + in, got - in}, fetch->limit - fetch->pos, segment->seq,
+            lsn, &seen);
         if (verdict == WAL_RECORD_BROKEN) {
             fetch->pos += 8;
             continue;

@@ -83,8 +83,8 @@ static void read_give(struct wal *wal, enum wal_job job, uint32_t file, uint64_t
 
     rec->which ^= 1;
     if (rec->cap[rec->which] < length) {
-        rec->buf[rec->which] = mem_resize(wal->mem, rec->buf[rec->which],
-                                          rec->cap[rec->which], length);
+        rec->buf[rec->which] = mem_resize(wal->mem, rec->buf[rec->which], rec->cap[rec->which],
+                                          length);
         rec->cap[rec->which] = length;
     }
     rec->window = rec->pos;
@@ -101,8 +101,7 @@ static void read_give(struct wal *wal, enum wal_job job, uint32_t file, uint64_t
 /* Handles a read error and returns true if the buffer can be parsed. A failed large read
  * is retried in small pieces. A failed small read, or a failed read of a single record,
  * yields zeros, which never form a valid record. */
-static bool read_usable(struct wal *wal, const struct wal_op *op, int error,
-                        uint64_t *got)
+static bool read_usable(struct wal *wal, const struct wal_op *op, int error, uint64_t *got)
 {
     struct wal_recovery *rec = &wal->rec;
 
@@ -158,8 +157,8 @@ void wal_recover_begin(struct wal *wal, const struct wal_file *files, uint32_t n
     }
 }
 
-static void refuse_file(struct wal *wal, const struct wal_found *found,
-                        enum wal_open_error error, const char *why)
+static void refuse_file(struct wal *wal, const struct wal_found *found, enum wal_open_error error,
+                        const char *why)
 {
     shut(wal, error);
     snprintf(wal->text, sizeof wal->text, "wal-%08x %s", (unsigned)found->file, why);
@@ -197,13 +196,11 @@ static bool head_judge(struct wal *wal, struct wal_found *found, const uint8_t *
     if (found->verdict == WAL_HEAD_OK && found->length < WAL_SEGMENT_HEAD)
         found->verdict = WAL_HEAD_BROKEN;
     if (found->verdict == WAL_HEAD_NEWER) {
-        refuse_file(wal, found, WAL_OPEN_NEWER,
-                    "has a newer format than this version supports");
+        refuse_file(wal, found, WAL_OPEN_NEWER, "has a newer format than this version supports");
         return false;
     }
-    if (found->verdict == WAL_HEAD_OK &&
-        (found->head.cluster.v != wal->config.cluster.v ||
-         found->head.server.v != wal->config.server.v)) {
+    if (found->verdict == WAL_HEAD_OK && (found->head.cluster.v != wal->config.cluster.v ||
+                                          found->head.server.v != wal->config.server.v)) {
         refuse_file(wal, found, WAL_OPEN_FOREIGN, "belongs to another cluster or server");
         return false;
     }
@@ -216,8 +213,7 @@ static bool head_judge(struct wal *wal, struct wal_found *found, const uint8_t *
     /* The retirement note, which lists segments as no longer needed, occupies the last 64
      * bytes of a complete file. A truncated file has lost those bytes, so treat it as
      * having no note. */
-    if (has_lost_end(found) || !wal_note_get(at + WAL_SEGMENT_HEAD, &found->over))
-        found->over = 0;
+    if (has_lost_end(found) || !wal_note_get(at + WAL_SEGMENT_HEAD, &found->over)) found->over = 0;
     return true;
 }
 
@@ -274,8 +270,8 @@ static void on_heads(struct wal *wal)
 static void refuse_read(struct wal *wal, const struct wal_op *op, int error)
 {
     shut(wal, WAL_OPEN_IO);
-    snprintf(wal->text, sizeof wal->text, "wal-%08x cannot be read: %s; %s",
-             (unsigned)op->file, file_error_text(error), file_error_remedy(error));
+    snprintf(wal->text, sizeof wal->text, "wal-%08x cannot be read: %s; %s", (unsigned)op->file,
+             file_error_text(error), file_error_remedy(error));
 }
 
 static void on_head_read(struct wal *wal, const struct wal_flying *done, int error)
@@ -324,8 +320,7 @@ static void probe_next(struct wal *wal)
 /* Determines which segment a file without a valid header holds, from a record found in
  * the file. If that segment is still needed and no other file holds it, assigns the
  * segment to the file and returns true. */
-static bool probe_adopt(struct wal *wal, struct wal_found *found,
-                        const struct wal_stand *stand)
+static bool probe_adopt(struct wal *wal, struct wal_found *found, const struct wal_stand *stand)
 {
     struct wal_recovery *rec = &wal->rec;
     const uint64_t into = rec->pos - WAL_SEGMENT_HEAD;
@@ -353,8 +348,7 @@ static void on_probe(struct wal *wal, const struct wal_op *op, int error, uint64
         struct wal_stand stand;
         uint64_t size;
         const bool is_record = wal_record_probe((struct bytes){op->into + in, got - in},
-                                                room_upto - rec->pos, seq_max, &stand,
-                                                &size);
+                                                room_upto - rec->pos, seq_max, &stand, &size);
         if (is_record && probe_adopt(wal, found, &stand)) break;
         rec->pos += is_record ? size : 8;
     }
@@ -458,8 +452,7 @@ static bool has_lost_note(const struct wal_recovery *rec, uint32_t at)
 static void lost_notes_pass(struct wal_recovery *rec, uint64_t highest)
 {
     for (uint32_t i = 0; i < rec->n_found; i++)
-        if (has_lost_note(rec, i) && rec->first < highest &&
-            found_with(rec, rec->first) == NULL)
+        if (has_lost_note(rec, i) && rec->first < highest && found_with(rec, rec->first) == NULL)
             rec->first++;
 }
 
@@ -547,8 +540,7 @@ static bool segments_sort(struct wal *wal, uint64_t highest)
             .seq = seq,
             .base = found->head.base,
             .end = found->head.base,
-            .opened = found->adopted ? WAL_NOT_OPENED
-                                     : found->head.base + found->head.opening,
+            .opened = found->adopted ? WAL_NOT_OPENED : found->head.base + found->head.opening,
             .first = found->head.first,
             .length = found->length,
             .made = found->made,
@@ -630,8 +622,7 @@ static void opening_judge(struct wal *wal, struct wal_segment *segment)
     const struct wal_recovery *rec = &wal->rec;
 
     if (segment->opened > segment->end) segment->opened = WAL_NOT_OPENED;
-    for (size_t i = rec->n_damage; i > 0 && rec->damage[i - 1].upto.v >= segment->base;
-         i--)
+    for (size_t i = rec->n_damage; i > 0 && rec->damage[i - 1].upto.v >= segment->base; i--)
         if (rec->damage[i - 1].from.v < segment->opened) segment->opened = WAL_NOT_OPENED;
 }
 
@@ -687,8 +678,7 @@ static void segment_end(struct wal *wal)
 
     if (scans_last(wal)) {
         if (rec->surveyed && segment->end < rec->watermark) {
-            damage_add(wal, segment->end, rec->watermark,
-                       wal_offset_of(segment, segment->end));
+            damage_add(wal, segment->end, rec->watermark, wal_offset_of(segment, segment->end));
             segment->end = rec->watermark;
         }
         scan_finish(wal);
@@ -797,8 +787,8 @@ static void scan_place(struct wal *wal, struct bytes in, enum wal_verdict verdic
                        const struct wal_seen *seen)
 {
     struct wal_recovery *rec = &wal->rec;
-    const bool chained = verdict != WAL_RECORD_OK || !rec->chain_known ||
-                         rec->in_problem || rec->chain == seen->chain;
+    const bool chained = verdict != WAL_RECORD_OK || !rec->chain_known || rec->in_problem ||
+                         rec->chain == seen->chain;
 
     if (verdict == WAL_RECORD_OK && chained) {
         record_emit(wal, seen);
@@ -810,8 +800,7 @@ static void scan_place(struct wal *wal, struct bytes in, enum wal_verdict verdic
      * earlier search already proved that the log was durable beyond this position. */
     if (scans_last(wal) && !rec->in_problem &&
         (!rec->surveyed || lsn_at(wal, rec->pos) >= rec->watermark)) {
-        survey_begin(wal, in.at,
-                     verdict == WAL_RECORD_BODY ? seen->size : WAL_RECORD_HEAD);
+        survey_begin(wal, in.at, verdict == WAL_RECORD_BODY ? seen->size : WAL_RECORD_HEAD);
         return;
     }
     if (verdict == WAL_RECORD_OK)
@@ -827,8 +816,7 @@ static enum wal_verdict record_at(struct wal *wal, struct bytes in, struct wal_s
 {
     const struct wal_recovery *rec = &wal->rec;
     const uint64_t room = rec->limit - rec->pos, seq = scanned(wal)->seq;
-    const enum wal_verdict verdict = wal_record_get(in, room, seq, lsn_at(wal, rec->pos),
-                                                    out);
+    const enum wal_verdict verdict = wal_record_get(in, room, seq, lsn_at(wal, rec->pos), out);
     struct wal_stand any;
     uint64_t size;
 
@@ -845,8 +833,7 @@ static void scan_window(struct wal *wal, const struct wal_op *op, uint64_t got)
 {
     struct wal_recovery *rec = &wal->rec;
 
-    if (got < op->length && rec->limit > rec->window + got)
-        rec->limit = rec->window + got;
+    if (got < op->length && rec->limit > rec->window + got) rec->limit = rec->window + got;
     while (rec->pos + WAL_RECORD_HEAD <= rec->limit) {
         const uint64_t in = rec->pos - rec->window;
         if (in + WAL_RECORD_HEAD > got) return;
@@ -929,8 +916,8 @@ static void notes_again(struct wal *wal)
         op->file = found->file;
         op->offset = found->length - WAL_NOTE;
         op->length = WAL_NOTE;
-        op->data = (struct bytes){
-            rec->heads + (size_t)i * HEAD_AND_NOTE + WAL_SEGMENT_HEAD, WAL_NOTE};
+        op->data = (struct bytes){rec->heads + (size_t)i * HEAD_AND_NOTE + WAL_SEGMENT_HEAD,
+                                  WAL_NOTE};
         op = wal_op_give(wal, WAL_JOB_AGAIN_SYNC, 0);
         op->kind = WAL_OP_SYNC;
         op->file = found->file;
@@ -953,8 +940,7 @@ static void again_begin(struct wal *wal)
         open_now(wal);
 }
 
-static void on_again(struct wal *wal, const struct wal_flying *done, int error,
-                     uint64_t got)
+static void on_again(struct wal *wal, const struct wal_flying *done, int error, uint64_t got)
 {
     struct wal_recovery *rec = &wal->rec;
     const struct wal_op read = done->op;
@@ -983,15 +969,12 @@ static void on_again(struct wal *wal, const struct wal_flying *done, int error,
  * says nothing about the file, so the unread records must not be treated as corrupt. */
 static bool is_environment_error(int error)
 {
-    return file_error_is_transient(error) || error == EACCES || error == EPERM ||
-           error == EROFS;
+    return file_error_is_transient(error) || error == EACCES || error == EPERM || error == EROFS;
 }
 
-void wal_recover_done(struct wal *wal, const struct wal_flying *done, int error,
-                      uint64_t got)
+void wal_recover_done(struct wal *wal, const struct wal_flying *done, int error, uint64_t got)
 {
-    if (wal->phase != WAL_SHUT && done->op.kind == WAL_OP_READ &&
-        is_environment_error(error)) {
+    if (wal->phase != WAL_SHUT && done->op.kind == WAL_OP_READ && is_environment_error(error)) {
         refuse_read(wal, &done->op, error);
         return;
     }

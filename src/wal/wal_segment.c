@@ -56,8 +56,7 @@ struct wal_segment *wal_segment_at(struct wal *wal, uint64_t lsn)
 
 struct wal_segment *wal_segment_add(struct wal *wal, const struct wal_segment *from)
 {
-    struct wal_segment *segment = WAL_PUSH(wal, wal->segments, wal->n_segments,
-                                           wal->cap_segments);
+    struct wal_segment *segment = WAL_PUSH(wal, wal->segments, wal->n_segments, wal->cap_segments);
 
     *segment = *from;
     wal->bytes_held += segment->length;
@@ -68,8 +67,8 @@ struct wal_segment *wal_segment_add(struct wal *wal, const struct wal_segment *f
  * stops needing the segment. Entries that a Raft log truncation has overwritten are
  * needed only until the entry that replaced them is released. Otherwise a group whose log
  * never regains its old length would keep the segment forever. */
-static uint64_t needed_upto(const struct wal_segment *segment,
-                            const struct wal_need *need, const struct wal_group *group)
+static uint64_t needed_upto(const struct wal_segment *segment, const struct wal_need *need,
+                            const struct wal_group *group)
 {
     const bool is_cut = segment->seq < group->cut_seq && need->highest > group->cut_index;
 
@@ -133,8 +132,7 @@ static bool may_be_removed(const struct wal *wal, const struct wal_idle_file *id
 static bool trash_waits(const struct wal *wal)
 {
     for (size_t i = 0; i < wal->n_trash && wal->n_segments > 0; i++)
-        if (!may_be_removed(wal, &wal->trash[i]) &&
-            wal->trash[i].seq < wal->segments[0].seq)
+        if (!may_be_removed(wal, &wal->trash[i]) && wal->trash[i].seq < wal->segments[0].seq)
             return true;
     return false;
 }
@@ -173,8 +171,7 @@ int wal_lacks(const struct wal *wal, uint32_t parts)
     if (wal->n_spares > 0 || wal->n_segments == 0) return 0;
     const struct wal_segment *last = &wal->segments[wal->n_segments - 1];
     const uint64_t used = wal_offset_of(last, last->end);
-    return used > last->length - wal->config.segment_bytes / parts ? wal->spare_refused
-                                                                   : 0;
+    return used > last->length - wal->config.segment_bytes / parts ? wal->spare_refused : 0;
 }
 
 /* Records that a file could not be created. Existing data is unaffected, so nothing has
@@ -263,8 +260,8 @@ static void drop_without_note(struct wal *wal)
 {
     const struct wal_segment *oldest = &wal->segments[0];
 
-    *WAL_PUSH(wal, wal->trash, wal->n_trash, wal->cap_trash) = (struct wal_idle_file){
-        oldest->file, oldest->length, oldest->seq};
+    *WAL_PUSH(wal, wal->trash, wal->n_trash,
+              wal->cap_trash) = (struct wal_idle_file){oldest->file, oldest->length, oldest->seq};
     segment_drop(wal);
 }
 
@@ -339,8 +336,7 @@ void wal_retire_done(struct wal *wal, int error)
  * engine needs space, give_up_spares() follows another rule, which has no timer. */
 struct instant wal_spares_due(const struct wal *wal)
 {
-    const uint64_t most = wal->config.keep_bytes +
-                          SEGMENTS_USUAL * wal->config.segment_bytes;
+    const uint64_t most = wal->config.keep_bytes + SEGMENTS_USUAL * wal->config.segment_bytes;
     const uint64_t spare = wal->n_spares * wal->config.segment_bytes;
     const uint64_t calm_ns = wal->begun.ns + CALM_MS * MS_NS;
 

@@ -402,14 +402,13 @@ struct wal {
  * segments for lagging followers. */
 static inline bool wal_is_short_of_space(const struct wal *wal)
 {
-    return wal->full != 0 || wal->makes_way ||
-           (wal->spare_refused != 0 && wal->n_spares == 0);
+    return wal->full != 0 || wal->makes_way || (wal->spare_refused != 0 && wal->n_spares == 0);
 }
 
 /* Makes space for one more element of `size` bytes in the array `at`, doubling *cap if
  * necessary. Returns the array, which may have moved. */
 void *wal_grow(struct wal *wal, void *at, size_t n, size_t *cap, size_t size);
-#define WAL_PUSH(wal, at, n, cap)                                                        \
+#define WAL_PUSH(wal, at, n, cap)                                                                  \
     ((at) = wal_grow((wal), (at), (n), &(cap), sizeof *(at)), &(at)[(n)++])
 
 /* ---- wal.c: ops ---- */
@@ -443,8 +442,8 @@ struct wal_group *wal_group_find(const struct wal *wal, struct group_id id);
 void wal_groups_free(struct wal *wal);
 /* Updates the group's state for a record that was appended to `segment` or recovered from
  * it. */
-void wal_record_note(struct wal *wal, struct wal_segment *segment,
-                     const struct wal_record *record, uint64_t lsn);
+void wal_record_note(struct wal *wal, struct wal_segment *segment, const struct wal_record *record,
+                     uint64_t lsn);
 
 /* ---- wal_segment.c: creating, recycling and removing segments ---- */
 /* Returns the newest segment, or NULL if there is none. */
@@ -502,8 +501,7 @@ static inline uint64_t wal_offset_of(const struct wal_segment *segment, uint64_t
  * record that old segments are no longer needed (the retirement note). */
 void wal_recover_begin(struct wal *wal, const struct wal_file *files, uint32_t n);
 /* Continues recovery after one of its file operations has completed. */
-void wal_recover_done(struct wal *wal, const struct wal_flying *done, int error,
-                      uint64_t got);
+void wal_recover_done(struct wal *wal, const struct wal_flying *done, int error, uint64_t got);
 /* Frees the recovery state. */
 void wal_recover_free(struct wal *wal);
 

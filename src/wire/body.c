@@ -83,8 +83,7 @@ bool join_decode(struct bytes in, struct join *out)
     if (get_u8(&c, &flags) && (flags == 0 || flags > (JOIN_REPLACES | JOIN_HAS_REGION)))
         return false;
     j.replace_lost = (flags & JOIN_REPLACES) != 0;
-    if (flags & JOIN_HAS_REGION &&
-        (!get_text(&c, WIRE_NAME_MAX, &j.region) || j.region.len == 0))
+    if (flags & JOIN_HAS_REGION && (!get_text(&c, WIRE_NAME_MAX, &j.region) || j.region.len == 0))
         return false;
     if (cursor_left(&c) != 0) return false;
 

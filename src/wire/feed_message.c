@@ -22,9 +22,9 @@ void feed_message_encode(struct buf *out, const struct feed_message *m)
 
 static bool query_decode(struct cursor *in, struct feed_query *q)
 {
-    return get_u8(in, &q->flags) && q->flags <= FEED_QUERY_FLAGS &&
-           get_u32(in, &q->count) && q->count > 0 && get_u32(in, &q->wait_ms) &&
-           get_blob(in, &q->id) && get_blob(in, &q->caller) && cursor_left(in) == 0;
+    return get_u8(in, &q->flags) && q->flags <= FEED_QUERY_FLAGS && get_u32(in, &q->count) &&
+           q->count > 0 && get_u32(in, &q->wait_ms) && get_blob(in, &q->id) &&
+           get_blob(in, &q->caller) && cursor_left(in) == 0;
 }
 
 static bool outcome_decode(struct cursor *in, struct feed_outcome *o)
@@ -45,8 +45,7 @@ bool feed_message_decode(struct bytes body, struct feed_message *out)
     uint8_t kind;
 
     *out = (struct feed_message){0};
-    if (!get_u8(&in, &kind) || kind == 0 || kind >= FEED_MESSAGE_END ||
-        !get_u64(&in, &out->serial))
+    if (!get_u8(&in, &kind) || kind == 0 || kind >= FEED_MESSAGE_END || !get_u64(&in, &out->serial))
         return false;
     out->kind = (enum feed_message_kind)kind;
     if (kind == FEED_MESSAGE_QUERY) return query_decode(&in, &out->query);

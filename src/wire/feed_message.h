@@ -35,12 +35,11 @@ struct feed_query {
 };
 
 enum feed_status {
-    FEED_ENTRIES =
-        1,        /* `bytes` has `n` stream entries, or `n` fields for XINFO, in RESP. */
-    FEED_EMPTY,   /* No entry follows the id. */
-    FEED_FAILED,  /* `bytes` is a RESP error. */
-    FEED_REFUSED, /* The server cannot serve the query. `leader` may be able to. */
-    FEED_LOG_SHORT, /* The replica's log does not have the entry after the id. */
+    FEED_ENTRIES = 1, /* `bytes` has `n` stream entries, or `n` fields for XINFO, in RESP. */
+    FEED_EMPTY,       /* No entry follows the id. */
+    FEED_FAILED,      /* `bytes` is a RESP error. */
+    FEED_REFUSED,     /* The server cannot serve the query. `leader` may be able to. */
+    FEED_LOG_SHORT,   /* The replica's log does not have the entry after the id. */
     FEED_STATUS_END,
 };
 

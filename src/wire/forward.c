@@ -81,8 +81,7 @@ static bool get_position(struct cursor *in, struct forward_position *out)
 
 void forward_encode(struct buf *out, const struct forward *f)
 {
-    const uint8_t flags = (uint8_t)(f->imports * CLIENT_IMPORTS |
-                                    f->no_touch * CLIENT_NO_TOUCH |
+    const uint8_t flags = (uint8_t)(f->imports * CLIENT_IMPORTS | f->no_touch * CLIENT_NO_TOUCH |
                                     (f->adoption_round != 0) * HAS_ADOPTION_ROUND);
     const bool has_caller = f->caller.len > 0 || flags != 0;
 
@@ -91,8 +90,8 @@ void forward_encode(struct buf *out, const struct forward *f)
     buf_put_u64(out, f->id);
     buf_put_u8(out, (uint8_t)(f->kind | (unsigned)f->flow.limit << KIND_BITS));
     buf_put_u64(out, f->term.v);
-    buf_put_u8(out, (uint8_t)(f->resp | f->flow.follows * FOLLOWS_BIT |
-                              has_caller * CALLER_BIT | f->database << RESP_BITS));
+    buf_put_u8(out, (uint8_t)(f->resp | f->flow.follows * FOLLOWS_BIT | has_caller * CALLER_BIT |
+                              f->database << RESP_BITS));
     put_position(out, &f->position);
     buf_put_blob(out, f->dedup);
     if (flags != 0) {

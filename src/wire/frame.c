@@ -43,8 +43,7 @@ static enum frame_result validate_start(const uint8_t *p)
     return FRAME_OK;
 }
 
-enum frame_result frame_decode(struct bytes in, size_t *used, size_t *want,
-                               struct frame *out)
+enum frame_result frame_decode(struct bytes in, size_t *used, size_t *want, struct frame *out)
 {
     const uint8_t *p = in.at;
 
@@ -144,8 +143,7 @@ struct message message_head(const struct buf *out, size_t start)
 {
     const uint8_t *p = out->at + start;
 
-    return (struct message){.group = {load_u32le(p + 4)},
-                            .kind = (enum message_kind)p[8]};
+    return (struct message){.group = {load_u32le(p + 4)}, .kind = (enum message_kind)p[8]};
 }
 
 enum message_result message_decode(struct cursor *in, struct message *out)

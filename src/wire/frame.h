@@ -38,12 +38,7 @@
 #include "base/block.h"
 #include "base/ids.h"
 
-enum {
-    FRAME_HEAD = 40,
-    FRAME_MAX = 1 << 20,
-    PIECE_BYTES = 256 * 1024,
-    FRAME_VERSION = 1
-};
+enum { FRAME_HEAD = 40, FRAME_MAX = 1 << 20, PIECE_BYTES = 256 * 1024, FRAME_VERSION = 1 };
 
 enum frame_kind {
     /* First frame in each direction: the sender's name, and a random nonce for
@@ -377,7 +372,7 @@ struct forward {
      * cutover that the sender knows, or 0 (route/cutover.h). Since feature level 4. */
     uint64_t adoption_round;
     uint32_t n_watches, n_commands;
-    struct cursor watches; /* The encoded watched keys; read with forward_next_watch(). */
+    struct cursor watches;  /* The encoded watched keys; read with forward_next_watch(). */
     struct cursor commands; /* The encoded commands; read with forward_next_command(). */
 };
 /* Appends the header of a forwarded request. The caller must then call

@@ -28,8 +28,7 @@ static bool has_valid_fields(const struct integrity_message *m)
     case INTEGRITY_ASK: return m->ask.state < INTEGRITY_STATE_END;
     case INTEGRITY_STATUS:
         return m->status.state < INTEGRITY_STATE_END && m->status.outcome < OUTCOME_END;
-    case INTEGRITY_COMPARE:
-        return m->compare.index > 0 && m->compare.outcome < OUTCOME_END;
+    case INTEGRITY_COMPARE: return m->compare.index > 0 && m->compare.outcome < OUTCOME_END;
     case INTEGRITY_DIGEST: return m->digest.progress < DIGEST_PROGRESS_END;
     case INTEGRITY_KIND_END: break;
     }

@@ -25,17 +25,15 @@ struct argument {
 
 /* Describes an integer field. If the field's size is not `bytes_`, the array size is -1
  * and compilation fails. */
-#define NUMBER(field_, bytes_)                                                           \
-    {offsetof(struct meta_command, field_),                                              \
-     sizeof(                                                                             \
-         char[sizeof(((struct meta_command *)0)->field_) == (bytes_) ? (bytes_) : -1])},
+#define NUMBER(field_, bytes_)                                                                     \
+    {offsetof(struct meta_command, field_),                                                        \
+     sizeof(char[sizeof(((struct meta_command *)0)->field_) == (bytes_) ? (bytes_) : -1])},
 #define U32(field_) NUMBER(field_, 4)
 #define U64(field_) NUMBER(field_, 8)
 #define TEXT(field_) {.text = offsetof(struct meta_command, field_)},
 #define NUMBERS(...) {.numbers = {__VA_ARGS__}},
 #define EACH(...) {.each = true, .numbers = {__VA_ARGS__}},
-#define META_COMMAND(name_, from_, does_, ...)                                           \
-    [META_COMMAND_##name_] = {#name_, {__VA_ARGS__}},
+#define META_COMMAND(name_, from_, does_, ...) [META_COMMAND_##name_] = {#name_, {__VA_ARGS__}},
 static const struct layout {
     const char *name;
     struct argument arguments[ARGUMENTS_MAX];
@@ -87,8 +85,7 @@ void meta_command_encode(struct buf *out, const struct meta_command *o)
             put_argument(out, a, (const uint8_t *)o + i * sizeof o->rows[0]);
 }
 
-static bool get_argument(struct meta_command *o, const struct argument *a,
-                         struct bytes in)
+static bool get_argument(struct meta_command *o, const struct argument *a, struct bytes in)
 {
     uint8_t *to = (uint8_t *)o;
 
@@ -106,13 +103,11 @@ static bool get_argument(struct meta_command *o, const struct argument *a,
     return true;
 }
 
-bool meta_command_decode(const struct bytes *args, uint32_t n_args,
-                         struct meta_command *out)
+bool meta_command_decode(const struct bytes *args, uint32_t n_args, struct meta_command *out)
 {
     struct meta_command o = {.kind = META_COMMAND_KIND_END - 1};
 
-    while (o.kind != META_COMMAND_NONE &&
-           !bytes_equal(args[0], bytes_of_str(layouts[o.kind].name)))
+    while (o.kind != META_COMMAND_NONE && !bytes_equal(args[0], bytes_of_str(layouts[o.kind].name)))
         o.kind--;
     const struct argument *a = layouts[o.kind].arguments;
     for (uint32_t i = 1; i < n_args && o.kind != META_COMMAND_NONE; i++) {

@@ -8,8 +8,8 @@ enum { ROLE_HAS_MIRROR = 64, ROLE_HAS_USAGE = 128 };
 
 static bool is_ask(enum report_kind kind)
 {
-    return kind == REPORT_ASK_REPLICAS || kind == REPORT_ASK_DIGESTS ||
-           kind == REPORT_ASK_STATUS || kind == REPORT_ASK_ACTIVITY;
+    return kind == REPORT_ASK_REPLICAS || kind == REPORT_ASK_DIGESTS || kind == REPORT_ASK_STATUS ||
+           kind == REPORT_ASK_ACTIVITY;
 }
 
 static bool has_rows(enum report_kind kind)
@@ -20,8 +20,7 @@ static bool has_rows(enum report_kind kind)
 static bool has_records(enum report_kind kind)
 {
     return kind == REPORT_STATUS || kind == REPORT_EVENTS || kind == REPORT_HISTORY ||
-           kind == REPORT_ASK_SPACE || kind == REPORT_SPACE ||
-           kind == REPORT_ASK_ACTIVITY;
+           kind == REPORT_ASK_SPACE || kind == REPORT_SPACE || kind == REPORT_ASK_ACTIVITY;
 }
 
 static bool has_more(enum report_role role)
@@ -125,8 +124,8 @@ bool report_next_send(struct report_site *site, struct report_send *out)
 {
     struct cursor *in = &site->sends;
 
-    return get_u32(in, &out->to.v) && get_u64(in, &out->writes) &&
-           get_u64(in, &out->behind_ms) && get_u64(in, &out->sent_bytes);
+    return get_u32(in, &out->to.v) && get_u64(in, &out->writes) && get_u64(in, &out->behind_ms) &&
+           get_u64(in, &out->sent_bytes);
 }
 
 /* ---- statistics of a MODE paxos replica (acceptor) ---- */
@@ -149,11 +148,10 @@ bool report_acceptor(struct bytes in, struct report_acceptor *out)
     struct cursor c = cursor_of(in);
     struct report_acceptor a;
 
-    if (!get_u64(&c, &a.owned) || !get_u64(&c, &a.taken) ||
-        !get_u64(&c, &a.ballot_conflicts) || !get_u64(&c, &a.ballot_conflicts_recent) ||
-        !get_u64(&c, &a.writes) || !get_u64(&c, &a.trips) || !get_u64(&c, &a.reads) ||
-        !get_u64(&c, &a.again) || !get_u64(&c, &a.waits) ||
-        cursor_left(&c) % sizeof(uint32_t) != 0)
+    if (!get_u64(&c, &a.owned) || !get_u64(&c, &a.taken) || !get_u64(&c, &a.ballot_conflicts) ||
+        !get_u64(&c, &a.ballot_conflicts_recent) || !get_u64(&c, &a.writes) ||
+        !get_u64(&c, &a.trips) || !get_u64(&c, &a.reads) || !get_u64(&c, &a.again) ||
+        !get_u64(&c, &a.waits) || cursor_left(&c) % sizeof(uint32_t) != 0)
         return false;
     a.reaches = c;
     *out = a;
@@ -183,8 +181,7 @@ static bool get_mirror(struct cursor *in, struct mirror_progress *mirror)
     uint64_t lag_ms, contact_ms;
     uint8_t state;
 
-    if (!get_u8(in, &state) || !get_u64(in, &lag_ms) || !get_u64(in, &contact_ms))
-        return false;
+    if (!get_u8(in, &state) || !get_u64(in, &lag_ms) || !get_u64(in, &contact_ms)) return false;
     *mirror = (struct mirror_progress){(enum mirror_state)state, (int64_t)lag_ms,
                                        (int64_t)contact_ms};
     return state > MIRROR_NONE && state < MIRROR_STATE_END;
@@ -207,10 +204,9 @@ static bool get_replica(struct cursor *in, struct report_row *row)
     if (role < REPORT_LEADER || role >= REPORT_ROLE_END) return false;
     row->role = (enum report_role)role;
     return get_u32(in, &row->leader.v) && get_u64(in, &row->term.v) &&
-           get_u64(in, &row->applied.v) && get_u64(in, &row->commit.v) &&
-           get_u64(in, &row->keys) && get_blob(in, &row->problem) &&
-           row->problem.len <= REPORT_PROBLEM_MAX && get_more(in, row) &&
-           (!has_mirror || get_mirror(in, &row->mirror)) &&
+           get_u64(in, &row->applied.v) && get_u64(in, &row->commit.v) && get_u64(in, &row->keys) &&
+           get_blob(in, &row->problem) && row->problem.len <= REPORT_PROBLEM_MAX &&
+           get_more(in, row) && (!has_mirror || get_mirror(in, &row->mirror)) &&
            (!row->has_usage || get_usage(in, &row->usage));
 }
 
@@ -219,8 +215,7 @@ static bool get_row(struct cursor *in, enum report_kind kind, struct report_row 
     *row = (struct report_row){.group = {0}};
     if (!get_u32(in, &row->group.v)) return false;
     if (kind != REPORT_DIGESTS) return get_replica(in, row);
-    return get_u64(in, &row->applied.v) && get_u64(in, &row->digest) &&
-           get_u64(in, &row->keys);
+    return get_u64(in, &row->applied.v) && get_u64(in, &row->digest) && get_u64(in, &row->keys);
 }
 
 static bool walk_rows(struct cursor in, enum report_kind kind, uint64_t n)
@@ -248,8 +243,7 @@ bool report_decode(struct bytes in, struct report *out)
     r.kind = (enum report_kind)kind;
     if (!get_u64(&c, &r.id)) return false;
     if (is_ask(r.kind) && !get_u32(&c, &r.keyspace)) return false;
-    if (has_records(r.kind) &&
-        (!get_blob(&c, &r.records) || !status_records_are_valid(r.records)))
+    if (has_records(r.kind) && (!get_blob(&c, &r.records) || !status_records_are_valid(r.records)))
         return false;
     if (has_rows(r.kind) && !get_varint(&c, &n)) return false;
     if (n > REPORT_ROWS_MAX || !walk_rows(c, r.kind, n)) return false;

@@ -103,12 +103,7 @@ struct report {
     struct cursor rows;
 };
 
-enum mirror_state {
-    MIRROR_NONE = 0,
-    MIRROR_SNAPSHOT,
-    MIRROR_FOLLOWING,
-    MIRROR_STATE_END
-};
+enum mirror_state { MIRROR_NONE = 0, MIRROR_SNAPSHOT, MIRROR_FOLLOWING, MIRROR_STATE_END };
 
 /* The progress of a shard that mirrors another cluster (shard/mirror_apply.h). */
 struct mirror_progress {
@@ -123,8 +118,7 @@ const char *mirror_state_name(enum mirror_state state);
 
 /* The usage of a replica whose keyspace has MAXMEMORY or EVICT. */
 struct report_usage {
-    uint64_t data_bytes,
-        limit_bytes;  /* The shard's data size and limit; 0 is unlimited. */
+    uint64_t data_bytes, limit_bytes; /* The shard's data size and limit; 0 is unlimited. */
     uint64_t evicted; /* Keys that the server has evicted from the whole keyspace. */
 };
 
@@ -175,8 +169,8 @@ struct report_send {
 /* Statistics of a MODE paxos replica. struct paxos_info explains the fields, except that
  * `waits` counts all waiting requests on this replica. */
 struct report_acceptor {
-    uint64_t owned, taken, ballot_conflicts, ballot_conflicts_recent, writes, trips,
-        reads, again, waits;
+    uint64_t owned, taken, ballot_conflicts, ballot_conflicts_recent, writes, trips, reads, again,
+        waits;
     /* The other replicas (acceptors) of the shard that this replica can reach; read with
      * report_next_reached(). */
     struct cursor reaches;

@@ -13,8 +13,8 @@ static const struct layout {
 } layouts[STATUS_RECORD_END] = {
 #define LAYOUT(type, first_text) offsetof(struct type, first_text), sizeof(struct type)
     [STATUS_RECORD_SERVER] = {LAYOUT(status_server, version), 0, false},
-    [STATUS_RECORD_KEYSPACE] = {sizeof(struct status_keyspace),
-                                sizeof(struct status_keyspace), 0, false},
+    [STATUS_RECORD_KEYSPACE] = {sizeof(struct status_keyspace), sizeof(struct status_keyspace), 0,
+                                false},
     [STATUS_RECORD_SLOW_COMMAND] = {LAYOUT(status_slow_command, words), 1, false},
     [STATUS_RECORD_CONFLICT] = {LAYOUT(status_conflict, key), 1, false},
     [STATUS_RECORD_PROFILE] = {LAYOUT(status_profile, http), 0, false},
@@ -28,8 +28,7 @@ static const struct layout {
 static uint64_t number_max(const struct layout *l, size_t at)
 {
     if (at < l->n_times * sizeof(uint64_t)) return STATUS_TIME_END - 1;
-    return l->ends_with_any && at + sizeof(uint64_t) == l->texts_at ? UINT64_MAX
-                                                                    : INT64_MAX;
+    return l->ends_with_any && at + sizeof(uint64_t) == l->texts_at ? UINT64_MAX : INT64_MAX;
 }
 
 void status_record_put(struct buf *out, const struct status_record *record)
@@ -75,8 +74,7 @@ bool status_record_next(struct cursor *in, struct status_record *out)
     return true;
 }
 
-bool status_record_find(struct cursor *in, enum status_record_kind kind,
-                        struct status_record *out)
+bool status_record_find(struct cursor *in, enum status_record_kind kind, struct status_record *out)
 {
     while (status_record_next(in, out))
         if (out->kind == kind) return true;

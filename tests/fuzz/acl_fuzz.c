@@ -64,8 +64,7 @@ static void check_description(const struct acl_user *user)
     buf_free(&text);
 }
 
-static void check_command(const struct acl_user *user, const struct bytes *args,
-                          uint32_t n)
+static void check_command(const struct acl_user *user, const struct bytes *args, uint32_t n)
 {
     const struct command *container, *c = command_find(args, n, &container);
     struct acl_denial denial;

@@ -95,8 +95,7 @@ static bool load(struct mem *mem, struct bytes segment)
     struct generation g;
 
     write_file(segment_fd, segment);
-    const bool is_loaded = generation_open(&g, mem, directory) &&
-                           generation_load(&g, false);
+    const bool is_loaded = generation_open(&g, mem, directory) && generation_load(&g, false);
     check_catalog(&g.catalog);
     generation_close(&g);
     return is_loaded;
@@ -116,8 +115,7 @@ static void replay_entries(struct mem *mem, struct bytes input)
     check(replay_open(&replay, &dir, &shard, 1));
     while (result == REPLAY_APPLIED && get_blob(&in, &body))
         if (archive_record_decode(body, &r) == ARCHIVE_DECODED && r.effects.len > 0)
-            result = replay_apply(&replay, 0, r.effects, r.entry.shard % 2 * SLOTS / 2,
-                                  SLOTS - 1);
+            result = replay_apply(&replay, 0, r.effects, r.entry.shard % 2 * SLOTS / 2, SLOTS - 1);
     check(result != REPLAY_FAILED);
     if (result == REPLAY_APPLIED) {
         store_verify(replay.stores[0]);
@@ -135,8 +133,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct bytes body;
 
     if (directory_fd < 0) create_files();
-    for (struct cursor in = cursor_of((struct bytes){data, size});
-         get_blob(&in, &body);) {
+    for (struct cursor in = cursor_of((struct bytes){data, size}); get_blob(&in, &body);) {
         check_round_trip(&mem, body);
         checksum = hash64_seed(body, checksum);
         buf_put_u32(&segment, (uint32_t)body.len);

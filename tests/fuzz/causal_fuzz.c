@@ -51,8 +51,7 @@ static bool take(void *ctx, const struct causal_entry *e)
     return true;
 }
 
-static enum causal_at entry_at(void *ctx, struct log_index index,
-                               struct causal_entry *out)
+static enum causal_at entry_at(void *ctx, struct log_index index, struct causal_entry *out)
 {
     const struct site *s = ctx;
 

@@ -59,8 +59,7 @@ ssize_t transport_send(struct transport *c, struct bytes bytes)
     abort();
 }
 
-const char *transport_error(const struct transport *c, int error,
-                            char text[TRANSPORT_ERROR_MAX])
+const char *transport_error(const struct transport *c, int error, char text[TRANSPORT_ERROR_MAX])
 {
     (void)c, (void)error;
     text[0] = 0;
@@ -108,8 +107,8 @@ static void scan_all(struct bytes in, size_t read_bytes, struct buf *out)
     struct replies r = {.each = 1};
 
     for (size_t at = 0; at < in.len; at += read_bytes) {
-        struct cursor part = cursor_of((struct bytes){
-            in.at + at, in.len - at < read_bytes ? in.len - at : read_bytes});
+        struct cursor part = cursor_of(
+            (struct bytes){in.at + at, in.len - at < read_bytes ? in.len - at : read_bytes});
         for (enum reply got; (got = replies_next(&r, &part)) != REPLY_MORE;) {
             buf_put_u8(out, (uint8_t)got);
             if (got == REPLY_BROKEN) return;
@@ -208,8 +207,8 @@ static void fuzz_mirror_cursor(struct mem *mem, struct bytes in)
 
     (void)mirror_cursor_is_partial(in);
     if (!mirror_cursor_parse(in, &c)) return;
-    buf_putf(&text, "%.*s %.*s", (int)c.stream.len, (const char *)c.stream.at,
-             (int)c.id.len, (const char *)c.id.at);
+    buf_putf(&text, "%.*s %.*s", (int)c.stream.len, (const char *)c.stream.at, (int)c.id.len,
+             (const char *)c.id.at);
     check(mirror_cursor_parse(buf_bytes(&text), &again));
     check(bytes_equal(again.stream, c.stream) && bytes_equal(again.id, c.id));
     if (c.id.at[0] != '0' || c.id.len == 1 || c.id.at[1] == '-') /* No leading zero. */
@@ -228,8 +227,7 @@ static void fuzz_mirror_cursor_name(struct mem *mem, struct bytes in)
     (void)mem;
     if (n == 0 || n > SLOTS) return;
     const uint32_t first = SLOTS - SLOTS / n;
-    const struct bytes name = mirror_cursor_name(text, BYTES_OF("k"), n, first,
-                                                 SLOTS - 1);
+    const struct bytes name = mirror_cursor_name(text, BYTES_OF("k"), n, first, SLOTS - 1);
     check(mirror_cursor_name_shards(name) == n && key_slot(name) >= first);
 }
 
@@ -245,8 +243,7 @@ static void fuzz_members_file(struct mem *mem, struct bytes in)
     (void)mem;
     if (f != NULL) {
         const char *list = members_file_addresses(f);
-        check(endpoint_parse((struct bytes){(const uint8_t *)list, strcspn(list, ",")},
-                             &first));
+        check(endpoint_parse((struct bytes){(const uint8_t *)list, strcspn(list, ",")}, &first));
         check(memmem(in.at, in.len, list, strlen(list)) != NULL);
     }
     members_file_close(f);

@@ -70,8 +70,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     memory_cluster_begin();
     for (uint32_t i = 0; i < CONNECTIONS; i++)
         clients[i] = memory_cluster_connect(i % CLUSTER_SERVERS, false);
-    for (struct cursor in = cursor_of((struct bytes){data, size});
-         cursor_left(&in) > 0;) {
+    for (struct cursor in = cursor_of((struct bytes){data, size}); cursor_left(&in) > 0;) {
         const struct bytes line = take_line(&in);
         if (line.len < 3 || line.at[0] != '@') {
             socket_send(clients[current], line);

@@ -88,8 +88,7 @@ static uint32_t split(const char *text, const char *between, struct bytes out[WO
     return n;
 }
 
-static void run(struct workbench *w, const struct bytes *args, uint32_t n,
-                struct reply *reply)
+static void run(struct workbench *w, const struct bytes *args, uint32_t n, struct reply *reply)
 {
     const struct command *container, *c = command_find(args, n, &container);
     const uint64_t effects = workbench_effects(w);
@@ -100,8 +99,7 @@ static void run(struct workbench *w, const struct bytes *args, uint32_t n,
     workbench_run(w, c, args, n, reply);
     struct cursor in = cursor_of(buf_bytes(reply->out));
     check(reply_read_whole(&in, &whole) && cursor_left(&in) == 0);
-    if (whole.at[0] == '-' || (c->flags & CF_WRITE) == 0)
-        check(workbench_effects(w) == effects);
+    if (whole.at[0] == '-' || (c->flags & CF_WRITE) == 0) check(workbench_effects(w) == effects);
 }
 
 static const struct command *choose(struct cursor *in)
@@ -127,20 +125,17 @@ static const struct command *choose(struct cursor *in)
 static uint32_t draw(struct cursor *in, const struct command *c, struct bytes *args)
 {
     struct bytes words[WORDS_MAX], own[WORDS_MAX];
-    const uint32_t n_words = split(usual, " ", words),
-                   n_own = split(c->arguments, " []<>|.", own);
+    const uint32_t n_words = split(usual, " ", words), n_own = split(c->arguments, " []<>|.", own);
     uint32_t n = split(c->name, "|", args);
     uint8_t more, byte;
 
     if (!get_u8(in, &more)) return n;
-    const uint32_t end = c->arity > 0 ? (uint32_t)c->arity
-                                      : (uint32_t)-c->arity + more % 8;
+    const uint32_t end = c->arity > 0 ? (uint32_t)c->arity : (uint32_t)-c->arity + more % 8;
     for (; n < end && get_u8(in, &byte); n++) {
         if (n == (uint32_t)c->first_key)
             args[n] = words[byte % KEYS];
         else
-            args[n] = byte >= 192 && n_own > 0 ? own[byte % n_own]
-                                               : words[byte % n_words];
+            args[n] = byte >= 192 && n_own > 0 ? own[byte % n_own] : words[byte % n_words];
     }
     return n;
 }

@@ -11,16 +11,16 @@
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 /* NOLINTBEGIN(bugprone-reserved-identifier): the linker's --wrap defines these names. */
-void __real_convert_path(struct conversion *c, const struct redis_line *line,
-                         const char *path, char out[CONFIG_PATH_MAX + 1]);
-void __wrap_convert_path(struct conversion *c, const struct redis_line *line,
-                         const char *path, char out[CONFIG_PATH_MAX + 1]);
+void __real_convert_path(struct conversion *c, const struct redis_line *line, const char *path,
+                         char out[CONFIG_PATH_MAX + 1]);
+void __wrap_convert_path(struct conversion *c, const struct redis_line *line, const char *path,
+                         char out[CONFIG_PATH_MAX + 1]);
 
 static struct memory_file second_file;
 
 /* Keeps the conversion from reading any file of this machine. */
-void __wrap_convert_path(struct conversion *c, const struct redis_line *line,
-                         const char *path, char out[CONFIG_PATH_MAX + 1])
+void __wrap_convert_path(struct conversion *c, const struct redis_line *line, const char *path,
+                         char out[CONFIG_PATH_MAX + 1])
 {
     __real_convert_path(c, line, path, out);
     if (strcmp(line->name, "include") == 0 || strcmp(line->name, "aclfile") == 0)

@@ -11,13 +11,10 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-static void put_again(struct backup_writer *w, struct buf *out,
-                      const struct backup_record *r)
+static void put_again(struct backup_writer *w, struct buf *out, const struct backup_record *r)
 {
     switch (r->kind) {
-    case BACKUP_HEAD:
-        backup_put_head(w, out, r->of.group, r->of.term, r->of.index);
-        return;
+    case BACKUP_HEAD: backup_put_head(w, out, r->of.group, r->of.term, r->of.index); return;
     case BACKUP_KEY:
         backup_put_key(w, out, r->type, r->deadline_ms, r->key, r->length, r->value);
         return;
@@ -42,8 +39,8 @@ static void read_all(struct mem *mem, struct bytes in)
         const enum backup_result result = backup_read(&r, in, &record, &used);
 
         if (result != BACKUP_READ) {
-            check(r.chain == before.chain && r.keys == before.keys &&
-                  r.left == before.left && r.beside == before.beside);
+            check(r.chain == before.chain && r.keys == before.keys && r.left == before.left &&
+                  r.beside == before.beside);
             break;
         }
         again.len = 0;

@@ -137,11 +137,10 @@ static void check_mass(struct mem *mem, struct writers *w, struct bytes of)
 
     if (mass_decode(&in, &by)) {
         mass_encode(&again, &by);
-        check(bytes_equal(buf_bytes(&again),
-                          (struct bytes){of.at, (size_t)(in.at - of.at)}));
+        check(bytes_equal(buf_bytes(&again), (struct bytes){of.at, (size_t)(in.at - of.at)}));
         again.len = 0;
-        if (get_blob(&in, &meta) && get_blob(&in, &value) &&
-            cell_decode(meta, value, w, &c) && mass_apply(&by, &c)) {
+        if (get_blob(&in, &meta) && get_blob(&in, &value) && cell_decode(meta, value, w, &c) &&
+            mass_apply(&by, &c)) {
             value = cell_encode(&again, &room, &c, w);
             check(cell_decode(buf_bytes(&again), value, w, &back));
         }

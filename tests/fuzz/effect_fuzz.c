@@ -43,8 +43,7 @@ static void compare_budgets(struct mem *mem, struct bytes payload)
 {
     struct buf whole = buf_new(mem), in_steps = buf_new(mem);
 
-    check(encode_changes(payload, SIZE_MAX, &whole) ==
-          encode_changes(payload, 1, &in_steps));
+    check(encode_changes(payload, SIZE_MAX, &whole) == encode_changes(payload, 1, &in_steps));
     check(bytes_equal(buf_bytes(&whole), buf_bytes(&in_steps)));
     buf_free(&whole);
     buf_free(&in_steps);
@@ -102,8 +101,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         }
         struct buf again = buf_new(&mem);
         effect_encode(&again, &e);
-        check(bytes_equal(buf_bytes(&again),
-                          (struct bytes){before, (size_t)(in.at - before)}));
+        check(bytes_equal(buf_bytes(&again), (struct bytes){before, (size_t)(in.at - before)}));
         buf_free(&again);
     }
     compare_budgets(&mem, (struct bytes){data, size});

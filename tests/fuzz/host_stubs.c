@@ -21,8 +21,7 @@ int problem(const char *format, ...)
     return 1;
 }
 
-void log_linef(const struct log *log, enum server_log_level level, const char *format,
-               ...)
+void log_linef(const struct log *log, enum server_log_level level, const char *format, ...)
 {
     va_list args;
 

@@ -31,8 +31,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 
     read_one(&mem, (struct bytes){data, size});
     buf_put(&text, data, size);
-    buf_putf(&text, "end xxh3 %016llx\n",
-             (unsigned long long)hash64((struct bytes){data, size}));
+    buf_putf(&text, "end xxh3 %016llx\n", (unsigned long long)hash64((struct bytes){data, size}));
     read_one(&mem, buf_bytes(&text));
     buf_free(&text);
     check(own.used == 0);

@@ -62,8 +62,7 @@ static struct socket *add_socket(uint32_t owner, uint64_t conn, bool is_peer)
     return s;
 }
 
-static struct socket *add_connection(uint32_t from, uint64_t conn, uint32_t to,
-                                     bool is_peer)
+static struct socket *add_connection(uint32_t from, uint64_t conn, uint32_t to, bool is_peer)
 {
     check(cluster.n_sockets + 2 <= SOCKETS_MAX);
     struct socket *dialed = add_socket(from, conn, is_peer);
@@ -102,8 +101,7 @@ void socket_send(struct socket *from, struct bytes bytes)
 static void dial(uint32_t from, const struct server_action *a)
 {
     for (uint32_t to = 0; to < CLUSTER_SERVERS; to++)
-        if (strcmp(a->text, peer_addresses[to]) == 0 &&
-            cluster.n_sockets < SOCKETS_MAX / 2)
+        if (strcmp(a->text, peer_addresses[to]) == 0 && cluster.n_sockets < SOCKETS_MAX / 2)
             add_connection(from, a->conn.v, to, true);
 }
 
@@ -128,8 +126,7 @@ static void report_socket(struct server *server, struct socket *s)
 
     if (!s->is_reported && s->is_peer)
         server_peer_open(server, s->conn, address, s->conn.v % 2 == 0);
-    if (!s->is_reported && !s->is_peer)
-        server_client_open(server, s->conn, address, false);
+    if (!s->is_reported && !s->is_peer) server_client_open(server, s->conn, address, false);
     s->is_reported = true;
     if (s->is_paused) return;
     if (s->unread.len > 0) {
@@ -269,8 +266,7 @@ void memory_cluster_iterate(uint32_t server)
 
 static void run_until_idle(void)
 {
-    for (bool is_idle = false; !is_idle && cluster.rounds_left > 0;
-         cluster.rounds_left--) {
+    for (bool is_idle = false; !is_idle && cluster.rounds_left > 0; cluster.rounds_left--) {
         is_idle = true;
         cluster.now.ns += ROUND_NS;
         for (uint32_t i = 0; i < CLUSTER_SERVERS; i++) {
@@ -350,8 +346,7 @@ static void execute(struct socket *client, const char *command)
     for (uint32_t i = 0; i < 100 && client->unread.len == 0; i++)
         memory_cluster_run(100);
     const bool is_ok = bytes_equal(buf_bytes(&client->unread), BYTES_OF("+OK\r\n"));
-    if (!is_ok)
-        fprintf(stderr, "%s%.*s\n", command, (int)client->unread.len, client->unread.at);
+    if (!is_ok) fprintf(stderr, "%s%.*s\n", command, (int)client->unread.len, client->unread.at);
     check(is_ok);
     client->unread.len = 0;
 }

@@ -19,8 +19,7 @@ static inline struct memory_file memory_file_new(struct bytes content)
     struct memory_file f = {.fd = memfd_create("input", MFD_CLOEXEC)};
 
     check(f.fd >= 0);
-    check(content.len == 0 ||
-          pwrite(f.fd, content.at, content.len, 0) == (ssize_t)content.len);
+    check(content.len == 0 || pwrite(f.fd, content.at, content.len, 0) == (ssize_t)content.len);
     snprintf(f.path, sizeof f.path, "/proc/self/fd/%d", f.fd);
     return f;
 }

@@ -24,15 +24,14 @@ static enum paxos_took log_it(void *ctx, const struct paxos_stamp *s)
     return PAXOS_TOOK;
 }
 
-static enum paxos_took take_write(void *ctx, const struct paxos_stamp *s,
-                                  struct bytes payload, struct block *block)
+static enum paxos_took take_write(void *ctx, const struct paxos_stamp *s, struct bytes payload,
+                                  struct block *block)
 {
     (void)block;
     return payload.len % 7 == 6 ? PAXOS_SENSELESS : log_it(ctx, s);
 }
 
-static enum paxos_took take_state(void *ctx, const struct paxos_stamp *s,
-                                  struct bytes state)
+static enum paxos_took take_state(void *ctx, const struct paxos_stamp *s, struct bytes state)
 {
     return state.len % 7 == 6 ? PAXOS_LACKS : log_it(ctx, s);
 }
@@ -63,8 +62,8 @@ static bool is_busy(void *ctx)
     return false;
 }
 
-static const struct paxos_log log_of_member = {
-    log_it, take_write, take_state, put_known, put_state, agrees, is_busy};
+static const struct paxos_log log_of_member = {log_it,    take_write, take_state, put_known,
+                                               put_state, agrees,     is_busy};
 
 static void ask(struct member *m, uint32_t bucket, struct instant now)
 {
@@ -103,8 +102,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         now.ns += from;
         (void)paxos_receive(m.core, ids[1 + from % 2], letter, NULL, now);
         ask(&m, from % 4, now);
-        paxos_begin_iteration(m.core, &(struct paxos_network){.has_turns = from < 128},
-                              now);
+        paxos_begin_iteration(m.core, &(struct paxos_network){.has_turns = from < 128}, now);
         if (from % 8 != 0) paxos_durable(m.core, (struct log_index){m.last});
         paxos_end_iteration(m.core, now, &out);
         paxos_verify(m.core);

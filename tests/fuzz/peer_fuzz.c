@@ -71,16 +71,14 @@ static void send_as_member(struct step_header h, struct bytes body)
     buf_free(&message);
 }
 
-static void send_as_stranger(struct socket *stranger, struct step_header h,
-                             struct bytes body)
+static void send_as_stranger(struct socket *stranger, struct step_header h, struct bytes body)
 {
-    send_frame(
-        stranger,
-        (struct frame){.kind = frame_kind_of(h.kind),
-                       .cluster.v = h.group == 0 ? 0 : memory_cluster_id().v + h.from,
-                       .from.v = h.group,
-                       .incarnation.v = 1,
-                       .body = body});
+    send_frame(stranger,
+               (struct frame){.kind = frame_kind_of(h.kind),
+                              .cluster.v = h.group == 0 ? 0 : memory_cluster_id().v + h.from,
+                              .from.v = h.group,
+                              .incarnation.v = 1,
+                              .body = body});
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
@@ -94,12 +92,11 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         clients[i] = memory_cluster_connect(i, false);
         strangers[i] = memory_cluster_connect(i, true);
     }
-    for (uint32_t n = 0; n < STEPS_MAX && get_bytes(&in, 5, &header) &&
-                         get_blob(&in, &body) && body.len <= FRAME_MAX / 2;
+    for (uint32_t n = 0; n < STEPS_MAX && get_bytes(&in, 5, &header) && get_blob(&in, &body) &&
+                         body.len <= FRAME_MAX / 2;
          n++) {
-        const struct step_header h = {
-            header.at[0] % STEP_END, header.at[1] % CLUSTER_SERVERS,
-            header.at[2] % CLUSTER_SERVERS, header.at[3], header.at[4]};
+        const struct step_header h = {header.at[0] % STEP_END, header.at[1] % CLUSTER_SERVERS,
+                                      header.at[2] % CLUSTER_SERVERS, header.at[3], header.at[4]};
         if (h.step == STEP_MESSAGE || h.step == STEP_FRAME) send_as_member(h, body);
         if (h.step == STEP_STRANGER) send_as_stranger(strangers[h.to], h, body);
         if (h.step == STEP_CLIENT) socket_send(clients[h.to], body);

@@ -19,8 +19,8 @@ static void turn(struct raft *raft, struct raft_event event)
     raft_step(raft, &event);
     raft_end_iteration(raft, event.now, &out);
     if (out.mark > 0) {
-        raft_step(raft, &(struct raft_event){
-                            .kind = RAFT_DURABLE, .now = event.now, .mark = out.mark});
+        raft_step(raft,
+                  &(struct raft_event){.kind = RAFT_DURABLE, .now = event.now, .mark = out.mark});
         raft_end_iteration(raft, event.now, &out);
     }
 }
@@ -66,12 +66,10 @@ static struct raft *core_new(struct mem *mem, uint32_t votes)
     if (votes == 0) return raft;
     turn(raft, (struct raft_event){.kind = RAFT_TICK, .now = now});
     hear(raft, now,
-         &(struct raft_msg){
-             .kind = RAFT_PREVOTE_REPLY, .from = {2}, .to = {1}, .term = {2}});
+         &(struct raft_msg){.kind = RAFT_PREVOTE_REPLY, .from = {2}, .to = {1}, .term = {2}});
     if (votes == 1) return raft;
-    hear(
-        raft, now,
-        &(struct raft_msg){.kind = RAFT_VOTE_REPLY, .from = {2}, .to = {1}, .term = {2}});
+    hear(raft, now,
+         &(struct raft_msg){.kind = RAFT_VOTE_REPLY, .from = {2}, .to = {1}, .term = {2}});
     return raft;
 }
 

@@ -26,8 +26,8 @@ static bool next_record(void *ctx, uint64_t *place, struct bytes *record)
 static uint32_t decode(struct mem *mem, struct bytes edits)
 {
     uint32_t at = 0, n = 0;
-    struct range_decoder d = range_decoder_new(
-        mem, (struct record_source){next_record, &at}, RANGE_BYTES, 0, 16);
+    struct range_decoder d = range_decoder_new(mem, (struct record_source){next_record, &at},
+                                               RANGE_BYTES, 0, 16);
     struct cursor in = cursor_of(edits);
     struct bytes record;
 
@@ -44,8 +44,7 @@ static void encode(struct mem *mem, struct bytes summaries)
     uint32_t at = 0;
 
     if (!range_check_summaries(&in, true, &(struct range_position){0})) return;
-    struct range_encoder e = range_encoder_new(
-        mem, (struct record_source){next_record, &at}, 0);
+    struct range_encoder e = range_encoder_new(mem, (struct record_source){next_record, &at}, 0);
     struct buf edits = buf_new(mem);
     for (in = cursor_of(summaries); !e.is_done;)
         (void)range_encode(&e, &in, true, 4, &edits);

@@ -123,8 +123,7 @@ static void fuzz_snapshot(struct mem *mem, struct bytes input)
     uint64_t chain = 0;
     bool found;
     struct store *s = store_open(
-        &(struct store_config){.group = {1}, .kv = kv_memory_kv(engine), .mem = mem},
-        &found);
+        &(struct store_config){.group = {1}, .kv = kv_memory_kv(engine), .mem = mem}, &found);
 
     for (struct cursor in = cursor_of(input); get_blob(&in, &record) && record.len > 0;)
         store_snapshot_frame(&stream, record, &chain);
@@ -155,8 +154,7 @@ static void fuzz_checksums(struct mem *mem, struct bytes input)
     const size_t len = checksum_stored_bytes(key, value.len);
     uint8_t *stored = mem_alloc(mem, len);
 
-    if (checksum_decode(key, value, &decoded) != KV_CORRUPT)
-        check(decoded.len <= value.len);
+    if (checksum_decode(key, value, &decoded) != KV_CORRUPT) check(decoded.len <= value.len);
     checksum_encode(key, value, stored);
     check(checksum_decode(key, (struct bytes){stored, len}, &decoded) != KV_CORRUPT);
     check(bytes_equal(decoded, value));

@@ -18,8 +18,8 @@ static bool parse_commands(struct replica *r)
 {
     for (;;) {
         struct resp_parsed parsed;
-        const enum resp_result result = stream_parse_command(
-            &r->parser, buf_bytes(&r->commands), &parsed);
+        const enum resp_result result = stream_parse_command(&r->parser, buf_bytes(&r->commands),
+                                                             &parsed);
         if (result == RESP_MORE) return true;
         buf_put_u8(r->trace, (uint8_t)result);
         if (result != RESP_COMMAND) return false;

@@ -32,18 +32,15 @@ static void check_batch(const struct reshard_batch *batch, struct buf *encoded)
     check(cursor_left(&in) == 0);
     for (in = cursor_of(batch->merged); effect_decode(&in, &e) == EFFECT_OK;) {
         check((e.flags & EFFECT_SYSTEM) != 0 && batch_takes_system_effect(&e));
-        if (e.kind == EFFECT_PUT && e.key.at[0] == SYSTEM_LOCK)
-            check(lock_decode(e.value, &lock));
+        if (e.kind == EFFECT_PUT && e.key.at[0] == SYSTEM_LOCK) check(lock_decode(e.value, &lock));
     }
     check(cursor_left(&in) == 0);
 
     stream_record_put(encoded, &batch->record);
     check(encoded->len == batch_head_bytes(&batch->record));
     check(reshard_batch_decode(buf_bytes(encoded), &again));
-    check(again.record.id == batch->record.id &&
-          again.record.sequence == batch->record.sequence &&
-          again.record.round == batch->record.round &&
-          again.record.flags == batch->record.flags);
+    check(again.record.id == batch->record.id && again.record.sequence == batch->record.sequence &&
+          again.record.round == batch->record.round && again.record.flags == batch->record.flags);
 }
 
 static void fuzz_message(struct mem *mem, struct bytes input)
@@ -116,8 +113,7 @@ static void fuzz_record(struct meta *m, struct bytes input)
     }
     check(reshard_phase_name(m->reshard.phase) != NULL);
     check(reshard_failure_text(m->reshard.failure) != NULL);
-    if (meta_reshard_is_copying(m))
-        check_origins(m, m->reshard.sources, m->reshard.destinations);
+    if (meta_reshard_is_copying(m)) check_origins(m, m->reshard.sources, m->reshard.destinations);
     put_record(&first, m);
     check(reshard_record_apply(m, value_of(&first)));
     put_record(&second, m);
@@ -130,8 +126,7 @@ static void fuzz_cutover(struct meta *m, struct bytes input)
 {
     /* The key must repeat the first destination, which is at this offset of the value. */
     enum { FIRST_AT = 1 + 1 + 4 + 8 };
-    const uint32_t first = input.len >= FIRST_AT + 4 ? load_u32le(input.at + FIRST_AT)
-                                                     : 0;
+    const uint32_t first = input.len >= FIRST_AT + 4 ? load_u32le(input.at + FIRST_AT) : 0;
     struct buf encoded = buf_new(m->mem);
 
     if (!reshard_cutover_apply(m, first, input)) {

@@ -35,8 +35,7 @@ static void fuzz_glob(struct mem *mem, struct bytes in)
     check(matches == glob_match(pattern, key));
     key_pattern_parse(&derived, pattern);
     if (!matches) return;
-    check(key.len >= derived.prefix_len &&
-          memcmp(key.at, derived.prefix, derived.prefix_len) == 0);
+    check(key.len >= derived.prefix_len && memcmp(key.at, derived.prefix, derived.prefix_len) == 0);
     check(!derived.is_literal || key.len == derived.prefix_len);
     check(!derived.has_slot || derived.slot == key_slot(key));
 }
@@ -115,18 +114,16 @@ static void fuzz_numbers(struct mem *mem, struct bytes in)
     int64_t integer;
 
     if (parse_i64(in, &integer))
-        check(
-            bytes_equal((struct bytes){(uint8_t *)text, format_i64(text, integer)}, in));
+        check(bytes_equal((struct bytes){(uint8_t *)text, format_i64(text, integer)}, in));
     if (feed_id_parse(in, &id))
-        check(feed_id_parse(feed_id_format(id, text), &again) &&
-              again.term.v == id.term.v && again.index.v == id.index.v);
+        check(feed_id_parse(feed_id_format(id, text), &again) && again.term.v == id.term.v &&
+              again.index.v == id.index.v);
     if (hex_get(in, &raw)) {
         hex_put(&hex, buf_bytes(&raw));
         check(bytes_equal(buf_bytes(&hex), in));
     }
     if (number_parse(in, &number) && isfinite(number) && float80_parse(in, &portable))
-        check(LDBL_MANT_DIG != 64 || !isnormal(number) ||
-              float80_value(portable) == number);
+        check(LDBL_MANT_DIG != 64 || !isnormal(number) || float80_value(portable) == number);
     buf_free(&raw);
     buf_free(&hex);
 }

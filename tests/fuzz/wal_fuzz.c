@@ -44,8 +44,7 @@ static void heal(struct file *f)
         uint8_t *at = f->at + pos;
         const uint64_t size = wal_record_size(load_u32le(at + 32));
         if (size > f->len - pos) return;
-        store_u64le(at + 8,
-                    hash64((struct bytes){at + WAL_RECORD_HEAD, size - WAL_RECORD_HEAD}));
+        store_u64le(at + 8, hash64((struct bytes){at + WAL_RECORD_HEAD, size - WAL_RECORD_HEAD}));
         store_u64le(at, hash64_seed((struct bytes){at + 8, WAL_RECORD_HEAD - 8}, seq));
         pos += size;
     }

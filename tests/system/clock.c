@@ -31,8 +31,7 @@ int clock_gettime(clockid_t id, struct timespec *t)
 {
     const int failed = real(id, t);
 
-    if (failed == 0 && offset != NULL &&
-        (id == CLOCK_REALTIME || id == CLOCK_REALTIME_COARSE))
+    if (failed == 0 && offset != NULL && (id == CLOCK_REALTIME || id == CLOCK_REALTIME_COARSE))
         t->tv_sec += *offset;
     return failed;
 }

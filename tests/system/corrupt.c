@@ -73,9 +73,8 @@ void rocksdb_writebatch_put(rocksdb_writebatch_t *batch, const char *key, size_t
     REAL(rocksdb_writebatch_put)(batch, key, key_len, value, len);
 }
 
-void rocksdb_sstfilewriter_put(rocksdb_sstfilewriter_t *file, const char *key,
-                               size_t key_len, const char *value, size_t len,
-                               char **error)
+void rocksdb_sstfilewriter_put(rocksdb_sstfilewriter_t *file, const char *key, size_t key_len,
+                               const char *value, size_t len, char **error)
 {
     before_write(value, len);
     REAL(rocksdb_sstfilewriter_put)(file, key, key_len, value, len, error);

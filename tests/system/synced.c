@@ -26,8 +26,7 @@ __attribute__((constructor)) static void begin(void)
 {
     const char *path = getenv("SYNCED_LOG");
 
-    if (path != NULL)
-        log_fd = REAL(open)(path, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
+    if (path != NULL) log_fd = REAL(open)(path, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
 }
 
 /* Appends one line to the log, with the absolute path of `name`. Symbolic links in the
@@ -71,13 +70,13 @@ static int open_noting(int dir, const char *path, int flags, mode_t mode)
     return fd;
 }
 
-#define OPEN(dir)                                                                        \
-    {                                                                                    \
-        va_list args;                                                                    \
-        va_start(args, flags);                                                           \
-        const mode_t mode = (flags & O_CREAT) != 0 ? va_arg(args, mode_t) : 0;           \
-        va_end(args);                                                                    \
-        return open_noting(dir, path, flags, mode);                                      \
+#define OPEN(dir)                                                                                  \
+    {                                                                                              \
+        va_list args;                                                                              \
+        va_start(args, flags);                                                                     \
+        const mode_t mode = (flags & O_CREAT) != 0 ? va_arg(args, mode_t) : 0;                     \
+        va_end(args);                                                                              \
+        return open_noting(dir, path, flags, mode);                                                \
     }
 int open(const char *path, int flags, ...)
     OPEN(AT_FDCWD) int open64(const char *path, int flags, ...)

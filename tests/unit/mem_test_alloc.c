@@ -13,8 +13,7 @@ static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
     void *fresh = size_new > 0 ? malloc(size_new) : NULL;
 
     if (size_new > 0 && fresh == NULL) abort();
-    if (size_new > 0 && size_old > 0)
-        memcpy(fresh, old, size_old < size_new ? size_old : size_new);
+    if (size_new > 0 && size_old > 0) memcpy(fresh, old, size_old < size_new ? size_old : size_new);
     free(old);
     return fresh;
 }

@@ -49,8 +49,7 @@ static const char *yes_no(bool b)
 
 static void print_commands(void)
 {
-#define COMMAND(id, name, arity, keys, eval, flags, ...)                                 \
-    ROW("command", name, __VA_ARGS__);
+#define COMMAND(id, name, arity, keys, eval, flags, ...) ROW("command", name, __VA_ARGS__);
 #include "data/command.def"
 #define DIFFERENCE(...) ROW("difference", __VA_ARGS__);
 #include "differences.def"
@@ -69,16 +68,16 @@ static void print_info(void)
 {
     const char *section, *field, *kind, *text;
 
-#define SECTION(title, omitted, ...)                                                     \
-    section = title;                                                                     \
+#define SECTION(title, omitted, ...)                                                               \
+    section = title;                                                                               \
     ROW("section", title, yes_no(omitted));
-#define STAT(name, type, unit, help, ...)                                                \
-    field = #name, kind = #type, text = help;                                            \
+#define STAT(name, type, unit, help, ...)                                                          \
+    field = #name, kind = #type, text = help;                                                      \
     ROW("stat", section, #name, #type, unit, help);
 #define LINES(prefix, help, ...) ROW("stat", section, #prefix, "LINES", "", help);
 #define EXPORT(name) ROW("export", #name, kind, field, text);
 #define METRIC(name, type, labels, help, ...) ROW("metric", #name, #type, labels, help);
-#define KEYSPACE_METRIC(name, type, scope, labels, help, ...)                            \
+#define KEYSPACE_METRIC(name, type, scope, labels, help, ...)                                      \
     ROW("keyspace-metric", #name, #type, labels, help);
 #include "admin/stat.def"
 }
@@ -91,15 +90,14 @@ static void print_settings(void)
 
         if (setting_is_number(at)) setting_wanted(at, values);
         if (at->is_flag) config_default_text(id, value);
-        ROW("setting", at->name, or_empty(at->redis), yes_no(at->is_flag),
-            yes_no(at->may_set), or_empty(at->wants), values, value, at->help);
+        ROW("setting", at->name, or_empty(at->redis), yes_no(at->is_flag), yes_no(at->may_set),
+            or_empty(at->wants), values, value, at->help);
     }
 }
 
 /* Appends the error that KEYSPACE CREATE or ALTER returns for an invalid value of the
  * option, followed by a terminator. */
-static void put_refusal(struct buf *out, const char *option, enum policy_mode mode,
-                        bool create)
+static void put_refusal(struct buf *out, const char *option, enum policy_mode mode, bool create)
 {
     const struct bytes args[] = {bytes_of_str(option), BYTES_OF("?"), BYTES_OF("MODE"),
                                  bytes_of_str(policy_mode_name(mode))};

@@ -7,10 +7,8 @@
 
 struct catalog catalog_new(struct mem *mem)
 {
-    return (struct catalog){.mem = mem,
-                            .keyspaces = hmap_new(mem),
-                            .streams = hmap_new(mem),
-                            .spans = buf_new(mem)};
+    return (struct catalog){
+        .mem = mem, .keyspaces = hmap_new(mem), .streams = hmap_new(mem), .spans = buf_new(mem)};
 }
 
 void *catalog_next(const struct hmap *map, uint64_t *at)
@@ -129,16 +127,14 @@ static bool apply_stream(struct catalog *c, const struct archive_record *r)
 {
     struct feed_name name;
 
-    if (!feed_name_parse(r->name, &name) || r->slot_first > r->slot_last ||
-        r->slot_last >= SLOTS)
+    if (!feed_name_parse(r->name, &name) || r->slot_first > r->slot_last || r->slot_last >= SLOTS)
         return false;
     struct catalog_keyspace *k = catalog_keyspace(c, name.keyspace);
     struct catalog_stream *s = catalog_stream(c, name.shard);
     if (k == NULL) return false;
     if (s == NULL) {
         s = mem_alloc(c->mem, sizeof *s);
-        *s = (struct catalog_stream){name.shard, k, buf_new(c->mem), buf_new(c->mem),
-                                     .limit = 0};
+        *s = (struct catalog_stream){name.shard, k, buf_new(c->mem), buf_new(c->mem), .limit = 0};
         buf_put(&s->name, r->name.at, r->name.len);
         buf_put(&s->sources, r->sources.at, r->sources.len);
         hmap_put(&c->streams, s->shard, s);
@@ -162,8 +158,7 @@ static bool apply_span(struct catalog *c, const struct archive_record *r)
     }
     if (r->kind == ARCHIVE_HORIZON) c->is_span_open = true;
     if (n > 0 && r->span.from_ms < catalog_last_span(c).from_ms) return true;
-    if (n > 0 && r->span.from_ms == catalog_last_span(c).from_ms)
-        c->spans.len -= sizeof r->span;
+    if (n > 0 && r->span.from_ms == catalog_last_span(c).from_ms) c->spans.len -= sizeof r->span;
     buf_put(&c->spans, &r->span, sizeof r->span);
     return true;
 }

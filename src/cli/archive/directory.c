@@ -42,11 +42,10 @@ uint32_t archive_dir_number(const struct archive_dir *d, size_t i)
     return load_u32le(d->numbers.at + i * sizeof(uint32_t));
 }
 
-const char *archive_dir_path(const struct archive_dir *d, uint32_t number,
-                             bool is_partial, char out[PATH_MAX])
+const char *archive_dir_path(const struct archive_dir *d, uint32_t number, bool is_partial,
+                             char out[PATH_MAX])
 {
-    snprintf(out, PATH_MAX, "%s/" PREFIX "%06u%s", d->path, number,
-             is_partial ? ".partial" : "");
+    snprintf(out, PATH_MAX, "%s/" PREFIX "%06u%s", d->path, number, is_partial ? ".partial" : "");
     return out;
 }
 
@@ -76,8 +75,7 @@ static bool list(struct archive_dir *d, struct buf *partial, bool *is_empty)
         if (strcmp(rest, ".partial") == 0) buf_put_u32(partial, (uint32_t)number);
     }
     closedir(dir);
-    if (d->numbers.len > 0)
-        qsort(d->numbers.at, archive_dir_count(d), sizeof(uint32_t), by_number);
+    if (d->numbers.len > 0) qsort(d->numbers.at, archive_dir_count(d), sizeof(uint32_t), by_number);
     return true;
 }
 
@@ -85,8 +83,7 @@ static bool open_dir(struct archive_dir *d, struct mem *mem, const char *path)
 {
     *d = (struct archive_dir){path, -1, buf_new(mem)};
     errno = ENAMETOOLONG;
-    if (strlen(path) <= ARCHIVE_PATH_MAX)
-        d->fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    if (strlen(path) <= ARCHIVE_PATH_MAX) d->fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     return d->fd >= 0 || fail("open", path);
 }
 
@@ -97,8 +94,7 @@ bool archive_dir_open(struct archive_dir *d, struct mem *mem, const char *path)
 
     if (!open_dir(d, mem, path)) return false;
     if (!archive_dir_exists(path)) {
-        problem("%s is not a continuous backup; create one with `sennit backup --follow`",
-                path);
+        problem("%s is not a continuous backup; create one with `sennit backup --follow`", path);
         return false;
     }
     const bool good = list(d, &partial, &is_empty);
@@ -124,8 +120,7 @@ static bool claim(struct archive_dir *d, bool is_empty)
 {
     if (archive_dir_exists(d->path)) return true;
     if (!is_empty) {
-        problem("%s is not empty and is not a continuous backup; choose a new directory",
-                d->path);
+        problem("%s is not empty and is not a continuous backup; choose a new directory", d->path);
         return false;
     }
     return (sync_at(d->fd, MARKER, O_WRONLY | O_CREAT) && fsync(d->fd) == 0 &&
@@ -148,8 +143,7 @@ bool archive_dir_lock(struct archive_dir *d, struct mem *mem, const char *path)
         return false;
     }
     bool good = list(d, &partial, &is_empty) && claim(d, is_empty);
-    for (struct cursor in = cursor_of(buf_bytes(&partial));
-         good && get_u32(&in, &number);)
+    for (struct cursor in = cursor_of(buf_bytes(&partial)); good && get_u32(&in, &number);)
         good = archive_dir_discard(d, number);
     buf_free(&partial);
     return good;
@@ -168,8 +162,7 @@ bool archive_dir_create(struct archive_dir *d, uint32_t *number)
     char path[PATH_MAX];
 
     *number = n == 0 ? 1 : archive_dir_number(d, n - 1) + 1;
-    return mkdir(archive_dir_path(d, *number, true, path), 0700) == 0 ||
-           fail("create", path);
+    return mkdir(archive_dir_path(d, *number, true, path), 0700) == 0 || fail("create", path);
 }
 
 static bool rename_generation(struct archive_dir *d, uint32_t number, bool to_partial)
@@ -178,8 +171,7 @@ static bool rename_generation(struct archive_dir *d, uint32_t number, bool to_pa
 
     archive_dir_path(d, number, !to_partial, from);
     archive_dir_path(d, number, to_partial, to);
-    return (sync_at(AT_FDCWD, from, O_RDONLY) && rename(from, to) == 0 &&
-            fsync(d->fd) == 0) ||
+    return (sync_at(AT_FDCWD, from, O_RDONLY) && rename(from, to) == 0 && fsync(d->fd) == 0) ||
            fail("rename", from);
 }
 
@@ -190,8 +182,7 @@ bool archive_dir_publish(struct archive_dir *d, uint32_t number)
     return true;
 }
 
-static int remove_entry(const char *path, const struct stat *st, int type,
-                        struct FTW *ftw)
+static int remove_entry(const char *path, const struct stat *st, int type, struct FTW *ftw)
 {
     (void)st;
     (void)type;

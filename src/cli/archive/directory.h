@@ -36,8 +36,8 @@ size_t archive_dir_count(const struct archive_dir *d);
 /* Returns the number of generation i, counted from the oldest. */
 uint32_t archive_dir_number(const struct archive_dir *d, size_t i);
 /* Writes the path of a generation to `out`, and returns `out`. */
-const char *archive_dir_path(const struct archive_dir *d, uint32_t number,
-                             bool is_partial, char out[PATH_MAX]);
+const char *archive_dir_path(const struct archive_dir *d, uint32_t number, bool is_partial,
+                             char out[PATH_MAX]);
 /* Creates the next generation as an empty, partial one. */
 MUST_USE bool archive_dir_create(struct archive_dir *d, uint32_t *number);
 /* Makes a partial generation complete. */

@@ -29,10 +29,8 @@ static bool has_time(const struct extract *x, struct archive_span *gap)
     for (size_t i = 0; i < catalog_n_spans(c); i++) {
         const struct archive_span span = catalog_span(c, i);
         if (span_has(span, x->time_ms)) return true;
-        if (span.to_ms < x->time_ms && span.to_ms > gap->from_ms)
-            gap->from_ms = span.to_ms;
-        if (span.from_ms > x->time_ms && span.from_ms < gap->to_ms)
-            gap->to_ms = span.from_ms;
+        if (span.to_ms < x->time_ms && span.to_ms > gap->from_ms) gap->from_ms = span.to_ms;
+        if (span.from_ms > x->time_ms && span.from_ms < gap->to_ms) gap->to_ms = span.from_ms;
     }
     return false;
 }
@@ -46,8 +44,7 @@ static void print_gap(const struct extract *x, const char *path, struct archive_
     problem("%s cannot be restored to %s: the nearest restorable time%s %s%s%s; `sennit "
             "backup "
             "--list` shows all times",
-            path, timestamp_text(x->time_ms, time),
-            has_before && has_after ? "s are" : " is",
+            path, timestamp_text(x->time_ms, time), has_before && has_after ? "s are" : " is",
             has_before ? timestamp_text(gap.from_ms, before) : "",
             has_before && has_after ? " and " : "",
             has_after ? timestamp_text(gap.to_ms, after) : "");
@@ -55,8 +52,7 @@ static void print_gap(const struct extract *x, const char *path, struct archive_
 
 /* Opens the newest generation that has x->time_ms. A generation that cannot be read is
  * skipped, unless the latest time is wanted. */
-static bool open_generation(struct extract *x, struct mem *mem,
-                            const struct archive_dir *dir)
+static bool open_generation(struct extract *x, struct mem *mem, const struct archive_dir *dir)
 {
     struct archive_span gap = {0, INT64_MAX};
     struct generation *g = &x->generation;
@@ -95,11 +91,9 @@ static void note_record(struct extract *x, const struct archive_record *r)
     if (is_change(r)) cut_note_entry(&x->cut, &r->entry);
     if (r->kind == ARCHIVE_DROP)
         for (uint64_t at = 0; (s = catalog_next(&c->streams, &at)) != NULL;)
-            if (s->keyspace == catalog_keyspace(c, r->name))
-                cut_remove_shard(&x->cut, s->shard);
+            if (s->keyspace == catalog_keyspace(c, r->name)) cut_remove_shard(&x->cut, s->shard);
     if (r->kind != ARCHIVE_HORIZON) return;
-    for (struct cursor in = cursor_of(r->limits);
-         get_u32(&in, &shard) && get_u64(&in, &limit);)
+    for (struct cursor in = cursor_of(r->limits); get_u32(&in, &shard) && get_u64(&in, &limit);)
         cut_note_limit(&x->cut, shard, limit);
     if (!span_has(r->span, x->time_ms)) cut_note_horizon(&x->cut);
 }
@@ -130,13 +124,11 @@ static bool is_wanted(const struct words *wanted, const char *name)
     return wanted->n == 0 || words_have(wanted, name);
 }
 
-static void add_feed_keyspaces(struct extract *x, const struct words *wanted,
-                               struct manifest *m)
+static void add_feed_keyspaces(struct extract *x, const struct words *wanted, struct manifest *m)
 {
     const struct catalog_stream *s;
 
-    for (uint64_t at = 0;
-         (s = catalog_next(&x->generation.catalog.streams, &at)) != NULL;) {
+    for (uint64_t at = 0; (s = catalog_next(&x->generation.catalog.streams, &at)) != NULL;) {
         const struct catalog_keyspace *k = s->keyspace;
         const struct manifest_shard shard = {
             .shard = s->shard, .keyspace = m->n_keyspaces, .slot_last = SLOTS - 1};
@@ -161,8 +153,7 @@ static bool add_base(struct extract *x, const struct words *wanted, struct manif
     const bool good = backup_dir_open(&dir, m->mem, path, &base);
     if (!good) problem("%s", dir.error);
     for (uint32_t i = 0; i < base.n_shards; i++) {
-        const struct manifest_keyspace_entry *k =
-            &base.keyspaces[base.shards[i].keyspace];
+        const struct manifest_keyspace_entry *k = &base.keyspaces[base.shards[i].keyspace];
         const uint32_t at = manifest_keyspace(m, bytes_of_str(k->name));
         /* A keyspace with a feed may have replaced a dropped one of the base. */
         if (!is_wanted(wanted, k->name) || at < x->first_of_base) continue;
@@ -185,13 +176,11 @@ bool extract_plan(struct extract *x, struct mem *mem, const char *path, int64_t 
 {
     struct archive_dir dir;
 
-    *x = (struct extract){
-        .time_ms = time_ms,
-        .generation = {.catalog = catalog_new(mem), .dir_fd = -1, .fd = -1},
-        .since = buf_new(mem),
-        .shards = buf_new(mem)};
-    const bool is_open = archive_dir_open(&dir, mem, path) &&
-                         open_generation(x, mem, &dir);
+    *x = (struct extract){.time_ms = time_ms,
+                          .generation = {.catalog = catalog_new(mem), .dir_fd = -1, .fd = -1},
+                          .since = buf_new(mem),
+                          .shards = buf_new(mem)};
+    const bool is_open = archive_dir_open(&dir, mem, path) && open_generation(x, mem, &dir);
     archive_dir_close(&dir);
     x->cut = cut_new(mem, x->time_ms);
     if (!is_open || !find_cut(x)) return false;
@@ -206,18 +195,17 @@ static uint32_t store_of(const struct extract *x, const struct catalog_keyspace 
 {
     uint32_t i = 0;
 
-    while (i < x->first_of_base &&
-           load_u64le(x->since.at + i * sizeof k->since) != k->since)
+    while (i < x->first_of_base && load_u64le(x->since.at + i * sizeof k->since) != k->since)
         i++;
     return i;
 }
 
-static bool apply_entry(struct replay *replay, uint32_t store,
-                        const struct catalog_stream *s, const struct archive_record *r)
+static bool apply_entry(struct replay *replay, uint32_t store, const struct catalog_stream *s,
+                        const struct archive_record *r)
 {
     const uint64_t n_conflicts = replay->n_conflicts;
-    const enum replay_result result = replay_apply(replay, store, r->effects,
-                                                   s->slot_first, s->slot_last);
+    const enum replay_result result = replay_apply(replay, store, r->effects, s->slot_first,
+                                                   s->slot_last);
     const bool is_first_conflict = n_conflicts == 0 && replay->n_conflicts > 0;
     char text[TIMESTAMP_TEXT_MAX];
 
@@ -225,15 +213,13 @@ static bool apply_entry(struct replay *replay, uint32_t store,
     const char *time = r->entry.time_ms != 0 ? timestamp_text(r->entry.time_ms, text)
                                              : "the start of a full backup";
     if (result == REPLAY_INVALID)
-        problem(
-            "the backup has a change to keyspace %s at %s that is invalid, or that needs "
-            "a newer sennit version; choose an earlier time with --to",
-            s->keyspace->name, time);
+        problem("the backup has a change to keyspace %s at %s that is invalid, or that needs "
+                "a newer sennit version; choose an earlier time with --to",
+                s->keyspace->name, time);
     else
-        problem(
-            "warning: a change to keyspace %s at %s does not match the earlier data, so "
-            "a replica may have lost a key; the change was applied as far as possible",
-            s->keyspace->name, time);
+        problem("warning: a change to keyspace %s at %s does not match the earlier data, so "
+                "a replica may have lost a key; the change was applied as far as possible",
+                s->keyspace->name, time);
     return result == REPLAY_APPLIED;
 }
 

@@ -33,12 +33,11 @@ struct extract {
 /* Plans the restore of `path` to `time_ms`, or to the latest time if that is 0. Fills
  * *manifest with the keyspaces in `wanted`, or with all if `wanted` is empty. Call
  * extract_free() in either case. */
-MUST_USE bool extract_plan(struct extract *x, struct mem *mem, const char *path,
-                           int64_t time_ms, const struct words *wanted,
-                           struct manifest *manifest);
+MUST_USE bool extract_plan(struct extract *x, struct mem *mem, const char *path, int64_t time_ms,
+                           const struct words *wanted, struct manifest *manifest);
 /* Writes the shard files to a new directory in `work_dir`, opens that directory as *dir, and
  * adds the shards to the manifest. `work_dir` may be NULL. */
-MUST_USE bool extract_run(struct extract *x, const char *work_dir,
-                          struct manifest *manifest, struct backup_dir *dir);
+MUST_USE bool extract_run(struct extract *x, const char *work_dir, struct manifest *manifest,
+                          struct backup_dir *dir);
 /* Deletes the temporary directory and frees the memory. */
 void extract_free(struct extract *x);

@@ -22,8 +22,7 @@ enum { WAIT_MS = 50, SHARED_WAIT_MS = 5, RETRY_MS = 5000, PRUNE_MS = 60000 };
 
 struct follow {
     const struct follow_options *options;
-    struct follow_options
-        of_recorders; /* `options`, with a server that has replied last. */
+    struct follow_options of_recorders; /* `options`, with a server that has replied last. */
     struct target target;
     struct mem mem;
     struct link link;
@@ -54,9 +53,8 @@ static bool find_server(struct follow *f)
     const struct value *info = link_reconnect(&f->link)
                                    ? link_ask(&f->link, 1, (const char *const[]){"INFO"})
                                    : NULL;
-    const uint8_t *id = info == NULL
-                            ? NULL
-                            : memmem(info->text.at, info->text.len, field, strlen(field));
+    const uint8_t *id = info == NULL ? NULL
+                                     : memmem(info->text.at, info->text.len, field, strlen(field));
 
     if (id == NULL) {
         problem("%s", info == NULL ? f->link.error : "the server reports no cluster id");
@@ -84,8 +82,8 @@ static struct recorder *open_recorder(struct follow *f, uint32_t number, bool re
     struct recorder *r = &f->recorders[f->current == &f->recorders[0]];
     char path[PATH_MAX];
 
-    recorder_open(r, &f->mem, &f->of_recorders,
-                  archive_dir_path(&f->dir, number, !resumes, path), f->cluster, resumes);
+    recorder_open(r, &f->mem, &f->of_recorders, archive_dir_path(&f->dir, number, !resumes, path),
+                  f->cluster, resumes);
     return r;
 }
 
@@ -117,8 +115,7 @@ static _Noreturn void take_base(const struct follow *f, pid_t parent)
     close(f->dir.fd);
     snprintf(path, sizeof path, "%s/base",
              archive_dir_path(&f->dir, f->next_number, true, generation));
-    _exit(!backup_take_base(&f->target, path, f->options->keyspaces,
-                            f->options->without_users));
+    _exit(!backup_take_base(&f->target, path, f->options->keyspaces, f->options->without_users));
 }
 
 static bool begin_next(struct follow *f)
@@ -159,8 +156,7 @@ static bool publish_next(struct follow *f)
     if (catalog_n_spans(c) == 0) return true;
     /* Wait for the previous generation to reach the new one, unless it is stuck. */
     const struct archive_span span = catalog_last_span(c);
-    if (f->current != NULL && f->span.to_ms < span.from_ms &&
-        span.to_ms - span.from_ms < RETRY_MS)
+    if (f->current != NULL && f->span.to_ms < span.from_ms && span.to_ms - span.from_ms < RETRY_MS)
         return true;
     if (!archive_dir_publish(&f->dir, f->next_number)) return false;
     printf("full backup %u: complete\n", f->next_number);
@@ -171,8 +167,7 @@ static bool publish_next(struct follow *f)
     f->next_number = 0;
     f->prune_due_ms = 0;
     f->has_run = true;
-    (void)feed_reader_ask(&f->current->reader, 2,
-                          (const char *const[]){"BACKUP", "DONE"});
+    (void)feed_reader_ask(&f->current->reader, 2, (const char *const[]){"BACKUP", "DONE"});
     return true;
 }
 
@@ -186,8 +181,7 @@ static bool is_full_due(const struct follow *f)
 static bool step_next(struct follow *f, int timeout_ms)
 {
     if (f->base_pid != 0) return await_base(f);
-    if (f->next == NULL)
-        return !is_full_due(f) || clock_ms() < f->retry_due_ms || begin_next(f);
+    if (f->next == NULL) return !is_full_due(f) || clock_ms() < f->retry_due_ms || begin_next(f);
     recorder_step(f->next, timeout_ms);
     if (f->next->state == RECORDER_RUNS) return publish_next(f);
     f->has_run = f->next->state == RECORDER_GAP;
@@ -202,8 +196,7 @@ static void report_span(struct follow *f, struct archive_span span)
 
     timestamp_text(span.from_ms, from);
     if (f->span.to_ms != 0 && span.from_ms > f->span.to_ms + 1)
-        fprintf(stderr,
-                "sennit: gap in the backup: times between %s and %s cannot be restored\n",
+        fprintf(stderr, "sennit: gap in the backup: times between %s and %s cannot be restored\n",
                 timestamp_text(f->span.to_ms, last), from);
     if (span.from_ms != f->span.from_ms) printf("following: restorable from %s\n", from);
     f->span = span;
@@ -260,8 +253,7 @@ static bool start(struct follow *f)
         problem("%s", f->link.error);
         return false;
     }
-    if (!find_server(f) || !archive_dir_lock(&f->dir, &f->mem, f->options->dir))
-        return false;
+    if (!find_server(f) || !archive_dir_lock(&f->dir, &f->mem, f->options->dir)) return false;
     const size_t n = archive_dir_count(&f->dir);
     if (n == 0) return true;
 
@@ -285,14 +277,11 @@ int archive_follow(const struct follow_options *options)
     sigaction(SIGINT, &stop, NULL);
     sigaction(SIGTERM, &stop, NULL);
     signal(SIGCHLD, SIG_DFL);
-    signal(SIGXFSZ,
-           SIG_IGN); /* A write beyond the file size limit then returns an error. */
+    signal(SIGXFSZ, SIG_IGN); /* A write beyond the file size limit then returns an error. */
     bool good = start(&f);
     while (good && !is_stopping) {
-        const int timeout_ms = f.current != NULL && f.next != NULL ? SHARED_WAIT_MS
-                                                                   : WAIT_MS;
-        good = step_current(&f, f.next != NULL ? 0 : timeout_ms) &&
-               step_next(&f, timeout_ms);
+        const int timeout_ms = f.current != NULL && f.next != NULL ? SHARED_WAIT_MS : WAIT_MS;
+        good = step_current(&f, f.next != NULL ? 0 : timeout_ms) && step_next(&f, timeout_ms);
     }
     (void)abandon_next(&f);
     close_recorder(&f.current);

@@ -44,15 +44,14 @@ static bool corrupt(const struct generation *g, const char *why)
 {
     char name[NAME_BYTES];
 
-    problem("%s/%s is corrupt: %s at byte %" PRIu64, g->path,
-            segment_name(g->at.segment, name), why, g->at.size);
+    problem("%s/%s is corrupt: %s at byte %" PRIu64, g->path, segment_name(g->at.segment, name),
+            why, g->at.size);
     return false;
 }
 
 bool generation_open(struct generation *g, struct mem *mem, const char *path)
 {
-    *g = (struct generation){
-        .catalog = catalog_new(mem), .fd = -1, .bytes = buf_new(mem)};
+    *g = (struct generation){.catalog = catalog_new(mem), .fd = -1, .bytes = buf_new(mem)};
     snprintf(g->path, sizeof g->path, "%s", path);
     g->dir_fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     return g->dir_fd >= 0 || fail(g, "open", "");
@@ -89,8 +88,7 @@ static bool read_end(struct generation *g)
         const ssize_t n = read(fd, b, sizeof b);
         close(fd);
         if (n == END_BYTES && load_u64le(b + 24) == hash64((struct bytes){b, 24})) {
-            g->end = (struct generation_end){load_u64le(b), load_u64le(b + 8),
-                                             load_u64le(b + 16)};
+            g->end = (struct generation_end){load_u64le(b), load_u64le(b + 8), load_u64le(b + 16)};
             return true;
         }
         sleep_ms(1);
@@ -167,10 +165,9 @@ bool generation_read(struct generation *g, struct archive_record *out)
 
     const enum archive_decoding decoding = archive_record_decode(body, out);
     if (decoding == ARCHIVE_NEWER) {
-        problem(
-            "%s has a newer format than this version supports; use the sennit version "
-            "that made the backup, or a newer one",
-            g->path);
+        problem("%s has a newer format than this version supports; use the sennit version "
+                "that made the backup, or a newer one",
+                g->path);
         return false;
     }
     if (decoding != ARCHIVE_DECODED) return corrupt(g, "invalid record");
@@ -236,8 +233,7 @@ bool generation_append(struct generation *g, const struct archive_record *r)
 {
     if (!put_record(g, r)) return false;
     if (catalog_apply(&g->catalog, r)) return true;
-    problem(
-        "unexpected data in the change feed; the server may run an incompatible version");
+    problem("unexpected data in the change feed; the server may run an incompatible version");
     return false;
 }
 
@@ -286,17 +282,17 @@ static bool put_catalog(struct generation *g)
     }
     for (size_t i = 0; good && i < catalog_n_spans(c); i++) {
         const bool is_open = c->is_span_open && i + 1 == catalog_n_spans(c);
-        good = put_record(
-            g, &(struct archive_record){.kind = is_open ? ARCHIVE_HORIZON : ARCHIVE_SPAN,
-                                        .span = catalog_span(c, i)});
+        good = put_record(g,
+                          &(struct archive_record){.kind = is_open ? ARCHIVE_HORIZON : ARCHIVE_SPAN,
+                                                   .span = catalog_span(c, i)});
     }
     return good;
 }
 
 bool generation_next_segment(struct generation *g, uint64_t cluster)
 {
-    const struct archive_record head = {
-        .kind = ARCHIVE_HEAD, .head = {cluster, g->at.segment + 1, g->at.checksum}};
+    const struct archive_record head = {.kind = ARCHIVE_HEAD,
+                                        .head = {cluster, g->at.segment + 1, g->at.checksum}};
 
     if (!generation_sync(g)) return false;
     g->at = (struct generation_end){.segment = head.head.segment};

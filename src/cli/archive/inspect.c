@@ -45,8 +45,7 @@ static void add_spans(struct buf *spans, const struct catalog *c)
         struct archive_span *last = spans->len == 0
                                         ? NULL
                                         : (void *)(spans->at + spans->len - sizeof span);
-        if (last == NULL || span.from_ms > last->to_ms + 1 ||
-            span.from_ms < last->from_ms)
+        if (last == NULL || span.from_ms > last->to_ms + 1 || span.from_ms < last->from_ms)
             buf_put(spans, &span, sizeof span);
         else if (span.to_ms > last->to_ms)
             last->to_ms = span.to_ms;
@@ -64,8 +63,7 @@ static void print_spans(const struct buf *spans, size_t n_generations, bool json
         timestamp_text(all[i].to_ms, to);
         if (json)
             printf("%s{\"from\":\"%s\",\"to\":\"%s\",\"from_ms\":%lld,\"to_ms\":%lld}",
-                   i > 0 ? "," : "", from, to, (long long)all[i].from_ms,
-                   (long long)all[i].to_ms);
+                   i > 0 ? "," : "", from, to, (long long)all[i].from_ms, (long long)all[i].to_ms);
         else
             printf("restorable: %s to %s\n", from, to);
     }
@@ -97,7 +95,6 @@ int archive_inspect(const char *path, bool verifies, bool json)
     if (is_open) print_spans(&spans, n - n_bad, json);
     buf_free(&spans);
     archive_dir_close(&dir);
-    if (n_bad > 0)
-        problem("%zu of %zu full backups in %s cannot be read", n_bad, n, path);
+    if (n_bad > 0) problem("%zu of %zu full backups in %s cannot be read", n_bad, n, path);
     return !is_open || n_bad > 0;
 }

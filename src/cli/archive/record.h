@@ -40,16 +40,15 @@ struct archive_position { /* How far a stream has been read. */
 struct archive_record {
     enum archive_kind kind;
     struct archive_head head;
-    struct bytes
-        name; /* KEYSPACE, DROP and STREAM: the name of the keyspace or stream. */
-    struct bytes policy;                   /* KEYSPACE: the options, as in a manifest. */
+    struct bytes name;   /* KEYSPACE, DROP and STREAM: the name of the keyspace or stream. */
+    struct bytes policy; /* KEYSPACE: the options, as in a manifest. */
     struct archive_position position;      /* STREAM and ENTRY. */
     uint64_t slot_first, slot_last, limit; /* STREAM. */
     struct bytes sources;     /* STREAM: a u32 for each shard that the stream succeeds. */
     struct cut_entry entry;   /* ENTRY. Its index is position.index. */
     struct bytes effects;     /* ENTRY. */
     struct archive_span span; /* HORIZON and SPAN. */
-    struct bytes limits; /* HORIZON: u32 shard and u64 limit for each changed limit. */
+    struct bytes limits;      /* HORIZON: u32 shard and u64 limit for each changed limit. */
 };
 
 enum archive_decoding { ARCHIVE_DECODED = 1, ARCHIVE_MALFORMED, ARCHIVE_NEWER };
@@ -57,5 +56,4 @@ enum archive_decoding { ARCHIVE_DECODED = 1, ARCHIVE_MALFORMED, ARCHIVE_NEWER };
 /* Appends the body of a record. */
 void archive_record_encode(struct buf *out, const struct archive_record *r);
 /* Decodes the body of a record. */
-MUST_USE enum archive_decoding archive_record_decode(struct bytes body,
-                                                     struct archive_record *out);
+MUST_USE enum archive_decoding archive_record_decode(struct bytes body, struct archive_record *out);

@@ -14,8 +14,7 @@ enum {
     BLOCK_MS = 150,
     ROUND_MS = 400,
     SYNC_MS = 1000,
-    STEP_MS =
-        20, /* Events are handled for at most this long before the round continues. */
+    STEP_MS = 20, /* Events are handled for at most this long before the round continues. */
     REPORT_MS = 10000,
     ID_BYTES = 48,
 };
@@ -36,8 +35,7 @@ void recorder_report(struct recorder *r, const char *error)
 
 static void fail_reply(struct recorder *r, const char *command)
 {
-    problem("unexpected reply to %s; the server may run an incompatible version",
-            command);
+    problem("unexpected reply to %s; the server may run an incompatible version", command);
     r->state = RECORDER_FAILED;
 }
 
@@ -71,8 +69,7 @@ static void track_stream(struct recorder *r, const struct catalog_stream *s)
 {
     const bool has_snapshot = (s->position.flags & ARCHIVE_SNAPSHOT) == 0;
 
-    horizon_add(&r->horizon, s->shard, has_snapshot,
-                has_snapshot ? s->position.index : 0);
+    horizon_add(&r->horizon, s->shard, has_snapshot, has_snapshot ? s->position.index : 0);
     if (s->position.flags & ARCHIVE_FINISHED) horizon_finish(&r->horizon, s->shard);
 }
 
@@ -92,10 +89,9 @@ void recorder_start_stream(struct recorder *r, const struct catalog_stream *s)
         buf_put(&after, source->name.at, source->name.len);
     }
     if ((s->position.flags & ARCHIVE_SNAPSHOT) == 0)
-        snprintf(id, sizeof id, "%" PRIu64 "-%" PRIu64, s->position.term,
-                 s->position.index);
-    if (feed_reader_add(&r->reader, buf_bytes(&s->name), bytes_of_str(id),
-                        buf_bytes(&after)) == NULL)
+        snprintf(id, sizeof id, "%" PRIu64 "-%" PRIu64, s->position.term, s->position.index);
+    if (feed_reader_add(&r->reader, buf_bytes(&s->name), bytes_of_str(id), buf_bytes(&after)) ==
+        NULL)
         fail_reply(r, "KEYSPACE FEED");
     buf_free(&after);
 }
@@ -118,8 +114,7 @@ static void add_successors(struct recorder *r, struct bytes next)
         }
         if (catalog_stream(c, name.shard) != NULL) continue;
         sources.len = 0;
-        while (feed_sources_next(&successor.after, &text) &&
-               feed_name_parse(text, &source))
+        while (feed_sources_next(&successor.after, &text) && feed_name_parse(text, &source))
             buf_put_u32(&sources, source.shard);
         record.sources = buf_bytes(&sources);
         if (recorder_append(r, &record)) track_stream(r, catalog_stream(c, name.shard));
@@ -147,8 +142,7 @@ static void take_entry(struct recorder *r, uint32_t shard, const struct feed_ent
         const struct archive_position in_log = *p;
         *p = (struct archive_position){.flags = ARCHIVE_SNAPSHOT};
         (void)recorder_append(r, &record);
-        record = (struct archive_record){ARCHIVE_ENTRY, .position = in_log,
-                                         .entry.shard = shard};
+        record = (struct archive_record){ARCHIVE_ENTRY, .position = in_log, .entry.shard = shard};
     }
     if (e->next.len > 0) {
         add_successors(r, e->next);
@@ -186,8 +180,7 @@ static void take_info(struct recorder *r, uint32_t shard, const struct value *ma
 
 static void take_failure(struct recorder *r, const struct feed_event *e)
 {
-    const struct catalog_stream *s = catalog_stream(&r->generation.catalog,
-                                                    e->stream->shard);
+    const struct catalog_stream *s = catalog_stream(&r->generation.catalog, e->stream->shard);
 
     if (is_code(e->reply, "NOKEYSPACE")) {
         recorder_drop_keyspace(r, s->keyspace);
@@ -195,8 +188,8 @@ static void take_failure(struct recorder *r, const struct feed_event *e)
     }
     const bool is_gap = is_code(e->reply, "GONE") || is_code(e->reply, "LOST") ||
                         is_code(e->reply, "FUTURE");
-    problem("cannot %s the changes of shard %u of keyspace %s: %s",
-            is_gap ? "continue" : "read", s->shard, s->keyspace->name, e->error);
+    problem("cannot %s the changes of shard %u of keyspace %s: %s", is_gap ? "continue" : "read",
+            s->shard, s->keyspace->name, e->error);
     r->state = is_gap ? RECORDER_GAP : RECORDER_FAILED;
 }
 
@@ -244,10 +237,10 @@ static void put_horizon(struct recorder *r)
         buf_put_u32(&limits, s->shard);
         buf_put_u64(&limits, s->limit);
     }
-    (void)recorder_append(
-        r, &(struct archive_record){.kind = ARCHIVE_HORIZON,
-                                    .span = {r->horizon.from_ms, r->horizon.to_ms},
-                                    .limits = buf_bytes(&limits)});
+    (void)recorder_append(r,
+                          &(struct archive_record){.kind = ARCHIVE_HORIZON,
+                                                   .span = {r->horizon.from_ms, r->horizon.to_ms},
+                                                   .limits = buf_bytes(&limits)});
     buf_free(&limits);
     r->sync_due_ms = 0;
 }
@@ -258,8 +251,7 @@ static void continue_round(struct recorder *r)
 
     /* The keyspaces are listed after the round, so that none with earlier writes is missing.
      * A new keyspace ends the span. */
-    if (horizon_advance(h) && recorder_find_keyspaces(r) && h->from_ms != 0)
-        put_horizon(r);
+    if (horizon_advance(h) && recorder_find_keyspaces(r) && h->from_ms != 0) put_horizon(r);
     if (h->step == HORIZON_DONE && clock_ms() >= r->round_due_ms) {
         r->round_due_ms = clock_ms() + ROUND_MS;
         if (h->from_ms == 0) (void)recorder_find_keyspaces(r);
@@ -303,8 +295,7 @@ static void resume(struct recorder *r, uint64_t cluster)
         return;
     }
     if (c->cluster != cluster) {
-        problem("%s is a backup of cluster %016" PRIx64
-                ", but the server belongs to cluster "
+        problem("%s is a backup of cluster %016" PRIx64 ", but the server belongs to cluster "
                 "%016" PRIx64 "; choose a new directory",
                 r->options->dir, c->cluster, cluster);
         return;
@@ -317,9 +308,8 @@ static void resume(struct recorder *r, uint64_t cluster)
         recorder_start_stream(r, s);
 }
 
-void recorder_open(struct recorder *r, struct mem *mem,
-                   const struct follow_options *options, const char *path,
-                   uint64_t cluster, bool resumes)
+void recorder_open(struct recorder *r, struct mem *mem, const struct follow_options *options,
+                   const char *path, uint64_t cluster, bool resumes)
 {
     static const struct feed_options feed = {
         .is_raw = true, .block_ms = BLOCK_MS, .count = FEED_COUNT};

@@ -28,9 +28,8 @@ struct recorder {
 
 /* Starts a new generation in the directory `path`, or continues the generation there. Call
  * recorder_close() whatever r->state is. */
-void recorder_open(struct recorder *r, struct mem *mem,
-                   const struct follow_options *options, const char *path,
-                   uint64_t cluster, bool resumes);
+void recorder_open(struct recorder *r, struct mem *mem, const struct follow_options *options,
+                   const char *path, uint64_t cluster, bool resumes);
 /* Closes the connections and files. Records after the last sync are discarded. */
 void recorder_close(struct recorder *r);
 /* Handles the events that are ready or arrive within `timeout_ms`. */

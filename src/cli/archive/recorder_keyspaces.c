@@ -13,8 +13,7 @@ void recorder_drop_keyspace(struct recorder *r, const struct catalog_keyspace *k
 {
     const struct catalog_stream *s;
 
-    for (uint64_t at = 0;
-         (s = catalog_next(&r->generation.catalog.streams, &at)) != NULL;) {
+    for (uint64_t at = 0; (s = catalog_next(&r->generation.catalog.streams, &at)) != NULL;) {
         if (s->keyspace != k) continue;
         struct feed_stream *stream = feed_reader_find(&r->reader, buf_bytes(&s->name));
         if (stream != NULL) feed_reader_remove(&r->reader, stream);
@@ -57,14 +56,12 @@ static bool add_keyspace(struct recorder *r, const char *name,
                          const struct archive_record *keyspace)
 {
     const struct catalog *c = &r->generation.catalog;
-    const struct value *streams = ask(r, 3,
-                                      (const char *const[]){"KEYSPACE", "FEED", name});
+    const struct value *streams = ask(r, 3, (const char *const[]){"KEYSPACE", "FEED", name});
     struct buf raw = buf_new(c->mem);
     struct feed_name parsed;
 
     if (streams == NULL || streams->n == 0) return false;
-    if (!feed_name_parse(value_text(streams + 1), &parsed) ||
-        !is_same_cluster(c, &parsed)) {
+    if (!feed_name_parse(value_text(streams + 1), &parsed) || !is_same_cluster(c, &parsed)) {
         problem("a server's address now belongs to a different cluster");
         r->state = RECORDER_FAILED;
     }
@@ -96,16 +93,13 @@ static bool update_keyspace(struct recorder *r, const char *name, struct buf *po
         *is_active = false;
         return true;
     }
-    if (!bytes_equal_nocase(mode, "raft") && !bytes_equal_nocase(mode, "primary"))
-        return true;
+    if (!bytes_equal_nocase(mode, "raft") && !bytes_equal_nocase(mode, "primary")) return true;
 
     const struct archive_record record = {ARCHIVE_KEYSPACE, .name = bytes_of_str(name),
                                           .policy = buf_bytes(policy)};
-    const struct catalog_keyspace *k = catalog_keyspace(&r->generation.catalog,
-                                                        record.name);
+    const struct catalog_keyspace *k = catalog_keyspace(&r->generation.catalog, record.name);
     if (k == NULL) return add_keyspace(r, name, &record);
-    return bytes_equal(buf_bytes(&k->policy), record.policy) ||
-           recorder_append(r, &record);
+    return bytes_equal(buf_bytes(&k->policy), record.policy) || recorder_append(r, &record);
 }
 
 /* `names` holds the keyspaces as consecutive C strings. */

@@ -23,8 +23,8 @@ enum {
 
 static const struct term any_term = {1};
 
-bool replay_open(struct replay *r, struct backup_dir *dir,
-                 const struct manifest_shard *shards, uint32_t n)
+bool replay_open(struct replay *r, struct backup_dir *dir, const struct manifest_shard *shards,
+                 uint32_t n)
 {
     const struct kv_rocksdb_config config = {
         .dir = dir->path, .mode = ROCKSDB_CREATE, .memory_bytes = ENGINE_MEMORY_BYTES};
@@ -59,10 +59,9 @@ void replay_close(struct replay *r)
 
 static bool fail(const struct replay *r, const char *error)
 {
-    problem(
-        "cannot rebuild the data in %s: %s; the restore needs free space for about three "
-        "times the size of the data, and --work-dir chooses another place",
-        r->dir->path, error);
+    problem("cannot rebuild the data in %s: %s; the restore needs free space for about three "
+            "times the size of the data, and --work-dir chooses another place",
+            r->dir->path, error);
     return false;
 }
 
@@ -114,8 +113,7 @@ static bool commit(struct replay *r, struct store *s)
         if (!limit_memory(r)) return false;
         if (!store_dead(s, &key)) return true;
         key.at = memcpy(copy, key.at, key.len);
-        stage(r, s,
-              &(struct effect){.kind = EFFECT_SWEEP, .flags = EFFECT_SYSTEM, .key = key});
+        stage(r, s, &(struct effect){.kind = EFFECT_SWEEP, .flags = EFFECT_SYSTEM, .key = key});
     }
 }
 
@@ -129,20 +127,18 @@ static void list_deletes(struct store *s, struct key_place *from, uint64_t slot_
     struct item item;
 
     for (uint32_t n = 0, skip = 0; n < FLUSH_KEYS; n++) {
-        if (!store_walk(s, *from, skip, &at, &key, &item) ||
-            at.v >> PLACE_SLOT_SHIFT > slot_last)
+        if (!store_walk(s, *from, skip, &at, &key, &item) || at.v >> PLACE_SLOT_SHIFT > slot_last)
             return;
         skip = at.v == from->v ? skip + 1 : 1;
         *from = at;
-        effect_encode(out, &(struct effect){
-                               .kind = EFFECT_CLEAR,
-                               .flags = item_has_fields(item.type) ? EFFECT_ELEMENTS : 0,
-                               .key = key});
+        effect_encode(out,
+                      &(struct effect){.kind = EFFECT_CLEAR,
+                                       .flags = item_has_fields(item.type) ? EFFECT_ELEMENTS : 0,
+                                       .key = key});
     }
 }
 
-static bool flush_slots(struct replay *r, struct store *s, uint64_t slot_first,
-                        uint64_t slot_last)
+static bool flush_slots(struct replay *r, struct store *s, uint64_t slot_first, uint64_t slot_last)
 {
     struct key_place from = {slot_first << PLACE_SLOT_SHIFT};
     struct buf deletes = buf_new(r->mem);

@@ -41,8 +41,7 @@ enum replay_result {
 };
 /* Applies the effects of one entry to store i. A flush deletes the given hash slots. After any
  * result other than REPLAY_APPLIED, only replay_close() may be called. */
-MUST_USE enum replay_result replay_apply(struct replay *r, uint32_t i,
-                                         struct bytes effects, uint64_t slot_first,
-                                         uint64_t slot_last);
+MUST_USE enum replay_result replay_apply(struct replay *r, uint32_t i, struct bytes effects,
+                                         uint64_t slot_first, uint64_t slot_last);
 /* Writes the file of each store's shard, and completes the descriptions in `shards`. */
 MUST_USE bool replay_export(struct replay *r, struct manifest_shard *shards);

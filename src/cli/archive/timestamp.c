@@ -50,23 +50,20 @@ const char *timestamp_parse(const char *text, int64_t *time_ms)
     struct tm t = {0};
     int offset_s;
 
-    if (!take_number(&text, 4, "-", &t.tm_year) ||
-        !take_number(&text, 2, "-", &t.tm_mon) ||
-        !take_number(&text, 2, "Tt ", &t.tm_mday) ||
-        !take_number(&text, 2, ":", &t.tm_hour) ||
+    if (!take_number(&text, 4, "-", &t.tm_year) || !take_number(&text, 2, "-", &t.tm_mon) ||
+        !take_number(&text, 2, "Tt ", &t.tm_mday) || !take_number(&text, 2, ":", &t.tm_hour) ||
         !take_number(&text, 2, ":", &t.tm_min) || !take_number(&text, 2, "", &t.tm_sec))
         return malformed;
     const int ms = take_fraction(&text);
-    if (*text == 0)
-        return "the time has no zone; append Z for UTC, or an offset such as +01:00";
+    if (*text == 0) return "the time has no zone; append Z for UTC, or an offset such as +01:00";
     if (!parse_zone(text, &offset_s)) return malformed;
     t.tm_year -= 1900;
     t.tm_mon--;
 
     struct tm normal = t;
     const time_t seconds = timegm(&normal);
-    if (normal.tm_mon != t.tm_mon || normal.tm_mday != t.tm_mday ||
-        normal.tm_hour != t.tm_hour || normal.tm_min != t.tm_min)
+    if (normal.tm_mon != t.tm_mon || normal.tm_mday != t.tm_mday || normal.tm_hour != t.tm_hour ||
+        normal.tm_min != t.tm_min)
         return "there is no such date or time of day";
     *time_ms = ((int64_t)seconds - offset_s) * 1000 + ms;
     return *time_ms > 0 ? NULL : "the time must be after 1970";

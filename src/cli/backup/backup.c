@@ -88,7 +88,7 @@ struct run {
      * or NULL for a shard that is backed up alone. */
     struct holds *holds;
     struct backup_dir dir;
-    struct manifest now; /* The cluster's keyspaces and shards when the backup started. */
+    struct manifest now;      /* The cluster's keyspaces and shards when the backup started. */
     struct manifest manifest; /* The manifest of this backup. */
     struct progress progress;
     bool is_outdated; /* The attempt has failed because `now` has changed. */
@@ -110,16 +110,15 @@ static void print_json(const struct run *r)
         const struct manifest_shard *s = &m->shards[i];
         printf("%s{\"shard\":%u,\"keyspace\":\"%s\",\"epoch\":%u,\"term\":%llu,"
                "\"index\":%llu,\"keys\":%llu,\"bytes\":%llu}",
-               i > 0 ? "," : "", s->shard, m->keyspaces[s->keyspace].name,
-               term_epoch(s->term), (unsigned long long)term_number(s->term),
-               (unsigned long long)s->index.v, (unsigned long long)s->keys,
-               (unsigned long long)s->bytes);
+               i > 0 ? "," : "", s->shard, m->keyspaces[s->keyspace].name, term_epoch(s->term),
+               (unsigned long long)term_number(s->term), (unsigned long long)s->index.v,
+               (unsigned long long)s->keys, (unsigned long long)s->bytes);
         keys += s->keys;
         bytes += s->bytes;
     }
     printf("],\"keys\":%llu,\"bytes\":%llu,\"has_users\":%s,\"seconds\":%.3f}\n",
-           (unsigned long long)keys, (unsigned long long)bytes,
-           m->users.len > 0 ? "true" : "false", progress_seconds(&r->progress));
+           (unsigned long long)keys, (unsigned long long)bytes, m->users.len > 0 ? "true" : "false",
+           progress_seconds(&r->progress));
 }
 
 static void print_summary(const struct run *r, const char *what)
@@ -218,8 +217,7 @@ static void check_shards(struct run *r)
     struct manifest after;
 
     memcpy(error, r->link.error, sizeof error);
-    if ((r->link.open || link_reconnect(&r->link)) &&
-        link_layout(&r->link, &r->mem, &after)) {
+    if ((r->link.open || link_reconnect(&r->link)) && link_layout(&r->link, &r->mem, &after)) {
         r->is_outdated = after.n_shards != r->now.n_shards;
         for (uint32_t i = 0; !r->is_outdated && i < after.n_shards; i++)
             r->is_outdated = after.shards[i].shard != r->now.shards[i].shard;
@@ -280,8 +278,7 @@ static bool cluster_of(struct bytes hex, uint64_t *out)
 
 /* Parses the reply to BACKUP BEGIN, which gives the snapshot's log position, time and
  * cluster id. Fails if the cluster id differs from that of earlier shards. */
-static enum step head_read(struct run *r, const struct value *map,
-                           struct manifest_shard *s)
+static enum step head_read(struct run *r, const struct value *map, struct manifest_shard *s)
 {
     const struct bytes version = value_text(value_of(map, "version"));
     uint64_t time, cluster;
@@ -290,8 +287,7 @@ static enum step head_read(struct run *r, const struct value *map,
         !number_of(map, "index", &s->index.v) || !number_of(map, "time", &time) ||
         !cluster_of(value_text(value_of(map, "cluster")), &cluster) || version.len == 0 ||
         version.len > MANIFEST_VERSION_MAX)
-        return failed(
-            r, "unexpected reply to BACKUP; the server may run an incompatible version");
+        return failed(r, "unexpected reply to BACKUP; the server may run an incompatible version");
     s->time_ms = (int64_t)time;
     if (r->manifest.cluster.v == 0) {
         r->manifest.cluster.v = cluster;
@@ -328,11 +324,9 @@ static enum step begin(struct run *r, struct manifest_shard *s)
         const uint8_t *space = memrchr(reply->text.at, ' ', reply->text.len);
         const struct bytes text = reply->text;
         const size_t gone = (size_t)(space - text.at) + 1;
-        if (!link_move(r->from, (struct bytes){text.at + gone, text.len - gone}))
-            return STEP_AGAIN;
+        if (!link_move(r->from, (struct bytes){text.at + gone, text.len - gone})) return STEP_AGAIN;
     }
-    snprintf(r->from->error, sizeof r->from->error,
-             "the servers disagree about the leader");
+    snprintf(r->from->error, sizeof r->from->error, "the servers disagree about the leader");
     return STEP_AGAIN;
 }
 
@@ -358,9 +352,9 @@ static bool check_piece(struct run *r, struct download *t, struct bytes piece)
         const enum backup_result result = backup_read(&t->reader, rest, &record, &used);
         if (result == BACKUP_MORE || (result == BACKUP_DONE && rest.len == 0)) break;
         if (result != BACKUP_READ) return false;
-        if (record.kind == BACKUP_HEAD && (record.of.group.v != t->shard->shard ||
-                                           record.of.term.v != t->shard->term.v ||
-                                           record.of.index.v != t->shard->index.v))
+        if (record.kind == BACKUP_HEAD &&
+            (record.of.group.v != t->shard->shard || record.of.term.v != t->shard->term.v ||
+             record.of.index.v != t->shard->index.v))
             return false;
         at += used;
     }
@@ -393,10 +387,8 @@ static enum step take_pieces(struct run *r, struct download *t)
         if (reply->kind == VALUE_ERROR) return again(r, reply);
         if (reply->kind == VALUE_NULL) break;
         if (!check_piece(r, t, reply->text))
-            return failed(r,
-                          "the server sent corrupt backup data; please report this bug");
-        if (!shard_file_write(&r->dir, t->fd, reply->text))
-            return failed(r, r->dir.error);
+            return failed(r, "the server sent corrupt backup data; please report this bug");
+        if (!shard_file_write(&r->dir, t->fd, reply->text)) return failed(r, r->dir.error);
         if (!ask_next(r)) return STEP_AGAIN;
         if (r->holds != NULL) holds_keep_alive(r->holds, r->from);
     }
@@ -405,8 +397,7 @@ static enum step take_pieces(struct run *r, struct download *t)
     for (int i = 1; i < AHEAD; i++)
         if (!client_receive(&r->from->client, &reply)) return STEP_AGAIN;
     if (!t->reader.ended)
-        return failed(r,
-                      "the server sent incomplete backup data; please report this bug");
+        return failed(r, "the server sent incomplete backup data; please report this bug");
     t->shard->keys = t->reader.keys;
     t->shard->bytes = t->reader.bytes;
     t->shard->checksum = t->reader.chain;
@@ -418,8 +409,7 @@ static enum step take_once(struct run *r, struct manifest_shard *shard)
     struct download t = {.shard = shard, .in = buf_new(&r->mem)};
 
     shard->size = 0;
-    if (!r->from->open && (r->from != &r->link || !link_reconnect(r->from)))
-        return STEP_AGAIN;
+    if (!r->from->open && (r->from != &r->link || !link_reconnect(r->from))) return STEP_AGAIN;
     enum step step = begin(r, shard);
     if (step != STEP_DONE) return step;
     /* The snapshot lacks the keys that another keyspace has adopted. The shard's leader may
@@ -430,8 +420,7 @@ static enum step take_once(struct run *r, struct manifest_shard *shard)
     t.fd = shard_file_create(&r->dir, shard->shard);
     if (t.fd < 0) return failed(r, r->dir.error);
     step = take_pieces(r, &t);
-    if (!shard_file_finish(&r->dir, t.fd) && step == STEP_DONE)
-        step = failed(r, r->dir.error);
+    if (!shard_file_finish(&r->dir, t.fd) && step == STEP_DONE) step = failed(r, r->dir.error);
     buf_free(&t.in);
     /* Close the connection before a retry, because pipelined replies may still arrive. */
     if (step == STEP_AGAIN) link_close(r->from);
@@ -453,8 +442,7 @@ static enum step take_held(struct run *r, struct holds *h, const struct set *set
     for (uint32_t i = 0; i < set->n && step == STEP_DONE; i++) {
         r->from = holds_link(h, i);
         step = take_once(r, set->shards[i]);
-        if (step == STEP_AGAIN)
-            snprintf(r->link.error, sizeof r->link.error, "%s", r->from->error);
+        if (step == STEP_AGAIN) snprintf(r->link.error, sizeof r->link.error, "%s", r->from->error);
     }
     r->from = &r->link;
     r->holds = NULL;
@@ -502,18 +490,16 @@ static bool take_with_retries(struct run *r, const struct set *set)
         if (r->progress.bytes > before.bytes) {
             progress_hide(&r->progress);
             if (set->n == 1)
-                fprintf(stderr, "sennit: restarting the backup of shard %u: %s\n",
-                        first->shard, r->link.error);
+                fprintf(stderr, "sennit: restarting the backup of shard %u: %s\n", first->shard,
+                        r->link.error);
             else
-                fprintf(stderr, "sennit: restarting the backup of all %u shards: %s\n",
-                        set->n, r->link.error);
+                fprintf(stderr, "sennit: restarting the backup of all %u shards: %s\n", set->n,
+                        r->link.error);
             began_ms = clock_ms();
         }
         r->progress.keys = before.keys;
         r->progress.bytes = before.bytes;
-        if (clock_ms() - began_ms >= TRY_FOR_MS ||
-            strstr(r->link.error, "NOPERM ") != NULL)
-            break;
+        if (clock_ms() - began_ms >= TRY_FOR_MS || strstr(r->link.error, "NOPERM ") != NULL) break;
         sleep_ms(PAUSE_MS);
         /* Retry through the next server, which may have newer information about the
          * leader. */
@@ -556,8 +542,7 @@ static bool choose(struct run *r)
     const struct manifest *now = &r->now;
 
     for (int i = 0; i < r->opts->keyspaces.n; i++)
-        if (manifest_keyspace(now, bytes_of_str(r->opts->keyspaces.all[i])) ==
-            now->n_keyspaces) {
+        if (manifest_keyspace(now, bytes_of_str(r->opts->keyspaces.all[i])) == now->n_keyspaces) {
             problem("there is no keyspace '%s'; `sennit keyspace list` shows the "
                     "existing keyspaces",
                     r->opts->keyspaces.all[i]);
@@ -610,9 +595,8 @@ static bool take_users(struct run *r)
         return false;
     }
     if (is_denied)
-        problem(
-            "warning: the backup has no users, because this user may not run ACL DUMP; "
-            "grant +acl|dump, or pass --no-users");
+        problem("warning: the backup has no users, because this user may not run ACL DUMP; "
+                "grant +acl|dump, or pass --no-users");
     return true;
 }
 
@@ -643,8 +627,7 @@ static bool take_all(struct run *r)
 static bool start_again(struct run *r)
 {
     progress_hide(&r->progress);
-    fputs("sennit: restarting the backup: the keyspaces or their shards have changed\n",
-          stderr);
+    fputs("sennit: restarting the backup: the keyspaces or their shards have changed\n", stderr);
     shard_files_remove(&r->dir, &r->manifest);
     manifest_free(&r->manifest);
     manifest_free(&r->now);
@@ -679,8 +662,7 @@ static int take(struct run *r)
     if (!link_open(&r->link, &r->opts->target, LINK_TIMEOUT_MS))
         return problem("%s", r->link.error);
     if (!link_layout(&r->link, &r->mem, &r->now)) return problem("%s", r->link.error);
-    if (!backup_dir_create(&r->dir, &r->mem, r->opts->dir))
-        return problem("%s", r->dir.error);
+    if (!backup_dir_create(&r->dir, &r->mem, r->opts->dir)) return problem("%s", r->dir.error);
     r->manifest = manifest_new(&r->mem);
     r->from = &r->link;
     r->progress = progress_begin("backed up", 0, 0);
@@ -719,8 +701,8 @@ bool backup_take(const struct target *target, const char *dir)
     return run_with(&opts) == 0;
 }
 
-bool backup_take_base(const struct target *target, const char *dir,
-                      const struct words *keyspaces, bool without_users)
+bool backup_take_base(const struct target *target, const char *dir, const struct words *keyspaces,
+                      bool without_users)
 {
     const struct options opts = {.target = *target,
                                  .dir = dir,
@@ -745,27 +727,21 @@ static bool read_duration(const char *option, const char *text, uint64_t *ms)
         *ms = ns / MS_NS;
         return true;
     }
-    usage_error("backup: invalid %s '%s': expected at least 1s, such as 30m or 24h",
-                option, text);
+    usage_error("backup: invalid %s '%s': expected at least 1s, such as 30m or 24h", option, text);
     return false;
 }
 
 static int follow(const struct options *w)
 {
-    enum {
-        DAY_MS = 24 * 3600 * 1000,
-        SEGMENT_BYTES = 64 << 20,
-        SEGMENT_BYTES_MIN = 4096
-    };
+    enum { DAY_MS = 24 * 3600 * 1000, SEGMENT_BYTES = 64 << 20, SEGMENT_BYTES_MIN = 4096 };
     struct follow_options o = {&w->target,       w->dir, &w->keyspaces,
                                w->without_users, DAY_MS, .segment_bytes = SEGMENT_BYTES};
 
     if (!read_duration("--full-every", w->full_every, &o.full_every_ms) ||
         !read_duration("--keep", w->keep, &o.keep_ms))
         return 2;
-    if (w->segment_size != NULL &&
-        (!parse_size(bytes_of_str(w->segment_size), &o.segment_bytes) ||
-         o.segment_bytes < SEGMENT_BYTES_MIN))
+    if (w->segment_size != NULL && (!parse_size(bytes_of_str(w->segment_size), &o.segment_bytes) ||
+                                    o.segment_bytes < SEGMENT_BYTES_MIN))
         return usage_error("backup: invalid --segment-size '%s': expected at least 4kb",
                            w->segment_size);
     return archive_follow(&o);
@@ -789,22 +765,17 @@ static int read_options(struct options *w, int n, const char *const *args)
 
     const int wrong = read_words(&grammar, n, args, &words);
     if (wrong != 0) return wrong;
-    if (words.n == 0)
-        return usage_error("backup: missing directory; see `sennit backup --help`");
-    if (words.n > 1)
-        return usage_error("backup: too many arguments: expected one directory");
+    if (words.n == 0) return usage_error("backup: missing directory; see `sennit backup --help`");
+    if (words.n > 1) return usage_error("backup: too many arguments: expected one directory");
     if (w->verify && w->keyspaces.n > 0)
         return usage_error("backup: --verify checks the whole backup; omit --keyspace");
     if (w->follows + w->lists + w->verify > 1)
         return usage_error("backup: use only one of --follow, --list and --verify");
     if (w->lists && w->keyspaces.n > 0)
         return usage_error("backup: --list covers the whole backup; omit --keyspace");
-    if (w->follows && w->json)
-        return usage_error("backup: --follow has no result; omit --json");
-    if (!w->follows &&
-        (w->full_every != NULL || w->keep != NULL || w->segment_size != NULL))
-        return usage_error(
-            "backup: --full-every, --keep and --segment-size need --follow");
+    if (w->follows && w->json) return usage_error("backup: --follow has no result; omit --json");
+    if (!w->follows && (w->full_every != NULL || w->keep != NULL || w->segment_size != NULL))
+        return usage_error("backup: --full-every, --keep and --segment-size need --follow");
     w->dir = words.all[0];
     return 0;
 }

@@ -71,8 +71,7 @@ bool backup_dir_create(struct backup_dir *d, struct mem *mem, const char *path)
     if (!dir_open(d) || !look_inside(d, &content)) return false;
     if (content == NOTHING) return true;
     snprintf(d->error, sizeof d->error, "%s %s", path,
-             content == WITH_MANIFEST
-                 ? "already contains a backup; choose another directory"
+             content == WITH_MANIFEST ? "already contains a backup; choose another directory"
              : content == WITH_SHARDS
                  ? "contains an incomplete backup; remove it, or choose another directory"
                  : "is not empty; choose a new directory");
@@ -125,8 +124,7 @@ static bool parse_manifest(struct backup_dir *d, struct bytes text, struct manif
     return false;
 }
 
-bool backup_dir_open(struct backup_dir *d, struct mem *mem, const char *path,
-                     struct manifest *out)
+bool backup_dir_open(struct backup_dir *d, struct mem *mem, const char *path, struct manifest *out)
 {
     enum content content;
     struct buf text = buf_new(mem);
@@ -181,16 +179,15 @@ static bool sync_parent(struct backup_dir *d)
 {
     const int fd = openat(d->fd, "..", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (fd < 0) return fail(d, "open the parent directory of", "", errno);
-    const bool synced = fsync(fd) == 0 ||
-                        fail(d, "sync the parent directory of", "", errno);
+    const bool synced = fsync(fd) == 0 || fail(d, "sync the parent directory of", "", errno);
     close(fd);
     return synced;
 }
 
 bool backup_dir_finish(struct backup_dir *d, const struct manifest *m)
 {
-    const int fd = openat(d->fd, "manifest.partial",
-                          O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
+    const int fd = openat(d->fd, "manifest.partial", O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC,
+                          0600);
     if (fd < 0) return fail(d, "create", "manifest.partial", errno);
 
     struct buf text = buf_new(d->mem);
@@ -228,8 +225,8 @@ void backup_dir_discard(struct backup_dir *d, const struct manifest *m)
 
 static bool corrupt(struct shard_reader *s, const char *why)
 {
-    snprintf(s->dir->error, sizeof s->dir->error, "%s/shard-%u.copy is corrupt: %s",
-             s->dir->path, s->shard->shard, why);
+    snprintf(s->dir->error, sizeof s->dir->error, "%s/shard-%u.copy is corrupt: %s", s->dir->path,
+             s->shard->shard, why);
     return false;
 }
 
@@ -237,8 +234,7 @@ static bool corrupt_at(struct shard_reader *s)
 {
     char why[80];
 
-    snprintf(why, sizeof why, "invalid data at byte %llu",
-             (unsigned long long)s->at.offset);
+    snprintf(why, sizeof why, "invalid data at byte %llu", (unsigned long long)s->at.offset);
     return corrupt(s, why);
 }
 
@@ -274,8 +270,7 @@ bool shard_reader_seek(struct shard_reader *s, const struct shard_file_position 
     s->at = *mark;
     s->in.len = s->in_at = 0;
     s->at_end = false;
-    return lseek(s->fd, (off_t)mark->offset, SEEK_SET) >= 0 ||
-           fail(s->dir, "read", "", errno);
+    return lseek(s->fd, (off_t)mark->offset, SEEK_SET) >= 0 || fail(s->dir, "read", "", errno);
 }
 
 static bool fill(struct shard_reader *s)
@@ -300,13 +295,11 @@ static bool matches_manifest(struct shard_reader *s, const struct backup_record 
     const struct manifest_shard *m = s->shard;
 
     if (r->kind == BACKUP_HEAD &&
-        (r->of.group.v != m->shard || r->of.term.v != m->term.v ||
-         r->of.index.v != m->index.v))
+        (r->of.group.v != m->shard || r->of.term.v != m->term.v || r->of.index.v != m->index.v))
         return corrupt(s, "its shard or log position does not match the manifest");
     if (r->kind == BACKUP_TRAILER &&
         (r->keys != m->keys || r->bytes != m->bytes || s->at.reader.chain != m->checksum))
-        return corrupt(
-            s, "its key count, byte count or checksum does not match the manifest");
+        return corrupt(s, "its key count, byte count or checksum does not match the manifest");
     return true;
 }
 
@@ -324,11 +317,10 @@ static bool rename_key(struct shard_reader *s, struct bytes *key)
     buf_put(&s->key, key->at + after, key->len - after);
     *key = buf_bytes(&s->key);
     if (key->len <= KEY_MAX) return true;
-    snprintf(
-        s->dir->error, sizeof s->dir->error,
-        "a key would have %zu bytes in keyspace %s, but at most %d are allowed; choose a "
-        "shorter name",
-        key->len, s->dir->new_prefix, KEY_MAX);
+    snprintf(s->dir->error, sizeof s->dir->error,
+             "a key would have %zu bytes in keyspace %s, but at most %d are allowed; choose a "
+             "shorter name",
+             key->len, s->dir->new_prefix, KEY_MAX);
     return false;
 }
 
@@ -350,14 +342,11 @@ bool shard_reader_next(struct shard_reader *s, struct backup_record *out, bool *
             if (s->at_end) return corrupt_at(s);
             if (!fill(s)) return false;
             break;
-        case BACKUP_DONE:
-            *end = true;
-            return s->at.offset == s->shard->size || corrupt_at(s);
+        case BACKUP_DONE: *end = true; return s->at.offset == s->shard->size || corrupt_at(s);
         case BACKUP_NEWER:
-            snprintf(
-                s->dir->error, sizeof s->dir->error,
-                "%s/shard-%u.copy has a newer format than this version supports (%d)",
-                s->dir->path, s->shard->shard, BACKUP_FORMAT);
+            snprintf(s->dir->error, sizeof s->dir->error,
+                     "%s/shard-%u.copy has a newer format than this version supports (%d)",
+                     s->dir->path, s->shard->shard, BACKUP_FORMAT);
             return false;
         case BACKUP_FOREIGN:
         case BACKUP_BROKEN: return corrupt_at(s);

@@ -81,8 +81,6 @@ MUST_USE bool shard_reader_open(struct shard_reader *s, struct backup_dir *d,
 void shard_reader_close(struct shard_reader *s);
 /* Reads and verifies the next record, or sets *end if no record is left. The first and
  * last records are also compared with the manifest. Returns false on failure. */
-MUST_USE bool shard_reader_next(struct shard_reader *s, struct backup_record *out,
-                                bool *end);
+MUST_USE bool shard_reader_next(struct shard_reader *s, struct backup_record *out, bool *end);
 /* Moves the reader to a position saved earlier from `s->at`. Returns false on failure. */
-MUST_USE bool shard_reader_seek(struct shard_reader *s,
-                                const struct shard_file_position *mark);
+MUST_USE bool shard_reader_seek(struct shard_reader *s, const struct shard_file_position *mark);

@@ -47,8 +47,7 @@ static const struct value *receive_from(struct holds *h, struct link *l)
 
 static void note(struct holds *h, const struct value *reply)
 {
-    snprintf(h->error, sizeof h->error, "%.*s", (int)reply->text.len,
-             (const char *)reply->text.at);
+    snprintf(h->error, sizeof h->error, "%.*s", (int)reply->text.len, (const char *)reply->text.at);
 }
 
 /* Records that the server on connection number `link` leads each shard that its reply to
@@ -63,12 +62,11 @@ static void take_names(struct holds *h, uint32_t link, const struct value *reply
 
 static void note_missing_leader(struct holds *h, uint32_t shard)
 {
-    snprintf(h->error, sizeof h->error,
-             "shard %u has no leader, or another backup holds it", shard);
+    snprintf(h->error, sizeof h->error, "shard %u has no leader, or another backup holds it",
+             shard);
     /* The leader may be a server with which the connection failed. */
     for (uint32_t i = 0; i < h->n_links; i++)
-        if (h->links[i].is_denied)
-            snprintf(h->error, sizeof h->error, "%s", h->links[i].error);
+        if (h->links[i].is_denied) snprintf(h->error, sizeof h->error, "%s", h->links[i].error);
 }
 
 static enum holds_result hold(struct holds *h, struct manifest_shard *const *shards)
@@ -156,8 +154,7 @@ void holds_keep_alive(struct holds *h, const struct link *giving)
     for (uint32_t i = 0; i < h->n_links; i++)
         /* Errors of the keep-alive are ignored, because the later BACKUP BEGIN detects a
          * lost server. */
-        if (&h->links[i] != giving && h->links[i].open)
-            (void)link_call(&h->links[i], 2, args);
+        if (&h->links[i] != giving && h->links[i].open) (void)link_call(&h->links[i], 2, args);
 }
 
 struct link *holds_link(struct holds *h, uint32_t i)

@@ -37,8 +37,7 @@ enum holds_result {
 
 /* Connects to every server that `known` lists, and takes mutually consistent snapshots of
  * the n shards. `known` is not modified. Call holds_free() whatever the result. */
-MUST_USE enum holds_result holds_take(struct holds *h, struct mem *mem,
-                                      const struct link *known,
+MUST_USE enum holds_result holds_take(struct holds *h, struct mem *mem, const struct link *known,
                                       struct manifest_shard *const *shards, uint32_t n);
 /* Sends a keep-alive to every server except the one on connection `giving`, from which
  * the caller is downloading. This keeps the snapshots on those servers from expiring.

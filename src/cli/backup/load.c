@@ -12,13 +12,11 @@ struct pieces {
     struct load_key *key;
 };
 
-bool load_next_record(struct backup_load *b, enum backup_kind kind,
-                      struct backup_record *out)
+bool load_next_record(struct backup_load *b, enum backup_kind kind, struct backup_record *out)
 {
     bool end;
 
-    if (!shard_reader_next(&b->source, out, &end))
-        return load_fail(&b->load, b->dir->error);
+    if (!shard_reader_next(&b->source, out, &end)) return load_fail(&b->load, b->dir->error);
     /* The backup file was verified before loading, so the record must be valid. */
     check(!end && out->kind == kind);
     return true;
@@ -32,8 +30,7 @@ static bool read_pieces(void *source, load_take_piece *take, void *context)
     struct backup_load *b = p->backup;
     struct backup_record piece;
 
-    if (b->source.at.offset != p->start.offset &&
-        !shard_reader_seek(&b->source, &p->start))
+    if (b->source.at.offset != p->start.offset && !shard_reader_seek(&b->source, &p->start))
         return load_fail(&b->load, b->dir->error);
     for (uint64_t at = 0; at < p->length; at += piece.value.len) {
         if (!load_next_record(b, BACKUP_PIECE, &piece)) return false;
@@ -45,13 +42,12 @@ static bool read_pieces(void *source, load_take_piece *take, void *context)
 }
 
 /* Loads a long string or one part of a collection, unless `skips` is set. */
-static bool load_large(struct backup_load *b, struct load_key *key,
-                       const struct backup_record *r, uint64_t before, bool skips)
+static bool load_large(struct backup_load *b, struct load_key *key, const struct backup_record *r,
+                       uint64_t before, bool skips)
 {
     const bool has_pieces = r->length > BACKUP_PIECE_BYTES;
     struct pieces pieces = {b, b->source.at, r->length, key};
-    const struct load_value value = {r->length, r->value, has_pieces ? read_pieces : NULL,
-                                     &pieces};
+    const struct load_value value = {r->length, r->value, has_pieces ? read_pieces : NULL, &pieces};
     struct buf name = buf_new(b->load.mem);
     bool good = true;
 
@@ -96,19 +92,16 @@ bool load_shard(struct backup_load *b, const struct manifest_shard *shard)
     struct backup_record record;
     uint64_t reported = 0;
     bool end = false;
-    bool good = shard_reader_open(&b->source, b->dir, shard) ||
-                load_fail(l, b->dir->error);
+    bool good = shard_reader_open(&b->source, b->dir, shard) || load_fail(l, b->dir->error);
 
     while (good) {
-        good = shard_reader_next(&b->source, &record, &end) ||
-               load_fail(l, b->dir->error);
+        good = shard_reader_next(&b->source, &record, &end) || load_fail(l, b->dir->error);
         if (!good || end) break;
         const bool is_key = record.kind == BACKUP_KEY || record.kind == BACKUP_BESIDE;
         if (record.kind == BACKUP_PART) part = record.part;
         if (record.kind == BACKUP_BESIDE) good = load_siblings(b, record.values);
         if (record.kind == BACKUP_KEY) good = load_record(b, &record, part);
-        progress_add(l->progress, is_key && part.before == 0,
-                     b->source.at.offset - reported);
+        progress_add(l->progress, is_key && part.before == 0, b->source.at.offset - reported);
         if (is_key) part = (struct backup_key_part){0};
         reported = b->source.at.offset;
     }

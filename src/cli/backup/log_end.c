@@ -40,8 +40,8 @@ static bool decode_token(struct bytes token, int64_t shard, int64_t *index)
     uint8_t format;
 
     if (!get_u8(&in, &format) || format != TOKEN_FORMAT || !get_u64(&in, &cluster) ||
-        !get_varint(&in, &n) || n != 1 || !get_varint(&in, &group) ||
-        group != (uint64_t)shard || !get_varint(&in, &position))
+        !get_varint(&in, &n) || n != 1 || !get_varint(&in, &group) || group != (uint64_t)shard ||
+        !get_varint(&in, &position))
         return false;
     *index = (int64_t)position;
     return true;
@@ -49,8 +49,7 @@ static bool decode_token(struct bytes token, int64_t shard, int64_t *index)
 
 static bool query_token(struct link *link, int64_t shard, int64_t *index)
 {
-    const struct value *reply = link_ask(link, 2,
-                                         (const char *const[]){"SESSION", "TOKEN"});
+    const struct value *reply = link_ask(link, 2, (const char *const[]){"SESSION", "TOKEN"});
     if (reply == NULL) return false;
 
     struct mem mem = memory_new(0);
@@ -59,8 +58,7 @@ static bool query_token(struct link *link, int64_t shard, int64_t *index)
                        decode_token(buf_bytes(&token), shard, index);
     buf_free(&token);
     if (!found)
-        snprintf(link->error, sizeof link->error,
-                 "SESSION TOKEN has no position for the shard");
+        snprintf(link->error, sizeof link->error, "SESSION TOKEN has no position for the shard");
     return found;
 }
 
@@ -68,8 +66,8 @@ static bool query_token(struct link *link, int64_t shard, int64_t *index)
  * database number. Returns false if the query fails. */
 static bool query_database(struct link *link, const char *keyspace, int64_t *database)
 {
-    const struct value *info = link_ask(
-        link, 3, (const char *const[]){"KEYSPACE", "INFO", keyspace});
+    const struct value *info = link_ask(link, 3,
+                                        (const char *const[]){"KEYSPACE", "INFO", keyspace});
 
     *database = row_number(info, "database");
     return info != NULL;

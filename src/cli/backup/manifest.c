@@ -12,8 +12,7 @@ enum { WORDS_MAX = 64 };
 
 struct manifest manifest_new(struct mem *mem)
 {
-    return (struct manifest){
-        .mem = mem, .functions = buf_new(mem), .users = buf_new(mem)};
+    return (struct manifest){.mem = mem, .functions = buf_new(mem), .users = buf_new(mem)};
 }
 
 void manifest_free(struct manifest *m)
@@ -40,21 +39,18 @@ static char *text_of(struct manifest *m, struct bytes text)
     return copy;
 }
 
-void manifest_put_policy(struct manifest *m, struct manifest_keyspace_entry *k,
-                         struct bytes policy)
+void manifest_put_policy(struct manifest *m, struct manifest_keyspace_entry *k, struct bytes policy)
 {
     mem_free(m->mem, k->policy, strlen(k->policy) + 1);
     k->policy = text_of(m, policy);
 }
 
-struct manifest_keyspace_entry *manifest_add_keyspace(struct manifest *m,
-                                                      struct bytes name,
+struct manifest_keyspace_entry *manifest_add_keyspace(struct manifest *m, struct bytes name,
                                                       struct bytes policy)
 {
     if (m->n_keyspaces == m->keyspaces_cap) {
         const uint32_t cap = grown(m->keyspaces_cap);
-        m->keyspaces = mem_resize(m->mem, m->keyspaces,
-                                  m->keyspaces_cap * sizeof *m->keyspaces,
+        m->keyspaces = mem_resize(m->mem, m->keyspaces, m->keyspaces_cap * sizeof *m->keyspaces,
                                   cap * sizeof *m->keyspaces);
         m->keyspaces_cap = cap;
     }
@@ -101,8 +97,7 @@ struct bytes manifest_option(const char *policy, const char *option)
 
 bool manifest_has_prefix(const struct manifest_keyspace_entry *k)
 {
-    return manifest_option(k->policy, "DATABASE").len == 0 &&
-           strcmp(k->name, "default") != 0;
+    return manifest_option(k->policy, "DATABASE").len == 0 && strcmp(k->name, "default") != 0;
 }
 
 struct bytes manifest_key_prefix(struct bytes key)
@@ -123,15 +118,13 @@ static unsigned long long ull(uint64_t v)
     return v;
 }
 
-static void print_shard(const struct manifest *m, const struct manifest_shard *s,
-                        struct buf *out)
+static void print_shard(const struct manifest *m, const struct manifest_shard *s, struct buf *out)
 {
-    buf_putf(out, "shard %u keyspace %s slots %u-%u epoch %u term %llu index %llu ",
-             s->shard, m->keyspaces[s->keyspace].name, s->slot_first, s->slot_last,
-             term_epoch(s->term), ull(term_number(s->term)), ull(s->index.v));
-    buf_putf(out, "time %lld keys %llu bytes %llu size %llu xxh3 %016llx\n",
-             (long long)s->time_ms, ull(s->keys), ull(s->bytes), ull(s->size),
-             ull(s->checksum));
+    buf_putf(out, "shard %u keyspace %s slots %u-%u epoch %u term %llu index %llu ", s->shard,
+             m->keyspaces[s->keyspace].name, s->slot_first, s->slot_last, term_epoch(s->term),
+             ull(term_number(s->term)), ull(s->index.v));
+    buf_putf(out, "time %lld keys %llu bytes %llu size %llu xxh3 %016llx\n", (long long)s->time_ms,
+             ull(s->keys), ull(s->bytes), ull(s->size), ull(s->checksum));
 }
 
 /* Returns the oldest format that can express the manifest. */
@@ -216,11 +209,9 @@ static bool number(struct bytes text, uint64_t *out)
 
 /* Parses "name <number>" starting at word i. Returns false on a mismatch, or if the
  * number exceeds `most`. */
-static bool field(const struct line *l, uint32_t i, const char *name, uint64_t most,
-                  uint64_t *out)
+static bool field(const struct line *l, uint32_t i, const char *name, uint64_t most, uint64_t *out)
 {
-    return is_word(l, i, name) && i + 1 < l->n && number(l->words[i + 1], out) &&
-           *out <= most;
+    return is_word(l, i, name) && i + 1 < l->n && number(l->words[i + 1], out) && *out <= most;
 }
 
 static bool hex(const struct line *l, uint32_t i, const char *name, uint64_t *out)
@@ -247,8 +238,7 @@ bool manifest_is_name(struct bytes name)
     for (size_t i = 0; i < name.len; i++) {
         const uint8_t c = name.at[i];
         const bool letter = (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z');
-        if (!letter && !(c >= '0' && c <= '9') && c != '_' && c != '.' && c != '-' &&
-            c != '+')
+        if (!letter && !(c >= '0' && c <= '9') && c != '_' && c != '.' && c != '-' && c != '+')
             return false;
     }
     return true;
@@ -260,8 +250,7 @@ static bool head_line(const struct line *l, struct manifest *m)
 
     if (l->n != 6 || !hex(l, 0, "cluster", &m->cluster.v)) return false;
     if (!is_word(l, 2, "version") || l->words[3].len > MANIFEST_VERSION_MAX) return false;
-    if (!manifest_is_name(l->words[3]) || !field(l, 4, "time", INT64_MAX, &time))
-        return false;
+    if (!manifest_is_name(l->words[3]) || !field(l, 4, "time", INT64_MAX, &time)) return false;
     memcpy(m->version, l->words[3].at, l->words[3].len);
     m->time_ms = (int64_t)time;
     return true;
@@ -330,8 +319,7 @@ static bool body_line(const struct line *l, uint32_t n, struct manifest *m)
     if (m->users.len > 0) return false;
     if (is_word(l, 0, "users")) return l->n == 2 && hex_get(l->words[1], &m->users);
     if (m->functions.len > 0) return false;
-    if (is_word(l, 0, "functions"))
-        return l->n == 2 && hex_get(l->words[1], &m->functions);
+    if (is_word(l, 0, "functions")) return l->n == 2 && hex_get(l->words[1], &m->functions);
     if (is_word(l, 0, "keyspace")) return keyspace_line(l, m);
     return shard_line(l, m);
 }
@@ -355,8 +343,7 @@ static bool lines_read(struct bytes text, struct manifest *m)
     }
 }
 
-enum manifest_result manifest_parse(struct mem *mem, struct bytes text,
-                                    struct manifest *out)
+enum manifest_result manifest_parse(struct mem *mem, struct bytes text, struct manifest *out)
 {
     struct bytes rest = text, first;
     struct line l;
@@ -365,8 +352,7 @@ enum manifest_result manifest_parse(struct mem *mem, struct bytes text,
     *out = manifest_new(mem);
     if (text.len > MANIFEST_BYTES_MAX) return MANIFEST_FOREIGN;
     if (!take_until(&rest, '\n', &first) || !split(first, &l)) return MANIFEST_FOREIGN;
-    if (l.n != 2 || !field(&l, 0, "sennit-backup", INT64_MAX, &format))
-        return MANIFEST_FOREIGN;
+    if (l.n != 2 || !field(&l, 0, "sennit-backup", INT64_MAX, &format)) return MANIFEST_FOREIGN;
     if (format > MANIFEST_FORMAT_USERS) return MANIFEST_NEWER;
     if (lines_read(text, out) && format == format_of(out)) return MANIFEST_OK;
     manifest_free(out);

@@ -64,8 +64,7 @@ struct manifest manifest_new(struct mem *mem);
 void manifest_free(struct manifest *m);
 /* Appends a keyspace and returns the new entry. `name` may have at most MANIFEST_NAME_MAX
  * bytes. */
-struct manifest_keyspace_entry *manifest_add_keyspace(struct manifest *m,
-                                                      struct bytes name,
+struct manifest_keyspace_entry *manifest_add_keyspace(struct manifest *m, struct bytes name,
                                                       struct bytes policy);
 /* Replaces the policy of keyspace `k` with a copy of `policy`. */
 void manifest_put_policy(struct manifest *m, struct manifest_keyspace_entry *k,

@@ -17,8 +17,8 @@ enum {
 
 /* Sends a command with binary-safe arguments. Returns the reply, or NULL if the
  * connection is lost. */
-static const struct value *call(struct link *l, struct mem *mem,
-                                const struct bytes *words, uint32_t n)
+static const struct value *call(struct link *l, struct mem *mem, const struct bytes *words,
+                                uint32_t n)
 {
     struct buf request = buf_new(mem);
     struct reply out = {&request, 2};
@@ -28,8 +28,7 @@ static const struct value *call(struct link *l, struct mem *mem,
     reply_array(&out, n);
     for (uint32_t i = 0; i < n; i++)
         reply_bulk(&out, words[i]);
-    if (!client_send(&l->client, buf_bytes(&request)) ||
-        !client_receive(&l->client, &reply)) {
+    if (!client_send(&l->client, buf_bytes(&request)) || !client_receive(&l->client, &reply)) {
         snprintf(l->error, sizeof l->error, "%s", l->client.error);
         link_close(l);
         reply = NULL;
@@ -43,8 +42,7 @@ static const struct value *call(struct link *l, struct mem *mem,
 
 static bool is_due_again(const struct value *reply, uint64_t began_ms)
 {
-    if ((reply != NULL && !is_transient_error(reply)) ||
-        clock_ms() - began_ms > TRY_FOR_MS)
+    if ((reply != NULL && !is_transient_error(reply)) || clock_ms() - began_ms > TRY_FOR_MS)
         return false;
     sleep_ms(PAUSE_MS);
     return true;
@@ -70,8 +68,7 @@ bool libraries_dump(struct link *l, struct buf *dump)
 
     if (reply == NULL) return false;
     if (reply->kind != VALUE_BULK) return is_code(reply, "ERR unknown");
-    if (reply->text.len > EMPTY_DUMP_BYTES)
-        buf_put(dump, reply->text.at, reply->text.len);
+    if (reply->text.len > EMPTY_DUMP_BYTES) buf_put(dump, reply->text.at, reply->text.len);
     return true;
 }
 
@@ -79,8 +76,7 @@ bool libraries_dump(struct link *l, struct buf *dump)
  * attempt with an unknown result may have succeeded. */
 bool libraries_restore(struct link *l, const struct buf *dump, bool replace)
 {
-    const struct bytes words[] = {BYTES_OF("FUNCTION"), BYTES_OF("RESTORE"),
-                                  buf_bytes(dump),
+    const struct bytes words[] = {BYTES_OF("FUNCTION"), BYTES_OF("RESTORE"), buf_bytes(dump),
                                   bytes_of_str(replace ? "REPLACE" : "APPEND")};
     const uint64_t began_ms = clock_ms();
     const struct value *reply;
@@ -118,8 +114,7 @@ bool user_list_restore(struct link *l, const struct buf *dump, bool replace)
     for (uint32_t i = 1; i <= kept->n; i++)
         problem("warning: the user '%.*s' differs from the backup and was kept; %s",
                 (int)kept[i].text.len, (const char *)kept[i].text.at,
-                replace
-                    ? "a restore never lets clients in without a password as that user"
-                    : "--overwrite replaces existing users");
+                replace ? "a restore never lets clients in without a password as that user"
+                        : "--overwrite replaces existing users");
     return true;
 }

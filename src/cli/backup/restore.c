@@ -72,7 +72,7 @@ static const char help[] =
 struct options {
     struct target target;
     const char *dir;
-    struct words keyspaces; /* The --keyspace names. Empty means all keyspaces. */
+    struct words keyspaces;          /* The --keyspace names. Empty means all keyspaces. */
     const char *new_name, *work_dir; /* --as and --work-dir, or NULL. */
     int64_t time_ms;                 /* --to, or 0. */
     bool resume, overwrite, yes, json, without_users, without_regions;
@@ -110,21 +110,18 @@ static bool is_wanted(const struct run *r, uint32_t keyspace)
     const struct options *w = r->opts;
 
     if (w->new_name != NULL) return keyspace == r->renamed;
-    return w->keyspaces.n == 0 ||
-           words_have(&w->keyspaces, r->manifest.keyspaces[keyspace].name);
+    return w->keyspaces.n == 0 || words_have(&w->keyspaces, r->manifest.keyspaces[keyspace].name);
 }
 
 /* Returns the index of the backed-up keyspace `k` in `now`, which lists the target
  * cluster's keyspaces. Returns now->n_keyspaces if the cluster has no keyspace of that
  * name. */
-static uint32_t place_in(const struct manifest *now,
-                         const struct manifest_keyspace_entry *k)
+static uint32_t place_in(const struct manifest *now, const struct manifest_keyspace_entry *k)
 {
     return manifest_keyspace(now, bytes_of_str(k->name));
 }
 
-static uint64_t keys_in(const struct manifest *now,
-                        const struct manifest_keyspace_entry *k)
+static uint64_t keys_in(const struct manifest *now, const struct manifest_keyspace_entry *k)
 {
     const uint32_t at = place_in(now, k);
     uint64_t keys = 0;
@@ -141,8 +138,7 @@ static bool has_keyspaces(const struct run *r)
     for (int i = 0; i < r->opts->keyspaces.n; i++) {
         const struct bytes name = bytes_of_str(r->opts->keyspaces.all[i]);
         if (manifest_keyspace(&r->manifest, name) < r->manifest.n_keyspaces) continue;
-        problem("backup %s has no keyspace '%s'", r->opts->dir,
-                r->opts->keyspaces.all[i]);
+        problem("backup %s has no keyspace '%s'", r->opts->dir, r->opts->keyspaces.all[i]);
         return false;
     }
     return true;
@@ -175,8 +171,7 @@ static bool may_begin(struct run *r)
     for (uint32_t i = 0; i < r->manifest.n_keyspaces; i++) {
         const struct manifest_keyspace_entry *k = &r->manifest.keyspaces[i];
         const uint64_t keys = keys_in(&r->before, k);
-        if (!is_wanted(r, i) || keys == 0 || r->opts->resume || r->opts->overwrite)
-            continue;
+        if (!is_wanted(r, i) || keys == 0 || r->opts->resume || r->opts->overwrite) continue;
         problem("keyspace %s already holds %llu keys; use --continue to resume an "
                 "interrupted restore, or --overwrite to replace keys with the same name",
                 k->name, (unsigned long long)keys);
@@ -208,28 +203,24 @@ static unsigned database_of(const struct run *r, const struct manifest_keyspace_
 {
     const uint32_t at = manifest_keyspace(&r->before, BYTES_OF("default"));
 
-    if (manifest_has_prefix(k) && at < r->before.n_keyspaces)
-        k = &r->before.keyspaces[at];
+    if (manifest_has_prefix(k) && at < r->before.n_keyspaces) k = &r->before.keyspaces[at];
     return number_of(k->policy, "DATABASE");
 }
 
 /* Returns whether the keys of `k` can be restored into their original database, where
  * clients expect them. Otherwise prints the clash with an existing keyspace. */
-static bool gets_its_database(const struct run *r,
-                              const struct manifest_keyspace_entry *k)
+static bool gets_its_database(const struct run *r, const struct manifest_keyspace_entry *k)
 {
     for (uint32_t i = 0; i < r->before.n_keyspaces; i++) {
         const struct manifest_keyspace_entry *there = &r->before.keyspaces[i];
         const bool same = database_of(r, k) == database_of(r, there) &&
                           manifest_has_prefix(k) == manifest_has_prefix(there);
-        if (strcmp(k->name, there->name) == 0 ? same : !same || manifest_has_prefix(k))
-            continue;
-        problem(
-            "keyspace %s is %sdatabase %u in the backup, but %s is %sdatabase %u in this "
-            "cluster; resolve the mismatch with SWAPDB or `sennit keyspace drop`",
-            k->name, manifest_has_prefix(k) ? "a prefix in " : "", database_of(r, k),
-            there->name, manifest_has_prefix(there) ? "a prefix in " : "",
-            database_of(r, there));
+        if (strcmp(k->name, there->name) == 0 ? same : !same || manifest_has_prefix(k)) continue;
+        problem("keyspace %s is %sdatabase %u in the backup, but %s is %sdatabase %u in this "
+                "cluster; resolve the mismatch with SWAPDB or `sennit keyspace drop`",
+                k->name, manifest_has_prefix(k) ? "a prefix in " : "", database_of(r, k),
+                there->name, manifest_has_prefix(there) ? "a prefix in " : "",
+                database_of(r, there));
         return false;
     }
     return true;
@@ -237,8 +228,7 @@ static bool gets_its_database(const struct run *r,
 
 /* Returns the policy that keyspace `k` will have after the restore. An existing keyspace
  * keeps its own policy, except for `default`. */
-static const char *policy_in_force(const struct run *r,
-                                   const struct manifest_keyspace_entry *k)
+static const char *policy_in_force(const struct run *r, const struct manifest_keyspace_entry *k)
 {
     const uint32_t at = place_in(&r->before, k);
 
@@ -292,8 +282,7 @@ static bool gets_its_regions(const struct run *r, const struct manifest_keyspace
     static const char option[] = " REGIONS ";
     const char *at = strstr(k->policy, option);
 
-    if (at == NULL || r->opts->without_regions || policy_in_force(r, k) != k->policy)
-        return true;
+    if (at == NULL || r->opts->without_regions || policy_in_force(r, k) != k->policy) return true;
     for (at += sizeof option - 1;; at++) {
         const int len = (int)strcspn(at, ":, ");
         if (!has_region(servers, (struct bytes){(const uint8_t *)at, (size_t)len})) {
@@ -376,8 +365,7 @@ static bool check_shard(struct run *r, const struct manifest_shard *shard)
         if (!good || end) break;
         const bool is_key = record.kind == BACKUP_KEY;
         if (is_key)
-            good = keeps_its_keyspace(r, &r->manifest.keyspaces[shard->keyspace],
-                                      record.key);
+            good = keeps_its_keyspace(r, &r->manifest.keyspaces[shard->keyspace], record.key);
         progress_add(&r->progress, is_key, source.at.offset - told);
         told = source.at.offset;
     }
@@ -416,9 +404,8 @@ static bool is_omitted(const struct run *r, const struct manifest_keyspace_entry
 
 /* Builds the arguments of KEYSPACE CREATE or ALTER, and returns their number. Splits
  * `policy`, a copy of k->policy, in place. */
-static int keyspace_words(struct run *r, const char *verb,
-                          const struct manifest_keyspace_entry *k, char *policy,
-                          const char *args[LINK_WORDS_MAX])
+static int keyspace_words(struct run *r, const char *verb, const struct manifest_keyspace_entry *k,
+                          char *policy, const char *args[LINK_WORDS_MAX])
 {
     char *rest = NULL;
     int n = 3;
@@ -489,8 +476,8 @@ static bool make_keyspace(struct run *r, const struct manifest_keyspace_entry *k
     /* An existing keyspace normally keeps its policy, because the user created it on
      * purpose. But `default` exists in every cluster, so it gets the backup's policy. */
     if (strcmp(k->name, "default") == 0) return keyspace_command(r, "ALTER", k);
-    fprintf(stderr, "sennit: keyspace %s already exists and keeps its policy: %s\n",
-            k->name, r->before.keyspaces[at].policy);
+    fprintf(stderr, "sennit: keyspace %s already exists and keeps its policy: %s\n", k->name,
+            r->before.keyspaces[at].policy);
     return true;
 }
 
@@ -511,12 +498,10 @@ static bool each_shard(struct run *r, const char *what,
     uint64_t size = 0;
 
     for (uint32_t i = 0; i < r->manifest.n_shards; i++)
-        if (is_wanted(r, r->manifest.shards[i].keyspace))
-            size += r->manifest.shards[i].size;
+        if (is_wanted(r, r->manifest.shards[i].keyspace)) size += r->manifest.shards[i].size;
     r->progress = progress_begin(what, 0, size);
     for (uint32_t i = 0; i < r->manifest.n_shards; i++)
-        if (is_wanted(r, r->manifest.shards[i].keyspace) &&
-            !visit(r, &r->manifest.shards[i]))
+        if (is_wanted(r, r->manifest.shards[i].keyspace) && !visit(r, &r->manifest.shards[i]))
             return false;
     progress_hide(&r->progress);
     return true;
@@ -617,8 +602,7 @@ static void print_result(const struct run *r, double seconds)
 static bool load_functions(struct run *r)
 {
     if (r->manifest.functions.len == 0 || r->opts->keyspaces.n > 0) return true;
-    if (libraries_restore(&r->link, &r->manifest.functions, r->opts->overwrite))
-        return true;
+    if (libraries_restore(&r->link, &r->manifest.functions, r->opts->overwrite)) return true;
     problem("cannot restore the function libraries: %s; --overwrite replaces libraries "
             "with the same name, and --keyspace skips all libraries",
             r->link.error);
@@ -627,8 +611,7 @@ static bool load_functions(struct run *r)
 
 static bool wants_users(const struct run *r)
 {
-    return r->manifest.users.len > 0 && r->opts->keyspaces.n == 0 &&
-           !r->opts->without_users;
+    return r->manifest.users.len > 0 && r->opts->keyspaces.n == 0 && !r->opts->without_users;
 }
 
 /* Checks that the last step can succeed, before the restore changes anything. */
@@ -645,8 +628,7 @@ static bool may_load_users(struct run *r)
 static bool load_users(struct run *r)
 {
     progress_hide(&r->progress);
-    if (!wants_users(r) ||
-        user_list_restore(&r->link, &r->manifest.users, r->opts->overwrite))
+    if (!wants_users(r) || user_list_restore(&r->link, &r->manifest.users, r->opts->overwrite))
         return true;
     problem("cannot restore the users: %s", r->link.error);
     return false;
@@ -681,10 +663,9 @@ static bool is_confirmed(struct run *r)
     has_warned |= wants_users(r) &&
                   restore_warn_of_users(&r->link, &r->manifest.users, w->overwrite);
     if (!w->overwrite) return warnings_confirm(has_warned, w->yes);
-    return confirm(w->yes,
-                   "This replaces existing %s with the %s of the same name in %s.",
-                   wants_users(r) ? "keys and users" : "keys",
-                   wants_users(r) ? "ones" : "keys", w->dir);
+    return confirm(w->yes, "This replaces existing %s with the %s of the same name in %s.",
+                   wants_users(r) ? "keys and users" : "keys", wants_users(r) ? "ones" : "keys",
+                   w->dir);
 }
 
 static bool load_all(struct run *r)
@@ -715,11 +696,10 @@ static void print_times(const struct run *r)
     timestamp_text(r->extract.base_time_ms, time);
     for (uint32_t i = r->extract.first_of_base; i < m->n_keyspaces; i++) {
         const struct bytes mode = manifest_option(m->keyspaces[i].policy, "MODE");
-        fprintf(
-            stderr,
-            "sennit: keyspace %s is MODE %.*s, and is restored as of the full backup at "
-            "%s\n",
-            m->keyspaces[i].name, (int)mode.len, (const char *)mode.at, time);
+        fprintf(stderr,
+                "sennit: keyspace %s is MODE %.*s, and is restored as of the full backup at "
+                "%s\n",
+                m->keyspaces[i].name, (int)mode.len, (const char *)mode.at, time);
     }
     if (has_functions || wants_users(r))
         fprintf(stderr, "sennit: %s are restored as of the full backup at %s\n",
@@ -736,8 +716,7 @@ static bool open_backup(struct run *r)
 
     r->is_continuous = archive_dir_exists(w->dir);
     if (r->is_continuous) {
-        if (!extract_plan(&r->extract, &r->mem, w->dir, w->time_ms, &w->keyspaces,
-                          &r->manifest))
+        if (!extract_plan(&r->extract, &r->mem, w->dir, w->time_ms, &w->keyspaces, &r->manifest))
             return fail(r, "nothing was restored");
         print_times(r);
     } else if (!backup_dir_open(&r->dir, &r->mem, w->dir, &r->manifest)) {
@@ -754,8 +733,7 @@ static bool open_backup(struct run *r)
 /* Makes the shard files readable, and verifies them. */
 static bool prepare_shards(struct run *r)
 {
-    if (r->is_continuous &&
-        !extract_run(&r->extract, r->opts->work_dir, &r->manifest, &r->dir))
+    if (r->is_continuous && !extract_run(&r->extract, r->opts->work_dir, &r->manifest, &r->dir))
         return false;
     r->dir.new_prefix = r->opts->new_name;
     r->dir.has_old_prefix = r->had_prefix;
@@ -787,10 +765,9 @@ static int restore(struct run *r)
     print_result(r, (double)(clock_ms() - began_ms) / 1000);
     const uint64_t conflicts = sum_of(r).conflicts;
     if (conflicts == 0) return 0;
-    return problem(
-        "%llu keys were not restored: they already exist with a different value or TTL, "
-        "or have too many sibling values; --overwrite replaces existing keys",
-        (unsigned long long)conflicts);
+    return problem("%llu keys were not restored: they already exist with a different value or TTL, "
+                   "or have too many sibling values; --overwrite replaces existing keys",
+                   (unsigned long long)conflicts);
 }
 
 /* ---- the command line ---- */
@@ -798,41 +775,35 @@ static int restore(struct run *r)
 static int check_new_name(const struct options *w)
 {
     if (w->new_name == NULL) return 0;
-    if (w->keyspaces.n != 1)
-        return usage_error("restore: --as needs exactly one --keyspace");
-    if (!manifest_is_name(bytes_of_str(w->new_name)) ||
-        strcmp(w->new_name, "default") == 0)
-        return usage_error(
-            "restore: invalid --as '%s': expected the name of a keyspace other "
-            "than default",
-            w->new_name);
+    if (w->keyspaces.n != 1) return usage_error("restore: --as needs exactly one --keyspace");
+    if (!manifest_is_name(bytes_of_str(w->new_name)) || strcmp(w->new_name, "default") == 0)
+        return usage_error("restore: invalid --as '%s': expected the name of a keyspace other "
+                           "than default",
+                           w->new_name);
     return 0;
 }
 
 static int read_options(struct options *w, int n, const char *const *args)
 {
     const char *time = NULL;
-    const struct option options[] = {
-        {"--to", .value = &time, .wants = "a time"},
-        {"--as", .value = &w->new_name, .wants = "a name"},
-        {"--work-dir", .value = &w->work_dir, .wants = "a directory"},
-        {"--continue", .set = &w->resume},
-        {"--overwrite", .set = &w->overwrite},
-        {"--keyspace", .values = &w->keyspaces, .wants = "a name"},
-        {"--yes", .set = &w->yes},
-        {"--no-users", .set = &w->without_users},
-        {"--no-regions", .set = &w->without_regions},
-        {"--json", .set = &w->json}};
+    const struct option options[] = {{"--to", .value = &time, .wants = "a time"},
+                                     {"--as", .value = &w->new_name, .wants = "a name"},
+                                     {"--work-dir", .value = &w->work_dir, .wants = "a directory"},
+                                     {"--continue", .set = &w->resume},
+                                     {"--overwrite", .set = &w->overwrite},
+                                     {"--keyspace", .values = &w->keyspaces, .wants = "a name"},
+                                     {"--yes", .set = &w->yes},
+                                     {"--no-users", .set = &w->without_users},
+                                     {"--no-regions", .set = &w->without_regions},
+                                     {"--json", .set = &w->json}};
     const struct grammar grammar = {"restore", options, sizeof options / sizeof *options,
                                     &w->target};
     struct words words;
 
     const int wrong = read_words(&grammar, n, args, &words);
     if (wrong != 0) return wrong;
-    if (words.n == 0)
-        return usage_error("restore: missing directory; see `sennit restore --help`");
-    if (words.n > 1)
-        return usage_error("restore: too many arguments: expected one directory");
+    if (words.n == 0) return usage_error("restore: missing directory; see `sennit restore --help`");
+    if (words.n > 1) return usage_error("restore: too many arguments: expected one directory");
     if (w->resume && w->overwrite)
         return usage_error("restore: --continue keeps existing keys and --overwrite "
                            "replaces them; use only one");

@@ -15,8 +15,7 @@
 /* Returns a policy that has only the REGIONS of the manifest's policy `text`. */
 static struct policy regions_of(struct mem *mem, const char *text)
 {
-    struct policy p = policy_default(
-        MODE_MULTI); /* This mode allows the most replicas. */
+    struct policy p = policy_default(MODE_MULTI); /* This mode allows the most replicas. */
     struct buf why = buf_new(mem);
 
     if (!regions_parse(&p, manifest_option(text, "REGIONS"), &why)) p.n_regions = 0;
@@ -27,44 +26,36 @@ static struct policy regions_of(struct mem *mem, const char *text)
 static bool warn_of_regions(struct mem *mem, const struct manifest_keyspace_entry *k,
                             const char *policy)
 {
-    const struct policy saved = regions_of(mem, k->policy),
-                        existing = regions_of(mem, policy);
+    const struct policy saved = regions_of(mem, k->policy), existing = regions_of(mem, policy);
     const struct bytes regions = manifest_option(k->policy, "REGIONS");
 
     if (!regions_are_widened(&saved, &existing)) return false;
-    problem(
-        "warning: keyspace %s has REGIONS %.*s in the backup, but the existing keyspace "
-        "can store the keys in other regions",
-        k->name, (int)regions.len, (const char *)regions.at);
+    problem("warning: keyspace %s has REGIONS %.*s in the backup, but the existing keyspace "
+            "can store the keys in other regions",
+            k->name, (int)regions.len, (const char *)regions.at);
     return true;
 }
 
-static bool warn_of_limit(const struct manifest *backup, uint32_t keyspace,
-                          const char *policy)
+static bool warn_of_limit(const struct manifest *backup, uint32_t keyspace, const char *policy)
 {
     uint64_t bytes = 0, limit;
 
     for (uint32_t i = 0; i < backup->n_shards; i++)
         if (backup->shards[i].keyspace == keyspace)
-            bytes += backup->shards[i].bytes +
-                     backup->shards[i].keys * data_size_of_key(0, 0);
-    if (!parse_size(manifest_option(policy, "MAXMEMORY"), &limit) || limit == 0 ||
-        bytes <= limit)
+            bytes += backup->shards[i].bytes + backup->shards[i].keys * data_size_of_key(0, 0);
+    if (!parse_size(manifest_option(policy, "MAXMEMORY"), &limit) || limit == 0 || bytes <= limit)
         return false;
-    problem(
-        "warning: keyspace %s has MAXMEMORY %llu, but the backup's keys need about %llu "
-        "bytes, so keys will be evicted or refused",
-        backup->keyspaces[keyspace].name, (unsigned long long)limit,
-        (unsigned long long)bytes);
+    problem("warning: keyspace %s has MAXMEMORY %llu, but the backup's keys need about %llu "
+            "bytes, so keys will be evicted or refused",
+            backup->keyspaces[keyspace].name, (unsigned long long)limit, (unsigned long long)bytes);
     return true;
 }
 
-bool restore_warn_of_options(const struct manifest *backup, uint32_t keyspace,
-                             const char *policy, bool ignores_regions)
+bool restore_warn_of_options(const struct manifest *backup, uint32_t keyspace, const char *policy,
+                             bool ignores_regions)
 {
     const bool leaves_regions = !ignores_regions &&
-                                warn_of_regions(backup->mem, &backup->keyspaces[keyspace],
-                                                policy);
+                                warn_of_regions(backup->mem, &backup->keyspaces[keyspace], policy);
 
     return warn_of_limit(backup, keyspace, policy) || leaves_regions;
 }
@@ -76,8 +67,7 @@ static struct bytes find_user(const struct buf *dump, const char *name)
 {
     struct meta_user user;
 
-    for (struct cursor in = meta_users_open(buf_bytes(dump));
-         meta_users_next(&in, &user);)
+    for (struct cursor in = meta_users_open(buf_bytes(dump)); meta_users_next(&in, &user);)
         if (bytes_equal(user.name, bytes_of_str(name))) return user.encoded;
     return BYTES_OF("");
 }
@@ -87,9 +77,8 @@ static bool is_default_open(struct link *l)
 {
     static const char *const args[] = {"ACL", "GETUSER", "default"};
     const struct value *user = l->open ? link_ask(l, 3, args) : NULL;
-    const struct value *flags = user != NULL && user->kind == VALUE_ARRAY
-                                    ? value_of(user, "flags")
-                                    : NULL;
+    const struct value *flags = user != NULL && user->kind == VALUE_ARRAY ? value_of(user, "flags")
+                                                                          : NULL;
 
     if (flags == NULL) return l->target.credentials->password.len == 0;
     for (uint32_t i = 0; i < flags->n; i++)
@@ -99,8 +88,7 @@ static bool is_default_open(struct link *l)
 
 /* Warns if the backup's user `name` differs from the existing one. The caller knows that
  * the restore replaces that user. */
-static bool warn_of_user(const struct buf *users, const struct buf *existing,
-                         const char *name)
+static bool warn_of_user(const struct buf *users, const struct buf *existing, const char *name)
 {
     const struct bytes encoded = find_user(users, name);
 
@@ -111,10 +99,9 @@ static bool warn_of_user(const struct buf *users, const struct buf *existing,
     const bool is_kept = user->enabled && user->nopass && strcmp(name, "default") == 0 &&
                          find_user(existing, name).len > 0;
     if (!is_kept)
-        problem(
-            "warning: the restore %s the user '%s' as in the backup, which can lock out "
-            "its clients; --no-users restores only the data",
-            user->enabled ? "sets the passwords and permissions of" : "disables", name);
+        problem("warning: the restore %s the user '%s' as in the backup, which can lock out "
+                "its clients; --no-users restores only the data",
+                user->enabled ? "sets the passwords and permissions of" : "disables", name);
     acl_user_free(user);
     return !is_kept;
 }

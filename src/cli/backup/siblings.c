@@ -78,8 +78,7 @@ static enum try_result siblings_refused(struct load *l, const struct value *repl
 
     if (!is_code(reply, "ERR")) return load_refused(l, reply, b->key);
     progress_hide(l->progress);
-    fprintf(stderr,
-            "sennit: key '%s': not all of its %llu sibling values were restored: %.*s\n",
+    fprintf(stderr, "sennit: key '%s': not all of its %llu sibling values were restored: %.*s\n",
             load_key_text(b->key, text), (unsigned long long)b->n, (int)reply->text.len,
             (const char *)reply->text.at);
     l->tally->conflicts++;
@@ -89,8 +88,7 @@ static enum try_result siblings_refused(struct load *l, const struct value *repl
 /* Writes a key's concurrent values (siblings) from index `first` onwards, then sets the
  * TTL. The original order is kept, so that the value that was the latest in the backup is
  * the latest again. */
-static enum try_result siblings_add(struct load *l, const struct siblings *b,
-                                    uint64_t first)
+static enum try_result siblings_add(struct load *l, const struct siblings *b, uint64_t first)
 {
     struct reply out = load_commands(l);
     const struct value *reply;

@@ -87,8 +87,8 @@ static void put_greeting(const struct client *client, struct buf *out)
 /* Checks that a server is reachable and accepts the password, so that a failure is
  * reported once instead of for every connection. Stores the resolved address in *out for
  * the workers. Returns an exit code. */
-static int find_place(const struct endpoint *server,
-                      const struct credentials *credentials, struct place *out)
+static int find_place(const struct endpoint *server, const struct credentials *credentials,
+                      struct place *out)
 {
     static const char *const ping[] = {"PING"};
     const struct target target = {*server, credentials};
@@ -104,15 +104,13 @@ static int find_place(const struct endpoint *server,
         snprintf(out->tls_name, sizeof out->tls_name, "%s", client.transport.name);
     }
     out->len = sizeof out->address;
-    if (getpeername(client.transport.fd, (struct sockaddr *)&out->address, &out->len) !=
-        0)
+    if (getpeername(client.transport.fd, (struct sockaddr *)&out->address, &out->len) != 0)
         out->len = 0;
     /* A user who has logged in needs no permission for PING. */
     if (!client.is_logged_in && !client_call(&client, 1, ping, &reply))
         code = problem("%s", client.error);
     else if (out->len == 0)
-        code = problem("%s: the connection was lost immediately after it was opened",
-                       out->name);
+        code = problem("%s: the connection was lost immediately after it was opened", out->name);
     else if (!client.is_logged_in && reply->kind == VALUE_ERROR)
         code = print_error_reply(reply);
     if (server->port == 0) {
@@ -143,8 +141,7 @@ static int prepare(struct bench *b)
  * should run as an application's user. */
 static int ask_policy(const struct plan *p, struct measurement *m)
 {
-    const char *const args[] = {"KEYSPACE", "INFO",
-                                m->keyspace != NULL ? m->keyspace : "default"};
+    const char *const args[] = {"KEYSPACE", "INFO", m->keyspace != NULL ? m->keyspace : "default"};
     const struct target target = {p->servers[0], p->credentials};
     const struct value *reply;
     struct client client;
@@ -156,8 +153,7 @@ static int ask_policy(const struct plan *p, struct measurement *m)
     } else if (reply->kind == VALUE_ARRAY) {
         client_take(&client, &m->policy);
         m->keyspace = args[2];
-    } else if (reply->kind == VALUE_ERROR && !is_code(reply, "ERR") &&
-               !is_code(reply, "NOPERM")) {
+    } else if (reply->kind == VALUE_ERROR && !is_code(reply, "ERR") && !is_code(reply, "NOPERM")) {
         code = print_error_reply(reply);
     }
     client_close(&client);
@@ -173,8 +169,8 @@ struct sample {
 };
 
 /* Prints the rate and latency since the sample `before`, then updates that sample. */
-static void print_progress(const struct bench *b, const char *what,
-                           const struct task *task, struct sample *before)
+static void print_progress(const struct bench *b, const char *what, const struct task *task,
+                           struct sample *before)
 {
     static struct sample now;
     static struct histogram last;
@@ -189,13 +185,12 @@ static void print_progress(const struct bench *b, const char *what,
     }
     last = now.latency;
     histogram_subtract(&last, &before->latency);
-    fprintf(stderr, "\r%s  %3llu s  %9s  p50 %.3f ms  p99 %.3f ms", what,
-            (unsigned long long)((now.at_ns - task->begin_ns) / second_ns),
-            rate_text((double)histogram_count(&last) * 1e9 /
-                          (double)(now.at_ns - before->at_ns),
-                      rate),
-            (double)histogram_quantile(&last, 0.5) / 1e6,
-            (double)histogram_quantile(&last, 0.99) / 1e6);
+    fprintf(
+        stderr, "\r%s  %3llu s  %9s  p50 %.3f ms  p99 %.3f ms", what,
+        (unsigned long long)((now.at_ns - task->begin_ns) / second_ns),
+        rate_text((double)histogram_count(&last) * 1e9 / (double)(now.at_ns - before->at_ns), rate),
+        (double)histogram_quantile(&last, 0.5) / 1e6,
+        (double)histogram_quantile(&last, 0.99) / 1e6);
     if (errors > 0) fprintf(stderr, "  %llu errors", (unsigned long long)errors);
     fputs("\033[K", stderr);
     *before = now;
@@ -230,8 +225,7 @@ static void hold_signals(sigset_t *signals)
     sigprocmask(SIG_BLOCK, signals, NULL);
 }
 
-static void run_task(struct bench *b, const char *what, struct task *task,
-                     struct outcome *out)
+static void run_task(struct bench *b, const char *what, struct task *task, struct outcome *out)
 {
     const uint32_t n = b->plan->threads;
 
@@ -272,8 +266,7 @@ static void measure(struct bench *b, struct measurement *m)
     const struct plan *p = b->plan;
     struct traffic traffic = p->traffic;
 
-    if (p->n_keyspaces > 0)
-        snprintf(traffic.prefix, sizeof traffic.prefix, "%s:", m->keyspace);
+    if (p->n_keyspaces > 0) snprintf(traffic.prefix, sizeof traffic.prefix, "%s:", m->keyspace);
     if (p->fill) fill(b, m, &traffic);
     if (p->warmup_ns > 0 && !b->was_stopped) {
         struct task warmup = {.traffic = traffic,
@@ -314,10 +307,9 @@ static void begin_workers(struct bench *b)
     b->workers = calloc(p->threads, sizeof(struct worker *));
     check(b->workers != NULL);
     for (uint32_t i = 0; i < p->threads; i++) {
-        const uint32_t first = p->clients * i / p->threads,
-                       end = p->clients * (i + 1) / p->threads;
-        b->workers[i] = worker_begin((struct share){first, end - first, p->clients},
-                                     b->places, p->n_servers);
+        const uint32_t first = p->clients * i / p->threads, end = p->clients * (i + 1) / p->threads;
+        b->workers[i] = worker_begin((struct share){first, end - first, p->clients}, b->places,
+                                     p->n_servers);
     }
 }
 
@@ -337,8 +329,7 @@ static int run_all(struct bench *b, uint32_t n)
     }
     if (b->n_done > 0) (p->json ? report_json : report_text)(p, b->all, b->n_done);
     for (uint32_t i = 0; i < b->n_done; i++)
-        if (atomic_load(&b->all[i].load.errors) + atomic_load(&b->all[i].fill.errors) > 0)
-            code = 1;
+        if (atomic_load(&b->all[i].load.errors) + atomic_load(&b->all[i].fill.errors) > 0) code = 1;
     return code;
 }
 

@@ -13,8 +13,7 @@ static void copy_text(char *out, size_t room, struct bytes text)
 static struct fault *fault_of(struct faults *f, struct bytes text)
 {
     const uint8_t *space = memchr(text.at, ' ', text.len);
-    const struct bytes word = {text.at,
-                               space != NULL ? (size_t)(space - text.at) : text.len};
+    const struct bytes word = {text.at, space != NULL ? (size_t)(space - text.at) : text.len};
     char code[FAULT_CODE_MAX];
 
     copy_text(code, sizeof code, word);

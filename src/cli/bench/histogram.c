@@ -49,8 +49,7 @@ void histogram_merge(struct histogram *into, const struct histogram *from)
     for (uint32_t i = 0; i < HISTOGRAM_PARTS; i++)
         store_relaxed(&into->parts[i],
                       load_relaxed(&into->parts[i]) + load_relaxed(&from->parts[i]));
-    store_relaxed(&into->sum_ns,
-                  load_relaxed(&into->sum_ns) + load_relaxed(&from->sum_ns));
+    store_relaxed(&into->sum_ns, load_relaxed(&into->sum_ns) + load_relaxed(&from->sum_ns));
     if (load_relaxed(&from->max_ns) > load_relaxed(&into->max_ns))
         store_relaxed(&into->max_ns, load_relaxed(&from->max_ns));
 }
@@ -60,8 +59,7 @@ void histogram_subtract(struct histogram *from, const struct histogram *earlier)
     for (uint32_t i = 0; i < HISTOGRAM_PARTS; i++)
         store_relaxed(&from->parts[i],
                       load_relaxed(&from->parts[i]) - load_relaxed(&earlier->parts[i]));
-    store_relaxed(&from->sum_ns,
-                  load_relaxed(&from->sum_ns) - load_relaxed(&earlier->sum_ns));
+    store_relaxed(&from->sum_ns, load_relaxed(&from->sum_ns) - load_relaxed(&earlier->sum_ns));
 }
 
 uint64_t histogram_count(const struct histogram *h)

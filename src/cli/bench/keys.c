@@ -28,8 +28,7 @@ bool distribution_parse(struct bytes text, struct distribution *out)
         return true;
     }
     const struct bytes theta = {text.at + zipf.len + 1, text.len - zipf.len - 1};
-    if (text.at[zipf.len] != ':' || theta.len == 0 || theta.len >= sizeof number)
-        return false;
+    if (text.at[zipf.len] != ':' || theta.len == 0 || theta.len >= sizeof number) return false;
     memcpy(number, theta.at, theta.len);
     number[theta.len] = 0;
     const double v = strtod(number, &end);
@@ -38,8 +37,7 @@ bool distribution_parse(struct bytes text, struct distribution *out)
     return true;
 }
 
-const char *distribution_text(const struct distribution *d,
-                              char text[DISTRIBUTION_TEXT_MAX])
+const char *distribution_text(const struct distribution *d, char text[DISTRIBUTION_TEXT_MAX])
 {
     if (d->order == KEYS_ZIPF)
         snprintf(text, DISTRIBUTION_TEXT_MAX, "zipf:%g", d->theta);

@@ -24,8 +24,7 @@ enum { DISTRIBUTION_THETA_MAX = 10, DISTRIBUTION_TEXT_MAX = 24 };
  * invalid. */
 MUST_USE bool distribution_parse(struct bytes text, struct distribution *out);
 /* Formats a distribution as distribution_parse() accepts it, and returns `text`. */
-const char *distribution_text(const struct distribution *d,
-                              char text[DISTRIBUTION_TEXT_MAX]);
+const char *distribution_text(const struct distribution *d, char text[DISTRIBUTION_TEXT_MAX]);
 
 struct keys {
     struct distribution how;

@@ -65,8 +65,8 @@ static const uint64_t rate_max = 100000000, requests_max = UINT64_C(1) << 53,
 
 /* The unparsed text of each option that takes a value. */
 struct raw_options {
-    const char *mix, *commands, *keys, *distribution, *value, *clients, *threads,
-        *pipeline, *rate, *seconds, *requests, *warmup, *color;
+    const char *mix, *commands, *keys, *distribution, *value, *clients, *threads, *pipeline, *rate,
+        *seconds, *requests, *warmup, *color;
     struct words keyspaces, servers;
 };
 
@@ -97,8 +97,7 @@ static int read_time(const char *name, const char *text, uint64_t *out_ns)
 {
     if (text == NULL) return 0;
     if (parse_duration(bytes_of_str(text), out_ns) && *out_ns <= length_max_ns) return 0;
-    return usage_error("bench: %s must be a time such as 10, 500ms or 2m, not '%s'", name,
-                       text);
+    return usage_error("bench: %s must be a time such as 10, 500ms or 2m, not '%s'", name, text);
 }
 
 static int read_value(const char *text, struct traffic *t)
@@ -107,9 +106,8 @@ static int read_value(const char *text, struct traffic *t)
     const struct bytes all = bytes_of_str(text);
     const uint8_t *dash = memchr(all.at, '-', all.len);
     const size_t min_len = dash != NULL ? (size_t)(dash - all.at) : all.len;
-    const struct bytes max_text = dash != NULL
-                                      ? (struct bytes){dash + 1, all.len - min_len - 1}
-                                      : all;
+    const struct bytes max_text = dash != NULL ? (struct bytes){dash + 1, all.len - min_len - 1}
+                                               : all;
     int64_t min, max;
 
     if (!parse_i64((struct bytes){all.at, min_len}, &min) || !parse_i64(max_text, &max) ||
@@ -170,8 +168,7 @@ static int read_traffic(struct traffic *t, const struct raw_options *w)
         return usage_error("bench: use --mix or --commands, not both");
     if (w->commands != NULL && commands_count(w->commands) == 0)
         return usage_error(
-            "bench: --commands must be non-empty commands separated by ';', not '%s'",
-            w->commands);
+            "bench: --commands must be non-empty commands separated by ';', not '%s'", w->commands);
     if (!mix_parse(bytes_of_str(w->mix != NULL ? w->mix : "set"), &t->mix))
         return usage_error("bench: --mix must list operations from %s, each at most "
                            "once, such as get=95,set=5, not '%s'",
@@ -190,11 +187,9 @@ static int read_load(struct plan *p, const struct raw_options *w)
     int wrong = read_count("--clients", w->clients, PLAN_CLIENTS_MAX, &p->clients);
 
     if (wrong == 0) wrong = read_count("--threads", w->threads, THREADS_MAX, &p->threads);
-    if (wrong == 0)
-        wrong = read_count("--pipeline", w->pipeline, PIPELINE_MAX, &p->pipeline);
+    if (wrong == 0) wrong = read_count("--pipeline", w->pipeline, PIPELINE_MAX, &p->pipeline);
     if (wrong == 0) wrong = read_number("--rate", w->rate, rate_max, &p->rate);
-    if (wrong == 0)
-        wrong = read_number("--requests", w->requests, requests_max, &p->requests);
+    if (wrong == 0) wrong = read_number("--requests", w->requests, requests_max, &p->requests);
     if (wrong == 0) wrong = read_time("--seconds", w->seconds, &p->length_ns);
     if (wrong == 0) wrong = read_time("--warmup", w->warmup, &p->warmup_ns);
     return wrong;
@@ -208,13 +203,11 @@ static int check_together(struct plan *p, const struct raw_options *w)
         p->length_ns = 0;
     else if (p->length_ns == 0)
         return usage_error("bench: --seconds must be more than 0");
-    if (p->open_loop && p->rate == 0)
-        return usage_error("bench: --open-loop needs --rate");
+    if (p->open_loop && p->rate == 0) return usage_error("bench: --open-loop needs --rate");
     if (p->open_loop && w->pipeline != NULL)
         return usage_error("bench: --open-loop cannot be combined with --pipeline");
     if (p->threads > p->clients)
-        return usage_error("bench: %u threads need at least as many --clients",
-                           p->threads);
+        return usage_error("bench: %u threads need at least as many --clients", p->threads);
     if (p->histogram && p->json)
         return usage_error("bench: --histogram cannot be combined with --json");
     /* Limit memory use. Bytes that a socket does not accept are buffered, in the worst
@@ -235,8 +228,7 @@ int plan_read(struct plan *p, int n, const char *const *args)
         {"--commands", .value = &w.commands, .wants = "commands, such as 'GET __key__'"},
         {"--keys", .value = &w.keys, .wants = number},
         {"--keyspace", .values = &w.keyspaces, .wants = "a name"},
-        {"--distribution", .value = &w.distribution,
-         .wants = "uniform, zipf or sequential"},
+        {"--distribution", .value = &w.distribution, .wants = "uniform, zipf or sequential"},
         {"--value", .value = &w.value, .wants = number},
         {"--fill", .set = &p->fill},
         {"--clients", .value = &w.clients, .wants = number},
@@ -252,8 +244,7 @@ int plan_read(struct plan *p, int n, const char *const *args)
         {"--color", .value = &w.color, .wants = "auto, always or never"},
         {"--server", .values = &w.servers, .wants = "HOST:PORT"}};
     struct target target = target_default();
-    const struct grammar grammar = {"bench", options, sizeof options / sizeof *options,
-                                    &target};
+    const struct grammar grammar = {"bench", options, sizeof options / sizeof *options, &target};
     struct words words;
 
     *p = (struct plan){.threads = 1,

@@ -18,9 +18,8 @@ static const double busy_share = 0.9;
 
 double outcome_rate(const struct outcome *o)
 {
-    return o->took_ns == 0
-               ? 0
-               : (double)histogram_count(&o->latency) * ns_per_s / (double)o->took_ns;
+    return o->took_ns == 0 ? 0
+                           : (double)histogram_count(&o->latency) * ns_per_s / (double)o->took_ns;
 }
 
 bool outcome_kept_up(const struct outcome *o)
@@ -55,8 +54,7 @@ static uint64_t quantile_ns(const struct outcome *o, uint32_t i)
 /* ---- text output ---- */
 
 enum { POLICY_COLUMNS = 4, COLUMNS = 1 + POLICY_COLUMNS + 3 + QUANTILES };
-static const char *const policy_keys[POLICY_COLUMNS] = {"mode", "ack", "durability",
-                                                        "read"};
+static const char *const policy_keys[POLICY_COLUMNS] = {"mode", "ack", "durability", "read"};
 
 static void put_row(struct grid *g, const struct measurement *m)
 {
@@ -65,11 +63,10 @@ static void put_row(struct grid *g, const struct measurement *m)
 
     grid_putf(g, TONE_PLAIN, "%s", m->keyspace != NULL ? m->keyspace : "");
     for (uint32_t i = 0; i < POLICY_COLUMNS; i++)
-        grid_put(g,
-                 value_text(m->policy.reply == NULL
-                                ? NULL
-                                : value_of(m->policy.reply, policy_keys[i])),
-                 TONE_PLAIN);
+        grid_put(
+            g,
+            value_text(m->policy.reply == NULL ? NULL : value_of(m->policy.reply, policy_keys[i])),
+            TONE_PLAIN);
     grid_putf(g, TONE_PLAIN, "%.0f", outcome_rate(o));
     if (errors > 0)
         grid_putf(g, TONE_BAD, "%llu", (unsigned long long)errors);
@@ -82,14 +79,13 @@ static void put_row(struct grid *g, const struct measurement *m)
 
 static void print_table(const struct plan *p, const struct measurement *all, uint32_t n)
 {
-    struct grid_column columns[COLUMNS] = {
-        {"KEYSPACE", GRID_TEXT},   {"MODE", GRID_TEXT},  {"ACK", GRID_TEXT},
-        {"DURABILITY", GRID_TEXT}, {"READ", GRID_TEXT},  {"PER SECOND", GRID_NUMBER},
-        {"ERRORS", GRID_NUMBER},   {"MEAN", GRID_NUMBER}};
+    struct grid_column columns[COLUMNS] = {{"KEYSPACE", GRID_TEXT}, {"MODE", GRID_TEXT},
+                                           {"ACK", GRID_TEXT},      {"DURABILITY", GRID_TEXT},
+                                           {"READ", GRID_TEXT},     {"PER SECOND", GRID_NUMBER},
+                                           {"ERRORS", GRID_NUMBER}, {"MEAN", GRID_NUMBER}};
 
     for (uint32_t i = 0; i < QUANTILES; i++)
-        columns[COLUMNS - QUANTILES + i] = (struct grid_column){quantiles[i].head,
-                                                                GRID_NUMBER};
+        columns[COLUMNS - QUANTILES + i] = (struct grid_column){quantiles[i].head, GRID_NUMBER};
     struct grid g = grid_new(columns, COLUMNS);
     for (uint32_t i = 0; i < n; i++)
         put_row(&g, &all[i]);
@@ -113,9 +109,8 @@ static void print_head(const struct plan *p)
              "%.200s; %llu keys, %s; values of %llu%s bytes; %u client%s, pipeline %u%s; "
              "latency in ms",
              traffic_text(t, mix), (unsigned long long)t->keys,
-             distribution_text(&t->distribution, distribution),
-             (unsigned long long)t->value_min, most, p->clients,
-             p->clients == 1 ? "" : "s", p->pipeline, rate);
+             distribution_text(&t->distribution, distribution), (unsigned long long)t->value_min,
+             most, p->clients, p->clients == 1 ? "" : "s", p->pipeline, rate);
     print_wrapped(stdout, screen_width(), 0, text);
     fputs("\n\n", stdout);
 }
@@ -175,8 +170,7 @@ static void print_notes(const struct plan *p, const struct measurement *m)
         note(&notes, TONE_BAD, "connections broke %llu times",
              (unsigned long long)o->connections_lost);
     if (o->misses > 0)
-        note(&notes, TONE_WARN, "%llu misses (no such key)%s",
-             (unsigned long long)o->misses,
+        note(&notes, TONE_WARN, "%llu misses (no such key)%s", (unsigned long long)o->misses,
              p->fill ? "" : "; use --fill to write all keys first");
     if (!outcome_kept_up(o))
         note(&notes, TONE_WARN,
@@ -187,8 +181,8 @@ static void print_notes(const struct plan *p, const struct measurement *m)
              "the benchmark itself was busy %.0f %% of the time; try more --threads",
              busy(p, o) * 100);
     if (o->gave_up)
-        note(&notes, TONE_BAD,
-             "gave up after %.1f s because the servers stopped replying", seconds);
+        note(&notes, TONE_BAD, "gave up after %.1f s because the servers stopped replying",
+             seconds);
     else if (m->was_stopped)
         note(&notes, TONE_WARN, "stopped early, after %.1f s", seconds);
 }
@@ -220,8 +214,7 @@ static void print_histogram(const struct measurement *m)
         const int bar = (int)((counts[i] * BAR + most - 1) / most);
         printf("  %10.3f %12llu %7.2f %% %7.2f %%  %.*s\n", bounds[i] / ns_per_ms,
                (unsigned long long)counts[i], (double)counts[i] * 100 / (double)all,
-               (double)seen * 100 / (double)all, bar,
-               "########################################");
+               (double)seen * 100 / (double)all, bar, "########################################");
     }
 }
 

@@ -50,11 +50,9 @@ bool mix_parse(struct bytes text, struct mix *out)
         const uint8_t *name_end = equals != NULL ? equals : word_end;
         int64_t part = 1;
         if (equals != NULL &&
-            !parse_i64((struct bytes){equals + 1, (size_t)(word_end - equals) - 1},
-                       &part))
+            !parse_i64((struct bytes){equals + 1, (size_t)(word_end - equals) - 1}, &part))
             return false;
-        if (!add_part(&m, (struct bytes){at, (size_t)(name_end - at)}, part))
-            return false;
+        if (!add_part(&m, (struct bytes){at, (size_t)(name_end - at)}, part)) return false;
         at = word_end + 1;
     }
     *out = m;
@@ -67,8 +65,8 @@ const char *mix_text(const struct mix *m, char text[MIX_TEXT_MAX])
 
     for (uint32_t i = 0; i < OPERATIONS; i++) {
         if (m->parts[i] == 0) continue;
-        len += (size_t)snprintf(text + len, MIX_TEXT_MAX - len, "%s%s",
-                                len > 0 ? "," : "", operations[i].name);
+        len += (size_t)snprintf(text + len, MIX_TEXT_MAX - len, "%s%s", len > 0 ? "," : "",
+                                operations[i].name);
         if (m->parts[i] < m->sum)
             len += (size_t)snprintf(text + len, MIX_TEXT_MAX - len, "=%u", m->parts[i]);
     }
@@ -148,21 +146,19 @@ static uint8_t *make_value(uint64_t len, struct prng *prng)
     return value;
 }
 
-void requests_begin(struct requests *r, const struct traffic *t, uint64_t seed,
-                    uint64_t first)
+void requests_begin(struct requests *r, const struct traffic *t, uint64_t seed, uint64_t first)
 {
     *r = (struct requests){.traffic = t,
-                           .replies = t->commands != NULL ? commands_count(t->commands)
-                                                          : 1,
+                           .replies = t->commands != NULL ? commands_count(t->commands) : 1,
                            .prng = prng_seed(seed),
                            .keys = keys_begin(t->distribution, t->keys, first)};
     r->value = make_value(t->value_max, &r->prng);
     for (uint32_t i = 0; i < OPERATIONS; i++) {
         const struct operation *o = &operations[i];
         const int len = snprintf(
-            (char *)r->heads[i].text, sizeof r->heads[i].text,
-            "*%d\r\n$%zu\r\n%s\r\n$%zu\r\n%s%s", o->has_value ? 3 : 2, strlen(o->verb),
-            o->verb, strlen(t->prefix) + strlen(o->key) + KEY_DIGITS, t->prefix, o->key);
+            (char *)r->heads[i].text, sizeof r->heads[i].text, "*%d\r\n$%zu\r\n%s\r\n$%zu\r\n%s%s",
+            o->has_value ? 3 : 2, strlen(o->verb), o->verb,
+            strlen(t->prefix) + strlen(o->key) + KEY_DIGITS, t->prefix, o->key);
         check(len > 0 && (size_t)len < sizeof r->heads[i].text);
         r->heads[i].len = (size_t)len;
     }
@@ -251,8 +247,7 @@ static uint8_t *put_word(struct requests *r, uint8_t *out, struct bytes word)
     const struct bytes before = {word.at, (size_t)(at - word.at)};
     const uint8_t *behind = at + strlen(key_word);
     const struct bytes after = {behind, (size_t)(end - behind)};
-    out = put_length(out, '$',
-                     prefix.len + before.len + key.len + KEY_DIGITS + after.len);
+    out = put_length(out, '$', prefix.len + before.len + key.len + KEY_DIGITS + after.len);
     out = put_bytes(put_bytes(put_bytes(out, prefix), before), key);
     return put_line_end(put_bytes(put_number(r, out), after));
 }

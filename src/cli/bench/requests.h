@@ -17,12 +17,7 @@
 
 #include "cli/bench/keys.h"
 
-enum {
-    OPERATIONS = 4,
-    TRAFFIC_PREFIX_MAX = 80,
-    MIX_TEXT_MAX = 80,
-    MIX_PART_MAX = 1000000
-};
+enum { OPERATIONS = 4, TRAFFIC_PREFIX_MAX = 80, MIX_TEXT_MAX = 80, MIX_PART_MAX = 1000000 };
 
 /* The weights of the operations. Operation i has probability parts[i] / sum. */
 struct mix {
@@ -78,8 +73,7 @@ struct requests {
 
 /* Initializes a generator. `seed` seeds the random choices, and `first` is the first key
  * of a sequential distribution. `t` must outlive the generator. */
-void requests_begin(struct requests *r, const struct traffic *t, uint64_t seed,
-                    uint64_t first);
+void requests_begin(struct requests *r, const struct traffic *t, uint64_t seed, uint64_t first);
 /* Writes the next request to `out`, which needs traffic_request_max() bytes. Returns the
  * end of the request. */
 uint8_t *requests_put(struct requests *r, uint8_t *out);

@@ -106,8 +106,8 @@ static void conn_close(struct worker *w, struct conn *c, const char *why)
     const uint32_t unanswered = c->is_open ? c->asked - c->answered : 0;
     char text[WORKER_ERROR_MAX];
 
-    snprintf(text, sizeof text, "LOST the connection to %.250s: %.100s",
-             w->places[c->place].name, why);
+    snprintf(text, sizeof text, "LOST the connection to %.250s: %.100s", w->places[c->place].name,
+             why);
     if (unanswered > 0) count_error(w, bytes_of_str(text), unanswered);
     if (c->is_open) {
         w->outcome.connections_lost++;
@@ -162,8 +162,7 @@ static void conn_send(struct worker *w, struct conn *c, struct bytes bytes)
 static void on_writable(struct worker *w, struct conn *c)
 {
     const ssize_t n = transport_send(
-        &c->transport,
-        (struct bytes){c->rest + c->rest_sent, c->rest_len - c->rest_sent});
+        &c->transport, (struct bytes){c->rest + c->rest_sent, c->rest_len - c->rest_sent});
 
     if (n < 0 && errno == EAGAIN) return;
     if (n < 0) {
@@ -187,8 +186,7 @@ static void continue_handshake(struct worker *w, struct conn *c)
     }
     watch_for(w, c, EPOLL_CTL_MOD, result == HANDSHAKE_WANTS_WRITE ? EPOLLOUT : EPOLLIN);
     c->is_in_handshake = result != HANDSHAKE_DONE;
-    if (result == HANDSHAKE_DONE)
-        conn_send(w, c, buf_bytes(&w->places[c->place].greeting));
+    if (result == HANDSHAKE_DONE) conn_send(w, c, buf_bytes(&w->places[c->place].greeting));
 }
 
 static void conn_open(struct worker *w, struct conn *c)
@@ -196,8 +194,7 @@ static void conn_open(struct worker *w, struct conn *c)
     const struct place *to = &w->places[c->place];
     const int one = 1;
 
-    c->transport.fd = socket(to->address.ss_family,
-                             SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
+    c->transport.fd = socket(to->address.ss_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
     if (c->transport.fd < 0) {
         snprintf(w->why, sizeof w->why, "%s", strerror(errno));
         return;
@@ -330,8 +327,7 @@ static void send_due_requests(struct worker *w, uint64_t now)
         const uint64_t number = w->sent++;
         w->outcome.late_ns = now - due_ns(w, number);
         if (!c->is_open) {
-            count_error(
-                w, BYTES_OF("LOST the connection was closed when a request was due"), 1);
+            count_error(w, BYTES_OF("LOST the connection was closed when a request was due"), 1);
             continue;
         }
         if (c->answered == c->asked) {
@@ -352,8 +348,7 @@ static void take_reply(struct worker *w, struct conn *c, enum reply reply, uint6
 {
     const uint64_t begun = is_open_loop(w)
                                ? due_ns(w, c->oldest)
-                               : c->begun_ns +
-                                     (uint64_t)((double)c->answered * w->step_ns);
+                               : c->begun_ns + (uint64_t)((double)c->answered * w->step_ns);
 
     c->oldest += w->share.n;
     c->answered++;
@@ -427,8 +422,7 @@ static void nap(const struct worker *w, uint64_t now)
 
     if (w->until_ns > now && w->until_ns < until) until = w->until_ns;
     const bool may_send = is_open_loop(w) ? next_sender(w) != NULL : w->n_queued > 0;
-    if (may_send && !is_over(w, now) && due_ns(w, w->sent) < until)
-        until = due_ns(w, w->sent);
+    if (may_send && !is_over(w, now) && due_ns(w, w->sent) < until) until = due_ns(w, w->sent);
     if (until <= now) return;
     const struct timespec time = {.tv_nsec = (long)(until - now)};
     struct pollfd poll_fd = {.fd = w->epoll, .events = POLLIN};
@@ -546,8 +540,7 @@ static void end_task(struct worker *w, uint64_t now)
  * connection. */
 static bool is_silent(const struct worker *w, uint64_t now)
 {
-    const uint64_t limit_ms = atomic_load(&w->task->stop) ? SILENCE_STOPPED_MS
-                                                          : SILENCE_MS;
+    const uint64_t limit_ms = atomic_load(&w->task->stop) ? SILENCE_STOPPED_MS : SILENCE_MS;
 
     return (w->n_busy > 0 || w->n_open == 0) && now > w->moved_ns &&
            now - w->moved_ns > limit_ms * ms_ns;
@@ -610,8 +603,7 @@ void worker_join(struct worker *w)
 
 /* ---- setup and cleanup ---- */
 
-struct worker *worker_begin(struct share share, const struct place *places,
-                            uint32_t n_places)
+struct worker *worker_begin(struct share share, const struct place *places, uint32_t n_places)
 {
     struct worker *w = calloc(1, sizeof *w);
 

@@ -98,8 +98,7 @@ struct share {
 struct worker; /* Defined in worker.c. */
 
 /* Creates a worker. `places` must outlive the worker. */
-struct worker *worker_begin(struct share share, const struct place *places,
-                            uint32_t n_places);
+struct worker *worker_begin(struct share share, const struct place *places, uint32_t n_places);
 /* Opens all of the worker's connections. On failure, returns false and sets `error`. */
 MUST_USE bool worker_open(struct worker *w, char error[WORKER_ERROR_MAX]);
 /* Assigns the next benchmark phase (task) to the worker and resets the worker's

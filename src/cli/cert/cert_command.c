@@ -27,8 +27,7 @@ static const struct subcommand subcommands[] = {
      "example: issue a certificate, and renew it later\n"
      "  sennit cert server s1 db1.example.com 10.0.0.1\n"
      "  sennit cert server s1 db1.example.com 10.0.0.1 --overwrite\n"},
-    {"client", 1, 2, "client NAME [URI] [--dir DIR] [--days N]",
-     "issue a client's certificate",
+    {"client", 1, 2, "client NAME [URI] [--dir DIR] [--days N]", "issue a client's certificate",
      "  Writes DIR/NAME.crt and DIR/NAME.key. NAME is the certificate's common name.\n"
      "  With the setting tls-auth-clients-user, NAME or URI is the client's user.\n"
      "\n"
@@ -162,9 +161,8 @@ int command_cert(int n, const char *const *args)
         {"--days", .value = &days_text, .wants = "a number"},
         {"--overwrite", .set = &request.overwrite},
     };
-    const struct grammar grammar = {.command = "cert",
-                                    .options = options,
-                                    .n_options = sizeof options / sizeof *options};
+    const struct grammar grammar = {
+        .command = "cert", .options = options, .n_options = sizeof options / sizeof *options};
     struct words words;
     int64_t days = 0;
 
@@ -178,8 +176,8 @@ int command_cert(int n, const char *const *args)
     }
     if (days_text != NULL &&
         (!parse_i64(bytes_of_str(days_text), &days) || days < 1 || days > CERT_DAYS_MAX))
-        return usage_error("cert: --days must be a number from 1 to %d, not '%s'",
-                           CERT_DAYS_MAX, days_text);
+        return usage_error("cert: --days must be a number from 1 to %d, not '%s'", CERT_DAYS_MAX,
+                           days_text);
     request.days = (unsigned)days;
     read_arguments(&words, &request);
     return create(&request);

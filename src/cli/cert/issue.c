@@ -73,8 +73,7 @@ bool cert_request_check(const struct cert_request *r, struct config_error *why)
                                  "10.0.0.1, '*.example.com'",
                                  r->hosts[i]);
         if (r->kind == CERT_CLIENT && !is_uri(r->hosts[i]))
-            return config_refuse(why,
-                                 "'%.300s' is not a URI such as spiffe://example.com/app",
+            return config_refuse(why, "'%.300s' is not a URI such as spiffe://example.com/app",
                                  r->hosts[i]);
     }
     return true;
@@ -83,9 +82,7 @@ bool cert_request_check(const struct cert_request *r, struct config_error *why)
 /* Adds a subject alternative name, unless the list already has it. */
 static bool add_name(GENERAL_NAMES *names, enum cert_kind kind, const char *text)
 {
-    const int type = kind == CERT_CLIENT ? GEN_URI
-                     : is_address(text)  ? GEN_IPADD
-                                         : GEN_DNS;
+    const int type = kind == CERT_CLIENT ? GEN_URI : is_address(text) ? GEN_IPADD : GEN_DNS;
     GENERAL_NAME *name = a2i_GENERAL_NAME(NULL, NULL, NULL, type, text, 0);
 
     for (int i = 0; name != NULL && i < sk_GENERAL_NAME_num(names); i++) {
@@ -104,12 +101,10 @@ static bool add_alternative_names(X509 *c, const struct cert_request *r)
 
     for (size_t i = 0; ok && i < r->n_hosts; i++)
         ok = add_name(names, r->kind, r->hosts[i]);
-    for (size_t i = 0; r->kind == CERT_SERVER && i < sizeof loopback / sizeof *loopback;
-         i++)
+    for (size_t i = 0; r->kind == CERT_SERVER && i < sizeof loopback / sizeof *loopback; i++)
         ok = ok && add_name(names, r->kind, loopback[i]);
     if (ok && sk_GENERAL_NAME_num(names) > 0)
-        ok = X509_add1_ext_i2d(c, NID_subject_alt_name, names, 0, X509V3_ADD_DEFAULT) ==
-             1;
+        ok = X509_add1_ext_i2d(c, NID_subject_alt_name, names, 0, X509V3_ADD_DEFAULT) == 1;
     GENERAL_NAMES_free(names);
     return ok;
 }
@@ -126,9 +121,8 @@ static bool set_subject(X509 *c, const struct cert_request *r)
         snprintf(name, sizeof name, "sennit authority %08x", suffix);
     else
         snprintf(name, sizeof name, "%s", r->name);
-    return X509_NAME_add_entry_by_NID(X509_get_subject_name(c), NID_commonName,
-                                      MBSTRING_UTF8, (const uint8_t *)name, -1, -1,
-                                      0) == 1;
+    return X509_NAME_add_entry_by_NID(X509_get_subject_name(c), NID_commonName, MBSTRING_UTF8,
+                                      (const uint8_t *)name, -1, -1, 0) == 1;
 }
 
 /* ---- the other fields ---- */
@@ -150,8 +144,7 @@ static bool set_lifetime(X509 *c, const struct cert_request *r, const X509 *issu
     const int64_t now = time(NULL);
     int64_t expiry = now + (r->days > 0 ? r->days : usual) * DAY_S;
 
-    if (issuer != c && certificate_expiry(issuer) < expiry)
-        expiry = certificate_expiry(issuer);
+    if (issuer != c && certificate_expiry(issuer) < expiry) expiry = certificate_expiry(issuer);
     return ASN1_TIME_set(X509_getm_notBefore(c), (time_t)(now - BACKDATE_S)) != NULL &&
            ASN1_TIME_set(X509_getm_notAfter(c), (time_t)expiry) != NULL;
 }
@@ -196,8 +189,7 @@ static bool build(const struct cert_request *r, const struct tls_identity *own,
 
 /* ---- issuing ---- */
 
-static bool load_authority(const char *dir, struct tls_identity *out,
-                           struct config_error *why)
+static bool load_authority(const char *dir, struct tls_identity *out, struct config_error *why)
 {
     char cert_file[PATH_MAX], key_file[PATH_MAX];
 
@@ -221,8 +213,7 @@ static bool create(const struct cert_request *r, const struct tls_identity *auth
     const char *reason = ERR_reason_error_string(ERR_get_error());
 
     if (ok)
-        ok = cert_save(r->dir, authority != NULL ? r->name : "ca", &own, r->overwrite,
-                       why);
+        ok = cert_save(r->dir, authority != NULL ? r->name : "ca", &own, r->overwrite, why);
     else
         config_refuse(why, "cannot create the certificate: %s",
                       reason != NULL ? reason : "unknown error");
@@ -240,8 +231,7 @@ bool cert_issue(const struct cert_request *r, struct config_error *why)
                              CONFIG_PATH_MAX);
     if (r->kind == CERT_AUTHORITY) {
         if (mkdir(r->dir, 0755) != 0 && errno != EEXIST)
-            return config_refuse(why, "cannot create %.400s: %s", r->dir,
-                                 strerror(errno));
+            return config_refuse(why, "cannot create %.400s: %s", r->dir, strerror(errno));
         return create(r, NULL, why);
     }
     const bool ok = load_authority(r->dir, &authority, why) && create(r, &authority, why);

@@ -22,9 +22,8 @@ enum cert_kind {
 
 struct cert_request {
     enum cert_kind kind;
-    const char *dir; /* Created for an authority, if the parent directory exists. */
-    const char
-        *name; /* The common name and the name of the files. NULL for an authority. */
+    const char *dir;  /* Created for an authority, if the parent directory exists. */
+    const char *name; /* The common name and the name of the files. NULL for an authority. */
     /* Host names and addresses for a server, or URIs for a client. */
     const char *const *hosts;
     size_t n_hosts;
@@ -35,8 +34,7 @@ struct cert_request {
 
 /* Checks the name and the hosts of a request. On failure, returns false and writes an
  * error to `why`. */
-MUST_USE bool cert_request_check(const struct cert_request *request,
-                                 struct config_error *why);
+MUST_USE bool cert_request_check(const struct cert_request *request, struct config_error *why);
 /* Creates a key and its certificate, and saves both. On failure, returns false and writes
  * an error to `why`. */
 MUST_USE bool cert_issue(const struct cert_request *request, struct config_error *why);

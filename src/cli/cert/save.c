@@ -31,8 +31,7 @@ static bool may_write(const struct output *o, bool overwrite, struct config_erro
     if (lstat(o->path, &st) != 0) return errno == ENOENT || fail(o->path, why);
     if (S_ISDIR(st.st_mode)) return config_refuse(why, "%.800s is a directory", o->path);
     return overwrite ||
-           config_refuse(why, "%.800s already exists; add --overwrite to replace it",
-                         o->path);
+           config_refuse(why, "%.800s already exists; add --overwrite to replace it", o->path);
 }
 
 static bool set_access(const struct output *o, int fd)
@@ -54,11 +53,10 @@ static bool write_temporary(struct output *o, const struct tls_identity *identit
 
     if (fd < 0) o->temporary[0] = 0;
     if (file == NULL) return fail(o->path, why);
-    const int written = o->is_key ? PEM_write_PrivateKey(file, identity->key, NULL, NULL,
-                                                         0, NULL, NULL)
-                                  : PEM_write_X509(file, identity->certificate);
-    const bool ok = (written == 1 && fflush(file) == 0 && set_access(o, fd) &&
-                     fsync(fd) == 0) ||
+    const int written = o->is_key
+                            ? PEM_write_PrivateKey(file, identity->key, NULL, NULL, 0, NULL, NULL)
+                            : PEM_write_X509(file, identity->certificate);
+    const bool ok = (written == 1 && fflush(file) == 0 && set_access(o, fd) && fsync(fd) == 0) ||
                     fail(o->path, why);
     fclose(file);
     return ok;
@@ -83,9 +81,9 @@ bool cert_save(const char *dir, const char *name, const struct tls_identity *ide
     snprintf(key.path, sizeof key.path, "%s/%s.key", dir, name);
     snprintf(cert.path, sizeof cert.path, "%s/%s.crt", dir, name);
     const bool ok = may_write(&cert, overwrite, why) && may_write(&key, overwrite, why) &&
-                    write_temporary(&key, identity, why) &&
-                    write_temporary(&cert, identity, why) && commit(&key, why) &&
-                    commit(&cert, why) && (fsync(dir_fd) == 0 || fail(dir, why));
+                    write_temporary(&key, identity, why) && write_temporary(&cert, identity, why) &&
+                    commit(&key, why) && commit(&cert, why) &&
+                    (fsync(dir_fd) == 0 || fail(dir, why));
     if (key.temporary[0] != 0) unlink(key.temporary);
     if (cert.temporary[0] != 0) unlink(cert.temporary);
     close(dir_fd);

@@ -11,6 +11,5 @@
 /* Saves the pair in `dir`. A new key has mode 0600. With `overwrite`, each file keeps its
  * owner and group, and a key stays readable by its group, so that a server can still read
  * a pair that root has renewed. On failure, returns false and writes an error to `why`. */
-MUST_USE bool cert_save(const char *dir, const char *name,
-                        const struct tls_identity *identity, bool overwrite,
-                        struct config_error *why);
+MUST_USE bool cert_save(const char *dir, const char *name, const struct tls_identity *identity,
+                        bool overwrite, struct config_error *why);

@@ -80,8 +80,8 @@ static void normalize(struct bytes text, struct buf *out)
 {
     uint8_t separator = 0;
 
-    for (size_t i = text.len >= 3 && memcmp(text.at, "\xef\xbb\xbf", 3) == 0 ? 3 : 0;
-         i < text.len; i++) {
+    for (size_t i = text.len >= 3 && memcmp(text.at, "\xef\xbb\xbf", 3) == 0 ? 3 : 0; i < text.len;
+         i++) {
         const uint8_t c = text.at[i];
         if (c == '\r' || c == '\n') {
             separator = '\n';
@@ -127,19 +127,17 @@ static bool take_stream_lines(const struct cursor_file *f, struct bytes *text)
     if (text->len > END_BYTES) {
         text->len -= END_BYTES;
         format_end(*text, end);
-        if (memcmp(text->at + text->len, end, END_BYTES) == 0 &&
-            text->at[text->len - 1] == '\n')
+        if (memcmp(text->at + text->len, end, END_BYTES) == 0 && text->at[text->len - 1] == '\n')
             return true;
     }
     return refuse(f, "is corrupt: its checksum is wrong or missing" ADVICE);
 }
 
-static bool add_stream(const struct cursor_file *f, struct feed_reader *r,
-                       struct bytes line, const struct feed_name *current)
+static bool add_stream(const struct cursor_file *f, struct feed_reader *r, struct bytes line,
+                       const struct feed_name *current)
 {
     const struct bytes name = feed_take_word(&line), id = feed_take_word(&line);
-    const struct bytes after = line.len > 0 ? (struct bytes){line.at + 1, line.len - 1}
-                                            : line;
+    const struct bytes after = line.len > 0 ? (struct bytes){line.at + 1, line.len - 1} : line;
     struct feed_name saved;
 
     if (!feed_name_parse(name, &saved) || saved.is_raw ||
@@ -150,8 +148,8 @@ static bool add_stream(const struct cursor_file *f, struct feed_reader *r,
     const struct bytes theirs = is_same_keyspace ? saved.cluster : saved.keyspace;
     const struct bytes ours = is_same_keyspace ? current->cluster : current->keyspace;
     problem("the cursor file %s belongs to %s '%.*s', not to '%.*s'" ADVICE, f->name,
-            is_same_keyspace ? "cluster" : "keyspace", (int)theirs.len,
-            (const char *)theirs.at, (int)ours.len, (const char *)ours.at);
+            is_same_keyspace ? "cluster" : "keyspace", (int)theirs.len, (const char *)theirs.at,
+            (int)ours.len, (const char *)ours.at);
     return false;
 }
 
@@ -187,8 +185,7 @@ static void format_file(const struct feed_reader *r, struct buf *out)
     for (uint32_t i = 0; i < r->n_streams; i++) {
         const struct feed_stream *s = r->streams[i];
         if (s->is_finished) continue;
-        buf_putf(out, "%s %s%s%s\n", s->name, s->id, s->after[0] != 0 ? " " : "",
-                 s->after);
+        buf_putf(out, "%s %s%s%s\n", s->name, s->id, s->after[0] != 0 ? " " : "", s->after);
     }
     format_end((struct bytes){out->at + start, out->len - start}, end);
     buf_put(out, end, END_BYTES);
@@ -226,14 +223,12 @@ bool cursor_file_save(struct cursor_file *f, const struct feed_reader *r)
     struct stat old;
 
     snprintf(temporary, sizeof temporary, "%s.partial", f->path);
-    const int fd = open(temporary, O_WRONLY | O_CREAT | O_TRUNC | O_NOFOLLOW | O_CLOEXEC,
-                        0666);
+    const int fd = open(temporary, O_WRONLY | O_CREAT | O_TRUNC | O_NOFOLLOW | O_CLOEXEC, 0666);
     if (fd < 0) return fail(f, "write", errno);
     flock(fd, LOCK_EX | LOCK_NB);
     if (!is_new && fstat(f->fd, &old) == 0) fchmod(fd, old.st_mode & 0777);
     format_file(r, &text);
-    const bool good = (write_all(fd, buf_bytes(&text)) &&
-                       rename(temporary, f->path) == 0) ||
+    const bool good = (write_all(fd, buf_bytes(&text)) && rename(temporary, f->path) == 0) ||
                       fail(f, "write", errno);
     buf_free(&text);
     if (!good) {

@@ -170,8 +170,7 @@ static bool print_entries(struct feed_job *job, const struct feed_event *e)
         feed_lines_format(&job->lines, s->shard, &e->entries[i]);
     if (!feed_lines_write(buf_bytes(&job->lines), &is_overdue)) return false;
     job->is_unsaved = true;
-    s->is_paused = job->is_starting ||
-                   is_at_end(s, value_of(last->fields, "current") != NULL);
+    s->is_paused = job->is_starting || is_at_end(s, value_of(last->fields, "current") != NULL);
     if (s->is_finished) remove_stream(job, s);
     return true;
 }
@@ -192,16 +191,15 @@ static bool handle_failure(struct feed_job *job, const struct feed_event *e)
     const bool is_gap = is_code(e->reply, "GONE") || is_code(e->reply, "LOST");
 
     if (is_gap && job->may_resnapshot) {
-        problem("warning: starting a new snapshot after a gap in shard %u: %s",
-                e->stream->shard, e->error);
+        problem("warning: starting a new snapshot after a gap in shard %u: %s", e->stream->shard,
+                e->error);
         return resnapshot(job, e->stream);
     }
     problem("cannot read shard %u: %s", e->stream->shard, e->error);
     if (is_gap)
         fputs("        add --resnapshot to continue with a new snapshot\n", stderr);
     else if (is_code(e->reply, "NOKEYSPACE") && job->file.name != NULL)
-        fprintf(stderr, "        if the keyspace was created again, remove %s\n",
-                job->file.name);
+        fprintf(stderr, "        if the keyspace was created again, remove %s\n", job->file.name);
     if (job->is_unsaved && !job->is_starting) save(job);
     return false;
 }
@@ -248,8 +246,7 @@ static bool follow(struct feed_job *job)
             raise(SIGPIPE);
             return feed_lines_fail(EPIPE);
         }
-        if (!handle_event(job, &e) || (job->is_starting && !finish_start(job)))
-            return false;
+        if (!handle_event(job, &e) || (job->is_starting && !finish_start(job))) return false;
     }
     return !job->is_unsaved || job->is_starting || save(job);
 }
@@ -258,12 +255,11 @@ static bool follow(struct feed_job *job)
 
 static bool start(struct feed_job *job, const struct target *target, bool is_from_now)
 {
-    const struct feed_options options = {
-        .block_ms = job->is_once ? ONCE_BLOCK_MS : FEED_BLOCK_MS, .count = FEED_COUNT};
+    const struct feed_options options = {.block_ms = job->is_once ? ONCE_BLOCK_MS : FEED_BLOCK_MS,
+                                         .count = FEED_COUNT};
 
     if (fcntl(STDOUT_FILENO, F_GETFD) < 0) return feed_lines_fail(errno);
-    if (job->file.name != NULL && !cursor_file_open(&job->file, job->file.name))
-        return false;
+    if (job->file.name != NULL && !cursor_file_open(&job->file, job->file.name)) return false;
     if (!feed_reader_open(&job->reader, target, &options))
         return problem("%s", job->reader.link.error) == 0;
     if (!add_streams(job, is_from_now ? "$" : "0")) return false;
@@ -281,13 +277,11 @@ int command_feed(int n, const char *const *args)
     struct target target = target_default();
     const char *from = "snapshot";
     struct words words;
-    const struct option options[] = {
-        {"--cursor-file", .value = &job.file.name, .wants = "a file"},
-        {"--from", .value = &from, .wants = "snapshot or now"},
-        {"--once", .set = &job.is_once},
-        {"--resnapshot", .set = &job.may_resnapshot}};
-    const struct grammar grammar = {"feed", options, sizeof options / sizeof *options,
-                                    &target};
+    const struct option options[] = {{"--cursor-file", .value = &job.file.name, .wants = "a file"},
+                                     {"--from", .value = &from, .wants = "snapshot or now"},
+                                     {"--once", .set = &job.is_once},
+                                     {"--resnapshot", .set = &job.may_resnapshot}};
+    const struct grammar grammar = {"feed", options, sizeof options / sizeof *options, &target};
 
     if (wants_help(n, args)) {
         fputs(help, stdout);
@@ -295,8 +289,7 @@ int command_feed(int n, const char *const *args)
     }
     const int wrong = read_words(&grammar, n, args, &words);
     if (wrong != 0) return wrong;
-    if (words.n != 1)
-        return usage_error("feed: expected one keyspace; see `sennit feed --help`");
+    if (words.n != 1) return usage_error("feed: expected one keyspace; see `sennit feed --help`");
     if (strcmp(from, "now") != 0 && strcmp(from, "snapshot") != 0)
         return usage_error("feed: --from must be snapshot or now");
 

@@ -12,11 +12,10 @@
  * text needs. */
 static const struct {
     const char *name, *open, *close;
-} json_fields[] = {
-    {"time", "", ""}, {"shards", "[", "]"}, {"prepared", "", ""}, {"next", "", ""}};
+} json_fields[] = {{"time", "", ""}, {"shards", "[", "]"}, {"prepared", "", ""}, {"next", "", ""}};
 
-static void put_json(struct buf *out, const char *name, const char *open,
-                     struct bytes text, const char *close)
+static void put_json(struct buf *out, const char *name, const char *open, struct bytes text,
+                     const char *close)
 {
     json_put_name(out, name);
     buf_put(out, open, strlen(open));
@@ -36,11 +35,9 @@ void feed_lines_format(struct buf *out, uint32_t shard, const struct feed_entry 
     if (value_of(entry->fields, "current") != NULL) json_pair_bool(out, "current", true);
     if (txn.len > 0) json_pair_text(out, "txn", txn);
     for (size_t i = 0; i < sizeof json_fields / sizeof *json_fields; i++) {
-        const struct bytes text = value_text(
-            value_of(entry->fields, json_fields[i].name));
+        const struct bytes text = value_text(value_of(entry->fields, json_fields[i].name));
         if (text.len > 0)
-            put_json(out, json_fields[i].name, json_fields[i].open, text,
-                     json_fields[i].close);
+            put_json(out, json_fields[i].name, json_fields[i].open, text, json_fields[i].close);
     }
     json_close(out, '}');
     buf_put_u8(out, '\n');
@@ -63,15 +60,12 @@ static bool is_regular_file(struct stat *st)
 static void remove_incomplete_line(struct bytes written)
 {
     const uint8_t *newline = memrchr(written.at, '\n', written.len);
-    const off_t len = (off_t)written.len -
-                      (newline != NULL ? newline + 1 - written.at : 0);
+    const off_t len = (off_t)written.len - (newline != NULL ? newline + 1 - written.at : 0);
     struct stat st;
 
-    if (len == 0 || !is_regular_file(&st) ||
-        lseek(STDOUT_FILENO, 0, SEEK_CUR) != st.st_size)
+    if (len == 0 || !is_regular_file(&st) || lseek(STDOUT_FILENO, 0, SEEK_CUR) != st.st_size)
         return;
-    if (ftruncate(STDOUT_FILENO, st.st_size - len) == 0)
-        lseek(STDOUT_FILENO, 0, SEEK_END);
+    if (ftruncate(STDOUT_FILENO, st.st_size - len) == 0) lseek(STDOUT_FILENO, 0, SEEK_END);
 }
 
 bool feed_lines_write(struct bytes lines, const volatile sig_atomic_t *is_overdue)
@@ -95,6 +89,5 @@ bool feed_lines_sync(void)
 {
     struct stat st;
 
-    return !is_regular_file(&st) || fdatasync(STDOUT_FILENO) == 0 ||
-           feed_lines_fail(errno);
+    return !is_regular_file(&st) || fdatasync(STDOUT_FILENO) == 0 || feed_lines_fail(errno);
 }

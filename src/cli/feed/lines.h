@@ -12,8 +12,7 @@
 void feed_lines_format(struct buf *out, uint32_t shard, const struct feed_entry *entry);
 /* Writes complete lines, and waits for a slow consumer until a signal sets *is_overdue.
  * After a failure, removes the incomplete last line from a regular file. */
-MUST_USE bool feed_lines_write(struct bytes lines,
-                               const volatile sig_atomic_t *is_overdue);
+MUST_USE bool feed_lines_write(struct bytes lines, const volatile sig_atomic_t *is_overdue);
 /* Makes the written lines durable, if standard output is a regular file. */
 MUST_USE bool feed_lines_sync(void);
 /* Reports that standard output has failed with the errno `error`. Returns false. */

@@ -24,8 +24,7 @@ static struct bytes take_run(struct bytes *rest, const char *set, bool is_in)
 {
     size_t len = 0;
 
-    while (len < rest->len &&
-           (rest->at[len] != 0 && strchr(set, rest->at[len]) != NULL) == is_in)
+    while (len < rest->len && (rest->at[len] != 0 && strchr(set, rest->at[len]) != NULL) == is_in)
         len++;
     return take(rest, len);
 }

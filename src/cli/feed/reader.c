@@ -28,8 +28,7 @@ static const struct feed_event no_event = {.kind = FEED_WOKEN};
 bool feed_reader_open(struct feed_reader *r, const struct target *target,
                       const struct feed_options *options)
 {
-    *r = (struct feed_reader){.options = *options,
-                              .nodes_due_ms = clock_ms() + NODES_INTERVAL_MS};
+    *r = (struct feed_reader){.options = *options, .nodes_due_ms = clock_ms() + NODES_INTERVAL_MS};
     /* A user who may not run CLUSTER NODES can still read through one server. */
     const bool good = link_open(&r->link, target, CALL_TIMEOUT_MS) || r->link.open;
     r->link.timeout_ms = CONNECT_MS;
@@ -74,8 +73,8 @@ const struct value *feed_reader_ask(struct feed_reader *r, int n, const char *co
 /* ---- failures ---- */
 
 /* Stops the stream. `code` precedes `text` in the event's error reply. */
-static struct feed_event fail(struct feed_reader *r, struct feed_stream *s,
-                              const char *code, struct bytes text)
+static struct feed_event fail(struct feed_reader *r, struct feed_stream *s, const char *code,
+                              struct bytes text)
 {
     char *error = feed_copy_text(text);
 
@@ -84,21 +83,19 @@ static struct feed_event fail(struct feed_reader *r, struct feed_stream *s,
     r->failure = (struct value){VALUE_ERROR, bytes_of_str(r->link.error), .span = 1};
     feed_stream_disconnect(s);
     s->has_failed = true;
-    return (struct feed_event){FEED_FAILED, s, .reply = &r->failure,
-                               .error = r->link.error};
+    return (struct feed_event){FEED_FAILED, s, .reply = &r->failure, .error = r->link.error};
 }
 
 /* Schedules another attempt, on another server. */
-static struct feed_event retry(struct feed_reader *r, struct feed_stream *s,
-                               struct bytes why)
+static struct feed_event retry(struct feed_reader *r, struct feed_stream *s, struct bytes why)
 {
     const uint64_t pause_ms = (uint64_t)s->failures++ * RETRY_STEP_MS;
     char address[CONFIG_ENDPOINT_TEXT];
     char *error = feed_copy_text(why);
 
     endpoint_text(&r->link.servers[s->server], address);
-    snprintf(r->link.error, sizeof r->link.error, "%s%s%.600s",
-             s->is_connected ? address : "", s->is_connected ? ": " : "", error);
+    snprintf(r->link.error, sizeof r->link.error, "%s%s%.600s", s->is_connected ? address : "",
+             s->is_connected ? ": " : "", error);
     free(error);
     feed_stream_disconnect(s);
     avoid_server(&r->link, s->server);
@@ -130,9 +127,8 @@ static struct feed_event connect_stream(struct feed_reader *r, struct feed_strea
 
 static uint64_t silence_ms(const struct feed_reader *r, const struct feed_stream *s)
 {
-    const uint32_t doublings = s->timeouts < SILENCE_DOUBLINGS_MAX
-                                   ? s->timeouts
-                                   : SILENCE_DOUBLINGS_MAX;
+    const uint32_t doublings = s->timeouts < SILENCE_DOUBLINGS_MAX ? s->timeouts
+                                                                   : SILENCE_DOUBLINGS_MAX;
 
     return r->options.block_ms + ((uint64_t)SILENCE_MS << doublings);
 }
@@ -149,9 +145,8 @@ static bool send_read(const struct feed_reader *r, struct feed_stream *s)
     /* A MODE multi id may be too long for the socket's buffer. */
     const bool is_long = strlen(s->id) > 4096;
     if (is_long) client_set_blocking(&s->client, true);
-    const bool sent = r->options.block_ms > 0
-                          ? client_send_command(&s->client, 8, blocking)
-                          : client_send_command(&s->client, 6, plain);
+    const bool sent = r->options.block_ms > 0 ? client_send_command(&s->client, 8, blocking)
+                                              : client_send_command(&s->client, 6, plain);
     if (is_long) client_set_blocking(&s->client, false);
     return sent;
 }
@@ -239,8 +234,7 @@ static struct feed_event take_entries(struct feed_reader *r, struct feed_stream 
         feed_stream_finish(r, s, last->next);
     else
         send_request(r, s); /* After a failure, serve_stream() sends the request again. */
-    return (struct feed_event){FEED_ENTRIES, s, r->entries, n,
-                               .previous_id = r->previous_id};
+    return (struct feed_event){FEED_ENTRIES, s, r->entries, n, .previous_id = r->previous_id};
 }
 
 static struct feed_event take_reply(struct feed_reader *r, struct feed_stream *s,
@@ -314,8 +308,7 @@ static struct feed_event serve_stream(struct feed_reader *r, struct feed_stream 
 
 /* Waits until a stream is due, one of the caller's descriptors is ready, or the timeout
  * expires. */
-static void poll_all(struct feed_reader *r, struct pollfd *own, size_t n_own,
-                     int timeout_ms)
+static void poll_all(struct feed_reader *r, struct pollfd *own, size_t n_own, int timeout_ms)
 {
     const uint64_t now = clock_ms();
     const size_t n = r->n_streams + n_own;
@@ -343,8 +336,8 @@ static void poll_all(struct feed_reader *r, struct pollfd *own, size_t n_own,
         own[i].revents = r->fds[r->n_streams + i].revents;
 }
 
-struct feed_event feed_reader_wait(struct feed_reader *r, struct pollfd *own,
-                                   size_t n_own, int timeout_ms)
+struct feed_event feed_reader_wait(struct feed_reader *r, struct pollfd *own, size_t n_own,
+                                   int timeout_ms)
 {
     poll_all(r, own, n_own, timeout_ms);
     const uint64_t now = clock_ms();

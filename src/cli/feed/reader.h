@@ -37,12 +37,7 @@ struct feed_options {
     unsigned count; /* The COUNT of each XREAD, such as FEED_COUNT. */
 };
 
-enum feed_request {
-    FEED_REQUEST_NONE,
-    FEED_REQUEST_READ,
-    FEED_REQUEST_INFO,
-    FEED_REQUEST_NODES
-};
+enum feed_request { FEED_REQUEST_NONE, FEED_REQUEST_READ, FEED_REQUEST_INFO, FEED_REQUEST_NODES };
 
 struct feed_stream {
     /* The caller may read these fields. */
@@ -122,8 +117,8 @@ struct feed_reader {
     uint32_t n_streams;
 
     /* The reader's own fields. */
-    uint32_t turn;    /* The stream to serve first, so that no stream starves. */
-    uint32_t denials; /* Connections in a row that failed because of the credentials. */
+    uint32_t turn;         /* The stream to serve first, so that no stream starves. */
+    uint32_t denials;      /* Connections in a row that failed because of the credentials. */
     uint64_t nodes_due_ms; /* When to ask for the addresses of the servers again. */
     struct feed_entry *entries;
     uint32_t entries_cap;
@@ -143,16 +138,14 @@ void feed_reader_close(struct feed_reader *r);
 /* Sends a command to any server and waits for the reply. Tries each server once if
  * connections fail or errors are temporary. Returns NULL on failure or for an error reply,
  * with the reason in link.error. The reply is valid until the next call on the reader. */
-const struct value *feed_reader_ask(struct feed_reader *r, int n,
-                                    const char *const *args);
+const struct value *feed_reader_ask(struct feed_reader *r, int n, const char *const *args);
 /* Adds the current streams of a keyspace in slot order, starting after `id` ("0" or "$").
  * Returns false on failure, with the reason in link.error. */
-MUST_USE bool feed_reader_add_keyspace(struct feed_reader *r, const char *keyspace,
-                                       const char *id);
+MUST_USE bool feed_reader_add_keyspace(struct feed_reader *r, const char *keyspace, const char *id);
 /* Adds a stream that starts after `id`. `after` is empty, or a saved feed_stream.after.
  * Returns NULL if the name or id is malformed, or if the reader already has the stream. */
-struct feed_stream *feed_reader_add(struct feed_reader *r, struct bytes name,
-                                    struct bytes id, struct bytes after);
+struct feed_stream *feed_reader_add(struct feed_reader *r, struct bytes name, struct bytes id,
+                                    struct bytes after);
 /* Returns the stream with this name, or NULL. */
 struct feed_stream *feed_reader_find(const struct feed_reader *r, struct bytes name);
 /* Closes and frees a stream. A finished stream stays in the reader until it is removed. */
@@ -162,5 +155,5 @@ void feed_stream_rewind(struct feed_stream *s, struct bytes id);
 
 /* Waits for the next event, for at most `timeout_ms` (-1 for no limit). Also polls the
  * caller's `n_own` descriptors, and sets their `revents` whatever the event is. */
-struct feed_event feed_reader_wait(struct feed_reader *r, struct pollfd *own,
-                                   size_t n_own, int timeout_ms);
+struct feed_event feed_reader_wait(struct feed_reader *r, struct pollfd *own, size_t n_own,
+                                   int timeout_ms);

@@ -34,8 +34,8 @@ struct feed_stream *feed_reader_find(const struct feed_reader *r, struct bytes n
     return NULL;
 }
 
-struct feed_stream *feed_reader_add(struct feed_reader *r, struct bytes name,
-                                    struct bytes id, struct bytes after)
+struct feed_stream *feed_reader_add(struct feed_reader *r, struct bytes name, struct bytes id,
+                                    struct bytes after)
 {
     struct feed_name parts;
 
@@ -67,8 +67,7 @@ bool feed_reader_add_keyspace(struct feed_reader *r, const char *keyspace, const
         snprintf(name, sizeof name, "%.*s%s", (int)text.len, (const char *)text.at,
                  r->options.is_raw ? ":raw" : "");
         good = feed_reader_find(r, bytes_of_str(name)) != NULL ||
-               feed_reader_add(r, bytes_of_str(name), bytes_of_str(id), BYTES_OF("")) !=
-                   NULL;
+               feed_reader_add(r, bytes_of_str(name), bytes_of_str(id), BYTES_OF("")) != NULL;
     }
     if (!good)
         snprintf(r->link.error, sizeof r->link.error,
@@ -110,8 +109,7 @@ void feed_stream_rewind(struct feed_stream *s, struct bytes id)
 
 /* Appends the name of a source to a list in the form of feed_stream.after, unless that
  * source is finished. */
-static void put_unfinished(const struct feed_reader *r, struct buf *list,
-                           struct bytes name)
+static void put_unfinished(const struct feed_reader *r, struct buf *list, struct bytes name)
 {
     const struct feed_stream *source = feed_reader_find(r, name);
 
@@ -120,8 +118,7 @@ static void put_unfinished(const struct feed_reader *r, struct buf *list,
     buf_put(list, name.at, name.len);
 }
 
-void feed_stream_finish(struct feed_reader *r, struct feed_stream *source,
-                        struct bytes next)
+void feed_stream_finish(struct feed_reader *r, struct feed_stream *source, struct bytes next)
 {
     struct mem mem = memory_of_malloc();
     struct buf after = buf_new(&mem);

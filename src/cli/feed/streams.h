@@ -10,5 +10,4 @@ char *feed_copy_text(struct bytes text);
 void feed_stream_disconnect(struct feed_stream *s);
 /* Marks `source` as finished, and adds or updates the successors in the valid field
  * `next`. */
-void feed_stream_finish(struct feed_reader *r, struct feed_stream *source,
-                        struct bytes next);
+void feed_stream_finish(struct feed_reader *r, struct feed_stream *source, struct bytes next);

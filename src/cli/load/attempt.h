@@ -16,13 +16,12 @@ struct reply load_commands(struct load *l);
 /* Appends a command whose only argument is a key. */
 void load_put_query(struct reply *out, const char *command, struct bytes key);
 /* Appends the GETRANGE for `length` bytes from `offset`. */
-void load_put_range(struct reply *out, struct bytes key, uint64_t offset,
-                    uint64_t length);
+void load_put_range(struct reply *out, struct bytes key, uint64_t offset, uint64_t length);
 /* These two functions append the arguments of SET or RESTORE before and after the value. */
-void load_put_write_begin(const struct load *l, struct reply *out,
-                          const struct load_key *key, int64_t at);
-void load_put_write_end(const struct load *l, struct reply *out,
-                        const struct load_key *key, int64_t at);
+void load_put_write_begin(const struct load *l, struct reply *out, const struct load_key *key,
+                          int64_t at);
+void load_put_write_end(const struct load *l, struct reply *out, const struct load_key *key,
+                        int64_t at);
 
 /* The next three functions close the link if it fails. While the link is closed, they
  * return false or NULL, so it is enough to check the reply. */

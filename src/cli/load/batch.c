@@ -73,8 +73,7 @@ static const char *size_command(enum item_type type)
     return names[type];
 }
 
-static void put_step(const struct load *l, struct reply *out,
-                     const struct batch_item *item)
+static void put_step(const struct load *l, struct reply *out, const struct batch_item *item)
 {
     const struct load_key *key = &item->key;
 
@@ -122,14 +121,13 @@ static enum try_result take_comparison(struct load *l, struct batch_item *item,
                                        const struct value *reply)
 {
     const bool is_string = item->key.type == ITEM_STRING;
-    const bool fits = is_string ? reply->kind == VALUE_BULK &&
-                                      bytes_equal(reply->text, new_value(item))
-                                : reply->kind == VALUE_INTEGER &&
-                                      (uint64_t)reply->integer <= item->key.elements;
+    const bool fits = is_string
+                          ? reply->kind == VALUE_BULK && bytes_equal(reply->text, new_value(item))
+                          : reply->kind == VALUE_INTEGER &&
+                                (uint64_t)reply->integer <= item->key.elements;
     const bool has_failed = reply->kind == VALUE_ERROR && !is_code(reply, "WRONGTYPE");
 
-    if (has_failed && load_refused(l, reply, item->key.name) == TRY_FAILED)
-        return TRY_FAILED;
+    if (has_failed && load_refused(l, reply, item->key.name) == TRY_FAILED) return TRY_FAILED;
     reply = load_receive(l);
     if (reply == NULL || has_failed) return TRY_AGAIN;
     if (reply->kind == VALUE_ERROR) return load_refused(l, reply, item->key.name);
@@ -276,8 +274,7 @@ bool load_small(struct load *l, const struct load_key *key, struct bytes value)
     b->items[b->n++] = (struct batch_item){.key = *key,
                                            .offset = b->text.len,
                                            .value_len = value.len,
-                                           .step = looks_first ? STEP_LOOK_UP
-                                                               : STEP_WRITE};
+                                           .step = looks_first ? STEP_LOOK_UP : STEP_WRITE};
     b->looks_first |= looks_first;
     /* The reserved byte gives an empty key with an empty value an address. */
     buf_reserve(&b->text, key->name.len + value.len + 1);

@@ -29,8 +29,7 @@ static bool send_piece(void *context, struct bytes piece)
 }
 
 /* Sends the SET or RESTORE. Sets *reply if the result is TRY_DONE. */
-static enum try_result write_value(struct large *v, int64_t at,
-                                   const struct value **reply)
+static enum try_result write_value(struct large *v, int64_t at, const struct value **reply)
 {
     struct load *l = v->load;
     struct reply out = load_commands(l);
@@ -209,8 +208,7 @@ static bool run(struct large *v, enum try_result (*attempt)(struct large *v))
     return result == TRY_DONE;
 }
 
-bool load_string(struct load *l, const struct load_key *key,
-                 const struct load_value *value)
+bool load_string(struct load *l, const struct load_key *key, const struct load_value *value)
 {
     return run(&(struct large){.load = l, .key = key, .value = value}, try_string);
 }
@@ -219,6 +217,5 @@ bool load_part(struct load *l, const struct load_key *key, uint64_t before,
                const struct load_value *value)
 {
     if (before == 0) l->counted = NULL;
-    return run(&(struct large){.load = l, .key = key, .value = value, .before = before},
-               try_part);
+    return run(&(struct large){.load = l, .key = key, .value = value, .before = before}, try_part);
 }

@@ -44,8 +44,7 @@ void load_count(struct load *l, uint64_t *counter, bool may_expire)
 void load_count_conflict(struct load *l, struct bytes key)
 {
     load_count(l, &l->tally->conflicts, true);
-    if (l->n_conflicts < LOAD_CONFLICTS_SHOWN)
-        load_key_text(key, l->conflicts[l->n_conflicts]);
+    if (l->n_conflicts < LOAD_CONFLICTS_SHOWN) load_key_text(key, l->conflicts[l->n_conflicts]);
     l->n_conflicts++;
 }
 
@@ -87,8 +86,8 @@ static bool sets_new_only(const struct load *l, const struct load_key *key)
     return !key->strict && !l->overwrite;
 }
 
-void load_put_write_begin(const struct load *l, struct reply *out,
-                          const struct load_key *key, int64_t at)
+void load_put_write_begin(const struct load *l, struct reply *out, const struct load_key *key,
+                          int64_t at)
 {
     if (key->type == ITEM_STRING) {
         reply_array(out, 3U + (key->expiry_ms != 0 ? 2U : 0U) + sets_new_only(l, key));
@@ -102,8 +101,8 @@ void load_put_write_begin(const struct load *l, struct reply *out,
     reply_bulk_int(out, key->expiry_ms);
 }
 
-void load_put_write_end(const struct load *l, struct reply *out,
-                        const struct load_key *key, int64_t at)
+void load_put_write_end(const struct load *l, struct reply *out, const struct load_key *key,
+                        int64_t at)
 {
     if (key->type == ITEM_STRING) {
         if (key->expiry_ms != 0) {
@@ -139,8 +138,7 @@ bool load_says_missing(const struct value *reply)
 
 bool load_says_expiry(const struct value *reply, int64_t expiry_ms)
 {
-    return reply->kind == VALUE_INTEGER &&
-           reply->integer == (expiry_ms == 0 ? -1 : expiry_ms);
+    return reply->kind == VALUE_INTEGER && reply->integer == (expiry_ms == 0 ? -1 : expiry_ms);
 }
 
 bool load_is_expired(const struct load *l, int64_t expiry_ms)
@@ -154,8 +152,7 @@ bool load_is_expired(const struct load *l, int64_t expiry_ms)
 static void lose_link(struct load *l)
 {
     /* A server that hangs still accepts connections, so try the others first. */
-    if (errno == EAGAIN && !l->keeps_server)
-        l->link->at = (l->link->at + 1) % l->link->n_servers;
+    if (errno == EAGAIN && !l->keeps_server) l->link->at = (l->link->at + 1) % l->link->n_servers;
     snprintf(l->link->error, sizeof l->link->error, "%s", l->link->client.error);
     link_close(l->link);
 }
@@ -242,8 +239,7 @@ bool load_begin(struct load *l)
     if (reply->kind != VALUE_ARRAY || reply->n != 2 ||
         !parse_i64(value_text(value_at(reply, 0)), &s) ||
         !parse_i64(value_text(value_at(reply, 1)), &us))
-        return load_fail(
-            l, "unexpected reply to TIME; the server may run an incompatible version");
+        return load_fail(l, "unexpected reply to TIME; the server may run an incompatible version");
     l->clock_offset_ms = s * 1000 + us / 1000 - (int64_t)clock_ms();
     return true;
 }

@@ -93,8 +93,7 @@ enum apply_result apply_read(struct apply *a, struct apply_state *out)
 
     queue_clear(a);
     if (!position_read(a, stored, &has_mirror)) return APPLY_FAILED;
-    if (!has_mirror && stored[0] != 0 && !targets_have_mirror(a, &has_mirror))
-        return APPLY_FAILED;
+    if (!has_mirror && stored[0] != 0 && !targets_have_mirror(a, &has_mirror)) return APPLY_FAILED;
     position_set(a, stored);
     if (!has_mirror && stored[0] != 0) a->committed.phase = PHASE_PROMOTED;
     a->selected = a->committed.database;
@@ -111,8 +110,7 @@ static enum apply_result advance(struct apply *a, const char *id, uint64_t offse
     return apply_commit(a, next, a->home_database, BYTES_OF(""));
 }
 
-enum apply_result apply_loaded(struct apply *a, const char *id, uint64_t offset,
-                               uint32_t database)
+enum apply_result apply_loaded(struct apply *a, const char *id, uint64_t offset, uint32_t database)
 {
     const enum apply_result result = advance(a, id, offset, database);
 
@@ -179,19 +177,16 @@ static enum apply_result swap_databases(struct apply *a, const struct bytes *arg
             return apply_fail(a, "only databases below 16 that --db does not affect can "
                                  "be swapped");
     if (databases[0] == databases[1]) return APPLY_OK;
-    if (!import_target_refresh(&a->target))
-        return apply_fail(a, "%s", a->target.link.error);
-    const enum apply_result result = read_swap(a, from, name)
-                                         ? APPLY_OK
-                                         : announce_swap(a, databases);
+    if (!import_target_refresh(&a->target)) return apply_fail(a, "%s", a->target.link.error);
+    const enum apply_result result = read_swap(a, from, name) ? APPLY_OK
+                                                              : announce_swap(a, databases);
     if (result != APPLY_OK || !read_swap(a, from, name)) return result;
     const struct bytes to = args[bytes_equal(args[1], bytes_of_str(from)) ? 2 : 1];
-    const struct bytes swap[] = {BYTES_OF("MIRROR"), BYTES_OF("SWAPDB"),
-                                 bytes_of_str(from), to, bytes_of_str(name)};
+    const struct bytes swap[] = {BYTES_OF("MIRROR"), BYTES_OF("SWAPDB"), bytes_of_str(from), to,
+                                 bytes_of_str(name)};
     if (apply_ask(a, 0, swap, 5) == NULL || !position_read(a, stored, &is_mirror))
         return APPLY_FAILED;
-    return import_target_refresh(&a->target) ? APPLY_OK
-                                             : apply_fail(a, "%s", a->target.link.error);
+    return import_target_refresh(&a->target) ? APPLY_OK : apply_fail(a, "%s", a->target.link.error);
 }
 
 /* The command may have been executed before, so existing libraries are replaced, and a
@@ -199,16 +194,13 @@ static enum apply_result swap_databases(struct apply *a, const struct bytes *arg
 static enum apply_result change_functions(struct apply *a, const struct command *c,
                                           const struct bytes *args, uint32_t n_args)
 {
-    struct bytes repeatable[4] = {args[0], args[1], BYTES_OF("REPLACE"),
-                                  args[n_args - 1]};
+    struct bytes repeatable[4] = {args[0], args[1], BYTES_OF("REPLACE"), args[n_args - 1]};
 
     if (c->id == COMMAND_FUNCTION_RESTORE) {
         repeatable[2] = args[2];
-        if (!bytes_equal_nocase(args[n_args - 1], "flush"))
-            repeatable[3] = BYTES_OF("REPLACE");
+        if (!bytes_equal_nocase(args[n_args - 1], "flush")) repeatable[3] = BYTES_OF("REPLACE");
     }
-    const bool loads = c->id == COMMAND_FUNCTION_LOAD ||
-                       c->id == COMMAND_FUNCTION_RESTORE;
+    const bool loads = c->id == COMMAND_FUNCTION_LOAD || c->id == COMMAND_FUNCTION_RESTORE;
     if (apply_ask(a, 0, loads ? repeatable : args, loads ? 4 : n_args) != NULL ||
         (c->id == COMMAND_FUNCTION_DELETE && strstr(a->error, "not found") != NULL))
         return APPLY_OK;
@@ -233,8 +225,7 @@ static enum apply_result run_alone(struct apply *a, const struct command *c,
                                    const struct bytes *args, uint32_t n_args)
 {
     /* Check first that no other import is ahead, and that there was no promotion. */
-    const enum apply_result result = apply_commit(a, a->position, a->home_database,
-                                                  BYTES_OF(""));
+    const enum apply_result result = apply_commit(a, a->position, a->home_database, BYTES_OF(""));
 
     if (result != APPLY_OK) return result;
     switch ((int)c->id) {
@@ -257,8 +248,8 @@ static enum apply_result refuse(struct apply *a, struct bytes name, const char *
 
 /* Translates a command, or notes how it changes the stream's state. Returns NULL or an
  * error. */
-static const char *interpret(struct apply *a, const struct command *c,
-                             const struct bytes *args, uint32_t n_args)
+static const char *interpret(struct apply *a, const struct command *c, const struct bytes *args,
+                             uint32_t n_args)
 {
     struct translation *t = &a->translation;
     const enum command_id id = c != NULL ? c->id : COMMAND_NONE;
@@ -272,8 +263,7 @@ static const char *interpret(struct apply *a, const struct command *c,
         return NULL;
     }
     if (id == COMMAND_SELECT) {
-        if (n_args != 2 || !parse_i64(args[1], &database) || database < 0 ||
-            database > INT32_MAX)
+        if (n_args != 2 || !parse_i64(args[1], &database) || database < 0 || database > INT32_MAX)
             return TRANSLATE_SYNTAX;
         a->selected = (uint32_t)database;
         return NULL;
@@ -294,8 +284,7 @@ enum apply_result apply_add(struct apply *a, const struct bytes *args, uint32_t 
         if ((result = queue_commit(a, true)) != APPLY_OK) return result;
         result = run_alone(a, c, args, n_args);
         if (result == APPLY_FAILED) return refuse(a, bytes_of_str(c->name), a->error);
-        return result == APPLY_OK ? advance(a, a->committed.id, offset, a->selected)
-                                  : result;
+        return result == APPLY_OK ? advance(a, a->committed.id, offset, a->selected) : result;
     }
     const char *error = interpret(a, c, args, n_args);
     if (error == NULL) return queue_add(a, args, n_args, offset);

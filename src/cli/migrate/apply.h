@@ -84,8 +84,8 @@ MUST_USE enum apply_result apply_set_id(struct apply *a, const char *id);
 
 /* Adds a command of the stream, which ends at `offset`. Pass every command, including PING
  * and REPLCONF. The arguments are copied. A full batch is sent. */
-MUST_USE enum apply_result apply_add(struct apply *a, const struct bytes *args,
-                                     uint32_t n_args, uint64_t offset);
+MUST_USE enum apply_result apply_add(struct apply *a, const struct bytes *args, uint32_t n_args,
+                                     uint64_t offset);
 /* Commits all added commands, except those of a MULTI whose EXEC has not arrived. */
 MUST_USE enum apply_result apply_flush(struct apply *a);
 

@@ -34,8 +34,7 @@ static bool is_target(const struct apply *a, const char *name, int64_t database)
 /* Does something with a target. Returns false after setting the error. */
 typedef bool target_fn(struct apply *a, const char *name, bool is_mirror, bool *result);
 
-static bool visit_if_target(struct apply *a, const char *name, target_fn *visit,
-                            bool *result)
+static bool visit_if_target(struct apply *a, const char *name, target_fn *visit, bool *result)
 {
     const struct value *info = APPLY_ASK(a, 0, "KEYSPACE", "INFO", name);
 
@@ -54,8 +53,7 @@ static enum apply_result visit_targets(struct apply *a, target_fn *visit, bool *
 {
     struct owned_reply list = {0};
 
-    if (!visit_if_target(a, a->home, visit, result) ||
-        APPLY_ASK(a, 0, "KEYSPACE", "LIST") == NULL)
+    if (!visit_if_target(a, a->home, visit, result) || APPLY_ASK(a, 0, "KEYSPACE", "LIST") == NULL)
         return APPLY_FAILED;
     client_take(&a->target.link.client, &list);
     bool good = true;
@@ -82,8 +80,7 @@ static bool note_mirror(struct apply *a, const char *name, bool is_mirror, bool 
 static bool set_mirror(struct apply *a, const char *name, bool is_mirror, bool *wanted)
 {
     (void)is_mirror;
-    return APPLY_ASK(a, 0, "KEYSPACE", "ALTER", name, "MIRROR", *wanted ? "yes" : "no") !=
-           NULL;
+    return APPLY_ASK(a, 0, "KEYSPACE", "ALTER", name, "MIRROR", *wanted ? "yes" : "no") != NULL;
 }
 
 static bool note_written(struct apply *a, const char *name, bool is_mirror, bool *written)
@@ -95,8 +92,7 @@ static bool note_written(struct apply *a, const char *name, bool is_mirror, bool
     return reply != NULL;
 }
 
-static bool reset_written(struct apply *a, const char *name, bool is_mirror,
-                          bool *written)
+static bool reset_written(struct apply *a, const char *name, bool is_mirror, bool *written)
 {
     const struct value *reply = APPLY_ASK(a, 0, "MIRROR", "RESET", name);
 
@@ -113,8 +109,7 @@ bool targets_have_mirror(struct apply *a, bool *any)
 
 /* Sends MIRROR no on a connection of its own, without waiting for the reply. Clears
  * *is_complete if the command could not be sent. */
-static bool begin_promotion(struct apply *a, const char *name, bool is_mirror,
-                            bool *is_complete)
+static bool begin_promotion(struct apply *a, const char *name, bool is_mirror, bool *is_complete)
 {
     const struct link *l = &a->target.link;
     char text[NAME_TEXT + 80];
@@ -137,8 +132,7 @@ static bool begin_promotion(struct apply *a, const char *name, bool is_mirror,
     return true;
 }
 
-static bool finish_promotion(struct apply *a, const char *name, bool is_mirror,
-                             bool *is_complete)
+static bool finish_promotion(struct apply *a, const char *name, bool is_mirror, bool *is_complete)
 {
     return (*is_complete && !is_mirror) || set_mirror(a, name, is_mirror, &(bool){false});
 }
@@ -193,11 +187,9 @@ bool apply_has_slot(const uint8_t *slots, struct bytes key)
     return (slots[slot / 8] >> slot % 8 & 1) != 0;
 }
 
-static bool is_selected(const struct apply *a, const struct key_filter *f,
-                        struct bytes key)
+static bool is_selected(const struct apply *a, const struct key_filter *f, struct bytes key)
 {
-    const struct target_keyspace *k = import_target_keyspace(&a->target, f->database,
-                                                             key);
+    const struct target_keyspace *k = import_target_keyspace(&a->target, f->database, key);
     const char *prefix = import_target_prefix(&a->target, f->database, key);
     const struct bytes original = {key.at + strlen(prefix), key.len - strlen(prefix)};
 
@@ -244,8 +236,8 @@ static enum apply_result scan_database(struct apply *a, const struct key_filter 
 
     snprintf(pattern, sizeof pattern, "%s*", f->prefix != NULL ? f->prefix : "");
     do {
-        const struct value *reply = APPLY_ASK(a, f->database, "SCAN", cursor, "MATCH",
-                                              pattern, "COUNT", "1000");
+        const struct value *reply = APPLY_ASK(a, f->database, "SCAN", cursor, "MATCH", pattern,
+                                              "COUNT", "1000");
         if (reply == NULL) return APPLY_FAILED;
         const struct bytes next = value_text(value_at(reply, 0));
         snprintf(cursor, sizeof cursor, "%.*s", (int)next.len, (const char *)next.at);
@@ -258,10 +250,8 @@ static enum apply_result scan_all(struct apply *a, bool deletes)
 {
     enum apply_result result = APPLY_OK;
 
-    if (!import_target_refresh(&a->target))
-        return apply_fail(a, "%s", a->target.link.error);
-    for (unsigned database = 0; result == APPLY_OK && database < TARGET_DATABASES;
-         database++)
+    if (!import_target_refresh(&a->target)) return apply_fail(a, "%s", a->target.link.error);
+    for (unsigned database = 0; result == APPLY_OK && database < TARGET_DATABASES; database++)
         result = scan_database(a, &(struct key_filter){database, NULL, deletes});
     return result;
 }
@@ -304,9 +294,8 @@ static bool lists_other_loader(const struct apply *a, struct bytes clients)
     for (size_t i = 0; i < clients.len; i++) {
         const struct bytes rest = {clients.at + i, clients.len - i};
         if (has_prefix(rest, prefix) &&
-            !has_prefix(
-                (struct bytes){rest.at + strlen(prefix), rest.len - strlen(prefix)},
-                a->loader))
+            !has_prefix((struct bytes){rest.at + strlen(prefix), rest.len - strlen(prefix)},
+                        a->loader))
             return true;
     }
     return false;
@@ -331,12 +320,10 @@ static enum apply_result become_only_loader(struct apply *a)
                 lists_other_loader(a, value_text(reply));
         client_close(&c);
     }
-    return !found
-               ? APPLY_OK
-               : apply_fail(a,
-                            "another import is loading a snapshot of this source; stop "
-                            "it, or close its connection 'sennit-import-...' with "
-                            "CLIENT KILL");
+    return !found ? APPLY_OK
+                  : apply_fail(a, "another import is loading a snapshot of this source; stop "
+                                  "it, or close its connection 'sennit-import-...' with "
+                                  "CLIENT KILL");
 }
 
 /* Fails if the targets have keys that a new snapshot must not delete. */
@@ -362,8 +349,7 @@ enum apply_result apply_begin(struct apply *a)
     if (result == APPLY_OK) result = apply_demote(a);
     if (result == APPLY_OK) result = check_unused(a, state.phase);
     snprintf(next, sizeof next, "loading %s", a->loader);
-    if (result == APPLY_OK)
-        result = apply_commit(a, next, a->home_database, BYTES_OF(""));
+    if (result == APPLY_OK) result = apply_commit(a, next, a->home_database, BYTES_OF(""));
     if (result == APPLY_PROMOTED)
         return apply_fail(a,
                           "keyspace '%s' can't be a mirror: a live import requires MODE "

@@ -124,8 +124,8 @@ static const struct value *request_receive(struct apply *a, enum batch_outcome *
     return l->open ? reply : NULL;
 }
 
-const struct value *apply_ask(struct apply *a, unsigned database,
-                              const struct bytes *args, uint32_t n_args)
+const struct value *apply_ask(struct apply *a, unsigned database, const struct bytes *args,
+                              uint32_t n_args)
 {
     const uint64_t retry_end_ms = a->retry_end_ms;
     const struct value *reply;
@@ -141,8 +141,7 @@ const struct value *apply_ask(struct apply *a, unsigned database,
     return outcome == BATCH_COMMITTED ? reply : NULL;
 }
 
-const struct value *apply_ask_words(struct apply *a, unsigned database,
-                                    const char *const *words)
+const struct value *apply_ask_words(struct apply *a, unsigned database, const char *const *words)
 {
     struct bytes args[WORDS_MAX];
     uint32_t n = 0;
@@ -162,8 +161,8 @@ void batch_begin(struct apply *a, const char *next)
     put_args(a, (const struct bytes[]){BYTES_OF("MULTI")}, 1);
     put_args(a,
              (const struct bytes[]){BYTES_OF("MIRROR"), BYTES_OF("ADVANCE"),
-                                    bytes_of_str(a->position_name),
-                                    bytes_of_str(a->position), bytes_of_str(next)},
+                                    bytes_of_str(a->position_name), bytes_of_str(a->position),
+                                    bytes_of_str(next)},
              5);
 }
 
@@ -214,8 +213,7 @@ enum apply_result apply_commit(struct apply *a, const char *next, unsigned datab
 
 /* ---- the position ---- */
 
-void position_format(char text[POSITION_TEXT], const char *id, uint64_t offset,
-                     uint32_t database)
+void position_format(char text[POSITION_TEXT], const char *id, uint64_t offset, uint32_t database)
 {
     snprintf(text, POSITION_TEXT, "%s %" PRIu64 " %" PRIu32, id, offset, database);
 }
@@ -245,14 +243,12 @@ bool position_read(struct apply *a, char text[POSITION_TEXT], bool *is_mirror)
     const struct value *database = value_of(reply, "database");
     /* A keyspace with a prefix is in the database of `default`. */
     if (database == NULL && strcmp(a->home, "default") != 0) {
-        if ((reply = APPLY_ASK(a, 0, "KEYSPACE", "INFO", "default")) == NULL)
-            return false;
+        if ((reply = APPLY_ASK(a, 0, "KEYSPACE", "INFO", "default")) == NULL) return false;
         database = value_of(reply, "database");
     }
     a->home_database = database != NULL ? (unsigned)database->integer : 0;
     reply = APPLY_ASK(a, a->home_database, "MIRROR", "POSITION", a->position_name);
     if (reply == NULL) return false;
-    snprintf(text, POSITION_TEXT, "%.*s", (int)reply->text.len,
-             (const char *)reply->text.at);
+    snprintf(text, POSITION_TEXT, "%.*s", (int)reply->text.len, (const char *)reply->text.at);
     return true;
 }

@@ -101,8 +101,7 @@ static void drop_committed(struct apply *a, uint32_t n)
         bytes += queue_at(a, i)->bytes;
     buf_cut_front(&a->commands, bytes);
     buf_cut_front(&a->queue, n * sizeof(struct queued));
-    if (a->commands.len == 0 && a->commands.cap > BUFFER_KEPT_BYTES)
-        buf_free(&a->commands);
+    if (a->commands.len == 0 && a->commands.cap > BUFFER_KEPT_BYTES) buf_free(&a->commands);
     a->batch_max = a->batch_max < BATCH_COMMANDS / 2 ? 2 * a->batch_max : BATCH_COMMANDS;
 }
 
@@ -131,8 +130,7 @@ static enum apply_result fail_first(struct apply *a)
     const struct queued *q = queue_at(a, 0);
 
     memcpy(cause, a->error, sizeof cause);
-    const enum apply_result result = apply_commit(a, a->position, a->home_database,
-                                                  BYTES_OF(""));
+    const enum apply_result result = apply_commit(a, a->position, a->home_database, BYTES_OF(""));
     if (result != APPLY_OK) return result;
     return apply_fail(a, "sennit refused the command '%s' at offset %" PRIu64 ": %s",
                       load_key_text((struct bytes){q->label, q->label_len}, label),
@@ -201,8 +199,7 @@ enum apply_result queue_add(struct apply *a, const struct bytes *args, uint32_t 
         label_add(q, args[1]);
     }
     /* Inside a long MULTI, look for a batch only now and then. */
-    if (a->in_multi && queue_count(a) % BATCH_MOVES != 0 && q->bytes < BATCH_BYTES)
-        return APPLY_OK;
+    if (a->in_multi && queue_count(a) % BATCH_MOVES != 0 && q->bytes < BATCH_BYTES) return APPLY_OK;
     while (has_full_batch(a)) {
         const enum apply_result result = receive_batch(a);
         const uint32_t n = result == APPLY_OK ? batch_size(a, false) : 0;

@@ -56,9 +56,9 @@ struct apply {
     size_t translation_start; /* The offset in `commands` of the newest translation. */
     struct buf queue;         /* An array of struct queued. */
     struct buf commands;      /* Their translations. */
-    uint32_t n_sent;   /* The number of queued commands in the batch that is in flight. */
-    size_t sent_bytes; /* The size of their translations. */
-    uint32_t batch_max; /* Halved after a failure, to find the failing command. */
+    uint32_t n_sent;          /* The number of queued commands in the batch that is in flight. */
+    size_t sent_bytes;        /* The size of their translations. */
+    uint32_t batch_max;       /* Halved after a failure, to find the failing command. */
 
     struct buf request;
     uint32_t n_replies;    /* The number of replies that `request` gets. */
@@ -75,12 +75,11 @@ struct apply {
 PRINTF_LIKE(2, 3) enum apply_result apply_fail(struct apply *a, const char *format, ...);
 /* Executes an idempotent command in a database. Returns NULL and sets the error if the
  * command fails permanently. */
-const struct value *apply_ask(struct apply *a, unsigned database,
-                              const struct bytes *args, uint32_t n_args);
+const struct value *apply_ask(struct apply *a, unsigned database, const struct bytes *args,
+                              uint32_t n_args);
 /* Works like apply_ask(), for a list of strings that ends with NULL. */
-const struct value *apply_ask_words(struct apply *a, unsigned database,
-                                    const char *const *words);
-#define APPLY_ASK(a, database, ...)                                                      \
+const struct value *apply_ask_words(struct apply *a, unsigned database, const char *const *words);
+#define APPLY_ASK(a, database, ...)                                                                \
     apply_ask_words(a, database, (const char *const[]){__VA_ARGS__, NULL})
 /* Waits before another attempt. Returns false if the attempts have lasted too long. */
 MUST_USE bool apply_pause(struct apply *a);
@@ -102,12 +101,11 @@ void batch_send(struct apply *a);
 enum batch_outcome batch_receive(struct apply *a);
 /* Executes `command` in a database and changes the position to `next`, in one transaction.
  * `command` is encoded as RESP, and may be empty. */
-MUST_USE enum apply_result apply_commit(struct apply *a, const char *next,
-                                        unsigned database, struct bytes command);
+MUST_USE enum apply_result apply_commit(struct apply *a, const char *next, unsigned database,
+                                        struct bytes command);
 
 /* Formats a position in the phase PHASE_FOLLOWING. */
-void position_format(char text[POSITION_TEXT], const char *id, uint64_t offset,
-                     uint32_t database);
+void position_format(char text[POSITION_TEXT], const char *id, uint64_t offset, uint32_t database);
 /* Sets a->position and a->committed. */
 void position_set(struct apply *a, const char *text);
 /* Reads the stored position into `text`. Sets *is_mirror to the home's MIRROR option. */
@@ -116,8 +114,8 @@ MUST_USE bool position_read(struct apply *a, char text[POSITION_TEXT], bool *is_
 /* ---- apply_queue.c: batches ---- */
 
 /* Queues the commands that a->translation has produced for the stream's command `args`. */
-MUST_USE enum apply_result queue_add(struct apply *a, const struct bytes *args,
-                                     uint32_t n_args, uint64_t offset);
+MUST_USE enum apply_result queue_add(struct apply *a, const struct bytes *args, uint32_t n_args,
+                                     uint64_t offset);
 /* Commits the queued commands. Commits those of an unfinished MULTI only if `all` is set. */
 MUST_USE enum apply_result queue_commit(struct apply *a, bool all);
 /* Discards the queued commands. */

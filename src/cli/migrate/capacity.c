@@ -27,8 +27,7 @@ static uint64_t number_of(const struct value *info, const char *name)
 {
     const struct value *v = info != NULL ? value_of(info, name) : NULL;
 
-    return v != NULL && v->kind == VALUE_INTEGER && v->integer > 0 ? (uint64_t)v->integer
-                                                                   : 0;
+    return v != NULL && v->kind == VALUE_INTEGER && v->integer > 0 ? (uint64_t)v->integer : 0;
 }
 
 struct capacity capacity_new(struct import_target *target)
@@ -55,8 +54,7 @@ void capacity_free(struct capacity *c)
     mem_free(c->target->mem, c->keyspaces, c->n * sizeof *c->keyspaces);
 }
 
-struct keyspace_capacity *capacity_of(const struct capacity *c,
-                                      const struct placed_key *key)
+struct keyspace_capacity *capacity_of(const struct capacity *c, const struct placed_key *key)
 {
     return &c->keyspaces[key->keyspace - c->target->keyspaces];
 }
@@ -65,9 +63,8 @@ uint64_t capacity_key_size(const struct rdb_record *r, const struct placed_key *
 {
     const uint64_t base = KEY_OVERHEAD_BYTES + key->name.len;
     const uint64_t per_element = r->type == ITEM_STREAM ? 0
-                                 : r->type == ITEM_ZSET
-                                     ? ELEMENT_OVERHEAD_BYTES + sizeof(double)
-                                     : ELEMENT_OVERHEAD_BYTES;
+                                 : r->type == ITEM_ZSET ? ELEMENT_OVERHEAD_BYTES + sizeof(double)
+                                                        : ELEMENT_OVERHEAD_BYTES;
     const uint64_t elements = r->length + r->elements * per_element;
     const bool is_stored_twice = r->type == ITEM_ZSET && elements > ZSET_ONCE_BYTES;
 
@@ -75,8 +72,7 @@ uint64_t capacity_key_size(const struct rdb_record *r, const struct placed_key *
     return base + COLLECTION_OVERHEAD_BYTES + (is_stored_twice ? 2 * elements : elements);
 }
 
-void capacity_add(struct capacity *c, const struct rdb_record *r,
-                  const struct placed_key *key)
+void capacity_add(struct capacity *c, const struct rdb_record *r, const struct placed_key *key)
 {
     capacity_of(c, key)->total += capacity_key_size(r, key);
 }
@@ -88,8 +84,8 @@ static bool fits(const struct keyspace_capacity *k, uint64_t needed, const char 
     if (k->limit == 0 || needed <= k->limit) return true;
     problem("keyspace %s is limited to %s, but %s need about %s, so keys would be %s; "
             "raise MAXMEMORY with `sennit keyspace alter`",
-            k->name, size_text(k->limit, limit_text), keys,
-            size_text(needed, needed_text), k->evicts ? "evicted" : "refused");
+            k->name, size_text(k->limit, limit_text), keys, size_text(needed, needed_text),
+            k->evicts ? "evicted" : "refused");
     return false;
 }
 
@@ -105,8 +101,7 @@ bool capacity_check_file(const struct capacity *c)
 bool capacity_is_tight(const struct capacity *c)
 {
     for (const struct keyspace_capacity *k = c->keyspaces; k < c->keyspaces + c->n; k++)
-        if (k->limit > 0 && k->total > 0 && k->existing + k->total > k->limit)
-            return true;
+        if (k->limit > 0 && k->total > 0 && k->existing + k->total > k->limit) return true;
     return false;
 }
 
@@ -116,8 +111,7 @@ bool capacity_check_missing(const struct capacity *c)
 
     for (const struct keyspace_capacity *k = c->keyspaces; k < c->keyspaces + c->n; k++)
         if (k->missing > 0)
-            good = fits(k, k->existing + k->missing, "its keys and those of the file") &&
-                   good;
+            good = fits(k, k->existing + k->missing, "its keys and those of the file") && good;
     return good;
 }
 
@@ -125,12 +119,10 @@ void capacity_report_evictions(const struct capacity *c)
 {
     for (const struct keyspace_capacity *k = c->keyspaces; k < c->keyspaces + c->n; k++) {
         if (!k->evicts || k->total == 0) continue;
-        const uint64_t evicted = number_of(info_of(&c->target->link, k->name),
-                                           "evicted_keys");
+        const uint64_t evicted = number_of(info_of(&c->target->link, k->name), "evicted_keys");
         if (evicted > k->evicted)
-            problem(
-                "warning: keyspace %s evicted %llu keys during the import; to keep all "
-                "keys, raise MAXMEMORY and run the command again",
-                k->name, (unsigned long long)(evicted - k->evicted));
+            problem("warning: keyspace %s evicted %llu keys during the import; to keep all "
+                    "keys, raise MAXMEMORY and run the command again",
+                    k->name, (unsigned long long)(evicted - k->evicted));
     }
 }

@@ -30,13 +30,11 @@ void capacity_free(struct capacity *c);
 
 /* Returns the entry of a key's keyspace. The target must not have been refreshed since
  * capacity_new(). */
-struct keyspace_capacity *capacity_of(const struct capacity *c,
-                                      const struct placed_key *key);
+struct keyspace_capacity *capacity_of(const struct capacity *c, const struct placed_key *key);
 /* Returns the data size of a key. */
 uint64_t capacity_key_size(const struct rdb_record *r, const struct placed_key *key);
 /* Counts a key of the file. */
-void capacity_add(struct capacity *c, const struct rdb_record *r,
-                  const struct placed_key *key);
+void capacity_add(struct capacity *c, const struct rdb_record *r, const struct placed_key *key);
 
 /* Checks that the file's keys would fit into empty keyspaces. */
 MUST_USE bool capacity_check_file(const struct capacity *c);

@@ -61,12 +61,10 @@ struct difference {
 };
 
 /* Returns how the fingerprints differ. The name is NULL if they are equal. */
-static struct difference difference_of(const struct compare *c,
-                                       const struct fingerprint *redis,
+static struct difference difference_of(const struct compare *c, const struct fingerprint *redis,
                                        const struct fingerprint *sennit)
 {
-    const int64_t tolerance_ms = c->redis.has_expiry_time ? 0
-                                                          : ESTIMATED_TTL_TOLERANCE_MS;
+    const int64_t tolerance_ms = c->redis.has_expiry_time ? 0 : ESTIMATED_TTL_TOLERANCE_MS;
 
     if (strcmp(redis->type, sennit->type) != 0) {
         if (strcmp(sennit->type, "none") == 0)
@@ -90,13 +88,12 @@ static void report(struct compare *c, struct bytes key, struct difference d)
     char text[LOAD_KEY_TEXT];
 
     if (c->options->json) {
-        printf("%s{\"database\":%u,\"difference\":\"%s\",\"key\":",
-               c->n_different > 0 ? "," : "", c->redis.database, d.name);
+        printf("%s{\"database\":%u,\"difference\":\"%s\",\"key\":", c->n_different > 0 ? "," : "",
+               c->redis.database, d.name);
         json_text(stdout, key);
         printf("}");
     } else {
-        printf("database %u, key '%s': %s\n", c->redis.database, load_key_text(key, text),
-               d.text);
+        printf("database %u, key '%s': %s\n", c->redis.database, load_key_text(key, text), d.text);
     }
     c->n_different++;
 }
@@ -166,12 +163,10 @@ static bool recheck_round(struct compare *c)
         uint32_t n = 0;
         for (; n < FINGERPRINT_KEYS_MAX && first + n < c->n_suspects; n++)
             keys[n] = (struct bytes){c->suspect_keys.at + s[n].key_at, s[n].key_len};
-        if (!read_keys(c, &c->sennit, keys, n, sennit) ||
-            !read_keys(c, &c->redis, keys, n, redis))
+        if (!read_keys(c, &c->sennit, keys, n, sennit) || !read_keys(c, &c->redis, keys, n, redis))
             return false;
         for (uint32_t i = 0; i < n; i++)
-            if (judge(c, &s[i], &sennit[i], &redis[i], keys[i]))
-                c->suspects[kept++] = s[i];
+            if (judge(c, &s[i], &sennit[i], &redis[i], keys[i])) c->suspects[kept++] = s[i];
     }
     c->n_suspects = kept;
     return true;
@@ -188,8 +183,7 @@ static bool recheck(struct compare *c)
 
 /* Reads some keys and adds the suspects among them. If the keys come from sennit's scan,
  * only their absence in Redis matters, because Redis' scan covers the other keys. */
-static bool check_keys(struct compare *c, const struct bytes *keys, uint32_t n,
-                       bool from_sennit)
+static bool check_keys(struct compare *c, const struct bytes *keys, uint32_t n, bool from_sennit)
 {
     struct fingerprint redis[FINGERPRINT_KEYS_MAX], sennit[FINGERPRINT_KEYS_MAX];
     struct fingerprint_reader reader = c->redis;
@@ -199,14 +193,12 @@ static bool check_keys(struct compare *c, const struct bytes *keys, uint32_t n,
         (!from_sennit && !read_keys(c, &c->sennit, keys, n, sennit)))
         return false;
     for (uint32_t i = 0; i < n; i++) {
-        const bool is_suspect = from_sennit
-                                    ? strcmp(redis[i].type, "none") == 0
-                                    : difference_of(c, &redis[i], &sennit[i]).name !=
-                                          NULL;
+        const bool is_suspect = from_sennit ? strcmp(redis[i].type, "none") == 0
+                                            : difference_of(c, &redis[i], &sennit[i]).name != NULL;
         c->n_keys += is_suspect || !from_sennit;
         if (!is_suspect) continue;
-        c->suspects[c->n_suspects++] = (struct suspect){c->suspect_keys.len, keys[i].len,
-                                                        redis[i], 0};
+        c->suspects[c->n_suspects++] = (struct suspect){c->suspect_keys.len, keys[i].len, redis[i],
+                                                        0};
         memcpy(buf_extend(&c->suspect_keys, keys[i].len), keys[i].at, keys[i].len);
     }
     return (c->n_suspects + FINGERPRINT_KEYS_MAX <= SUSPECTS_MAX &&
@@ -252,8 +244,7 @@ static bool scan(struct compare *c, const struct fingerprint_reader *side)
     snprintf(pattern, sizeof pattern, "%s*", side->prefix);
     while (good) {
         struct owned_reply page;
-        if (!client_call(side->client, 6, args, &reply))
-            return read_failed(c, side->client);
+        if (!client_call(side->client, 6, args, &reply)) return read_failed(c, side->client);
         if (reply->n != 2) {
             snprintf(side->client->error, sizeof side->client->error, "SCAN failed: %s",
                      load_key_text(reply->text, text));
@@ -280,8 +271,7 @@ static bool owns_destination(const struct compare *c, uint32_t database)
     for (int i = 0; i < c->options->n_rules; i++)
         has_rule |= c->options->rules[i].source == database;
     return !import_target_is_shared(&c->target, database) &&
-           (has_rule || !import_target_map(&c->target, 0, &first) ||
-            first.prefix[0] == 0);
+           (has_rule || !import_target_map(&c->target, 0, &first) || first.prefix[0] == 0);
 }
 
 static bool compare_database(struct compare *c, uint32_t database, bool has_keys)
@@ -306,8 +296,7 @@ static bool compare_databases(struct compare *c)
         if (SOURCE_CALL(&c->source, "SELECT", number) == NULL && c->source.is_open &&
             database > 0 && !c->source.is_denied)
             return true;
-        const struct value *size = c->source.is_open ? SOURCE_CALL(&c->source, "DBSIZE")
-                                                     : NULL;
+        const struct value *size = c->source.is_open ? SOURCE_CALL(&c->source, "DBSIZE") : NULL;
         if (size == NULL || c->source.is_denied) return source_report(&c->source);
         if (!compare_database(c, database, size->integer > 0)) return false;
     }
@@ -328,8 +317,7 @@ static bool open_source(struct compare *c)
     struct source_info info;
     uint32_t n = 0;
 
-    if (!source_open(&c->source, &c->options->source) ||
-        !source_read_info(&c->source, &info) ||
+    if (!source_open(&c->source, &c->options->source) || !source_read_info(&c->source, &info) ||
         (masters = source_masters(&c->source, &info, &n)) == NULL)
         return source_report(&c->source);
     for (uint32_t i = 0; i < n; i++)
@@ -348,8 +336,7 @@ static bool open_source(struct compare *c)
 
 static bool run(struct compare *c)
 {
-    if (!import_target_open(&c->target, c->options, &c->mem) || !open_source(c))
-        return false;
+    if (!import_target_open(&c->target, c->options, &c->mem) || !open_source(c)) return false;
     if ((c->import = apply_open(c->options, c->master.name, NULL)) == NULL) return false;
     c->sennit = c->redis;
     c->sennit.client = &c->target.link.client;
@@ -360,11 +347,9 @@ static bool run(struct compare *c)
                ",\"changing\":%" PRIu64 "}\n",
                good ? "true" : "false", c->n_keys, c->n_different, c->n_changing);
     else if (good)
-        printf("keys compared: %" PRIu64 "; different: %" PRIu64 "\n", c->n_keys,
-               c->n_different);
+        printf("keys compared: %" PRIu64 "; different: %" PRIu64 "\n", c->n_keys, c->n_different);
     if (good && !c->options->json && c->n_changing > 0)
-        printf("keys that changed too often to be compared: %" PRIu64 "\n",
-               c->n_changing);
+        printf("keys that changed too often to be compared: %" PRIu64 "\n", c->n_changing);
     return good;
 }
 

@@ -303,8 +303,7 @@ static bool refused(struct client *c, const struct value *reply)
 {
     char text[LOAD_KEY_TEXT];
 
-    snprintf(c->error, sizeof c->error, "a read failed: %s",
-             load_key_text(reply->text, text));
+    snprintf(c->error, sizeof c->error, "a read failed: %s", load_key_text(reply->text, text));
     return false;
 }
 
@@ -327,8 +326,7 @@ static bool probe_receive(struct probe *p)
 }
 
 /* Sends the next command of unfinished probes, and handles the replies. Sets *n_sent. */
-static bool run_round(struct probe *probes, uint32_t n, struct buf *pipeline,
-                      uint32_t *n_sent)
+static bool run_round(struct probe *probes, uint32_t n, struct buf *pipeline, uint32_t *n_sent)
 {
     uint32_t end = 0;
 
@@ -337,8 +335,7 @@ static bool run_round(struct probe *probes, uint32_t n, struct buf *pipeline,
         buf_put(pipeline, probes[end].command.at, probes[end].command.len);
         *n_sent += probes[end].step != NULL;
     }
-    if (*n_sent > 0 && !client_send(probes->reader->client, buf_bytes(pipeline)))
-        return false;
+    if (*n_sent > 0 && !client_send(probes->reader->client, buf_bytes(pipeline))) return false;
     for (uint32_t i = 0; i < end; i++)
         if (probes[i].step != NULL && !probe_receive(&probes[i])) return false;
     return true;
@@ -354,8 +351,8 @@ static bool select_database(const struct fingerprint_reader *r)
            (reply->kind != VALUE_ERROR || refused(r->client, reply));
 }
 
-bool fingerprints_read(const struct fingerprint_reader *r, const struct bytes *keys,
-                       uint32_t n, struct fingerprint *out)
+bool fingerprints_read(const struct fingerprint_reader *r, const struct bytes *keys, uint32_t n,
+                       struct fingerprint *out)
 {
     struct probe probes[FINGERPRINT_KEYS_MAX];
     struct buf pipeline = buf_new(r->mem);

@@ -35,6 +35,5 @@ struct fingerprint_reader {
 
 /* Reads the fingerprints of at most FINGERPRINT_KEYS_MAX keys. On failure, returns false and
  * sets the client's error. */
-MUST_USE bool fingerprints_read(const struct fingerprint_reader *r,
-                                const struct bytes *keys, uint32_t n,
-                                struct fingerprint *out);
+MUST_USE bool fingerprints_read(const struct fingerprint_reader *r, const struct bytes *keys,
+                                uint32_t n, struct fingerprint *out);

@@ -18,8 +18,7 @@ static bool has_value(const struct redis_line *line, const char *value)
 {
     for (uint32_t i = 0; i < line->n; i++) {
         const size_t len = line->args[i].len;
-        if (strlen(value) < len || strncasecmp(value, line_text(line, i), len) != 0)
-            return false;
+        if (strlen(value) < len || strncasecmp(value, line_text(line, i), len) != 0) return false;
         value += len + (value[len] == ' ');
     }
     return value[0] == 0;
@@ -30,9 +29,8 @@ static void warn_about_unsupported(struct conversion *c)
     for (struct redis_line *l = c->lines; l != NULL; l = l->next) {
         const struct redis_directive *d = l->directive;
         if (d == NULL) {
-            convert_warn(
-                c, l,
-                "unknown directive, ignored; it may be misspelt, or belong to a module");
+            convert_warn(c, l,
+                         "unknown directive, ignored; it may be misspelt, or belong to a module");
         } else if (d->kind == DIRECTIVE_UNSUPPORTED && !line_is_repeated(l) &&
                    !has_value(l, d->harmless)) {
             convert_warn(c, l, "not supported; %s", d->text);
@@ -94,21 +92,18 @@ static void put_config_file(const struct conversion *c, const char *path, struct
     buf_putf(out, "# ---- Unnecessary directives ----\n");
     for (size_t i = 0; redis_directive_at(i) != NULL; i++)
         if (redis_directive_at(i)->kind == DIRECTIVE_UNNECESSARY)
-            put_list(c, out, redis_directive_at(i)->text, redis_directive_at(i), 0,
-                     false);
+            put_list(c, out, redis_directive_at(i)->text, redis_directive_at(i), 0, false);
     put_list(c, out, "the value has no effect here, or is sennit's behavior", NULL,
              ~(1u << DIRECTIVE_UNNECESSARY), false);
 
     buf_putf(out, "\n# ---- Commands ----\n");
     put_list(c, out, "The commands replace", NULL, 1u << DIRECTIVE_COMMAND, true);
-    buf_putf(
-        out,
-        "# Run the commands once, through DATA/admin.sock; --commands prints them "
-        "alone.\n"
-        "# The KEYSPACE command gives the guarantees of Redis, so a failure can lose "
-        "recent\n"
-        "# writes. Without it, `default` stays in MODE raft and loses no acknowledged "
-        "write.\n");
+    buf_putf(out, "# Run the commands once, through DATA/admin.sock; --commands prints them "
+                  "alone.\n"
+                  "# The KEYSPACE command gives the guarantees of Redis, so a failure can lose "
+                  "recent\n"
+                  "# writes. Without it, `default` stays in MODE raft and loses no acknowledged "
+                  "write.\n");
     put_lines(out, "#> ", &c->keyspace_command);
     put_lines(out, "#> ", &c->acl_commands);
 }
@@ -128,8 +123,7 @@ static int print_result(struct conversion *c, const char *path)
         put_config_file(c, path, &out);
         put_lines(&warnings, "sennit: warning: ", &c->warnings);
     }
-    const bool written = fwrite(out.at, 1, out.len, stdout) == out.len &&
-                         fflush(stdout) == 0;
+    const bool written = fwrite(out.at, 1, out.len, stdout) == out.len && fflush(stdout) == 0;
     const int error = errno;
     if (warnings.len > 0) fwrite(warnings.at, 1, warnings.len, stderr);
     buf_free(&out);
@@ -151,8 +145,7 @@ int convert_main(const char *path, const struct convert_options *options)
     convert_read(&c, path);
     if (c.errors == 0) {
         if (c.lines == NULL)
-            convert_warn(&c, NULL, "%s has no directives, so Redis' defaults apply",
-                         path);
+            convert_warn(&c, NULL, "%s has no directives, so Redis' defaults apply", path);
         convert_users(&c);
         convert_network(&c);
         convert_settings(&c);

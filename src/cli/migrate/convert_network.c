@@ -51,8 +51,7 @@ static struct endpoint choose_address(struct conversion *c, const struct redis_l
 }
 
 /* Decides whether clients on other machines may connect without a password. */
-static void protect(struct conversion *c, const struct redis_line *bind,
-                    struct endpoint *client)
+static void protect(struct conversion *c, const struct redis_line *bind, struct endpoint *client)
 {
     const bool is_protected = convert_switch(c, "protected-mode", true);
 
@@ -82,20 +81,18 @@ static void set_other_ports(struct conversion *c, int64_t port)
 
     buf_putf(&c->settings, "# To add servers, use an address that they can reach, and "
                            "set cluster-secret-file.\n");
-    set_endpoint(
-        c, "", "peer",
-        endpoint_of("127.0.0.1", port + (int64_t)direction * CONFIG_PEER_OFFSET));
+    set_endpoint(c, "", "peer",
+                 endpoint_of("127.0.0.1", port + (int64_t)direction * CONFIG_PEER_OFFSET));
     buf_putf(&c->settings, "# Metrics and health checks need no password.\n");
-    set_endpoint(
-        c, "", "http",
-        endpoint_of("127.0.0.1", port + (int64_t)direction * CONFIG_HTTP_OFFSET));
+    set_endpoint(c, "", "http",
+                 endpoint_of("127.0.0.1", port + (int64_t)direction * CONFIG_HTTP_OFFSET));
 }
 
 static void set_advertised(struct conversion *c, const struct endpoint *client)
 {
     const bool in_cluster = convert_switch(c, "cluster-enabled", false);
-    const bool has_tls_port = c->has_tls && convert_number(c, "cluster-announce-tls-port",
-                                                           UINT16_MAX, 0) != 0;
+    const bool has_tls_port = c->has_tls &&
+                              convert_number(c, "cluster-announce-tls-port", UINT16_MAX, 0) != 0;
     const char *host_name = in_cluster ? "cluster-announce-ip" : "replica-announce-ip";
     const char *port_name = !in_cluster    ? "replica-announce-port"
                             : has_tls_port ? "cluster-announce-tls-port"
@@ -113,9 +110,9 @@ static void set_advertised(struct conversion *c, const struct endpoint *client)
         return;
     }
     snprintf(from, sizeof from, "%s %s", host_name, port_name);
-    set_endpoint(c, from, "advertise-client",
-                 endpoint_of(has_host ? line_text(host, 0) : client->host,
-                             port != 0 ? port : client->port));
+    set_endpoint(
+        c, from, "advertise-client",
+        endpoint_of(has_host ? line_text(host, 0) : client->host, port != 0 ? port : client->port));
 }
 
 static void set_tls_protocols(struct conversion *c)
@@ -125,9 +122,7 @@ static void set_tls_protocols(struct conversion *c)
     if (line == NULL || line->args[0].len == 0) return;
     const bool has_2 = strcasestr(line_text(line, 0), "TLSv1.2") != NULL;
     const bool has_3 = strcasestr(line_text(line, 0), "TLSv1.3") != NULL;
-    const char *value = has_2 == has_3 ? "TLSv1.2 TLSv1.3"
-                        : has_2        ? "TLSv1.2"
-                                       : "TLSv1.3";
+    const char *value = has_2 == has_3 ? "TLSv1.2 TLSv1.3" : has_2 ? "TLSv1.2" : "TLSv1.3";
 
     if (line->args[0].len != strlen(value) || !(has_2 || has_3))
         convert_warn(c, line, "clients must use one of: %s", value);

@@ -30,8 +30,7 @@ struct place {
     bool is_acl_file;
 };
 
-static void read_file(struct conversion *c, struct place at,
-                      const struct redis_line *named_in);
+static void read_file(struct conversion *c, struct place at, const struct redis_line *named_in);
 
 static const char *copy_text(char **next, struct bytes text)
 {
@@ -68,8 +67,7 @@ static struct redis_line *add_line(struct conversion *c, const struct place *at,
     return line;
 }
 
-static void read_include(struct conversion *c, const struct place *at,
-                         struct redis_line *line)
+static void read_include(struct conversion *c, const struct place *at, struct redis_line *line)
 {
     char pattern[CONFIG_PATH_MAX + 1];
     struct place inner = {.file = pattern, .depth = at->depth + 1};
@@ -101,14 +99,13 @@ static void read_include(struct conversion *c, const struct place *at,
 static bool is_name(struct bytes word)
 {
     for (size_t i = 0; i < word.len; i++)
-        if (!isalnum(word.at[i]) && word.at[i] != '-' && word.at[i] != '_' &&
-            word.at[i] != '.')
+        if (!isalnum(word.at[i]) && word.at[i] != '-' && word.at[i] != '_' && word.at[i] != '.')
             return false;
     return word.len > 0 && word.len <= NAME_BYTES_MAX;
 }
 
-static void take_words(struct conversion *c, const struct place *at,
-                       const struct bytes *words, uint32_t n)
+static void take_words(struct conversion *c, const struct place *at, const struct bytes *words,
+                       uint32_t n)
 {
     const struct redis_line here = {.file = at->file, .number = at->number, .name = ""};
     char directory[CONFIG_PATH_MAX + 1];
@@ -153,8 +150,7 @@ static void read_line(struct conversion *c, const struct place *at, struct bytes
     buf_put(&command, text.at, text.len);
     buf_put_u8(&command, '\n');
     resp_parser_init(&parser, c->mem);
-    const enum resp_result result = resp_parse(&parser, &limits, buf_bytes(&command),
-                                               &parsed);
+    const enum resp_result result = resp_parse(&parser, &limits, buf_bytes(&command), &parsed);
     if (result == RESP_COMMAND)
         take_words(c, at, parsed.args, parsed.n_args);
     else if (result != RESP_NOTHING)
@@ -202,8 +198,7 @@ static const char *load_text(struct conversion *c, const char *path, struct buf 
     return why;
 }
 
-static void read_file(struct conversion *c, struct place at,
-                      const struct redis_line *named_in)
+static void read_file(struct conversion *c, struct place at, const struct redis_line *named_in)
 {
     struct buf content = buf_new(c->mem);
     const char *why = ++c->files_read > FILES_MAX ? "too many files: at most 1000"

@@ -21,20 +21,17 @@ static bool parse_redis_size(struct bytes text, uint64_t *out)
     uint64_t v = 0;
     size_t digits = 0;
 
-    for (; digits < text.len && text.at[digits] >= '0' && text.at[digits] <= '9';
-         digits++)
+    for (; digits < text.len && text.at[digits] >= '0' && text.at[digits] <= '9'; digits++)
         if (__builtin_mul_overflow(v, 10, &v) ||
             __builtin_add_overflow(v, text.at[digits] - '0', &v))
             return false;
     for (size_t i = 0; digits > 0 && i < sizeof units / sizeof *units; i++)
-        if (bytes_equal_nocase((struct bytes){text.at + digits, text.len - digits},
-                               units[i].name))
+        if (bytes_equal_nocase((struct bytes){text.at + digits, text.len - digits}, units[i].name))
             return !__builtin_mul_overflow(v, units[i].bytes, out);
     return false;
 }
 
-static uint64_t size_in(struct conversion *c, const struct redis_line *line,
-                        struct bytes text)
+static uint64_t size_in(struct conversion *c, const struct redis_line *line, struct bytes text)
 {
     uint64_t bytes = 0;
 
@@ -46,8 +43,8 @@ static uint64_t size_in(struct conversion *c, const struct redis_line *line,
 }
 
 /* Sets a numeric setting to the permitted value that is closest to `v`. */
-static void set_closest(struct conversion *c, const struct redis_line *line,
-                        const char *name, uint64_t v)
+static void set_closest(struct conversion *c, const struct redis_line *line, const char *name,
+                        uint64_t v)
 {
     const struct setting *at = setting_find(bytes_of_str(name));
     const uint64_t closest = v < at->least ? at->least : v > at->most ? at->most : v;
@@ -55,19 +52,16 @@ static void set_closest(struct conversion *c, const struct redis_line *line,
 
     setting_plain(at, closest, text);
     if (closest != v)
-        convert_warn(c, line, "the value is outside sennit's range, so `%s` is %s", name,
-                     text);
+        convert_warn(c, line, "the value is outside sennit's range, so `%s` is %s", name, text);
     convert_set(c, line->name, name, text);
 }
 
-static void copy_number(struct conversion *c, const struct redis_line *line,
-                        uint64_t scale)
+static void copy_number(struct conversion *c, const struct redis_line *line, uint64_t scale)
 {
     const char *name = line->directive->setting;
     uint64_t scaled;
 
-    if (__builtin_mul_overflow(convert_number(c, line->name, INT64_MAX, 0), scale,
-                               &scaled))
+    if (__builtin_mul_overflow(convert_number(c, line->name, INT64_MAX, 0), scale, &scaled))
         scaled = UINT64_MAX;
     /* In Redis, 0 turns this limit off. */
     if (scaled == 0 && strcmp(name, "busy-reply-threshold") == 0) scaled = UINT64_MAX;
@@ -89,8 +83,7 @@ static void copy(struct conversion *c, const struct redis_line *line)
         set_closest(c, line, d->setting, size_in(c, line, line->args[0]));
     } else if (kind == SETTING_IS_TIME) {
         copy_number(c, line, d->unit == DIRECTIVE_SECONDS ? SEC_NS : MS_NS);
-    } else if (kind == SETTING_IS_COUNT ||
-               (kind == SETTING_IS_MICROS && text[0] != '-')) {
+    } else if (kind == SETTING_IS_COUNT || (kind == SETTING_IS_MICROS && text[0] != '-')) {
         copy_number(c, line, kind == SETTING_IS_COUNT ? 1 : 1000);
     } else {
         convert_set(c, line->name, d->setting, text);
@@ -196,8 +189,7 @@ static uint64_t set_memory(struct conversion *c)
     if (bytes == 0) return 0;
     if (bytes < CONFIG_MEMORY_LEAST)
         convert_warn(c, limit, "a server needs at least 64mb, so `memory` is 64mb");
-    set_closest(c, limit, "memory",
-                bytes < CONFIG_MEMORY_LEAST ? CONFIG_MEMORY_LEAST : bytes);
+    set_closest(c, limit, "memory", bytes < CONFIG_MEMORY_LEAST ? CONFIG_MEMORY_LEAST : bytes);
     if (strcasecmp(name, "noeviction") == 0) return 0;
     convert_set(c, "maxmemory-policy", "maxmemory-policy", name);
     return bytes < CONFIG_MEMORY_LEAST ? bytes : 0;
@@ -216,20 +208,18 @@ static bool syncs_every_write(struct conversion *c)
 
 static void put_keyspace_command(struct conversion *c, uint64_t max_bytes)
 {
-    static const char *const from[] = {"appendonly", "appendfsync",
-                                       "min-replicas-to-write", "min-replicas-max-lag"};
+    static const char *const from[] = {"appendonly", "appendfsync", "min-replicas-to-write",
+                                       "min-replicas-max-lag"};
     int64_t acks = convert_number(c, "min-replicas-to-write", INT32_MAX, 0);
 
     if (convert_number(c, "min-replicas-max-lag", INT32_MAX, 10) == 0) acks = 0;
     if (acks > ACK_MAX) acks = ACK_MAX;
-    buf_putf(&c->keyspace_command,
-             "KEYSPACE ALTER default MODE primary READ leader DURABILITY %s",
+    buf_putf(&c->keyspace_command, "KEYSPACE ALTER default MODE primary READ leader DURABILITY %s",
              syncs_every_write(c) ? "fsync" : "memory");
     if (acks == 0) {
         buf_putf(&c->keyspace_command, " ACK async");
     } else {
-        buf_putf(&c->keyspace_command, " ACK %d REPLICAS %d", (int)acks,
-                 acks > 2 ? 5 : 3);
+        buf_putf(&c->keyspace_command, " ACK %d REPLICAS %d", (int)acks, acks > 2 ? 5 : 3);
         convert_warn(c, convert_find(c, "min-replicas-to-write"),
                      "with ACK %d, writes need %d servers; add the servers before you "
                      "run the KEYSPACE command",
@@ -251,12 +241,10 @@ void convert_settings(struct conversion *c)
     set_output_limits(c);
     for (size_t i = 0; redis_directive_at(i) != NULL; i++) {
         const struct redis_directive *d = redis_directive_at(i);
-        const struct redis_line *line = d->kind == DIRECTIVE_COPIED
-                                            ? convert_find(c, d->names)
-                                            : NULL;
+        const struct redis_line *line = d->kind == DIRECTIVE_COPIED ? convert_find(c, d->names)
+                                                                    : NULL;
         if (line != NULL) copy(c, line);
     }
-    buf_putf(&c->settings,
-             "# Redis libraries detect an outage by a closed connection.\n");
+    buf_putf(&c->settings, "# Redis libraries detect an outage by a closed connection.\n");
     convert_set(c, "", "disconnect-on-outage", "yes");
 }

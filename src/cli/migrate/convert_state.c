@@ -26,22 +26,20 @@ void convert_put_printable(struct buf *out, const char *text)
 }
 
 PRINTF_LIKE(3, 0)
-static void put_message(struct buf *out, const struct redis_line *line,
-                        const char *format, va_list args)
+static void put_message(struct buf *out, const struct redis_line *line, const char *format,
+                        va_list args)
 {
     char text[CONFIG_ERROR_MAX];
 
     if (line != NULL) {
         convert_put_printable(out, line->file);
-        buf_putf(out, ":%u: %s%s", line->number, line->name,
-                 line->name[0] != 0 ? ": " : "");
+        buf_putf(out, ":%u: %s%s", line->number, line->name, line->name[0] != 0 ? ": " : "");
     }
     vsnprintf(text, sizeof text, format, args);
     convert_put_printable(out, text);
 }
 
-void convert_warn(struct conversion *c, const struct redis_line *line, const char *format,
-                  ...)
+void convert_warn(struct conversion *c, const struct redis_line *line, const char *format, ...)
 {
     va_list args;
 
@@ -51,8 +49,7 @@ void convert_warn(struct conversion *c, const struct redis_line *line, const cha
     buf_put_u8(&c->warnings, '\n');
 }
 
-void convert_fail(struct conversion *c, const struct redis_line *line, const char *format,
-                  ...)
+void convert_fail(struct conversion *c, const struct redis_line *line, const char *format, ...)
 {
     struct buf text = buf_new(c->mem);
     va_list args;
@@ -70,8 +67,7 @@ void convert_fail(struct conversion *c, const struct redis_line *line, const cha
 bool line_is_repeated(const struct redis_line *line)
 {
     for (const struct redis_line *l = line->next; l != NULL; l = l->next)
-        if (l->directive == line->directive && strcmp(l->name, line->name) == 0)
-            return true;
+        if (l->directive == line->directive && strcmp(l->name, line->name) == 0) return true;
     return false;
 }
 
@@ -84,16 +80,15 @@ static const struct redis_directive *directive_named(const char *name)
     return d;
 }
 
-static struct redis_line *first_of(struct redis_line *line,
-                                   const struct redis_directive *d)
+static struct redis_line *first_of(struct redis_line *line, const struct redis_directive *d)
 {
     while (line != NULL && line->directive != d)
         line = line->next;
     return line;
 }
 
-struct redis_line *convert_next(const struct conversion *c,
-                                const struct redis_line *after, const char *name)
+struct redis_line *convert_next(const struct conversion *c, const struct redis_line *after,
+                                const char *name)
 {
     return after != NULL ? first_of(after->next, after->directive)
                          : first_of(c->lines, directive_named(name));
@@ -131,8 +126,7 @@ bool convert_switch(struct conversion *c, const char *name, bool otherwise)
     return false;
 }
 
-int64_t convert_number(struct conversion *c, const char *name, int64_t most,
-                       int64_t otherwise)
+int64_t convert_number(struct conversion *c, const char *name, int64_t most, int64_t otherwise)
 {
     const struct redis_line *line = convert_find(c, name);
     int64_t v;
@@ -194,12 +188,11 @@ static bool is_accepted(struct conversion *c, const char *name, const char *valu
     buf_free(&shown);
     if (!is_text) return config_refuse(why, "--%s must be UTF-8 text on one line", name);
     config_default(&scratch);
-    return config_set_value(&scratch, (enum setting_id)(at - settings), source,
-                            bytes_of_str(value), why);
+    return config_set_value(&scratch, (enum setting_id)(at - settings), source, bytes_of_str(value),
+                            why);
 }
 
-void convert_set(struct conversion *c, const char *from, const char *name,
-                 const char *value)
+void convert_set(struct conversion *c, const char *from, const char *name, const char *value)
 {
     const struct redis_line *first = NULL;
     struct config_error why;

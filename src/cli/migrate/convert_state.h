@@ -60,16 +60,15 @@ static inline const char *line_text(const struct redis_line *line, uint32_t i)
 bool line_is_repeated(const struct redis_line *line);
 /* Returns the first line of the directive `name` or an alias after the line `after`, or
  * from the start if `after` is NULL. Returns NULL if there is no such line. */
-struct redis_line *convert_next(const struct conversion *c,
-                                const struct redis_line *after, const char *name);
+struct redis_line *convert_next(const struct conversion *c, const struct redis_line *after,
+                                const char *name);
 /* Returns the line of the directive `name` that counts, which is the last. Returns NULL
  * if there is no such line, or after an error if it has not exactly one argument. */
 struct redis_line *convert_find(struct conversion *c, const char *name);
 /* Returns the value of a yes-or-no directive, or `otherwise` if it is absent. */
 bool convert_switch(struct conversion *c, const char *name, bool otherwise);
 /* Returns the value of a directive from 0 to `most`, or `otherwise` if it is absent. */
-int64_t convert_number(struct conversion *c, const char *name, int64_t most,
-                       int64_t otherwise);
+int64_t convert_number(struct conversion *c, const char *name, int64_t most, int64_t otherwise);
 /* Marks all lines of the directive `name` as translated. */
 void convert_mark(struct conversion *c, const char *name);
 /* Writes `path` as Redis resolves it, for the directive in `line`. */
@@ -79,15 +78,12 @@ void convert_path(struct conversion *c, const struct redis_line *line, const cha
 /* Appends a setting, with a comment that names the lines of the directives in `from`,
  * which are separated by spaces. Marks these directives as translated. If the server
  * would refuse the value, reports an error instead. */
-void convert_set(struct conversion *c, const char *from, const char *name,
-                 const char *value);
+void convert_set(struct conversion *c, const char *from, const char *name, const char *value);
 /* Adds a warning about a difference in behavior. `line` may be NULL. */
 PRINTF_LIKE(3, 4)
-void convert_warn(struct conversion *c, const struct redis_line *line, const char *format,
-                  ...);
+void convert_warn(struct conversion *c, const struct redis_line *line, const char *format, ...);
 /* Prints and counts an error, after which nothing is translated. `line` may be NULL. */
 PRINTF_LIKE(3, 4)
-void convert_fail(struct conversion *c, const struct redis_line *line, const char *format,
-                  ...);
+void convert_fail(struct conversion *c, const struct redis_line *line, const char *format, ...);
 /* Appends `text` with a '?' for each control character. */
 void convert_put_printable(struct buf *out, const char *text);

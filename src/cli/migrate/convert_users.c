@@ -150,8 +150,7 @@ static void put_user(struct users *u, const struct acl_user *user, bool has_pass
     buf_putf(out, "ACL SETUSER");
     put_argument(out, user->name);
     /* `reset` would change the passwords, which is refused if they come from a file. */
-    buf_putf(out,
-             has_password_file ? " clearselectors resetkeys resetchannels" : " reset");
+    buf_putf(out, has_password_file ? " clearselectors resetkeys resetchannels" : " reset");
     acl_user_describe(user, &rules);
     for (size_t start = 0, end = 0; end <= rules.len; end++) {
         if (end < rules.len && rules.at[end] != ' ') continue;
@@ -160,8 +159,7 @@ static void put_user(struct users *u, const struct acl_user *user, bool has_pass
         in_selector |= word.at[0] == '(';
         const bool closes = in_selector && word.at[word.len - 1] == ')';
         word.len -= closes;
-        if (has_password_file &&
-            (word.at[0] == '#' || bytes_equal_nocase(word, "nopass")))
+        if (has_password_file && (word.at[0] == '#' || bytes_equal_nocase(word, "nopass")))
             continue;
         if (!bytes_equal_nocase(word, "sanitize-payload")) put_argument(out, word);
         buf_putf(out, "%s", further_denials(word));
@@ -181,8 +179,7 @@ static bool create_secret_file(const char *path, struct bytes content)
     const int fd = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
 
     if (fd < 0) return false;
-    const bool good = dprintf(fd, "%.*s\n", (int)content.len, (const char *)content.at) >
-                          0 &&
+    const bool good = dprintf(fd, "%.*s\n", (int)content.len, (const char *)content.at) > 0 &&
                       fsync(fd) == 0;
     const int error = errno;
     close(fd);
@@ -202,8 +199,8 @@ static void write_password(struct conversion *c, struct bytes password)
 
     for (size_t i = 0; i < 4; i++)
         snprintf(random + 16 * i, 17, "%016llx", (unsigned long long)entropy_u64());
-    const bool created = create_secret_file(
-        path, password.len > 0 ? password : bytes_of_str(random));
+    const bool created = create_secret_file(path,
+                                            password.len > 0 ? password : bytes_of_str(random));
     if (!created && errno != EEXIST) {
         convert_fail(c, NULL, "cannot create %s: %s", path, strerror(errno));
         return;
@@ -218,16 +215,14 @@ static void write_password(struct conversion *c, struct bytes password)
                      "at most %d bytes; change the password",
                      CONFIG_SECRET_MAX);
     else
-        convert_fail(
-            c, NULL,
-            "%s exists and does not have the password of Redis; remove the file, "
-            "or choose another file",
-            path);
+        convert_fail(c, NULL,
+                     "%s exists and does not have the password of Redis; remove the file, "
+                     "or choose another file",
+                     path);
 }
 
 /* Makes the server require `password`, which is empty if only its hash is known. */
-static void set_password(struct conversion *c, const struct redis_line *line,
-                         struct bytes password)
+static void set_password(struct conversion *c, const struct redis_line *line, struct bytes password)
 {
     const char *given = c->options->password_file;
 
@@ -253,8 +248,7 @@ static bool has_password(const struct acl_user *user, struct bytes password)
 }
 
 /* Returns the text of one of the user's passwords, or nothing if only hashes are known. */
-static struct bytes known_password(const struct acl_user *user,
-                                   const struct redis_line *line,
+static struct bytes known_password(const struct acl_user *user, const struct redis_line *line,
                                    struct bytes requirepass)
 {
     if (has_password(user, requirepass)) return requirepass;
@@ -292,8 +286,7 @@ static void convert_default_line(struct users *u, const struct redis_line *line,
                      user->n_passwords);
     if (!c->is_open) set_password(c, line, user->enabled ? password : BYTES_OF(""));
     if (!user->unrestricted || !user->enabled)
-        convert_warn(c, line,
-                     "`default` has all permissions until you run the ACL commands");
+        convert_warn(c, line, "`default` has all permissions until you run the ACL commands");
     put_user(u, user, !c->is_open);
     acl_user_free(user);
 }
@@ -337,9 +330,8 @@ void convert_users(struct conversion *c)
 {
     const struct redis_line *channels = convert_find(c, "acl-pubsub-default");
     const struct redis_line *default_line = NULL;
-    struct users u = {
-        c, channels != NULL && bytes_equal_nocase(channels->args[0], "allchannels"),
-        buf_new(c->mem)};
+    struct users u = {c, channels != NULL && bytes_equal_nocase(channels->args[0], "allchannels"),
+                      buf_new(c->mem)};
     uint32_t n = 0;
 
     convert_mark(c, "user");

@@ -55,8 +55,7 @@ static void warn_about_cluster(const struct target *target)
     }
     const struct value *reply = link_ask(&link, 2, (const char *const[]){"LOCK", "LIST"});
     if (reply == NULL)
-        problem("warning: cannot check for locks, which are not exported: %s",
-                link.error);
+        problem("warning: cannot check for locks, which are not exported: %s", link.error);
     else
         warn_about(reply->n, "held locks (LOCK ACQUIRE) that are not exported");
     reply = link.open ? link_ask(&link, 2, (const char *const[]){"ACL", "USERS"}) : NULL;
@@ -82,18 +81,17 @@ static void print_result(const struct export_job *job)
     if (!o->json) {
         printf("exported: %llu keys in %s for %s or later, in %.1f s; %llu skipped as "
                "expired\n",
-               (unsigned long long)n->keys, size_text(bytes, size),
-               format_names[o->format], seconds, (unsigned long long)n->expired);
+               (unsigned long long)n->keys, size_text(bytes, size), format_names[o->format],
+               seconds, (unsigned long long)n->expired);
         return;
     }
     printf("{\"format\":\"%s\",\"keys\":%llu,\"expired\":%llu,\"bytes\":%llu,"
            "\"without_field_ttls\":%llu,\"without_siblings\":%llu,"
            "\"without_active_times\":%llu,\"seconds\":%.3f}\n",
-           format_names[o->format], (unsigned long long)n->keys,
-           (unsigned long long)n->expired, (unsigned long long)bytes,
-           (unsigned long long)n->without_field_ttls,
-           (unsigned long long)n->without_siblings,
-           (unsigned long long)n->without_active_times, seconds);
+           format_names[o->format], (unsigned long long)n->keys, (unsigned long long)n->expired,
+           (unsigned long long)bytes, (unsigned long long)n->without_field_ttls,
+           (unsigned long long)n->without_siblings, (unsigned long long)n->without_active_times,
+           seconds);
 }
 
 /* ---- the export ---- */
@@ -107,8 +105,7 @@ static bool write_file(struct export_job *job, struct export_dir *dir)
     *job->progress = progress_begin("exported", 0, 0);
     for (uint32_t i = 0; i < job->manifest->n_shards; i++)
         job->progress->of_bytes += job->manifest->shards[i].size;
-    const bool good = export_dir_create_files(dir, &out.fd, &spare.fd) &&
-                      export_keys(job) &&
+    const bool good = export_dir_create_files(dir, &out.fd, &spare.fd) && export_keys(job) &&
                       (out.error == 0 || export_dir_fail(dir, out.error)) &&
                       export_dir_publish(dir, out.fd, job->options->overwrite);
     if (good) print_result(job);
@@ -126,8 +123,7 @@ static bool export(const struct export_options *o, struct export_dir *dir)
     struct progress progress;
     struct backup_dir backup;
     struct manifest manifest;
-    struct export_job job = {o, &backup, &manifest, .progress = &progress,
-                             .begun_ms = clock_ms()};
+    struct export_job job = {o, &backup, &manifest, .progress = &progress, .begun_ms = clock_ms()};
 
     if (o->backup == NULL && !backup_take(&o->target, dir->path)) return false;
     bool good = backup_dir_open(&backup, &mem, o->backup != NULL ? o->backup : dir->path,
@@ -172,13 +168,11 @@ static int read_options(struct export_options *o, int n, const char *const *args
     for (int i = 0; i < o->n_rules; i++)
         for (int k = 0; k < i; k++)
             if (strcmp(o->rules[i].destination, o->rules[k].destination) == 0)
-                return usage_error("export: --db names %s twice",
-                                   o->rules[i].destination);
+                return usage_error("export: --db names %s twice", o->rules[i].destination);
     if (words.n != 1 || strcmp(words.all[0], "-") == 0)
         return usage_error("export: expected one file name; see `sennit export --help`");
     if (o->drop_field_ttls && o->format != EXPORT_REDIS_7_0)
-        return usage_error("export: --format %s keeps field TTLs; omit --drop-field-ttls",
-                           format);
+        return usage_error("export: --format %s keeps field TTLs; omit --drop-field-ttls", format);
     if (o->old_stream_encoding && o->format == EXPORT_VALKEY_9)
         return usage_error("export: --old-stream-encoding contradicts --format valkey-9");
     o->file = words.all[0];

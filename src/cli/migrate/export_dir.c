@@ -66,8 +66,7 @@ static void on_signal(int number)
 static void remove_on_signals(struct export_dir *d)
 {
     static const int signals[] = {SIGINT, SIGHUP, SIGTERM};
-    const struct sigaction action = {.sa_handler = on_signal,
-                                     .sa_flags = (int)SA_RESETHAND};
+    const struct sigaction action = {.sa_handler = on_signal, .sa_flags = (int)SA_RESETHAND};
 
     in_use = d;
     for (size_t i = 0; i < sizeof signals / sizeof *signals; i++) {
@@ -83,8 +82,7 @@ static void remove_on_signals(struct export_dir *d)
 bool export_dir_fail(const struct export_dir *d, int error)
 {
     if (error == EEXIST)
-        problem("%s already exists; choose another name, or replace it with --overwrite",
-                d->file);
+        problem("%s already exists; choose another name, or replace it with --overwrite", d->file);
     else
         problem("cannot write %s: %s%s", d->file, strerror(error),
                 error == ENOSPC || error == EDQUOT
@@ -115,8 +113,7 @@ bool export_dir_open(struct export_dir *d, const char *file, bool overwrite)
     if (d->fd < 0 || fstat(d->fd, &st) != 0 ||
         (!is_new && (st.st_uid != geteuid() || (st.st_mode & S_ISVTX) == 0)) ||
         (flock(d->fd, LOCK_EX | LOCK_NB) != 0 && errno == EWOULDBLOCK)) {
-        problem("%s is in the way; wait for the export that uses it, or move it",
-                d->path);
+        problem("%s is in the way; wait for the export that uses it, or move it", d->path);
         if (d->fd >= 0) close(d->fd);
         return false;
     }
@@ -139,15 +136,13 @@ bool export_dir_create_files(struct export_dir *d, int *rdb, int *spare)
 static int rename_if_new(const struct export_dir *d)
 {
     if (renameat2(d->fd, RDB_NAME, AT_FDCWD, d->file, RENAME_NOREPLACE) == 0) return 0;
-    return errno == EINVAL || errno == ENOSYS
-               ? linkat(d->fd, RDB_NAME, AT_FDCWD, d->file, 0)
-               : -1;
+    return errno == EINVAL || errno == ENOSYS ? linkat(d->fd, RDB_NAME, AT_FDCWD, d->file, 0) : -1;
 }
 
 bool export_dir_publish(struct export_dir *d, int rdb, bool overwrite)
 {
-    if (fsync(rdb) != 0 || (overwrite ? renameat(d->fd, RDB_NAME, AT_FDCWD, d->file)
-                                      : rename_if_new(d)) != 0)
+    if (fsync(rdb) != 0 ||
+        (overwrite ? renameat(d->fd, RDB_NAME, AT_FDCWD, d->file) : rename_if_new(d)) != 0)
         return export_dir_fail(d, errno);
     const int parent = openat(d->fd, "..", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     const bool synced = (parent >= 0 && fsync(parent) == 0) || export_dir_fail(d, errno);

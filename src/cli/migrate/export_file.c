@@ -12,8 +12,7 @@ enum { BUFFER_BYTES = 1 << 20, LENGTH_64 = 0x81, COUNT_BYTES = 1 + 8 };
 static void write_at(struct export_file *f, struct bytes bytes, uint64_t offset)
 {
     for (size_t done = 0; done < bytes.len && f->error == 0;) {
-        const ssize_t n = pwrite(f->fd, bytes.at + done, bytes.len - done,
-                                 (off_t)(offset + done));
+        const ssize_t n = pwrite(f->fd, bytes.at + done, bytes.len - done, (off_t)(offset + done));
         if (n >= 0)
             done += (size_t)n;
         else if (errno != EINTR)

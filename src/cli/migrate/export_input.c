@@ -25,11 +25,10 @@ void export_input_reject(struct export_input *in)
 
     if (in->failed) return;
     in->failed = true;
-    snprintf(
-        d->error, sizeof d->error,
-        "%s/shard-%u.copy has a value of an unknown format before byte %llu; use the "
-        "sennit version that made the backup",
-        d->path, in->reader.shard->shard, (unsigned long long)in->reader.at.offset);
+    snprintf(d->error, sizeof d->error,
+             "%s/shard-%u.copy has a value of an unknown format before byte %llu; use the "
+             "sennit version that made the backup",
+             d->path, in->reader.shard->shard, (unsigned long long)in->reader.at.offset);
 }
 
 /* Returns the next bytes of the value: at least one and at most `len`. Returns nothing

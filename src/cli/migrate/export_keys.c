@@ -71,18 +71,15 @@ static bool resolve_rules(struct writer *w)
         const uint32_t at = manifest_keyspace(m, bytes_of_str(rule->destination));
         int64_t n;
         if (at < m->n_keyspaces && manifest_has_prefix(&m->keyspaces[at])) {
-            w->origins[DATABASES + i] = (struct origin){rule->source, rule->destination,
-                                                        false};
+            w->origins[DATABASES + i] = (struct origin){rule->source, rule->destination, false};
         } else if (at < m->n_keyspaces) {
             w->origins[database_of(m, at)].database = rule->source;
-        } else if (parse_i64(bytes_of_str(rule->destination), &n) && n >= 0 &&
-                   n < DATABASES) {
+        } else if (parse_i64(bytes_of_str(rule->destination), &n) && n >= 0 && n < DATABASES) {
             w->origins[n].database = rule->source;
         } else {
-            problem(
-                "--db %llu=%s: there is no such keyspace or database; `sennit keyspace "
-                "list` shows the keyspaces",
-                (unsigned long long)rule->source, rule->destination);
+            problem("--db %llu=%s: there is no such keyspace or database; `sennit keyspace "
+                    "list` shows the keyspaces",
+                    (unsigned long long)rule->source, rule->destination);
             return false;
         }
     }
@@ -95,8 +92,7 @@ static void select_database(struct writer *w, struct origin *origin)
 {
     if (origin == w->selected) return;
     for (size_t i = 0; !origin->is_used && i < DATABASES + CLI_ARGS_MAX; i++) {
-        if (!w->origins[i].is_used || w->origins[i].database != origin->database)
-            continue;
+        if (!w->origins[i].is_used || w->origins[i].database != origin->database) continue;
         progress_hide(w->job->progress);
         problem("--db would mix the keys of two keyspaces in database %llu, where their "
                 "names could collide; choose an unused database",
@@ -140,8 +136,7 @@ static uint8_t output_kind(enum export_format format, uint8_t kind)
 {
     if (kind == KIND_HASH_TIMED && format != EXPORT_REDIS_7_4)
         return format == EXPORT_VALKEY_9 ? VALKEY_HASH_TIMED : KIND_HASH;
-    return kind == KIND_STREAM_ACTIVE && format == EXPORT_REDIS_7_0 ? KIND_STREAM_COUNTED
-                                                                    : kind;
+    return kind == KIND_STREAM_ACTIVE && format == EXPORT_REDIS_7_0 ? KIND_STREAM_COUNTED : kind;
 }
 
 static void add_timed_fields(struct writer *w, bool is_first)
@@ -177,8 +172,7 @@ static void end_key(struct writer *w)
 
     if (w->state == STREAM) {
         export_stream_end(&w->stream);
-        job->counts.without_active_times += w->stream.reads_active &&
-                                            !w->stream.writes_active;
+        job->counts.without_active_times += w->stream.reads_active && !w->stream.writes_active;
     } else if (w->state == TIMED_HASH && w->fields.n == 0) {
         export_file_truncate(job->out, w->offset);
         w->state = SKIPPED;
@@ -239,8 +233,7 @@ static void check_stream_version(struct writer *w)
 }
 
 /* Writes the value of a KEY record, which is a whole value or the part `part`. */
-static void add_value(struct writer *w, const struct backup_record *r,
-                      struct backup_key_part part)
+static void add_value(struct writer *w, const struct backup_record *r, struct backup_key_part part)
 {
     struct export_input *in = &w->in;
     struct export_file *out = w->job->out;
@@ -265,8 +258,7 @@ static void add_value(struct writer *w, const struct backup_record *r,
         if (is_first) dump_put_length(&out->buffer, part.all > 0 ? part.all : n);
         export_input_copy(in, is_string ? n : in->left - DUMP_TAIL, out);
     }
-    if (w->state != SKIPPED && in->left != (is_string ? 0 : DUMP_TAIL))
-        export_input_reject(in);
+    if (w->state != SKIPPED && in->left != (is_string ? 0 : DUMP_TAIL)) export_input_reject(in);
     if (w->state == STREAM) check_stream_version(w);
     export_input_copy(in, in->left, NULL);
 }
@@ -327,8 +319,7 @@ static void put_head(const struct export_job *job)
                 (struct bytes){(const uint8_t *)seconds,
                                format_i64(seconds, job->manifest->time_ms / 1000)});
     /* The payload of FUNCTION DUMP consists of RDB records. */
-    if (functions->len > DUMP_TAIL)
-        buf_put(out, functions->at, functions->len - DUMP_TAIL);
+    if (functions->len > DUMP_TAIL) buf_put(out, functions->at, functions->len - DUMP_TAIL);
 }
 
 bool export_keys(struct export_job *job)

@@ -21,8 +21,8 @@ static void copy_lengths(struct export_input *in, unsigned n, struct buf *out)
 
 /* Reads a name. Returns false if `is_open` is set and the name is `*current`. Otherwise
  * makes it the current name and returns true. */
-static bool read_new_name(struct export_stream *s, struct export_input *in,
-                          struct buf *current, bool is_open)
+static bool read_new_name(struct export_stream *s, struct export_input *in, struct buf *current,
+                          bool is_open)
 {
     const uint64_t len = export_input_length(in);
 
@@ -78,8 +78,7 @@ static void add_consumer(struct export_stream *s, struct export_input *in)
         put_name(out, &s->consumer);
     }
     export_input_copy(in, TIME_BYTES, is_new ? out : NULL);
-    if (s->reads_active)
-        export_input_copy(in, TIME_BYTES, is_new && s->writes_active ? out : NULL);
+    if (s->reads_active) export_input_copy(in, TIME_BYTES, is_new && s->writes_active ? out : NULL);
     if (is_new) {
         s->owned = export_file_begin_count(out);
         s->consumers++;
@@ -105,8 +104,7 @@ static void add_group(struct export_stream *s, struct export_input *in)
         s->consumers = 0;
         s->in_group = true;
     }
-    for (uint64_t n = export_input_length(in); n > 0 && !in->failed;
-         n--, s->pending.n++) {
+    for (uint64_t n = export_input_length(in); n > 0 && !in->failed; n--, s->pending.n++) {
         export_input_copy(in, STREAM_RAW_ID + TIME_BYTES, s->out);
         copy_lengths(in, 1, &s->out->buffer);
     }

@@ -15,9 +15,8 @@ struct export_stream {
     /* The entries are complete, a group is open, and a consumer of that group is open. */
     bool has_groups, in_group, in_consumer;
     uint64_t entries;
-    struct buf counters; /* The stream's IDs and counters, which every part repeats. */
-    struct buf group, consumer,
-        name; /* The open group and consumer; the last name read. */
+    struct buf counters;              /* The stream's IDs and counters, which every part repeats. */
+    struct buf group, consumer, name; /* The open group and consumer; the last name read. */
     struct export_count nodes, groups, pending, owned;
     uint64_t consumers;
 };

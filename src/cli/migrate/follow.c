@@ -62,8 +62,7 @@ static enum outcome outcome_of(const struct apply *a, enum apply_result result)
 }
 
 /* Reads the stored position into *state, and ends the import if the switch has happened. */
-static enum outcome read_position(struct follow *f, struct apply *a,
-                                  struct apply_state *state)
+static enum outcome read_position(struct follow *f, struct apply *a, struct apply_state *state)
 {
     const enum apply_result result = apply_read(a, state);
     const bool has_switched = result == APPLY_OK && state->phase == PHASE_PROMOTED &&
@@ -120,8 +119,7 @@ static bool prepare_mirror(void *context)
     struct apply_state state;
     enum outcome outcome = read_position(f, f->apply, &state);
 
-    if (outcome == OUTCOME_CONTINUE)
-        outcome = outcome_of(f->apply, apply_begin(f->apply));
+    if (outcome == OUTCOME_CONTINUE) outcome = outcome_of(f->apply, apply_begin(f->apply));
     if (outcome != OUTCOME_CONTINUE) {
         f->load_outcome = outcome;
         return false;
@@ -168,8 +166,7 @@ static enum outcome load_snapshot(struct follow *f, const struct receiver_item *
     if (!follows) return OUTCOME_DONE;
 
     const uint32_t database = selected_database(f, snapshot->snapshot_fd, result.bytes);
-    return outcome_of(f->apply,
-                      apply_loaded(f->apply, snapshot->id, snapshot->offset, database));
+    return outcome_of(f->apply, apply_loaded(f->apply, snapshot->id, snapshot->offset, database));
 }
 
 /* ---- commands ---- */
@@ -209,8 +206,7 @@ static enum outcome handle_idle(struct follow *f)
         f->must_flush = false;
         return outcome_of(f->apply, apply_flush(f->apply));
     }
-    if (f->apply == NULL || clock_ms() - f->checked_ms < PHASE_CHECK_MS)
-        return OUTCOME_CONTINUE;
+    if (f->apply == NULL || clock_ms() - f->checked_ms < PHASE_CHECK_MS) return OUTCOME_CONTINUE;
     return read_position(f, f->observer, &state);
 }
 
@@ -219,8 +215,7 @@ static enum outcome handle_event(struct follow *f)
     struct receiver_item item;
     enum outcome outcome;
 
-    switch (
-        receiver_next(f->receiver, f->must_flush ? 0 : WAIT_MS, &item, &f->unparsed)) {
+    switch (receiver_next(f->receiver, f->must_flush ? 0 : WAIT_MS, &item, &f->unparsed)) {
     case RECEIVER_NOTHING: return handle_idle(f);
     case RECEIVER_COMMANDS: return apply_commands(f);
     case RECEIVER_NEW_ID: return outcome_of(f->apply, apply_set_id(f->apply, item.id));
@@ -236,24 +231,21 @@ static enum outcome handle_event(struct follow *f)
 static void publish_position(struct follow *f)
 {
     const struct apply_state *state = f->apply != NULL ? apply_position(f->apply) : NULL;
-    const bool follows = state != NULL && state->phase == PHASE_FOLLOWING &&
-                         !f->ignores_position;
+    const bool follows = state != NULL && state->phase == PHASE_FOLLOWING && !f->ignores_position;
     const uint64_t committed = follows ? state->offset : 0;
     const struct receiver_status status = receiver_status(f->receiver);
 
     receiver_acknowledge(f->receiver, committed);
     /* Without --follow, --json prints only the result. */
     if (status.has_new_snapshot ? state != NULL || !f->options->json : follows)
-        follow_report_update(&f->report, f->options->json, &status, committed,
-                             f->commands);
+        follow_report_update(&f->report, f->options->json, &status, committed, f->commands);
 }
 
 /* Runs one receiver, from the stored position if there is one. */
 static enum outcome follow_source(struct follow *f)
 {
     struct apply_state state = {.phase = PHASE_NONE};
-    enum outcome outcome = f->apply != NULL ? read_position(f, f->apply, &state)
-                                            : OUTCOME_CONTINUE;
+    enum outcome outcome = f->apply != NULL ? read_position(f, f->apply, &state) : OUTCOME_CONTINUE;
 
     if (outcome != OUTCOME_CONTINUE) return outcome;
     restart_parser(f, state.offset);
@@ -269,13 +261,11 @@ static enum outcome follow_source(struct follow *f)
 /* ---- starting ---- */
 
 /* Refuses to replace data that does not come from this source, unless --overwrite is set. */
-static bool check_position(struct follow *f, const struct source *s,
-                           const struct source_info *info)
+static bool check_position(struct follow *f, const struct source *s, const struct source_info *info)
 {
     struct apply_state state;
 
-    if (outcome_of(f->apply, apply_read(f->apply, &state)) != OUTCOME_CONTINUE)
-        return false;
+    if (outcome_of(f->apply, apply_read(f->apply, &state)) != OUTCOME_CONTINUE) return false;
     f->replaces_promoted = state.phase == PHASE_PROMOTED;
     f->ignores_position = f->options->overwrite;
     if (f->options->overwrite) return true;
@@ -292,8 +282,7 @@ static bool check_position(struct follow *f, const struct source *s,
     return false;
 }
 
-static bool open_mirror(struct follow *f, struct source *s,
-                        const struct source_info *info)
+static bool open_mirror(struct follow *f, struct source *s, const struct source_info *info)
 {
     uint32_t n;
     struct source_master *masters = source_masters(s, info, &n);
@@ -317,8 +306,7 @@ static bool prepare(struct follow *f)
     struct source source;
     struct source_info info;
     struct import_target target;
-    bool good = source_open(&source, &f->options->source) &&
-                source_inspect(&source, &info);
+    bool good = source_open(&source, &f->options->source) && source_inspect(&source, &info);
 
     if (!good) {
         source_report(&source);

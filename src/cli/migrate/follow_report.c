@@ -54,9 +54,8 @@ static void print_text(FILE *out, const char *state, const struct figures *f)
     if (state == receiving)
         fprintf(out, "receiving the snapshot: %s", size_text(f->snapshot_bytes, size));
     else
-        fprintf(out, "%s: lag %s (%s), commands %s, offset %llu", state,
-                time_text(f->lag_ms, time), size_text(f->lag_bytes, size),
-                rate_text(f->per_s, rate), f->offset);
+        fprintf(out, "%s: lag %s (%s), commands %s, offset %llu", state, time_text(f->lag_ms, time),
+                size_text(f->lag_bytes, size), rate_text(f->per_s, rate), f->offset);
 }
 
 static void print(const char *state, const struct figures *f, bool json, bool redraws)
@@ -77,9 +76,8 @@ static void print(const char *state, const struct figures *f, bool json, bool re
     fflush(stdout);
 }
 
-void follow_report_update(struct follow_report *r, bool json,
-                          const struct receiver_status *status, uint64_t committed,
-                          uint64_t commands)
+void follow_report_update(struct follow_report *r, bool json, const struct receiver_status *status,
+                          uint64_t committed, uint64_t commands)
 {
     const uint64_t now = clock_ms(), passed_ms = now - r->shown_ms;
 

@@ -7,14 +7,13 @@
 #include "base/text.h"
 
 /* Sends a command of three short words without waiting for a reply. */
-static bool send_command(struct source *s, const char *name, const char *word,
-                         int64_t number)
+static bool send_command(struct source *s, const char *name, const char *word, int64_t number)
 {
     char digits[I64_TEXT_MAX], text[160];
     const size_t len = format_i64(digits, number);
 
-    snprintf(text, sizeof text, "*3\r\n$%zu\r\n%s\r\n$%zu\r\n%s\r\n$%zu\r\n%.*s\r\n",
-             strlen(name), name, strlen(word), word, len, (int)len, digits);
+    snprintf(text, sizeof text, "*3\r\n$%zu\r\n%s\r\n$%zu\r\n%s\r\n$%zu\r\n%.*s\r\n", strlen(name),
+             name, strlen(word), word, len, (int)len, digits);
     return client_send(&s->client, bytes_of_str(text)) || source_lose(s);
 }
 
@@ -30,8 +29,7 @@ bool handshake_send(struct source *s, const char *id, uint64_t offset, bool snap
      * cannot hold the TTLs of hash fields. */
     if (info.has_valkey_format && SOURCE_CALL(s, "REPLCONF", "version", "9.0.0") == NULL)
         return false;
-    if (snapshot_only && SOURCE_CALL(s, "REPLCONF", "rdb-only", "1") == NULL)
-        return false;
+    if (snapshot_only && SOURCE_CALL(s, "REPLCONF", "rdb-only", "1") == NULL) return false;
     return id[0] == 0 ? send_command(s, "PSYNC", "?", -1)
                       : send_command(s, "PSYNC", id, (int64_t)(offset + 1));
 }

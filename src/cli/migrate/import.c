@@ -12,8 +12,7 @@
 static bool import_file(struct import_target *target)
 {
     const struct import_options *options = target->options;
-    const char *name = strcmp(options->file, "-") == 0 ? "the standard input"
-                                                       : options->file;
+    const char *name = strcmp(options->file, "-") == 0 ? "the standard input" : options->file;
     const struct import_request request = {
         .fd = input_open(options->file, name, options->spool_dir),
         .name = name,

@@ -14,7 +14,7 @@
 
 enum { HEAD_BYTES = 512, COPY_BYTES = 64 << 10 };
 
-#define IS_COMPRESSED(program)                                                           \
+#define IS_COMPRESSED(program)                                                                     \
     "is compressed with " program "; use `" program " -dc FILE | sennit import -`"
 #define IS_BACKUP "is part of a sennit backup; use `sennit restore` on its directory"
 
@@ -43,8 +43,7 @@ static const char *other_format(struct bytes head)
     if (head.len == 0) return "is empty; check the command that wrote it";
     for (size_t i = 0; i < sizeof formats / sizeof *formats; i++) {
         const size_t offset = formats[i].offset, len = strlen(formats[i].magic);
-        if (head.len >= offset + len &&
-            memcmp(head.at + offset, formats[i].magic, len) == 0)
+        if (head.len >= offset + len && memcmp(head.at + offset, formats[i].magic, len) == 0)
             return formats[i].text;
     }
     return NULL;
@@ -52,8 +51,8 @@ static const char *other_format(struct bytes head)
 
 static bool may_be_rdb(const char *name, struct bytes head)
 {
-    const bool has_magic = head.len >= 6 && (memcmp(head.at, "REDIS", 5) == 0 ||
-                                             memcmp(head.at, "VALKEY", 6) == 0);
+    const bool has_magic = head.len >= 6 &&
+                           (memcmp(head.at, "REDIS", 5) == 0 || memcmp(head.at, "VALKEY", 6) == 0);
     const char *text = has_magic ? NULL : other_format(head);
 
     if (text == NULL && !has_magic && head.len >= 6)
@@ -100,8 +99,7 @@ static int spool(int from, const char *name, const char *dir)
 
     if (n < 0 || !may_be_rdb(name, (struct bytes){chunk, (size_t)n})) return -1;
     const int fd = spool_file_create(dir);
-    while (n > 0 && fd >= 0 &&
-           spool_file_append(fd, &end, (struct bytes){chunk, (size_t)n})) {
+    while (n > 0 && fd >= 0 && spool_file_append(fd, &end, (struct bytes){chunk, (size_t)n})) {
         progress_add(&progress, 0, (uint64_t)n);
         n = read_fully(from, name, chunk, sizeof chunk);
     }
@@ -126,8 +124,7 @@ static bool has_rdb_header(int fd, const char *name)
 
 int input_open(const char *path, const char *name, const char *spool_dir)
 {
-    const int fd = strcmp(path, "-") == 0 ? dup(STDIN_FILENO)
-                                          : open(path, O_RDONLY | O_CLOEXEC);
+    const int fd = strcmp(path, "-") == 0 ? dup(STDIN_FILENO) : open(path, O_RDONLY | O_CLOEXEC);
     struct stat status;
     int result = -1;
 

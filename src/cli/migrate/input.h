@@ -12,6 +12,6 @@
 MUST_USE int input_open(const char *path, const char *name, const char *spool_dir);
 
 /* How to import an append-only file. */
-#define ADVICE_AOF                                                                       \
-    "start Redis on these files, and then use `sennit import --from HOST:PORT`, or "     \
+#define ADVICE_AOF                                                                                 \
+    "start Redis on these files, and then use `sennit import --from HOST:PORT`, or "               \
     "import the dump.rdb that SAVE writes"

@@ -14,15 +14,13 @@ struct import_libraries {
 struct import_libraries import_libraries_new(struct mem *mem);
 void import_libraries_free(struct import_libraries *f);
 /* Adds a library of the file. On failure, returns false and appends the cause to `why`. */
-MUST_USE bool import_libraries_add(struct import_libraries *f, struct bytes code,
-                                   struct buf *why);
+MUST_USE bool import_libraries_add(struct import_libraries *f, struct bytes code, struct buf *why);
 
 /* The next two functions print an error and return false on failure. */
 
 /* Checks that the file's libraries fit beside those of the cluster. Without `overwrite`, an
  * existing library with the same name must have the same code. Call this once, after the
  * last import_libraries_add(). */
-MUST_USE bool import_libraries_check(struct import_libraries *f, struct link *link,
-                                     bool overwrite);
+MUST_USE bool import_libraries_check(struct import_libraries *f, struct link *link, bool overwrite);
 /* Loads all libraries in one step. */
 MUST_USE bool import_libraries_load(struct import_libraries *f, struct link *link);

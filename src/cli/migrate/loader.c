@@ -52,13 +52,11 @@ static bool take_part(void *run, struct bytes payload, uint64_t before)
 static bool load_value(struct run *r)
 {
     const struct rdb_record *record = r->record;
-    const struct load_value string = {
-        .length = record->length, .read = read_string, .source = r};
+    const struct load_value string = {.length = record->length, .read = read_string, .source = r};
 
     r->value.len = 0;
     if (record->type == ITEM_STRING) {
-        if (record->length > RDB_PART_BYTES)
-            return load_string(&r->load, &r->key, &string);
+        if (record->length > RDB_PART_BYTES) return load_string(&r->load, &r->key, &string);
         read_string(r, append_piece, &r->value);
     } else if (rdb_key_is_small(record)) {
         rdb_key_payload(record, &r->value);
@@ -116,8 +114,7 @@ static bool run_pass(struct run *r, bool compares_only)
     r->load.n_conflicts = 0;
     r->load.compares_only = compares_only;
     r->load.overwrite = r->request->overwrite && !compares_only;
-    const bool good = scan_run(&r->scan, compares_only ? "compared" : "imported",
-                               load_record, r) &&
+    const bool good = scan_run(&r->scan, compares_only ? "compared" : "imported", load_record, r) &&
                       load_flush(&r->load);
     progress_hide(&r->scan.progress);
     return good;
@@ -145,8 +142,7 @@ static bool check_all(struct run *r, struct import_result *out)
                            .result = out};
     const bool overwrite = r->request->overwrite;
 
-    if (!validate_file(&v) ||
-        !import_libraries_check(&r->libraries, &r->target->link, overwrite))
+    if (!validate_file(&v) || !import_libraries_check(&r->libraries, &r->target->link, overwrite))
         return false;
     /* MODE multi would keep the elements of a list twice if two servers received it. */
     r->load.keeps_server = v.has_multi_lists;
@@ -184,8 +180,7 @@ static bool run_steps(struct run *r, struct import_result *out)
 {
     const struct import_request *request = r->request;
 
-    if (!load_begin(&r->load) ||
-        !scan_open(&r->scan, request->fd, request->name, r->target->mem) ||
+    if (!load_begin(&r->load) || !scan_open(&r->scan, request->fd, request->name, r->target->mem) ||
         !check_all(r, out)) {
         if (!r->is_cancelled) problem("nothing was imported");
         return false;

@@ -51,5 +51,4 @@ struct import_result {
 MUST_USE bool import_load(struct import_target *t, const struct import_request *request,
                           struct import_result *out);
 /* Prints the result to stdout, as text or as JSON (result.c). */
-void import_print_result(const struct import_options *options,
-                         const struct import_result *result);
+void import_print_result(const struct import_options *options, const struct import_result *result);

@@ -66,16 +66,14 @@ int database_rule_add(const char *command, const char *text, struct database_rul
     int64_t source;
 
     if (equals == NULL || equals[1] == 0 || strlen(equals + 1) > MANIFEST_NAME_MAX ||
-        !parse_i64((struct bytes){(const uint8_t *)text, (size_t)(equals - text)},
-                   &source) ||
+        !parse_i64((struct bytes){(const uint8_t *)text, (size_t)(equals - text)}, &source) ||
         source < 0)
         return usage_error("%s: --db must be a database number, '=' and a keyspace, "
                            "such as --db 1=cache",
                            command);
     for (int i = 0; i < *n_rules; i++)
         if (rules[i].source == (uint64_t)source)
-            return usage_error("%s: --db names database %lld twice", command,
-                               (long long)source);
+            return usage_error("%s: --db names database %lld twice", command, (long long)source);
     struct database_rule *rule = &rules[(*n_rules)++];
     rule->source = (uint64_t)source;
     snprintf(rule->destination, sizeof rule->destination, "%s", equals + 1);
@@ -88,13 +86,10 @@ static int read_source_password(const char *file, struct secret *out)
     struct config_error why;
 
     if (file != NULL)
-        return secret_load(file, out, &why)
-                   ? 0
-                   : usage_error("--from-password-file: %s", why.text);
+        return secret_load(file, out, &why) ? 0 : usage_error("--from-password-file: %s", why.text);
     if (variable == NULL) return 0;
     if (strlen(variable) > sizeof out->at)
-        return usage_error("SENNIT_FROM_PASSWORD is too long: at most %zu bytes",
-                           sizeof out->at);
+        return usage_error("SENNIT_FROM_PASSWORD is too long: at most %zu bytes", sizeof out->at);
     out->len = strlen(variable);
     memcpy(out->at, variable, out->len);
     return 0;
@@ -112,8 +107,7 @@ static int read_source(const struct given *g, struct target *out)
     credentials.user = o->user;
     credentials.sni = o->sni;
     if (o->sni != NULL && !credentials_is_valid_sni(o->sni))
-        return usage_error("--from-sni must be a host name of at most %d bytes",
-                           CONFIG_HOST_MAX);
+        return usage_error("--from-sni must be a host name of at most %d bytes", CONFIG_HOST_MAX);
     if (credentials_imply_tls(o)) {
         credentials.tls = tls_client_context(o->cacert, o->cert, o->key, why, sizeof why);
         if (credentials.tls == NULL) return usage_error("%s", why);
@@ -149,8 +143,7 @@ static int read_server_action(const struct given *g, const struct words *files,
                   : g->rollback ? IMPORT_ROLLBACK
                                 : IMPORT_SNAPSHOT;
     if (out->dry_run && out->action != IMPORT_SNAPSHOT)
-        return usage_error(
-            "import: --dry-run works only with FILE, or with --from alone");
+        return usage_error("import: --dry-run works only with FILE, or with --from alone");
     return read_source(g, &out->source);
 }
 
@@ -186,9 +179,7 @@ int import_options_read(int n, const char *const *args, struct import_options *o
     if (out->spool_dir == NULL) out->spool_dir = "/var/tmp";
     int wrong = read_words(&grammar, n, args, &files);
     for (int i = 0; wrong == 0 && i < g.databases.n; i++)
-        wrong = database_rule_add("import", g.databases.all[i], out->rules,
-                                  &out->n_rules);
+        wrong = database_rule_add("import", g.databases.all[i], out->rules, &out->n_rules);
     if (wrong != 0) return wrong;
-    return g.from == NULL ? read_file_action(&g, &files, out)
-                          : read_server_action(&g, &files, out);
+    return g.from == NULL ? read_file_action(&g, &files, out) : read_server_action(&g, &files, out);
 }

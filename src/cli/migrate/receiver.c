@@ -135,8 +135,7 @@ static enum step handle_refusal(struct receiver *r, struct bytes text)
     return STEP_RETRY;
 }
 
-static enum step handle_event(struct receiver *r, enum stream_event event,
-                              struct bytes data)
+static enum step handle_event(struct receiver *r, enum stream_event event, struct bytes data)
 {
     switch (event) {
     case STREAM_MORE: break;
@@ -324,12 +323,11 @@ static enum receiver_event take_event(struct receiver *r, struct receiver_item *
     return RECEIVER_FAILED;
 }
 
-enum receiver_event receiver_next(struct receiver *r, unsigned wait_ms,
-                                  struct receiver_item *item, struct buf *commands)
+enum receiver_event receiver_next(struct receiver *r, unsigned wait_ms, struct receiver_item *item,
+                                  struct buf *commands)
 {
     const uint64_t end_ms = clock_ms() + wait_ms;
-    const struct timespec end = {(time_t)(end_ms / 1000),
-                                 (long)(end_ms % 1000) * 1000000};
+    const struct timespec end = {(time_t)(end_ms / 1000), (long)(end_ms % 1000) * 1000000};
 
     pthread_mutex_lock(&r->lock);
     enum receiver_event event = take_event(r, item, commands);

@@ -44,8 +44,8 @@ struct receiver *receiver_start(const struct import_options *options,
 /* Stops the thread, and frees the receiver and its files. */
 void receiver_stop(struct receiver *r);
 /* Returns the next event, after waiting at most `wait_ms` for one. */
-enum receiver_event receiver_next(struct receiver *r, unsigned wait_ms,
-                                  struct receiver_item *item, struct buf *commands);
+enum receiver_event receiver_next(struct receiver *r, unsigned wait_ms, struct receiver_item *item,
+                                  struct buf *commands);
 /* Sets the offset that the receiver acknowledges, which must be committed in sennit. */
 void receiver_acknowledge(struct receiver *r, uint64_t offset);
 /* Returns the receiver's current state. */

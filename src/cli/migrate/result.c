@@ -10,8 +10,7 @@ static const enum item_type types[] = {ITEM_STRING, ITEM_HASH, ITEM_LIST,
                                        ITEM_SET,    ITEM_ZSET, ITEM_STREAM};
 enum { TYPES = sizeof types / sizeof *types };
 
-static void print_json(const struct import_options *options,
-                       const struct import_result *r)
+static void print_json(const struct import_options *options, const struct import_result *r)
 {
     printf("{\"dry_run\":%s,\"imported\":%llu,\"already_present\":%llu,\"expired\":%llu,"
            "\"libraries\":%llu,\"bytes\":%llu,\"seconds\":%.3f,\"databases\":[",
@@ -47,8 +46,7 @@ static void print_table(const struct import_result *r)
     grid_free(&grid);
 }
 
-void import_print_result(const struct import_options *options,
-                         const struct import_result *result)
+void import_print_result(const struct import_options *options, const struct import_result *result)
 {
     if (options->json) {
         print_json(options, result);
@@ -62,6 +60,5 @@ void import_print_result(const struct import_options *options,
                result->libraries == 1 ? "library" : "libraries");
     if (!options->dry_run) printf(" in %.1f s", result->seconds);
     printf("; %llu already present, %llu skipped as expired\n",
-           (unsigned long long)result->already_present,
-           (unsigned long long)result->expired);
+           (unsigned long long)result->already_present, (unsigned long long)result->expired);
 }

@@ -20,15 +20,13 @@ enum {
     EOF_MARK_BYTES = 40,
 };
 
-#define ADVICE_CHANGED                                                                   \
-    "wait until the file is complete, or copy it, and run the command again"
+#define ADVICE_CHANGED "wait until the file is complete, or copy it, and run the command again"
 
 /* Reading a mapped page raises SIGBUS if the file has become shorter or the disk fails. */
 static void exit_on_bus_error(int signal_number)
 {
-    static const char text[] =
-        "\nsennit: the file changed during the import, or its disk "
-        "failed; " ADVICE_CHANGED "\n";
+    static const char text[] = "\nsennit: the file changed during the import, or its disk "
+                               "failed; " ADVICE_CHANGED "\n";
     const ssize_t ignored = write(STDERR_FILENO, text, sizeof text - 1);
 
     (void)ignored;
@@ -96,8 +94,7 @@ void scan_report(struct scan *s, uint64_t offset, const struct rdb_record *recor
 /* Updates the progress line if the scan has not reached `offset` before. */
 static void show_progress(struct scan *s, uint64_t offset)
 {
-    if (offset > s->progress.bytes)
-        progress_add(&s->progress, 0, offset - s->progress.bytes);
+    if (offset > s->progress.bytes) progress_add(&s->progress, 0, offset - s->progress.bytes);
 }
 
 /* Releases the pages before `offset`, and shows the progress. The offset goes back when a
@@ -151,8 +148,7 @@ static bool visit_all(struct scan *s, scan_visit *visit, void *context)
         if (!visit(context, &record)) return false;
         s->progress.keys += record.kind == RDB_KEY;
     }
-    if (scan_is_unchanged(s))
-        scan_report(s, s->file.error.offset, &record, s->file.error.text);
+    if (scan_is_unchanged(s)) scan_report(s, s->file.error.offset, &record, s->file.error.text);
     return false;
 }
 

@@ -33,8 +33,7 @@ typedef bool scan_visit(void *context, const struct rdb_record *record);
 MUST_USE bool scan_open(struct scan *s, int fd, const char *name, struct mem *mem);
 void scan_close(struct scan *s);
 /* Passes every record but the end to `visit`. `verb` starts the progress line. */
-MUST_USE bool scan_run(struct scan *s, const char *verb, scan_visit *visit,
-                       void *context);
+MUST_USE bool scan_run(struct scan *s, const char *verb, scan_visit *visit, void *context);
 /* Checks that the file is as it was at scan_open(). */
 MUST_USE bool scan_is_unchanged(struct scan *s);
 /* Prints an error about the file's contents at `offset`. Names the key of `record`, if it

@@ -14,8 +14,8 @@
 
 bool source_fail(struct source *s, const char *what, struct bytes text)
 {
-    size_t len = (size_t)snprintf(s->error, sizeof s->error, "source %.270s: %.200s",
-                                  s->address, what);
+    size_t len = (size_t)snprintf(s->error, sizeof s->error, "source %.270s: %.200s", s->address,
+                                  what);
 
     len += utf8_escape(&text, s->error + len, sizeof s->error - 1 - len);
     s->error[len] = 0;
@@ -49,8 +49,7 @@ bool source_open(struct source *s, const struct target *target)
 {
     *s = (struct source){.target = *target, .is_open = true};
     endpoint_text(&s->target.server, s->address);
-    if (!client_open(&s->client, &s->target.server, CALL_TIMEOUT_MS,
-                     s->target.credentials))
+    if (!client_open(&s->client, &s->target.server, CALL_TIMEOUT_MS, s->target.credentials))
         return source_lose(s);
     s->client.strict_timeout = true;
     return true;
@@ -90,8 +89,7 @@ const struct value *source_call(struct source *s, int n, const char *const *args
 static struct bytes take_until(struct bytes *text, char separator)
 {
     const uint8_t *end = memchr(text->at, separator, text->len);
-    const struct bytes part = {text->at,
-                               end != NULL ? (size_t)(end - text->at) : text->len};
+    const struct bytes part = {text->at, end != NULL ? (size_t)(end - text->at) : text->len};
     const size_t used = part.len + (end != NULL);
 
     *text = (struct bytes){text->at + used, text->len - used};
@@ -148,19 +146,16 @@ static void read_field(struct bytes name, struct bytes value, struct source_info
     if (is(name, "cluster_enabled")) out->is_cluster = is(value, "1");
     if (is(name, "role")) out->is_replica = !is(value, "master");
     if (is(name, "slave_read_only")) out->is_read_only = is(value, "1");
-    if (is(name, "master_host"))
-        copy_text(out->master.host, sizeof out->master.host, value);
+    if (is(name, "master_host")) copy_text(out->master.host, sizeof out->master.host, value);
     if (is(name, "master_port")) out->master.port = (uint16_t)number_of(value);
     if (is(name, "master_replid")) copy_text(out->id, sizeof out->id, value);
-    if (is(name, "master_replid2"))
-        copy_text(out->previous_id, sizeof out->previous_id, value);
+    if (is(name, "master_replid2")) copy_text(out->previous_id, sizeof out->previous_id, value);
     if (is(name, "master_repl_offset")) out->offset = number_of(value);
     if (is(name, "valkey_version"))
         out->has_valkey_format = number_of(take_until(&value, '.')) >= 9;
     if (is(name, "sennit_version"))
-        snprintf(
-            out->obstacle, sizeof out->obstacle,
-            "this is a sennit server; --from names Redis, and --server names sennit");
+        snprintf(out->obstacle, sizeof out->obstacle,
+                 "this is a sennit server; --from names Redis, and --server names sennit");
 }
 
 bool source_read_info(struct source *s, struct source_info *out)
@@ -195,14 +190,13 @@ bool source_knows_history(const struct source_info *info, const char *id)
 
 /* Adds one element of CLUSTER SLOTS: the first and last slot, then the master's host, port
  * and node id. Returns false if the element is malformed. */
-static bool add_slot_range(const struct source *s, const struct value *range,
-                           const char *own_id, struct source_master *all, uint32_t *n)
+static bool add_slot_range(const struct source *s, const struct value *range, const char *own_id,
+                           struct source_master *all, uint32_t *n)
 {
     if (range->kind != VALUE_ARRAY || range->n < 3) return false;
     const int64_t first = value_at(range, 0)->integer, last = value_at(range, 1)->integer;
     const struct value *node = value_at(range, 2);
-    if (first < 0 || last >= SLOTS || node->kind != VALUE_ARRAY || node->n < 3)
-        return false;
+    if (first < 0 || last >= SLOTS || node->kind != VALUE_ARRAY || node->n < 3) return false;
 
     const bool is_source = is(value_text(value_at(node, 2)), own_id);
     const struct bytes host = value_text(value_at(node, 0));
@@ -211,8 +205,8 @@ static bool add_slot_range(const struct source *s, const struct value *range,
     if (!is_source && host.len > 0) copy_text(address.host, sizeof address.host, host);
 
     uint32_t i = 0;
-    while (i < *n && (all[i].address.port != address.port ||
-                      strcmp(all[i].address.host, address.host) != 0))
+    while (i < *n &&
+           (all[i].address.port != address.port || strcmp(all[i].address.host, address.host) != 0))
         i++;
     if (i == SOURCE_MASTERS_MAX || address.port == 0) return false;
     *n += i == *n;
@@ -248,11 +242,9 @@ static bool read_cluster(struct source *s, struct source_master *all, uint32_t *
                                 "--from a master that has some"));
 }
 
-struct source_master *source_masters(struct source *s, const struct source_info *info,
-                                     uint32_t *n)
+struct source_master *source_masters(struct source *s, const struct source_info *info, uint32_t *n)
 {
-    struct source_master *all = calloc(info->is_cluster ? SOURCE_MASTERS_MAX : 1,
-                                       sizeof *all);
+    struct source_master *all = calloc(info->is_cluster ? SOURCE_MASTERS_MAX : 1, sizeof *all);
 
     check(all != NULL);
     *n = 0;

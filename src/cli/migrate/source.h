@@ -54,8 +54,8 @@ bool source_lose(struct source *s);
 bool source_report(const struct source *s);
 /* Sends a command and returns the reply. An error reply counts as a failure. */
 const struct value *source_call(struct source *s, int n, const char *const *args);
-#define SOURCE_CALL(s, ...)                                                              \
-    source_call(s, (int)(sizeof((const char *[]){__VA_ARGS__}) / sizeof(const char *)),  \
+#define SOURCE_CALL(s, ...)                                                                        \
+    source_call(s, (int)(sizeof((const char *[]){__VA_ARGS__}) / sizeof(const char *)),            \
                 (const char *const[]){__VA_ARGS__})
 
 /* Fills *out from INFO. */
@@ -66,8 +66,7 @@ MUST_USE bool source_inspect(struct source *s, struct source_info *out);
 bool source_knows_history(const struct source_info *info, const char *id);
 /* Returns the masters of a Redis Cluster, or else the source alone, and sets *n to their
  * number. The caller frees the array. */
-struct source_master *source_masters(struct source *s, const struct source_info *info,
-                                     uint32_t *n);
+struct source_master *source_masters(struct source *s, const struct source_info *info, uint32_t *n);
 /* Fails if a Sentinel is connected to the server. */
 MUST_USE bool source_check_sentinels(struct source *s);
 /* Names the connection, and closes all other connections with that name. A command that is

@@ -65,8 +65,7 @@ static bool swap_files(struct spool *s)
     enum { REUSE_MAX = 4 << 20 };
 
     if (s->read_end > REUSE_MAX && ftruncate(s->read_fd, REUSE_MAX) != 0) return false;
-    *s = (struct spool){
-        .read_fd = s->write_fd, .write_fd = s->read_fd, .read_end = s->write_end};
+    *s = (struct spool){.read_fd = s->write_fd, .write_fd = s->read_fd, .read_end = s->write_end};
     return true;
 }
 

@@ -46,8 +46,7 @@ static enum stream_event decode_reply(struct stream_decoder *d, struct bytes *li
 {
     if (skip_prefix(line, "-")) return STREAM_REFUSED;
     if (skip_prefix(line, "+FULLRESYNC ")) {
-        if (!read_id(d, line) || !skip_prefix(line, " ") ||
-            !read_count(*line, &d->offset))
+        if (!read_id(d, line) || !skip_prefix(line, " ") || !read_count(*line, &d->offset))
             return broken(line, "FULLRESYNC lacks a valid replication id and offset");
         d->state = STREAM_AT_SNAPSHOT_HEADER;
         return STREAM_FULL;
@@ -60,8 +59,7 @@ static enum stream_event decode_reply(struct stream_decoder *d, struct bytes *li
     return STREAM_CONTINUE;
 }
 
-static enum stream_event decode_snapshot_header(struct stream_decoder *d,
-                                                struct bytes *line)
+static enum stream_event decode_snapshot_header(struct stream_decoder *d, struct bytes *line)
 {
     if (skip_prefix(line, "-")) return STREAM_REFUSED;
     if (skip_prefix(line, "$EOF:")) {
@@ -93,16 +91,14 @@ static enum stream_event decode_line(struct stream_decoder *d, struct cursor *in
     const size_t left = cursor_left(in);
     if (left == 0) return STREAM_MORE;
 
-    const uint8_t *end = memchr(in->at, '\n',
-                                left < STREAM_LINE_MAX ? left : STREAM_LINE_MAX);
+    const uint8_t *end = memchr(in->at, '\n', left < STREAM_LINE_MAX ? left : STREAM_LINE_MAX);
     if (end == NULL)
         return left < STREAM_LINE_MAX ? STREAM_MORE
                                       : broken(data, "a line has more than 1024 bytes");
     if (end[-1] != '\r') return broken(data, "a line does not end with CR LF");
     *data = take(in, (size_t)(end - in->at) + 1);
     data->len -= 2;
-    return d->state == STREAM_AT_REPLY ? decode_reply(d, data)
-                                       : decode_snapshot_header(d, data);
+    return d->state == STREAM_AT_REPLY ? decode_reply(d, data) : decode_snapshot_header(d, data);
 }
 
 static enum stream_event decode_sized(struct stream_decoder *d, struct cursor *in,
@@ -133,13 +129,11 @@ static enum stream_event decode_marked(struct stream_decoder *d, struct cursor *
         return STREAM_SNAPSHOT_END;
     }
     /* Without a match, the last 39 bytes may still be the start of the marker. */
-    *data = take(in,
-                 end != NULL ? (size_t)(end - in->at) : left - (STREAM_MARKER_BYTES - 1));
+    *data = take(in, end != NULL ? (size_t)(end - in->at) : left - (STREAM_MARKER_BYTES - 1));
     return STREAM_SNAPSHOT_DATA;
 }
 
-enum stream_event stream_decode(struct stream_decoder *d, struct cursor *in,
-                                struct bytes *data)
+enum stream_event stream_decode(struct stream_decoder *d, struct cursor *in, struct bytes *data)
 {
     if (d->state == STREAM_IN_SIZED_SNAPSHOT) return decode_sized(d, in, data);
     if (d->state == STREAM_IN_MARKED_SNAPSHOT) return decode_marked(d, in, data);

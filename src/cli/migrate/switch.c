@@ -148,8 +148,7 @@ static void report_lag(const struct switch_session *s)
     else
         problem("sennit is still %llu bytes behind %s; check that the import with "
                 "--follow is running and keeps up",
-                (unsigned long long)(m->info.offset - m->position.offset),
-                m->source.address);
+                (unsigned long long)(m->info.offset - m->position.offset), m->source.address);
 }
 
 /* Performs step 1. */
@@ -180,8 +179,7 @@ static enum wait_result verify_frozen(struct switch_session *s)
 {
     const enum wait_result result = wait_for_offsets(s, FROZEN_MAX_MS);
 
-    if (result == WAIT_FAILED || s->is_cluster || s->masters->info.is_read_only)
-        return result;
+    if (result == WAIT_FAILED || s->is_cluster || s->masters->info.is_read_only) return result;
     problem("%s accepts writes as a replica; run CONFIG SET replica-read-only yes there",
             s->masters->source.address);
     return WAIT_FAILED;
@@ -210,9 +208,8 @@ static bool enable_sennit(struct switch_session *s)
     if (!is_promoted)
         problem("the switch is incomplete, and both sides may be read-only; " RUN_AGAIN);
     else if (!is_released)
-        problem(
-            "sennit accepts writes, but the source's writers may wait for 30 seconds; "
-            "run --switch again to release them");
+        problem("sennit accepts writes, but the source's writers may wait for 30 seconds; "
+                "run --switch again to release them");
     return is_promoted && is_released;
 }
 
@@ -222,10 +219,8 @@ static enum attempt_result attempt_switch(struct switch_session *s, uint64_t *pa
     bool written = false;
 
     /* A write to sennit proves that an earlier run has passed step 3. */
-    if ((was_frozen || s->is_cluster) && !switch_was_written(s, &written))
-        return ATTEMPT_FAILED;
-    if (written)
-        return switch_freeze(s) && enable_sennit(s) ? ATTEMPT_DONE : ATTEMPT_FAILED;
+    if ((was_frozen || s->is_cluster) && !switch_was_written(s, &written)) return ATTEMPT_FAILED;
+    if (written) return switch_freeze(s) && enable_sennit(s) ? ATTEMPT_DONE : ATTEMPT_FAILED;
     if (!was_frozen && !wait_until_close_behind(s)) return ATTEMPT_FAILED;
 
     const uint64_t begun_ms = clock_ms();
@@ -235,12 +230,10 @@ static enum attempt_result attempt_switch(struct switch_session *s, uint64_t *pa
         problem("nothing was switched; run --switch again");
         return ATTEMPT_FAILED;
     }
-    const enum wait_result result = was_frozen || (is_paused && switch_freeze(s))
-                                        ? verify_frozen(s)
-                                        : WAIT_FAILED;
+    const enum wait_result result = was_frozen || (is_paused && switch_freeze(s)) ? verify_frozen(s)
+                                                                                  : WAIT_FAILED;
     if (result != WAIT_REACHED)
-        return undo(s, was_frozen) && result == WAIT_TIMED_OUT ? ATTEMPT_UNDONE
-                                                               : ATTEMPT_FAILED;
+        return undo(s, was_frozen) && result == WAIT_TIMED_OUT ? ATTEMPT_UNDONE : ATTEMPT_FAILED;
     if (!enable_sennit(s)) return ATTEMPT_FAILED;
     *paused_ms = clock_ms() - begun_ms;
     return ATTEMPT_DONE;
@@ -262,8 +255,7 @@ static bool confirm_switch(struct switch_session *s)
 static bool run_switch(struct switch_session *s, uint64_t *paused_ms)
 {
     if (s->masters->position.phase == PHASE_PROMOTED) return confirm_switch(s);
-    if (!source_check_sentinels(&s->masters->source))
-        return source_report(&s->masters->source);
+    if (!source_check_sentinels(&s->masters->source)) return source_report(&s->masters->source);
     catch_signals();
     /* A PING of the source can arrive too late for step 3, so one attempt is not enough. */
     for (int i = 0; i < ATTEMPTS; i++) {
@@ -281,21 +273,18 @@ int switch_main(const struct import_options *options)
 {
     struct switch_session s;
     uint64_t paused_ms = 0;
-    const bool good = switch_open(&s, options) && check_masters(&s) &&
-                      run_switch(&s, &paused_ms);
+    const bool good = switch_open(&s, options) && check_masters(&s) && run_switch(&s, &paused_ms);
 
     if (good && options->json)
-        printf("{\"state\":\"switched\",\"paused_ms\":%llu}\n",
-               (unsigned long long)paused_ms);
+        printf("{\"state\":\"switched\",\"paused_ms\":%llu}\n", (unsigned long long)paused_ms);
     else if (good)
-        printf(
-            "switched: sennit accepts writes; writers were paused for %llu ms\n"
-            "%s\n"
-            "Move the clients to sennit, then stop Redis: after a restart, Redis would "
-            "accept writes.\n",
-            (unsigned long long)paused_ms,
-            s.is_cluster ? "Writes to the Redis Cluster now wait indefinitely."
-                         : "Writes to Redis now get the error READONLY.");
+        printf("switched: sennit accepts writes; writers were paused for %llu ms\n"
+               "%s\n"
+               "Move the clients to sennit, then stop Redis: after a restart, Redis would "
+               "accept writes.\n",
+               (unsigned long long)paused_ms,
+               s.is_cluster ? "Writes to the Redis Cluster now wait indefinitely."
+                            : "Writes to Redis now get the error READONLY.");
     switch_close(&s);
     return good ? 0 : 1;
 }

@@ -81,15 +81,13 @@ bool switch_read_positions(struct switch_session *s)
 const struct switch_master *switch_find_lagging(const struct switch_session *s)
 {
     for (const struct switch_master *m = s->masters; m < s->masters + s->n_masters; m++)
-        if (m->position.phase < PHASE_FOLLOWING ||
-            strcmp(m->position.id, m->info.id) != 0 ||
+        if (m->position.phase < PHASE_FOLLOWING || strcmp(m->position.id, m->info.id) != 0 ||
             m->position.offset < m->info.offset)
             return m;
     return NULL;
 }
 
-bool switch_is_replica_of_sennit(const struct switch_session *s,
-                                 const struct switch_master *m)
+bool switch_is_replica_of_sennit(const struct switch_session *s, const struct switch_master *m)
 {
     const struct endpoint *master = &m->info.master;
 
@@ -158,8 +156,7 @@ bool switch_freeze(struct switch_session *s)
 
     if (s->is_cluster) return pause_for(s, TEN_YEARS_MS);
     snprintf(port, sizeof port, "%u", (unsigned)address.port);
-    return SOURCE_CALL(source, "REPLICAOF", address.host, port) != NULL ||
-           source_report(source);
+    return SOURCE_CALL(source, "REPLICAOF", address.host, port) != NULL || source_report(source);
 }
 
 bool switch_unfreeze(struct switch_session *s)

@@ -39,8 +39,7 @@ MUST_USE bool switch_read_positions(struct switch_session *s);
 /* Returns the first master whose offset is not committed in sennit, or NULL. */
 const struct switch_master *switch_find_lagging(const struct switch_session *s);
 /* Returns whether a switch has made the master a replica of sennit. */
-bool switch_is_replica_of_sennit(const struct switch_session *s,
-                                 const struct switch_master *m);
+bool switch_is_replica_of_sennit(const struct switch_session *s, const struct switch_master *m);
 
 /* Makes the masters' writers wait, for at most 30 seconds. */
 MUST_USE bool switch_pause(struct switch_session *s);

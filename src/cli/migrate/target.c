@@ -35,13 +35,11 @@ static struct target_keyspace keyspace_read(const struct manifest_keyspace_entry
 
     memcpy(out.name, k->name, sizeof out.name);
     for (enum target_mode mode = TARGET_RAFT; mode <= TARGET_PAXOS; mode++)
-        if (bytes_equal_nocase(manifest_option(k->policy, "MODE"),
-                               target_mode_name(mode)))
+        if (bytes_equal_nocase(manifest_option(k->policy, "MODE"), target_mode_name(mode)))
             out.mode = mode;
     if (parse_i64(manifest_option(k->policy, "DATABASE"), &database))
         out.database = (unsigned)database % TARGET_DATABASES;
-    if (!parse_size(manifest_option(k->policy, "MAXMEMORY"), &out.max_memory))
-        out.max_memory = 0;
+    if (!parse_size(manifest_option(k->policy, "MAXMEMORY"), &out.max_memory)) out.max_memory = 0;
     return out;
 }
 
@@ -153,10 +151,8 @@ bool import_target_refresh(struct import_target *t)
 bool import_target_open(struct import_target *t, const struct import_options *options,
                         struct mem *mem)
 {
-    *t = (struct import_target){
-        .options = options, .mem = mem, .layout = manifest_new(mem)};
-    if (link_open(&t->link, &options->target, CALL_TIMEOUT_MS))
-        return import_target_refresh(t);
+    *t = (struct import_target){.options = options, .mem = mem, .layout = manifest_new(mem)};
+    if (link_open(&t->link, &options->target, CALL_TIMEOUT_MS)) return import_target_refresh(t);
     problem("%s", t->link.error);
     return false;
 }
@@ -167,8 +163,7 @@ void import_target_close(struct import_target *t)
     keyspaces_free(t);
 }
 
-bool import_target_map(const struct import_target *t, uint64_t source,
-                       struct destination *out)
+bool import_target_map(const struct import_target *t, uint64_t source, struct destination *out)
 {
     for (int i = 0; i < t->options->n_rules; i++) {
         if (t->options->rules[i].source != source) continue;
@@ -231,8 +226,7 @@ uint64_t import_target_primary_terms(const struct import_target *t, uint32_t new
     return sum;
 }
 
-const char *import_target_prefix(const struct import_target *t, unsigned database,
-                                 struct bytes key)
+const char *import_target_prefix(const struct import_target *t, unsigned database, struct bytes key)
 {
     for (int i = 0; i < t->options->n_rules; i++) {
         const struct destination *d = &t->destinations[i];
@@ -251,8 +245,8 @@ bool import_target_is_shared(const struct import_target *t, uint64_t source)
     if (!import_target_map(t, source, &to)) return false;
     for (int i = -1; i < t->options->n_rules; i++) {
         const uint64_t other = i < 0 ? 0 : t->options->rules[i].source;
-        if (other != source && import_target_map(t, other, &its) &&
-            its.database == to.database && strcmp(its.prefix, to.prefix) == 0)
+        if (other != source && import_target_map(t, other, &its) && its.database == to.database &&
+            strcmp(its.prefix, to.prefix) == 0)
             return true;
     }
     return false;

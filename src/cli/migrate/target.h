@@ -51,8 +51,8 @@ struct import_target {
 
 /* Connects to options->target, reads the keyspaces and resolves --db. On failure, prints
  * the error and returns false. Call import_target_close() in either case. */
-MUST_USE bool import_target_open(struct import_target *t,
-                                 const struct import_options *options, struct mem *mem);
+MUST_USE bool import_target_open(struct import_target *t, const struct import_options *options,
+                                 struct mem *mem);
 /* Reads the keyspaces again, which invalidates pointers to them. On failure, prints the
  * error and returns false. */
 MUST_USE bool import_target_refresh(struct import_target *t);
@@ -73,9 +73,8 @@ struct placed_key {
 };
 /* Finds the name and the keyspace of a key of database `source`. The name may point into
  * `scratch`. Returns false if import_target_map() does. */
-MUST_USE bool import_target_place(const struct import_target *t, uint64_t source,
-                                  struct bytes key, struct buf *scratch,
-                                  struct placed_key *out);
+MUST_USE bool import_target_place(const struct import_target *t, uint64_t source, struct bytes key,
+                                  struct buf *scratch, struct placed_key *out);
 
 /* Returns the highest shard number in the layout. */
 uint32_t import_target_newest_shard(const struct import_target *t);

@@ -22,26 +22,23 @@ static void put_prefixed(struct translation *t, const char *prefix, struct bytes
 static uint64_t shard_of(const struct translation *t, struct bytes key)
 {
     const struct bytes prefix = bytes_of_str(t->to.prefix);
-    const struct target_keyspace *k = import_target_keyspace(
-        t->target, t->to.database, prefix.len > 0 ? prefix : key);
+    const struct target_keyspace *k = import_target_keyspace(t->target, t->to.database,
+                                                             prefix.len > 0 ? prefix : key);
     uint64_t slot = key_slot(key);
 
-    if (prefix.len > 0 && memchr(key.at, '{', key.len) == NULL)
-        slot = hash64(key) % SLOTS;
+    if (prefix.len > 0 && memchr(key.at, '{', key.len) == NULL) slot = hash64(key) % SLOTS;
     return (uint64_t)(k - t->target->keyspaces) * SLOTS + slot * k->n_shards / SLOTS;
 }
 
 /* Returns whether args[i] is a pattern from which SORT makes keys. */
 static bool is_sort_pattern(const struct command *c, const struct bytes *args, uint32_t i)
 {
-    return c->id == COMMAND_SORT && i > 2 &&
-           memchr(args[i].at, '*', args[i].len) != NULL &&
-           (bytes_equal_nocase(args[i - 1], "by") ||
-            bytes_equal_nocase(args[i - 1], "get"));
+    return c->id == COMMAND_SORT && i > 2 && memchr(args[i].at, '*', args[i].len) != NULL &&
+           (bytes_equal_nocase(args[i - 1], "by") || bytes_equal_nocase(args[i - 1], "get"));
 }
 
-static void put_command(struct translation *t, const struct command *c,
-                        const struct bytes *args, uint32_t n_args)
+static void put_command(struct translation *t, const struct command *c, const struct bytes *args,
+                        uint32_t n_args)
 {
     const bool keys_are_independent = c->id == COMMAND_MSET || c->id == COMMAND_DEL ||
                                       c->id == COMMAND_UNLINK;
@@ -100,8 +97,7 @@ static void add_set_options(struct translation *t, const struct bytes *args, uin
     }
 }
 
-static const char *translate_set(struct translation *t, const struct bytes *args,
-                                 uint32_t n_args)
+static const char *translate_set(struct translation *t, const struct bytes *args, uint32_t n_args)
 {
     translate_add(t, args, 3);
     add_set_options(t, args + 3, n_args - 3);
@@ -123,8 +119,7 @@ static const char *translate_msetex(struct translation *t, const struct bytes *a
     return NULL;
 }
 
-static const char *translate_delex(struct translation *t, const struct bytes *args,
-                                   uint32_t n_args)
+static const char *translate_delex(struct translation *t, const struct bytes *args, uint32_t n_args)
 {
     (void)n_args;
     TRANSLATE_PUT(t, BYTES_OF("DEL"), args[1]);
@@ -133,16 +128,16 @@ static const char *translate_delex(struct translation *t, const struct bytes *ar
 
 /* ---- BITOP ---- */
 
-static void put_bitop(struct translation *t, const char *operation, struct bytes to,
-                      struct bytes a, struct bytes b)
+static void put_bitop(struct translation *t, const char *operation, struct bytes to, struct bytes a,
+                      struct bytes b)
 {
     TRANSLATE_PUT(t, BYTES_OF("BITOP"), bytes_of_str(operation), to, a, b);
 }
 
 /* Computes the operators of Redis 8.2 from AND, OR and XOR, with three temporary keys. NOT
  * is of no use, because it does not extend a shorter string. */
-static void put_new_bitop(struct translation *t, const struct bytes *args,
-                          uint32_t n_args, const struct bytes temporary[3])
+static void put_new_bitop(struct translation *t, const struct bytes *args, uint32_t n_args,
+                          const struct bytes temporary[3])
 {
     const struct bytes any = temporary[0], both = temporary[1], twice = temporary[2];
     const struct bytes to = args[2], first = args[3];
@@ -160,23 +155,20 @@ static void put_new_bitop(struct translation *t, const struct bytes *args,
         const bool is_andor = bytes_equal_nocase(args[1], "andor");
         put_bitop(t, "AND", is_andor ? to : both, first, any);
         if (!is_andor)
-            put_bitop(t, "XOR", to, bytes_equal_nocase(args[1], "diff") ? first : any,
-                      both);
+            put_bitop(t, "XOR", to, bytes_equal_nocase(args[1], "diff") ? first : any, both);
     }
     TRANSLATE_PUT(t, BYTES_OF("DEL"), any, both, twice);
 }
 
 static bool is_new_bitop(struct bytes operation)
 {
-    return bytes_equal_nocase(operation, "diff") ||
-           bytes_equal_nocase(operation, "diff1") ||
+    return bytes_equal_nocase(operation, "diff") || bytes_equal_nocase(operation, "diff1") ||
            bytes_equal_nocase(operation, "andor") || bytes_equal_nocase(operation, "one");
 }
 
 /* The temporary keys start with the destination key, so they are in the same keyspace. They
  * exist only inside the transaction. */
-static void translate_new_bitop(struct translation *t, const struct bytes *args,
-                                uint32_t n_args)
+static void translate_new_bitop(struct translation *t, const struct bytes *args, uint32_t n_args)
 {
     struct buf names = buf_new(t->out->mem);
     struct bytes temporary[3];
@@ -216,8 +208,8 @@ static const char *translate_fields(struct translation *t, const struct bytes *a
 /* ---- keys ---- */
 
 /* Translates COPY and MOVE, whose destination may have another prefix than the source. */
-static const char *translate_copy(struct translation *t, const struct bytes *args,
-                                  uint32_t n_args, bool moves)
+static const char *translate_copy(struct translation *t, const struct bytes *args, uint32_t n_args,
+                                  bool moves)
 {
     struct destination to = t->to;
     struct reply r = {t->out, 2};
@@ -226,8 +218,8 @@ static const char *translate_copy(struct translation *t, const struct bytes *arg
 
     for (uint32_t i = 3; i + 1 < n_args; i++)
         if (bytes_equal_nocase(args[i], "db")) at = i + 1;
-    if (at != 0 && (!parse_i64(args[at], &database) ||
-                    !import_target_map(t->target, (uint64_t)database, &to)))
+    if (at != 0 &&
+        (!parse_i64(args[at], &database) || !import_target_map(t->target, (uint64_t)database, &to)))
         return "sennit has only 16 databases; give the destination a keyspace with --db";
     reply_array(&r, 6);
     reply_bulk_str(&r, "COPY");
@@ -242,8 +234,8 @@ static const char *translate_copy(struct translation *t, const struct bytes *arg
     return NULL;
 }
 
-static const char *translate_restore_asking(struct translation *t,
-                                            const struct bytes *args, uint32_t n_args)
+static const char *translate_restore_asking(struct translation *t, const struct bytes *args,
+                                            uint32_t n_args)
 {
     TRANSLATE_ADD(t, BYTES_OF("RESTORE"));
     translate_add(t, args + 1, n_args - 1);
@@ -257,8 +249,7 @@ static const struct foreign_command {
     const char *name;
     uint32_t args_min;
     /* NULL if the command changes nothing that sennit stores. */
-    const char *(*translate)(struct translation *t, const struct bytes *args,
-                             uint32_t n_args);
+    const char *(*translate)(struct translation *t, const struct bytes *args, uint32_t n_args);
 } foreign_commands[] = {
     {"replconf", 1, NULL},
     {"pfdebug", 1, NULL},
@@ -284,8 +275,8 @@ static const char *translate_foreign(struct translation *t, const struct bytes *
     return "sennit does not have this command";
 }
 
-const char *translate(struct translation *t, const struct command *c,
-                      const struct bytes *args, uint32_t n_args)
+const char *translate(struct translation *t, const struct command *c, const struct bytes *args,
+                      uint32_t n_args)
 {
     t->args.len = 0;
     if (c == NULL) return translate_foreign(t, args, n_args);
@@ -316,8 +307,7 @@ const char *translate(struct translation *t, const struct command *c,
     case COMMAND_SPUBLISH:
     case COMMAND_SCRIPT_LOAD: break;
     default:
-        if ((c->flags & (CF_WRITE | CF_SHARD | CF_LOCK | CF_ADMIN)) !=
-            (CF_WRITE | CF_SHARD))
+        if ((c->flags & (CF_WRITE | CF_SHARD | CF_LOCK | CF_ADMIN)) != (CF_WRITE | CF_SHARD))
             return "it is not a write command";
     }
     put_command(t, c, args, n_args);

@@ -23,8 +23,8 @@ struct translation {
 
 /* Appends the translation of one command, which may be empty. `c` is the result of
  * command_find(). Returns NULL, or the reason why the command cannot be translated. */
-const char *translate(struct translation *t, const struct command *c,
-                      const struct bytes *args, uint32_t n_args);
+const char *translate(struct translation *t, const struct command *c, const struct bytes *args,
+                      uint32_t n_args);
 
 /* ---- for the files that translate groups of commands ---- */
 
@@ -32,13 +32,13 @@ const char *translate(struct translation *t, const struct command *c,
 
 /* Appends a valid sennit command, and puts the prefix before each of its keys. */
 void translate_put(struct translation *t, const struct bytes *args, uint32_t n_args);
-#define TRANSLATE_PUT(t, ...)                                                            \
-    translate_put(t, (const struct bytes[]){__VA_ARGS__},                                \
+#define TRANSLATE_PUT(t, ...)                                                                      \
+    translate_put(t, (const struct bytes[]){__VA_ARGS__},                                          \
                   sizeof((const struct bytes[]){__VA_ARGS__}) / sizeof(struct bytes))
 /* Adds `n` arguments to the command that is being built in t->args. */
 void translate_add(struct translation *t, const struct bytes *args, uint32_t n);
-#define TRANSLATE_ADD(t, ...)                                                            \
-    translate_add(t, (const struct bytes[]){__VA_ARGS__},                                \
+#define TRANSLATE_ADD(t, ...)                                                                      \
+    translate_add(t, (const struct bytes[]){__VA_ARGS__},                                          \
                   sizeof((const struct bytes[]){__VA_ARGS__}) / sizeof(struct bytes))
 /* Passes the command in t->args to translate_put(), and empties t->args. Returns NULL, or
  * an error if the command has too few arguments. */
@@ -46,7 +46,6 @@ const char *translate_finish(struct translation *t);
 
 /* These functions work like translate(). The first is for XADD and XTRIM, and the second
  * for XDELEX and XACKDEL (translate_stream.c). */
-const char *translate_trim(struct translation *t, const struct bytes *args,
-                           uint32_t n_args);
+const char *translate_trim(struct translation *t, const struct bytes *args, uint32_t n_args);
 const char *translate_entry_delete(struct translation *t, const struct bytes *args,
                                    uint32_t n_args);

@@ -54,8 +54,7 @@ static const char delete_script[] =
 
 static void add_script(struct translation *t, struct bytes key, struct bytes policy)
 {
-    TRANSLATE_ADD(t, BYTES_OF("EVAL"), BYTES_OF(delete_script), BYTES_OF("1"), key,
-                  policy);
+    TRANSLATE_ADD(t, BYTES_OF("EVAL"), BYTES_OF(delete_script), BYTES_OF("1"), key, policy);
 }
 
 static bool is_policy(struct bytes word)
@@ -87,8 +86,8 @@ static struct trim_options trim_options_read(const struct bytes *args, uint32_t 
             i += 1 + is_idmp;
         } else if (bytes_equal_nocase(word, "limit")) {
             i++;
-        } else if (i + 1 < n_args && (bytes_equal_nocase(word, "maxlen") ||
-                                      bytes_equal_nocase(word, "minid"))) {
+        } else if (i + 1 < n_args &&
+                   (bytes_equal_nocase(word, "maxlen") || bytes_equal_nocase(word, "minid"))) {
             i += 1u + (i + 2 < n_args && (bytes_equal(args[i + 1], BYTES_OF("=")) ||
                                           bytes_equal(args[i + 1], BYTES_OF("~"))));
             o.strategy = word;
@@ -100,21 +99,18 @@ static struct trim_options trim_options_read(const struct bytes *args, uint32_t 
     return o;
 }
 
-const char *translate_trim(struct translation *t, const struct bytes *args,
-                           uint32_t n_args)
+const char *translate_trim(struct translation *t, const struct bytes *args, uint32_t n_args)
 {
     const struct trim_options o = trim_options_read(args, n_args);
     const bool adds = bytes_equal_nocase(args[0], "xadd");
-    const bool needs_script = o.strategy.len > 0 &&
-                              !bytes_equal_nocase(o.policy, "keepref");
+    const bool needs_script = o.strategy.len > 0 && !bytes_equal_nocase(o.policy, "keepref");
 
     if (adds ? o.end >= n_args : o.end != n_args) return TRANSLATE_SYNTAX;
     /* A master replaces `*` with the new id, unless the entry was a duplicate. */
     if (adds && o.is_idempotent && bytes_equal(args[o.end], BYTES_OF("*"))) return NULL;
     if (adds || !needs_script) {
         translate_add(t, args, 2);
-        if (o.strategy.len > 0 && !needs_script)
-            TRANSLATE_ADD(t, o.strategy, o.threshold);
+        if (o.strategy.len > 0 && !needs_script) TRANSLATE_ADD(t, o.strategy, o.threshold);
         translate_add(t, args + o.end, n_args - o.end);
         const char *error = translate_finish(t);
         if (error != NULL || !needs_script) return error;
@@ -124,8 +120,7 @@ const char *translate_trim(struct translation *t, const struct bytes *args,
     return translate_finish(t);
 }
 
-const char *translate_entry_delete(struct translation *t, const struct bytes *args,
-                                   uint32_t n_args)
+const char *translate_entry_delete(struct translation *t, const struct bytes *args, uint32_t n_args)
 {
     const bool acknowledges = bytes_equal_nocase(args[0], "xackdel");
     struct bytes policy = BYTES_OF("keepref");
@@ -138,8 +133,8 @@ const char *translate_entry_delete(struct translation *t, const struct bytes *ar
             continue;
         }
         first = i + 2;
-        if (!bytes_equal_nocase(args[i], "ids") || first >= n_args ||
-            !parse_i64(args[i + 1], &n) || n < 1 || n > n_args - first)
+        if (!bytes_equal_nocase(args[i], "ids") || first >= n_args || !parse_i64(args[i + 1], &n) ||
+            n < 1 || n > n_args - first)
             return TRANSLATE_SYNTAX;
         i += 1 + (uint32_t)n;
     }

@@ -60,8 +60,7 @@ static const char *mode_refusal(const struct rdb_record *r, const struct placed_
 {
     const enum target_mode mode = key->keyspace->mode;
 
-    if (r->type == ITEM_STRING || mode == TARGET_RAFT || mode == TARGET_PRIMARY)
-        return NULL;
+    if (r->type == ITEM_STRING || mode == TARGET_RAFT || mode == TARGET_PRIMARY) return NULL;
     if (r->type == ITEM_STREAM) return "streams are not supported";
     if (mode == TARGET_PAXOS)
         return r->elements > PAXOS_ELEMENTS_MAX ||
@@ -69,8 +68,7 @@ static const char *mode_refusal(const struct rdb_record *r, const struct placed_
                    ? "a collection can have at most 10000 elements and 8 MB"
                    : NULL;
     if (r->has_field_ttls) return "TTLs on hash fields are not supported";
-    return r->longest > CRDT_COLLECTION_ELEMENT_MAX ? "an element can have at most 8 MB"
-                                                    : NULL;
+    return r->longest > CRDT_COLLECTION_ELEMENT_MAX ? "an element can have at most 8 MB" : NULL;
 }
 
 /* Returns an upper limit on the longest argument that loading the key takes. */
@@ -87,8 +85,7 @@ static void check_limits(struct checker *c, const struct rdb_record *r,
     const char *unsupported = mode_refusal(r, key);
 
     if (key->name.len > KEY_MAX)
-        refuse(c, r, "key too long: %zu bytes with its prefix, at most %d", key->name.len,
-               KEY_MAX);
+        refuse(c, r, "key too long: %zu bytes with its prefix, at most %d", key->name.len, KEY_MAX);
     else if (unsupported != NULL)
         refuse(c, r,
                "keyspace %s is MODE %s, where %s; import the key into a MODE raft or "
@@ -108,8 +105,7 @@ static void count_key(struct import_result *result, const struct rdb_record *r)
     while (i < result->n_databases && result->databases[i].source != r->database)
         i++;
     check(i < IMPORT_DATABASES_MAX);
-    if (i == result->n_databases)
-        result->databases[result->n_databases++].source = r->database;
+    if (i == result->n_databases) result->databases[result->n_databases++].source = r->database;
     result->databases[i].keys[r->type]++;
 }
 
@@ -167,8 +163,7 @@ static bool check_record(void *checker, const struct rdb_record *r)
         if (!import_libraries_add(c->v->libraries, r->value, &c->cause))
             refuse(c, r, "cannot load this function library: %.*s", (int)c->cause.len,
                    (const char *)c->cause.at);
-    } else if (bytes_equal(r->key, BYTES_OF("aof-base")) &&
-               bytes_equal(r->value, BYTES_OF("1"))) {
+    } else if (bytes_equal(r->key, BYTES_OF("aof-base")) && bytes_equal(r->value, BYTES_OF("1"))) {
         problem("warning: %s is the base of an append-only file (AOF), and lacks the "
                 "writes in the .incr.aof files; to import those too, " ADVICE_AOF,
                 c->v->scan->name);
@@ -185,9 +180,8 @@ static uint64_t read_value_max(struct link *link)
     const struct value *reply = link->open ? link_call(link, 3, args) : NULL;
     uint64_t size;
 
-    return reply != NULL && parse_size(value_text(value_of(reply, args[2])), &size)
-               ? size
-               : VALUE_MAX;
+    return reply != NULL && parse_size(value_text(value_of(reply, args[2])), &size) ? size
+                                                                                    : VALUE_MAX;
 }
 
 static bool servers_are_current(struct link *link)
@@ -198,8 +192,7 @@ static bool servers_are_current(struct link *link)
     for (uint32_t i = 0; rows != NULL && i < rows->n; i++) {
         const struct value *row = value_at(rows, i), *level = value_of(row, "level");
         const struct bytes name = value_text(value_of(row, "name"));
-        if (level == NULL || level->integer <= 0 ||
-            level->integer >= FEATURE_LEVEL_NEEDED)
+        if (level == NULL || level->integer <= 0 || level->integer >= FEATURE_LEVEL_NEEDED)
             continue;
         problem("server %.*s has feature level %lld, but an import needs level %d; "
                 "upgrade all servers first",
@@ -220,9 +213,8 @@ static bool is_writable(const struct validation *v, const struct target_keyspace
     if (v->load->keeps_expired || info == NULL ||
         !bytes_equal(value_text(value_of(info, "mirror")), BYTES_OF("yes")))
         return true;
-    problem(
-        "keyspace %s has MIRROR yes, so only `sennit import --follow` may write to it",
-        args[2]);
+    problem("keyspace %s has MIRROR yes, so only `sennit import --follow` may write to it",
+            args[2]);
     return false;
 }
 
@@ -240,8 +232,7 @@ bool validate_file(struct validation *v)
     bool good = is_whole && c.n_refused == 0;
 
     if (is_whole && c.n_refused > 1)
-        problem("%llu keys or libraries cannot be stored",
-                (unsigned long long)c.n_refused);
+        problem("%llu keys or libraries cannot be stored", (unsigned long long)c.n_refused);
     for (uint32_t i = 0; is_whole && i < t->n_keyspaces; i++)
         if (c.usages[i].is_used) good = is_writable(v, &t->keyspaces[i]) && good;
     good = is_whole && capacity_check_file(v->capacity) && good;

@@ -11,8 +11,8 @@
 /* Connecting blocks the other shards of the keyspace. */
 enum { CONNECT_MS = 2000 };
 
-enum mirror_result mirror_error(struct mirror *m, enum mirror_result result,
-                                const char *format, ...)
+enum mirror_result mirror_error(struct mirror *m, enum mirror_result result, const char *format,
+                                ...)
 {
     va_list args;
 
@@ -56,8 +56,7 @@ enum mirror_result mirror_open(struct mirror *m, const struct mirror_options *op
     /* A user who may not run CLUSTER NODES can still write through one server. */
     if (!link_open(&m->target, &options->to, CALL_TIMEOUT_MS) && !m->target.open)
         return mirror_error(m, MIRROR_FAILED, "target: %s",
-                            m->target.is_denied ? m->target.error
-                                                : m->target.client.error);
+                            m->target.is_denied ? m->target.error : m->target.client.error);
     m->target.timeout_ms = CONNECT_MS;
     m->target.prepare = mark_as_import;
     if (mark_as_import(&m->target)) return MIRROR_OK;
@@ -106,17 +105,16 @@ enum mirror_result mirror_call(struct mirror *m, struct link *l, struct owned_re
         n++;
     if (out != NULL) owned_reply_free(out);
     if (!l->open && !link_reconnect(l))
-        return mirror_error(m, l->is_denied ? MIRROR_FAILED : MIRROR_RETRY, "%s: %s",
-                            side, l->error);
+        return mirror_error(m, l->is_denied ? MIRROR_FAILED : MIRROR_RETRY, "%s: %s", side,
+                            l->error);
     const struct value *reply = link_call(l, n, args);
     enum mirror_result result = MIRROR_OK;
     if (reply == NULL)
         result = mirror_error(m, MIRROR_RETRY, "%s: %s", side, l->error);
     else if (reply->kind == VALUE_ERROR)
-        result = mirror_error(m,
-                              mirror_is_temporary(reply) ? MIRROR_RETRY : MIRROR_FAILED,
-                              "%s: %s %s: %.*s", side, args[0], args[1],
-                              (int)reply->text.len, (const char *)reply->text.at);
+        result = mirror_error(m, mirror_is_temporary(reply) ? MIRROR_RETRY : MIRROR_FAILED,
+                              "%s: %s %s: %.*s", side, args[0], args[1], (int)reply->text.len,
+                              (const char *)reply->text.at);
     if (reply != NULL && out != NULL) client_take(&l->client, out);
     if (result == MIRROR_RETRY) mirror_avoid_server(l);
     return result;

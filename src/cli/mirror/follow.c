@@ -29,8 +29,8 @@ static bool lists_stream(const struct value *streams, const struct feed_stream *
 static enum mirror_result take_new_snapshot(struct mirror *m, struct feed_stream *s)
 {
     struct owned_reply streams = {0};
-    enum mirror_result result = MIRROR_CALL(m, &m->source.link, &streams, "KEYSPACE",
-                                            "FEED", m->keyspace);
+    enum mirror_result result = MIRROR_CALL(m, &m->source.link, &streams, "KEYSPACE", "FEED",
+                                            m->keyspace);
 
     if (result == MIRROR_OK && lists_stream(streams.reply, s)) {
         feed_stream_rewind(s, BYTES_OF("0"));
@@ -48,18 +48,16 @@ static enum mirror_result handle_failure(struct mirror *m, const struct feed_eve
     const struct writer *w = e->stream->context;
 
     /* A new snapshot destroys nothing usable if the shard is incomplete anyway. */
-    if (is_gap &&
-        (m->options->resnapshots || mirror_cursor_is_partial(bytes_of_str(w->stored)))) {
-        mirror_report(m, "starting a new snapshot, because shard %u replied %s",
-                      e->stream->shard, e->error);
+    if (is_gap && (m->options->resnapshots || mirror_cursor_is_partial(bytes_of_str(w->stored)))) {
+        mirror_report(m, "starting a new snapshot, because shard %u replied %s", e->stream->shard,
+                      e->error);
         return take_new_snapshot(m, e->stream);
     }
-    return mirror_error(
-        m, MIRROR_FAILED, "source: shard %u: %s%s", e->stream->shard, e->error,
-        is_gap ? "; the target is unchanged; --resnapshot replaces its data"
-        : is_code(e->reply, "NOKEYSPACE")
-            ? "; the target is unchanged; --replace replaces its data"
-            : "");
+    return mirror_error(m, MIRROR_FAILED, "source: shard %u: %s%s", e->stream->shard, e->error,
+                        is_gap ? "; the target is unchanged; --resnapshot replaces its data"
+                        : is_code(e->reply, "NOKEYSPACE")
+                            ? "; the target is unchanged; --replace replaces its data"
+                            : "");
 }
 
 /* ---- resharding ---- */
@@ -67,8 +65,7 @@ static enum mirror_result handle_failure(struct mirror *m, const struct feed_eve
 static bool has_all_finished(const struct follower *f)
 {
     for (uint32_t i = 0; i < f->n; i++)
-        if (!f->writers[i].stream->is_finished || !writer_is_idle(&f->writers[i]))
-            return false;
+        if (!f->writers[i].stream->is_finished || !writer_is_idle(&f->writers[i])) return false;
     return true;
 }
 
@@ -88,8 +85,7 @@ static enum mirror_result follow_resharding(struct follower *f)
     const uint32_t n = r->n_streams - f->n;
     const size_t size = n * sizeof(struct feed_stream *);
 
-    if (n == 0)
-        return mirror_error(f->m, MIRROR_FAILED, "the source's feed has no successor");
+    if (n == 0) return mirror_error(f->m, MIRROR_FAILED, "the source's feed has no successor");
     struct feed_stream **successors = mem_alloc(&f->m->mem, size);
     memcpy(successors, r->streams + f->n, size);
     qsort(successors, n, sizeof(struct feed_stream *), compare_shards);

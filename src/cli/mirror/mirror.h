@@ -30,8 +30,8 @@ struct mirror_options {
 
 enum mirror_result {
     MIRROR_OK = 1,
-    MIRROR_RETRY,  /* Start again with the setup. mirror.error has the reason, if any. */
-    MIRROR_FAILED, /* mirror.error has the reason. */
+    MIRROR_RETRY,    /* Start again with the setup. mirror.error has the reason, if any. */
+    MIRROR_FAILED,   /* mirror.error has the reason. */
     MIRROR_PROMOTED, /* The target has MIRROR no. */
 };
 
@@ -59,8 +59,8 @@ enum mirror_result mirror_open(struct mirror *m, const struct mirror_options *op
 void mirror_close(struct mirror *m);
 /* Sets m->error and returns `result`. */
 PRINTF_LIKE(3, 4)
-enum mirror_result mirror_error(struct mirror *m, enum mirror_result result,
-                                const char *format, ...);
+enum mirror_result mirror_error(struct mirror *m, enum mirror_result result, const char *format,
+                                ...);
 /* Prints a line about the keyspace to stdout. */
 PRINTF_LIKE(2, 3) void mirror_report(const struct mirror *m, const char *format, ...);
 /* Returns whether repeating the command may succeed after this error reply. */
@@ -78,8 +78,7 @@ void mirror_avoid_server(struct link *l);
  * result is MIRROR_OK. `out` may be NULL. */
 enum mirror_result mirror_call(struct mirror *m, struct link *l, struct owned_reply *out,
                                const char *const *args);
-#define MIRROR_CALL(m, l, out, ...)                                                      \
-    mirror_call(m, l, out, (const char *const[]){__VA_ARGS__, NULL})
+#define MIRROR_CALL(m, l, out, ...) mirror_call(m, l, out, (const char *const[]){__VA_ARGS__, NULL})
 
 /* Returns whether a reply to KEYSPACE INFO shows MIRROR yes. */
 bool mirror_is_read_only(const struct value *info);
@@ -99,8 +98,7 @@ MUST_USE bool mirror_cursor_parse(struct bytes text, struct mirror_cursor *out);
 enum mirror_result mirror_set_up(struct mirror *m);
 /* Gives the target one shard for each of the `n` successors of a resharded source, which
  * are in slot order. The target must have applied all entries of the former streams. */
-enum mirror_result mirror_follow_resharding(struct mirror *m,
-                                            struct feed_stream *const *successors,
+enum mirror_result mirror_follow_resharding(struct mirror *m, struct feed_stream *const *successors,
                                             uint32_t n);
 
 /* ---- follow.c ---- */

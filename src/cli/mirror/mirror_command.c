@@ -91,22 +91,18 @@ static int read_options(int n, const char *const *args, struct side_options side
         {"--replace", .set = &o->replaces},
         {"--switch", .set = &o->switches},
         {"--timeout", .value = &timeout, .wants = "a number of seconds"}};
-    const struct grammar grammar = {"mirror", options, sizeof options / sizeof *options,
-                                    NULL};
+    const struct grammar grammar = {"mirror", options, sizeof options / sizeof *options, NULL};
 
     if (read_words(&grammar, n, args, keyspaces) != 0) return 2;
     if (sides[0].address == NULL || sides[1].address == NULL || keyspaces->n == 0)
-        return usage_error(
-            "mirror: --from, --to and a keyspace are required; see `sennit "
-            "mirror --help`");
+        return usage_error("mirror: --from, --to and a keyspace are required; see `sennit "
+                           "mirror --help`");
     for (struct words earlier = *keyspaces; --earlier.n > 0;)
         if (words_have(&earlier, keyspaces->all[earlier.n]))
-            return usage_error("mirror: keyspace '%s' is named twice",
-                               keyspaces->all[earlier.n]);
-    if (timeout != NULL && !o->switches)
-        return usage_error("mirror: --timeout requires --switch");
-    if (timeout != NULL && (!parse_i64(bytes_of_str(timeout), &seconds) || seconds < 1 ||
-                            seconds > TIMEOUT_S_MAX))
+            return usage_error("mirror: keyspace '%s' is named twice", keyspaces->all[earlier.n]);
+    if (timeout != NULL && !o->switches) return usage_error("mirror: --timeout requires --switch");
+    if (timeout != NULL &&
+        (!parse_i64(bytes_of_str(timeout), &seconds) || seconds < 1 || seconds > TIMEOUT_S_MAX))
         return usage_error("mirror: --timeout must be 1 to %d seconds", TIMEOUT_S_MAX);
     o->timeout_ms = (uint64_t)seconds * 1000;
     return read_side(&sides[0], &o->from) && read_side(&sides[1], &o->to) ? 0 : 2;
@@ -121,8 +117,7 @@ static enum mirror_result set_up_patiently(struct mirror *m)
     bool has_warned = false;
 
     while ((result = mirror_set_up(m)) == MIRROR_RETRY) {
-        if (!has_warned && m->error[0] != 0)
-            problem("%s: %s; retrying", m->keyspace, m->error);
+        if (!has_warned && m->error[0] != 0) problem("%s: %s; retrying", m->keyspace, m->error);
         has_warned |= m->error[0] != 0;
         sleep_ms(RETRY_MS);
     }
@@ -157,10 +152,9 @@ static int start_keyspace(struct mirror *m, const struct mirror_options *options
     if (result == MIRROR_OK) return 0;
     m->result = MIRROR_PROMOTED;
     if (options->switches) return 0;
-    return problem(
-        "%s: the target has been promoted; to delete its data, set MIRROR yes on "
-        "the target and use --replace",
-        keyspace);
+    return problem("%s: the target has been promoted; to delete its data, set MIRROR yes on "
+                   "the target and use --replace",
+                   keyspace);
 }
 
 /* ---- all keyspaces ---- */
@@ -172,10 +166,8 @@ static int run_all(struct mirror *all, uint32_t n)
     int code = 0;
 
     for (uint32_t i = 0; i < n && code == 0; i++)
-        if (all[i].result == 0 &&
-            pthread_create(&threads[i], NULL, run_keyspace, &all[i]) != 0)
-            code = problem(
-                "cannot start a thread; mirror fewer keyspaces in one process");
+        if (all[i].result == 0 && pthread_create(&threads[i], NULL, run_keyspace, &all[i]) != 0)
+            code = problem("cannot start a thread; mirror fewer keyspaces in one process");
     if (code != 0 || all[0].options->switches) {
         if (code == 0) code = mirror_switch(all, n);
         /* The threads may be waiting for a server, and have nothing to save. */

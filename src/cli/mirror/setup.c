@@ -22,15 +22,14 @@ struct side {
 static enum mirror_result read_side(struct mirror *m, struct link *l, struct side *side)
 {
     const char *name = l == &m->target ? "target" : "source";
-    enum mirror_result result = MIRROR_CALL(m, l, &side->info, "KEYSPACE", "INFO",
-                                            m->keyspace);
+    enum mirror_result result = MIRROR_CALL(m, l, &side->info, "KEYSPACE", "INFO", m->keyspace);
 
     if (result != MIRROR_OK) return result;
     const struct bytes mode = row_text(side->info.reply, "mode");
     if (!bytes_equal(mode, BYTES_OF("raft")) && !bytes_equal(mode, BYTES_OF("primary")))
         return mirror_error(m, MIRROR_FAILED,
-                            "the %s is MODE %.*s; a mirror requires MODE raft or primary",
-                            name, (int)mode.len, (const char *)mode.at);
+                            "the %s is MODE %.*s; a mirror requires MODE raft or primary", name,
+                            (int)mode.len, (const char *)mode.at);
     if (bytes_equal(row_text(side->info.reply, "state"), BYTES_OF("creating")))
         return mirror_error(m, MIRROR_RETRY, "the %s is still being created", name);
     result = MIRROR_CALL(m, l, &side->streams, "KEYSPACE", "FEED", m->keyspace);
@@ -51,8 +50,7 @@ static enum mirror_result create_target(struct mirror *m, const struct value *in
                                          "durability", "failover", "read",     "maxlag",
                                          "maxmemory",  "evict",    "database"};
     enum { COPIED = sizeof copied / sizeof *copied };
-    const char *args[2 * COPIED + 6] = {"KEYSPACE", "CREATE", m->keyspace, "MIRROR",
-                                        "yes"};
+    const char *args[2 * COPIED + 6] = {"KEYSPACE", "CREATE", m->keyspace, "MIRROR", "yes"};
     const struct bytes regions = row_text(info, "regions");
     char values[COPIED][NUMBER_TEXT_MAX];
     struct owned_reply reply = {0};
@@ -61,8 +59,7 @@ static enum mirror_result create_target(struct mirror *m, const struct value *in
     for (size_t i = 0; i < COPIED; i++) {
         const struct bytes value = row_text(info, copied[i]);
         if (value.len == 0) continue;
-        snprintf(values[i], sizeof values[i], "%.*s", (int)value.len,
-                 (const char *)value.at);
+        snprintf(values[i], sizeof values[i], "%.*s", (int)value.len, (const char *)value.at);
         args[n++] = copied[i];
         args[n++] = values[i];
     }
@@ -101,13 +98,12 @@ static enum mirror_result read_target(struct mirror *m, const struct side *sourc
 
 static enum mirror_result read_shards(struct mirror *m)
 {
-    const enum mirror_result result = MIRROR_CALL(m, &m->target, &m->shards, "MIRROR",
-                                                  "STATUS", m->keyspace);
+    const enum mirror_result result = MIRROR_CALL(m, &m->target, &m->shards, "MIRROR", "STATUS",
+                                                  m->keyspace);
 
     if (result != MIRROR_OK) return result;
     if (m->shards.reply->kind != VALUE_ARRAY || m->shards.reply->n == 0)
-        return mirror_error(m, MIRROR_FAILED,
-                            "target: unexpected reply to MIRROR STATUS");
+        return mirror_error(m, MIRROR_FAILED, "target: unexpected reply to MIRROR STATUS");
     const unsigned database = (unsigned)row_number(m->shards.reply + 1, "database");
     if (database != m->target.database) link_close(&m->target);
     m->target.database = database;
@@ -138,19 +134,16 @@ static struct contents inspect(const struct value *shards, struct bytes cluster)
             c.has_other_data |= has_keys;
             continue;
         }
-        c.has_other_data |= row_number(row, "written") > 0 &&
-                            !mirror_cursor_is_partial(text);
+        c.has_other_data |= row_number(row, "written") > 0 && !mirror_cursor_is_partial(text);
         c.has_other_source |= !mirror_cursor_parse(text, &cursor) ||
                               !bytes_equal(cursor.name.cluster, cluster);
     }
     return c;
 }
 
-static enum mirror_result set_target_option(struct mirror *m, const char *name,
-                                            const char *value)
+static enum mirror_result set_target_option(struct mirror *m, const char *name, const char *value)
 {
-    return MIRROR_CALL(m, &m->target, NULL, "KEYSPACE", "ALTER", m->keyspace, name,
-                       value);
+    return MIRROR_CALL(m, &m->target, NULL, "KEYSPACE", "ALTER", m->keyspace, name, value);
 }
 
 /* Handles a target with MIRROR no, such as the keyspace `default` of a new cluster. */
@@ -176,8 +169,7 @@ static enum mirror_result check_contents(struct mirror *m, struct contents c)
         set_target_option(m, "MIRROR", "no") != MIRROR_OK)
         problem("%s: the target still has MIRROR yes: %s", m->keyspace, m->error);
     return mirror_error(m, MIRROR_FAILED, "the target %s; --replace deletes its data",
-                        c.has_other_source ? "mirrors another source"
-                                           : "already holds other data");
+                        c.has_other_source ? "mirrors another source" : "already holds other data");
 }
 
 /* ---- storing cursors ---- */
@@ -201,26 +193,22 @@ static bool is_kept(const char *stored, const char *cursor, enum overwrite rule)
 }
 
 /* Stores the cursor of shard `i` of `n`, which need not exist yet. */
-static enum mirror_result store_cursor(struct mirror *m, uint32_t i, uint32_t n,
-                                       const char *cursor, enum overwrite rule)
+static enum mirror_result store_cursor(struct mirror *m, uint32_t i, uint32_t n, const char *cursor,
+                                       enum overwrite rule)
 {
     char name[MIRROR_NAME_MAX], old[MIRROR_CURSOR_MAX + 1];
     struct owned_reply reply = {0};
 
-    mirror_cursor_name(name, bytes_of_str(m->keyspace), n, i * SLOTS / n,
-                       (i + 1) * SLOTS / n - 1);
-    enum mirror_result result = MIRROR_CALL(m, &m->target, &reply, "MIRROR", "POSITION",
-                                            name);
+    mirror_cursor_name(name, bytes_of_str(m->keyspace), n, i * SLOTS / n, (i + 1) * SLOTS / n - 1);
+    enum mirror_result result = MIRROR_CALL(m, &m->target, &reply, "MIRROR", "POSITION", name);
     const struct bytes stored = value_text(reply.reply);
     snprintf(old, sizeof old, "%.*s", (int)stored.len,
              stored.len > 0 ? (const char *)stored.at : "");
     if (result == MIRROR_OK && !is_kept(old, cursor, rule))
-        result = n == m->shards.reply->n ? MIRROR_CALL(m, &m->target, &reply, "MIRROR",
-                                                       "APPLY", name, old, cursor, "")
-                                         : MIRROR_CALL(m, &m->target, &reply, "MIRROR",
-                                                       "ADVANCE", name, old, cursor);
-    if (result == MIRROR_FAILED && reply.reply != NULL &&
-        mirror_has_target_changed(reply.reply))
+        result = n == m->shards.reply->n
+                     ? MIRROR_CALL(m, &m->target, &reply, "MIRROR", "APPLY", name, old, cursor, "")
+                     : MIRROR_CALL(m, &m->target, &reply, "MIRROR", "ADVANCE", name, old, cursor);
+    if (result == MIRROR_FAILED && reply.reply != NULL && mirror_has_target_changed(reply.reply))
         result = MIRROR_RETRY;
     owned_reply_free(&reply);
     return result;
@@ -246,12 +234,10 @@ static enum mirror_result start_snapshots(struct mirror *m, const struct value *
     enum mirror_result result = MIRROR_OK;
     char cursor[MIRROR_CURSOR_MAX + 1];
 
-    for (uint32_t i = 0; i < streams->n && result == MIRROR_OK;
-         i++, stream += stream->span) {
+    for (uint32_t i = 0; i < streams->n && result == MIRROR_OK; i++, stream += stream->span) {
         snprintf(cursor, sizeof cursor, "%.*s:raw 0", (int)stream->text.len,
                  (const char *)stream->text.at);
-        result = store_cursor(m, i, streams->n, cursor,
-                              keeps ? OVERWRITE_OTHER : OVERWRITE_ALWAYS);
+        result = store_cursor(m, i, streams->n, cursor, keeps ? OVERWRITE_OTHER : OVERWRITE_ALWAYS);
     }
     if (result == MIRROR_OK) result = reshard_target(m, streams->n);
     if (result != MIRROR_OK) return result;
@@ -259,8 +245,7 @@ static enum mirror_result start_snapshots(struct mirror *m, const struct value *
     return read_shards(m);
 }
 
-enum mirror_result mirror_follow_resharding(struct mirror *m,
-                                            struct feed_stream *const *successors,
+enum mirror_result mirror_follow_resharding(struct mirror *m, struct feed_stream *const *successors,
                                             uint32_t n)
 {
     enum mirror_result result = MIRROR_OK;
@@ -273,8 +258,7 @@ enum mirror_result mirror_follow_resharding(struct mirror *m,
     return result == MIRROR_OK ? reshard_target(m, n) : result;
 }
 
-static enum mirror_result set_up(struct mirror *m, struct side *source,
-                                 struct side *target)
+static enum mirror_result set_up(struct mirror *m, struct side *source, struct side *target)
 {
     enum mirror_result result = read_side(m, &m->source.link, source);
 

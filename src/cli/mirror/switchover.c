@@ -51,8 +51,7 @@ static enum mirror_result add_goal(struct switched *k, struct bytes stream, bool
     char name[MIRROR_CURSOR_MAX + 1];
 
     snprintf(name, sizeof name, "%.*s:raw", (int)stream.len, (const char *)stream.at);
-    enum mirror_result result = MIRROR_CALL(m, &m->source.link, &info, "XINFO", "STREAM",
-                                            name);
+    enum mirror_result result = MIRROR_CALL(m, &m->source.link, &info, "XINFO", "STREAM", name);
     const struct bytes id = row_text(info.reply, "last-generated-id");
     if (result == MIRROR_OK && is_final && row_number(info.reply, "prepared") != 0)
         result = mirror_error(m, MIRROR_RETRY, "the source has prepared transactions");
@@ -68,8 +67,8 @@ static enum mirror_result read_goal(struct switched *k, bool is_final)
 {
     struct mirror *m = &k->link;
     struct owned_reply streams = {0};
-    enum mirror_result result = MIRROR_CALL(m, &m->source.link, &streams, "KEYSPACE",
-                                            "FEED", m->keyspace);
+    enum mirror_result result = MIRROR_CALL(m, &m->source.link, &streams, "KEYSPACE", "FEED",
+                                            m->keyspace);
 
     for (uint32_t i = 0; result == MIRROR_OK && i < streams.reply->n; i++)
         result = add_goal(k, value_text(value_at(streams.reply, i)), is_final);
@@ -106,8 +105,7 @@ static enum mirror_result check_target(struct switched *k, bool is_final)
 {
     struct mirror *m = &k->link;
 
-    if (k->follower->result != 0)
-        return mirror_error(m, MIRROR_FAILED, "the mirror has stopped");
+    if (k->follower->result != 0) return mirror_error(m, MIRROR_FAILED, "the mirror has stopped");
     enum mirror_result result = k->goal.len > 0 ? MIRROR_OK : read_goal(k, is_final);
     if (result == MIRROR_OK)
         result = MIRROR_CALL(m, &m->target, &m->shards, "MIRROR", "STATUS", m->keyspace);
@@ -134,8 +132,7 @@ static enum mirror_result inspect_source(struct switched *k)
         result = mirror_error(m, MIRROR_FAILED,
                               "the target has already been promoted, but the source is "
                               "writable; their data may differ");
-    if (result == MIRROR_OK && !k->is_promoted && contact_ms >= 0 &&
-        contact_ms < RECENT_CONTACT_MS)
+    if (result == MIRROR_OK && !k->is_promoted && contact_ms >= 0 && contact_ms < RECENT_CONTACT_MS)
         result = mirror_error(m, MIRROR_FAILED,
                               "the source is itself a running mirror; switch over to the "
                               "source first");
@@ -143,11 +140,9 @@ static enum mirror_result inspect_source(struct switched *k)
     return result;
 }
 
-static enum mirror_result set_read_only(struct switched *k, struct link *l,
-                                        const char *value)
+static enum mirror_result set_read_only(struct switched *k, struct link *l, const char *value)
 {
-    return MIRROR_CALL(&k->link, l, NULL, "KEYSPACE", "ALTER", k->link.keyspace, "MIRROR",
-                       value);
+    return MIRROR_CALL(&k->link, l, NULL, "KEYSPACE", "ALTER", k->link.keyspace, "MIRROR", value);
 }
 
 static enum mirror_result catch_up(struct switched *k)
@@ -187,8 +182,7 @@ static bool run_step(struct switched *all, uint32_t n,
 {
     for (struct switched *k = all; k < all + n; k++) {
         enum mirror_result result = k->is_promoted ? MIRROR_OK : step(k);
-        for (; result == MIRROR_RETRY && clock_ms() < end_ms && !is_interrupted;
-             result = step(k))
+        for (; result == MIRROR_RETRY && clock_ms() < end_ms && !is_interrupted; result = step(k))
             sleep_ms(POLL_MS);
         if (result == MIRROR_OK) continue;
         problem("%s: %s%s", k->link.keyspace,
@@ -208,10 +202,9 @@ static void undo(struct switched *all, uint32_t n, uint64_t timeout_ms)
         if (k->must_undo && run_step(k, 1, allow_writes, clock_ms() + timeout_ms))
             mirror_report(&k->link, "the source is writable again");
         else if (k->must_undo || (!k->was_writable && !k->is_promoted))
-            problem(
-                "%s: the source may still be read-only; repeat the switchover, or send "
-                "KEYSPACE ALTER %s MIRROR no to the source",
-                k->link.keyspace, k->link.keyspace);
+            problem("%s: the source may still be read-only; repeat the switchover, or send "
+                    "KEYSPACE ALTER %s MIRROR no to the source",
+                    k->link.keyspace, k->link.keyspace);
     }
 }
 
@@ -228,9 +221,8 @@ static int switch_all(struct switched *all, uint32_t n, uint64_t timeout_ms)
         return 1;
     }
     if (!run_step(all, n, promote, clock_ms() + timeout_ms))
-        return problem(
-            "the sources stay read-only, because a target may be writable; run "
-            "this command again");
+        return problem("the sources stay read-only, because a target may be writable; run "
+                       "this command again");
     for (uint32_t i = 0; i < n; i++)
         mirror_report(&all[i].link, "switched over; send the clients to the target");
     return 0;
@@ -246,8 +238,7 @@ int mirror_switch(struct mirror *mirrors, uint32_t n)
     for (; n_open < n && code == 0; n_open++) {
         struct switched *k = &all[n_open];
         k->follower = &mirrors[n_open];
-        if (mirror_open(&k->link, k->follower->options, k->follower->keyspace) !=
-            MIRROR_OK)
+        if (mirror_open(&k->link, k->follower->options, k->follower->keyspace) != MIRROR_OK)
             code = problem("%s", k->link.error);
         k->goal = buf_new(&k->link.mem);
     }

@@ -33,8 +33,7 @@ static void copy_text(char *out, size_t size, struct bytes text)
     snprintf(out, size, "%.*s", (int)text.len, text.len > 0 ? (const char *)text.at : "");
 }
 
-enum mirror_result writer_open(struct writer *w, struct mirror *m,
-                               const struct value *row)
+enum mirror_result writer_open(struct writer *w, struct mirror *m, const struct value *row)
 {
     const size_t share = KEYSPACE_BYTES_MAX / m->shards.reply->n;
     struct mirror_cursor cursor;
@@ -79,19 +78,17 @@ static void acknowledge_first(struct writer *w)
 }
 
 /* Queues one batch with the effects of `n` entries, which have `bytes` bytes. */
-static void add_batch(struct writer *w, const struct feed_entry *entries, uint32_t n,
-                      size_t bytes)
+static void add_batch(struct writer *w, const struct feed_entry *entries, uint32_t n, size_t bytes)
 {
     const char *old = w->first != NULL ? w->last->cursor : w->stored;
     struct batch *b = mem_zero(&w->m->mem, sizeof *b);
     struct reply out = {&b->command, 2};
     const struct feed_entry *newest = n > 0 ? &entries[n - 1] : NULL;
-    const struct bytes time = newest != NULL ? row_text(newest->fields, "time")
-                                             : BYTES_OF("");
+    const struct bytes time = newest != NULL ? row_text(newest->fields, "time") : BYTES_OF("");
 
     if (newest != NULL)
-        snprintf(b->cursor, sizeof b->cursor, "%s %.*s", w->stream->name,
-                 (int)newest->id.len, (const char *)newest->id.at);
+        snprintf(b->cursor, sizeof b->cursor, "%s %.*s", w->stream->name, (int)newest->id.len,
+                 (const char *)newest->id.at);
     else
         memcpy(b->cursor, old, sizeof b->cursor);
     b->command = buf_new(&w->m->mem);
@@ -105,8 +102,7 @@ static void add_batch(struct writer *w, const struct feed_entry *entries, uint32
     reply_bulk_end(&out);
     if (time.len > 0) reply_bulk(&out, time);
 
-    if (w->first == NULL && w->state == WRITER_WRITING)
-        w->due_ms = clock_ms() + CALL_TIMEOUT_MS;
+    if (w->first == NULL && w->state == WRITER_WRITING) w->due_ms = clock_ms() + CALL_TIMEOUT_MS;
     *(w->first != NULL ? &w->last->next : &w->first) = b;
     w->last = b;
     if (w->unsent == NULL) w->unsent = b;
@@ -162,8 +158,7 @@ static enum mirror_result retry(struct writer *w, struct bytes why)
     const uint64_t pause_ms = (uint64_t)w->failures++ * RETRY_STEP_MS;
 
     if (w->failures == 1)
-        problem("%s: target: %.*s; retrying", w->m->keyspace, (int)why.len,
-                (const char *)why.at);
+        problem("%s: target: %.*s; retrying", w->m->keyspace, (int)why.len, (const char *)why.at);
     disconnect(w);
     if (w->m->target.at == w->server) mirror_avoid_server(&w->m->target);
     w->due_ms = clock_ms() + (pause_ms < RETRY_MAX_MS ? pause_ms : RETRY_MAX_MS);
@@ -174,8 +169,7 @@ static enum mirror_result ask_cursor(struct writer *w)
 {
     w->state = WRITER_ASKING;
     w->due_ms = clock_ms() + CALL_TIMEOUT_MS;
-    if (client_send_command(&w->client, 3,
-                            (const char *const[]){"MIRROR", "POSITION", w->name}))
+    if (client_send_command(&w->client, 3, (const char *const[]){"MIRROR", "POSITION", w->name}))
         return MIRROR_OK;
     return retry(w, bytes_of_str(w->client.error));
 }
@@ -240,14 +234,13 @@ static enum mirror_result take_reply(struct writer *w, const struct value *reply
         w->due_ms = 0;
         return MIRROR_OK;
     }
-    if (mirror_has_target_changed(reply))
-        return mirror_error(w->m, MIRROR_RETRY, "%s", "");
+    if (mirror_has_target_changed(reply)) return mirror_error(w->m, MIRROR_RETRY, "%s", "");
     if (mirror_is_temporary(reply)) return retry(w, reply->text);
     if (reply->kind == VALUE_ERROR)
-        return mirror_error(
-            w->m, MIRROR_FAILED, "target: %.*s%s", (int)reply->text.len,
-            (const char *)reply->text.at,
-            mirror_is_error(reply, ERROR_EFFECTS_CONFLICT) ? "; use --replace" : "");
+        return mirror_error(w->m, MIRROR_FAILED, "target: %.*s%s", (int)reply->text.len,
+                            (const char *)reply->text.at,
+                            mirror_is_error(reply, ERROR_EFFECTS_CONFLICT) ? "; use --replace"
+                                                                           : "");
     w->due_ms = clock_ms() + CALL_TIMEOUT_MS;
     if (w->state == WRITER_ASKING) return take_cursor(w, reply->text);
     if (w->state != WRITER_WRITING || w->first == w->unsent)
@@ -263,8 +256,7 @@ static enum mirror_result receive(struct writer *w)
     const struct value *reply;
 
     while (result == MIRROR_OK && w->state != WRITER_DOWN) {
-        if (!client_try_receive(&w->client, &reply))
-            return retry(w, bytes_of_str(w->client.error));
+        if (!client_try_receive(&w->client, &reply)) return retry(w, bytes_of_str(w->client.error));
         if (reply == NULL) break;
         result = take_reply(w, reply);
     }
@@ -311,7 +303,6 @@ enum mirror_result writer_step(struct writer *w, struct pollfd *fd)
     const bool sends = w->state == WRITER_WRITING && w->unsent != NULL;
     *fd = (struct pollfd){.fd = w->state != WRITER_DOWN ? w->client.transport.fd : -1,
                           .events = sends ? POLLIN | POLLOUT : POLLIN};
-    w->stream->is_paused = w->stands_by || w->n_batches >= BATCHES_MAX ||
-                           w->bytes >= w->bytes_max;
+    w->stream->is_paused = w->stands_by || w->n_batches >= BATCHES_MAX || w->bytes >= w->bytes_max;
     return result;
 }

@@ -18,8 +18,7 @@ struct writer {
     struct mirror *m;
     struct feed_stream *stream;
     char name[MIRROR_NAME_MAX];
-    char
-        stored[MIRROR_CURSOR_MAX + 1]; /* The last cursor that the target has reported. */
+    char stored[MIRROR_CURSOR_MAX + 1]; /* The last cursor that the target has reported. */
     enum writer_state {
         WRITER_DOWN = 1,
         WRITER_ASKING,  /* Awaits the reply to MIRROR POSITION. */
@@ -40,8 +39,7 @@ struct writer {
 };
 
 /* Starts the writer for a row of MIRROR STATUS, and adds its stream to m->source. */
-enum mirror_result writer_open(struct writer *w, struct mirror *m,
-                               const struct value *row);
+enum mirror_result writer_open(struct writer *w, struct mirror *m, const struct value *row);
 /* Closes the connection and frees the batches. */
 void writer_close(struct writer *w);
 /* Queues the stream's next entries. */

@@ -80,8 +80,7 @@ uint64_t snapshot_feature_level(const struct cluster_snapshot *snap)
 
 /* ---- querying the connected server ---- */
 
-static bool keep(struct link *link, int n, const char *const *args,
-                 struct owned_reply *out)
+static bool keep(struct link *link, int n, const char *const *args, struct owned_reply *out)
 {
     if (link_ask(link, n, args) == NULL) return false;
     client_take(&link->client, out);
@@ -131,8 +130,7 @@ static void read_node(const struct cluster_snapshot *snap, struct snapshot_serve
     struct bytes text = value_text(snap->nodes.reply);
     char number[9];
 
-    snprintf(number, sizeof number, "%08llx",
-             (unsigned long long)row_number(s->row, "id"));
+    snprintf(number, sizeof number, "%08llx", (unsigned long long)row_number(s->row, "id"));
     while (text.len > 0) {
         struct bytes line = take_until(&text, '\n');
         if (line.len < 8 || memcmp(line.at, number, 8) != 0) continue;
@@ -156,8 +154,7 @@ static struct owned_reply ask_server(struct snapshot_server *s, const struct lin
     struct client c;
 
     if (!endpoint_parse(s->address, &e)) return kept;
-    if (client_open(&c, &e,
-                    left_ms < INFO_TIMEOUT_MS ? (unsigned)left_ms : INFO_TIMEOUT_MS,
+    if (client_open(&c, &e, left_ms < INFO_TIMEOUT_MS ? (unsigned)left_ms : INFO_TIMEOUT_MS,
                     link->target.credentials)) {
         c.strict_timeout = true;
         const bool replied = client_call(&c, n, args, &reply);
@@ -218,8 +215,7 @@ static void see_shards(struct cluster_snapshot *snap)
         const struct bytes problem = row_text(row, "trouble");
         const bool meta = bytes_equal(row_text(row, "keyspace"), BYTES_OF("(meta)"));
         if (s == NULL) continue;
-        if (meta && problem.len >= silent.len &&
-            memcmp(problem.at, silent.at, silent.len) == 0)
+        if (meta && problem.len >= silent.len && memcmp(problem.at, silent.at, silent.len) == 0)
             s->connected = false;
         s->leads += !meta && bytes_equal(row_text(row, "role"), BYTES_OF("leader"));
     }
@@ -246,8 +242,7 @@ static void take_sites(struct cluster_snapshot *snap, const struct link *link)
 
 /* ---- finding problems ---- */
 
-void snapshot_note(struct cluster_snapshot *snap, enum grid_tone tone, const char *format,
-                   ...)
+void snapshot_note(struct cluster_snapshot *snap, enum grid_tone tone, const char *format, ...)
 {
     struct snapshot_note n = {.tone = tone};
     va_list args;
@@ -265,38 +260,33 @@ void snapshot_note(struct cluster_snapshot *snap, enum grid_tone tone, const cha
 
 static void note_server(struct cluster_snapshot *snap, const struct snapshot_server *s)
 {
-    const struct bytes state = row_text(s->row, "state"),
-                       problem = row_text(s->row, "trouble");
+    const struct bytes state = row_text(s->row, "state"), problem = row_text(s->row, "trouble");
     const unsigned long long discarded = snapshot_info_number(s, "rollback_entries"),
                              files = snapshot_info_number(s, "rollback_files");
 
     if (!s->connected && s->info.reply != NULL)
-        snapshot_note(
-            snap, TONE_BAD,
-            "%.*s is partitioned: it replies to clients at %.*s, but the other servers "
-            "cannot reach it",
-            (int)s->name.len, (const char *)s->name.at, (int)s->address.len,
-            (const char *)s->address.at);
+        snapshot_note(snap, TONE_BAD,
+                      "%.*s is partitioned: it replies to clients at %.*s, but the other servers "
+                      "cannot reach it",
+                      (int)s->name.len, (const char *)s->name.at, (int)s->address.len,
+                      (const char *)s->address.at);
     else if (!s->connected)
         snapshot_note(snap, TONE_BAD, "%.*s is unreachable at %.*s", (int)s->name.len,
-                      (const char *)s->name.at, (int)s->address.len,
-                      (const char *)s->address.at);
+                      (const char *)s->name.at, (int)s->address.len, (const char *)s->address.at);
     if (state.len > 0 && !bytes_equal(state, BYTES_OF("active")) &&
         !bytes_equal(state, BYTES_OF("drained")))
-        snapshot_note(snap, TONE_WARN, "%.*s is %.*s, %lld shards left to move",
-                      (int)s->name.len, (const char *)s->name.at, (int)state.len,
-                      (const char *)state.at, (long long)row_number(s->row, "to-go"));
+        snapshot_note(snap, TONE_WARN, "%.*s is %.*s, %lld shards left to move", (int)s->name.len,
+                      (const char *)s->name.at, (int)state.len, (const char *)state.at,
+                      (long long)row_number(s->row, "to-go"));
     if (problem.len > 0)
-        snapshot_note(snap, TONE_WARN, "%.*s: %.*s", (int)s->name.len,
-                      (const char *)s->name.at, (int)problem.len,
-                      (const char *)problem.at);
+        snapshot_note(snap, TONE_WARN, "%.*s: %.*s", (int)s->name.len, (const char *)s->name.at,
+                      (int)problem.len, (const char *)problem.at);
     if (files > 0)
-        snapshot_note(
-            snap, TONE_WARN,
-            "%.*s has discarded writes in %llu file%s in its rollback/ directory (%llu "
-            "log entries discarded since it started)",
-            (int)s->name.len, (const char *)s->name.at, files, files == 1 ? "" : "s",
-            discarded);
+        snapshot_note(snap, TONE_WARN,
+                      "%.*s has discarded writes in %llu file%s in its rollback/ directory (%llu "
+                      "log entries discarded since it started)",
+                      (int)s->name.len, (const char *)s->name.at, files, files == 1 ? "" : "s",
+                      discarded);
 }
 
 /* Adds a problem for each INFO field FILE_reload_error, which exists only while a file is
@@ -309,10 +299,9 @@ static void note_reloads(struct cluster_snapshot *snap, const struct snapshot_se
         struct bytes line = take_until(&text, '\n');
         if (!glob_match(BYTES_OF("*_reload_error"), take_until(&line, ':'))) continue;
         const struct bytes error = take_until(&line, '\r');
-        snapshot_note(snap, TONE_WARN,
-                      "%.*s failed to reload a file and keeps its old content: %.*s",
-                      (int)s->name.len, (const char *)s->name.at, (int)error.len,
-                      (const char *)error.at);
+        snapshot_note(
+            snap, TONE_WARN, "%.*s failed to reload a file and keeps its old content: %.*s",
+            (int)s->name.len, (const char *)s->name.at, (int)error.len, (const char *)error.at);
     }
 }
 
@@ -324,9 +313,8 @@ static void note_expiry(struct cluster_snapshot *snap, const struct snapshot_ser
     const int64_t left_s = expiry_s - time(NULL);
 
     if (expiry_s == 0 || left_s >= (int64_t)CERTIFICATE_WARNING_DAYS * DAY_S) return;
-    snapshot_note(snap, left_s > 0 ? TONE_WARN : TONE_BAD,
-                  "%s of %.*s %s on %s; replace it", what, (int)s->name.len,
-                  (const char *)s->name.at, left_s > 0 ? "expires" : "expired",
+    snapshot_note(snap, left_s > 0 ? TONE_WARN : TONE_BAD, "%s of %.*s %s on %s; replace it", what,
+                  (int)s->name.len, (const char *)s->name.at, left_s > 0 ? "expires" : "expired",
                   certificate_time(expiry_s).at);
 }
 
@@ -336,14 +324,12 @@ static void note_audit_log(struct cluster_snapshot *snap, const struct snapshot_
     const unsigned long long lost = snapshot_info_number(s, "audit_lines_lost");
 
     if (error.len > 0)
-        snapshot_note(snap, TONE_WARN,
-                      "%.*s cannot write its audit log: %.*s (%llu lines lost)",
+        snapshot_note(snap, TONE_WARN, "%.*s cannot write its audit log: %.*s (%llu lines lost)",
                       (int)s->name.len, (const char *)s->name.at, (int)error.len,
                       (const char *)error.at, lost);
 }
 
-static void note_credentials(struct cluster_snapshot *snap,
-                             const struct snapshot_server *s)
+static void note_credentials(struct cluster_snapshot *snap, const struct snapshot_server *s)
 {
     char text[NOTE_TEXT_MAX];
 
@@ -351,18 +337,15 @@ static void note_credentials(struct cluster_snapshot *snap,
     note_audit_log(snap, s);
     note_reloads(snap, s);
     note_expiry(snap, s, "tls_certificate_expiry_timestamp_seconds", "the certificate");
-    note_expiry(snap, s, "tls_authority_expiry_timestamp_seconds",
-                "a certificate authority");
+    note_expiry(snap, s, "tls_authority_expiry_timestamp_seconds", "a certificate authority");
 }
 
 /* Adds a problem if client buffers take much of the server's memory. Deleting keys would
  * then not help, so this also replaces the advice for a full memory. */
-static void note_client_buffers(struct cluster_snapshot *snap,
-                                const struct snapshot_server *s)
+static void note_client_buffers(struct cluster_snapshot *snap, const struct snapshot_server *s)
 {
-    static const char advice[] =
-        "CLIENT LIST shows the clients with much unread output (omem) or "
-        "input (qbuf, multi-mem); fix those programs, or use CLIENT KILL";
+    static const char advice[] = "CLIENT LIST shows the clients with much unread output (omem) or "
+                                 "input (qbuf, multi-mem); fix those programs, or use CLIENT KILL";
     const unsigned long long used = snapshot_info_number(s, "mem_clients_normal"),
                              limit = snapshot_info_number(s, "maxmemory_clients"),
                              memory = snapshot_info_number(s, "maxmemory");
@@ -390,20 +373,17 @@ static void note_links(struct cluster_snapshot *snap, const struct snapshot_serv
         const struct snapshot_server *to = snapshot_server_named(
             snap, row_text(value_at(links, i), "to"));
         if (to == NULL || to < s) continue;
-        const struct bytes at = row_text(s->row, "peer"),
-                           to_at = row_text(to->row, "peer");
-        snapshot_note(
-            snap, TONE_WARN,
-            "broken link between %.*s (%.*s) and %.*s (%.*s): their traffic goes "
-            "through %.*s",
-            (int)s->name.len, (const char *)s->name.at, (int)at.len, (const char *)at.at,
-            (int)to->name.len, (const char *)to->name.at, (int)to_at.len,
-            (const char *)to_at.at, (int)relay.len, (const char *)relay.at);
+        const struct bytes at = row_text(s->row, "peer"), to_at = row_text(to->row, "peer");
+        snapshot_note(snap, TONE_WARN,
+                      "broken link between %.*s (%.*s) and %.*s (%.*s): their traffic goes "
+                      "through %.*s",
+                      (int)s->name.len, (const char *)s->name.at, (int)at.len, (const char *)at.at,
+                      (int)to->name.len, (const char *)to->name.at, (int)to_at.len,
+                      (const char *)to_at.at, (int)relay.len, (const char *)relay.at);
     }
 }
 
-static const struct value *info_of(const struct cluster_snapshot *snap,
-                                   struct bytes keyspace)
+static const struct value *info_of(const struct cluster_snapshot *snap, struct bytes keyspace)
 {
     for (uint32_t i = 0; i < snap->n_keyspaces; i++)
         if (bytes_equal(row_text(snap->infos[i].reply, "name"), keyspace))
@@ -425,8 +405,7 @@ static void note_replica(struct cluster_snapshot *snap, const struct value *row)
     const bool is_omitted = problem.len > 0 && health != NULL &&
                             row_number(health, "writable") == 1 &&
                             row_number(health, "failures_most") == 0;
-    const bool is_told = snap->health.reply != NULL && row_is_authoritative(row) &&
-                         !is_omitted;
+    const bool is_told = snap->health.reply != NULL && row_is_authoritative(row) && !is_omitted;
     char text[UNIT_TEXT_MAX];
 
     const struct snapshot_server *server = snapshot_server_named(snap, name);
@@ -434,15 +413,13 @@ static void note_replica(struct cluster_snapshot *snap, const struct value *row)
     if (server == NULL || !server->connected) return;
     if (is_told && bytes_equal(row_text(row, "role"), BYTES_OF("leader"))) return;
     if (problem.len > 0 && !is_told)
-        snapshot_note(snap, TONE_WARN, "shard %lld of %.*s on %.*s: %.*s",
-                      (long long)shard, (int)keyspace.len, (const char *)keyspace.at,
-                      (int)name.len, (const char *)name.at, (int)problem.len,
-                      (const char *)problem.at);
+        snapshot_note(snap, TONE_WARN, "shard %lld of %.*s on %.*s: %.*s", (long long)shard,
+                      (int)keyspace.len, (const char *)keyspace.at, (int)name.len,
+                      (const char *)name.at, (int)problem.len, (const char *)problem.at);
     else if (lag >= LAG_WARN)
-        snapshot_note(
-            snap, TONE_WARN, "shard %lld of %.*s on %.*s lags by %s log entries",
-            (long long)shard, (int)keyspace.len, (const char *)keyspace.at, (int)name.len,
-            (const char *)name.at, count_text((uint64_t)lag, text));
+        snapshot_note(snap, TONE_WARN, "shard %lld of %.*s on %.*s lags by %s log entries",
+                      (long long)shard, (int)keyspace.len, (const char *)keyspace.at, (int)name.len,
+                      (const char *)name.at, count_text((uint64_t)lag, text));
 }
 
 /* Adds a problem to the status output if a shard's ACK or DURABILITY still differs from
@@ -458,11 +435,9 @@ static void note_pending_policy(struct cluster_snapshot *snap, const struct valu
 
     /* The rows of MODE multi and MODE paxos shards have no `ack` field. */
     if (value_of(row, "ack") == NULL) return;
-    if (info == NULL || (bytes_equal(ack, ack_asked) && bytes_equal(durability, asked)))
-        return;
+    if (info == NULL || (bytes_equal(ack, ack_asked) && bytes_equal(durability, asked))) return;
     if (ack.len == 0)
-        snapshot_note(snap, TONE_WARN,
-                      "shard %lld of %.*s does not use its new policy yet",
+        snapshot_note(snap, TONE_WARN, "shard %lld of %.*s does not use its new policy yet",
                       (long long)row_number(row, "shard"), (int)keyspace.len,
                       (const char *)keyspace.at);
     else
@@ -471,9 +446,8 @@ static void note_pending_policy(struct cluster_snapshot *snap, const struct valu
                       "DURABILITY %.*s takes effect",
                       (long long)row_number(row, "shard"), (int)keyspace.len,
                       (const char *)keyspace.at, (int)ack.len, (const char *)ack.at,
-                      (int)durability.len, (const char *)durability.at,
-                      (int)ack_asked.len, (const char *)ack_asked.at, (int)asked.len,
-                      (const char *)asked.at);
+                      (int)durability.len, (const char *)durability.at, (int)ack_asked.len,
+                      (const char *)ack_asked.at, (int)asked.len, (const char *)asked.at);
 }
 
 /* Counts the shards and adds each shard's problems to the status output. The SHARD LIST
@@ -496,8 +470,7 @@ static void note_shards(struct cluster_snapshot *snap)
 static void note_tombstones(struct cluster_snapshot *snap, struct bytes keyspace)
 {
     const struct site_sums sums = sites_sum(snap->shards.reply, keyspace);
-    const struct bytes who = sums.waits_for.len > 0 ? sums.waits_for
-                                                    : BYTES_OF("each server");
+    const struct bytes who = sums.waits_for.len > 0 ? sums.waits_for : BYTES_OF("each server");
     char keys[UNIT_TEXT_MAX], time[UNIT_TEXT_MAX];
 
     if (sums.tombstone_age_ms < TOMBSTONE_WARN_MS) return;
@@ -506,10 +479,8 @@ static void note_tombstones(struct cluster_snapshot *snap, struct bytes keyspace
         "keyspace %.*s keeps about %s tombstones, the oldest for %s, until %.*s reports "
         "which writes it has; if a server is permanently lost, see `sennit cluster "
         "remove --help`",
-        (int)keyspace.len, (const char *)keyspace.at,
-        count_text((uint64_t)sums.tombstones, keys),
-        time_text((uint64_t)sums.tombstone_age_ms, time), (int)who.len,
-        (const char *)who.at);
+        (int)keyspace.len, (const char *)keyspace.at, count_text((uint64_t)sums.tombstones, keys),
+        time_text((uint64_t)sums.tombstone_age_ms, time), (int)who.len, (const char *)who.at);
 }
 
 /* ---- the health summary ---- */
@@ -523,15 +494,12 @@ static const struct value *health_first(const struct cluster_snapshot *snap)
 
 static const struct value *health_end(const struct cluster_snapshot *snap)
 {
-    return snap->health.reply == NULL ? NULL
-                                      : snap->health.reply + snap->health.reply->span;
+    return snap->health.reply == NULL ? NULL : snap->health.reply + snap->health.reply->span;
 }
 
-const struct value *snapshot_health(const struct cluster_snapshot *snap,
-                                    struct bytes keyspace)
+const struct value *snapshot_health(const struct cluster_snapshot *snap, struct bytes keyspace)
 {
-    for (const struct value *row = health_first(snap); row != health_end(snap);
-         row += row->span)
+    for (const struct value *row = health_first(snap); row != health_end(snap); row += row->span)
         if (bytes_equal(row_text(row, "name"), keyspace)) return row;
     return NULL;
 }
@@ -559,8 +527,7 @@ static struct health_row health_row_of(const struct value *v)
 }
 
 /* Adds each distinct problem in KEYSPACE HEALTH to the status output once. */
-static void note_health(struct cluster_snapshot *snap, const struct health_row *rows,
-                        uint32_t n)
+static void note_health(struct cluster_snapshot *snap, const struct health_row *rows, uint32_t n)
 {
     const struct value *v = health_first(snap);
 
@@ -572,8 +539,7 @@ static void note_health(struct cluster_snapshot *snap, const struct health_row *
             first++;
         if (first < i) continue;
         health_describe(rows + i, n - i, row_text(v, "summary"), text);
-        snapshot_note(snap, rows[i].level == HEALTH_REFUSES ? TONE_BAD : TONE_WARN, "%s",
-                      text);
+        snapshot_note(snap, rows[i].level == HEALTH_REFUSES ? TONE_BAD : TONE_WARN, "%s", text);
     }
 }
 
@@ -615,15 +581,14 @@ static void summarize_by_leaders(struct cluster_snapshot *snap)
         const int64_t shard = row_number(first, "shard");
         bool led = false;
         for (; i < n && row_number(row, "shard") == shard; i++, row += row->span) {
-            const struct snapshot_server *s = snapshot_server_named(
-                snap, row_text(row, "name"));
+            const struct snapshot_server *s = snapshot_server_named(snap, row_text(row, "name"));
             led |= bytes_equal(row_text(row, "role"), BYTES_OF("leader")) && s != NULL &&
                    s->connected;
         }
         if (led) continue;
         snap->code = STATUS_UNAVAILABLE;
-        snapshot_note(snap, TONE_BAD, "shard %lld of %.*s has no leader",
-                      (long long)shard, (int)keyspace.len, (const char *)keyspace.at);
+        snapshot_note(snap, TONE_BAD, "shard %lld of %.*s has no leader", (long long)shard,
+                      (int)keyspace.len, (const char *)keyspace.at);
     }
     snap->tone = snap->code == STATUS_UNAVAILABLE ? TONE_BAD
                  : snap->code == STATUS_AT_RISK   ? TONE_WARN
@@ -655,8 +620,7 @@ bool snapshot_take(struct cluster_snapshot *snap, struct link *link)
         !keep_pair(link, "CLUSTER", "INFO", &snap->cluster) ||
         !keep_pair(link, "SERVER", "LIST", &snap->members) ||
         !keep_pair(link, "SHARD", "LIST", &snap->shards) || !take_health(snap, link) ||
-        !keep_pair(link, "KEYSPACE", "LIST", &snap->names) ||
-        !take_keyspaces(snap, link)) {
+        !keep_pair(link, "KEYSPACE", "LIST", &snap->names) || !take_keyspaces(snap, link)) {
         snapshot_free(snap);
         return false;
     }

@@ -75,14 +75,12 @@ MUST_USE bool snapshot_take(struct cluster_snapshot *snap, struct link *link);
 void snapshot_free(struct cluster_snapshot *snap);
 /* Adds a problem with printf-style text to snap->notes. */
 PRINTF_LIKE(3, 4)
-void snapshot_note(struct cluster_snapshot *snap, enum grid_tone tone, const char *format,
-                   ...);
+void snapshot_note(struct cluster_snapshot *snap, enum grid_tone tone, const char *format, ...);
 /* Returns whether the queried server can reach a majority of the meta shard. If not,
  * another server may have a better view of the cluster. */
 bool snapshot_has_majority(const struct cluster_snapshot *snap);
 /* Returns the KEYSPACE HEALTH row of `keyspace`, or NULL if there is none. */
-const struct value *snapshot_health(const struct cluster_snapshot *snap,
-                                    struct bytes keyspace);
+const struct value *snapshot_health(const struct cluster_snapshot *snap, struct bytes keyspace);
 
 /* Returns the server called `name`, or NULL if there is none. */
 struct snapshot_server *snapshot_server_named(const struct cluster_snapshot *snap,

@@ -15,8 +15,7 @@ static void put_size(struct grid *g, int64_t bytes, enum grid_tone tone)
 
 static void put_keyspace(struct grid *g, const struct value *info)
 {
-    const int64_t size = row_number(info, "data_size"),
-                  limit = row_number(info, "data_limit");
+    const int64_t size = row_number(info, "data_size"), limit = row_number(info, "data_limit");
     const struct bytes evict = row_text(info, "evict");
     /* Eviction keeps a cache near its limit. Above 105 %, writes wait or fail. */
     const bool is_over = limit > 0 && size - limit > (evict.len > 0 ? limit / 20 : 0);
@@ -29,8 +28,7 @@ static void put_keyspace(struct grid *g, const struct value *info)
         grid_put(g, BYTES_OF("none"), TONE_PLAIN);
     else
         put_size(g, limit, TONE_PLAIN);
-    grid_putf(g, TONE_PLAIN, "%s",
-              count_text((uint64_t)row_number(info, "evicted_keys"), text));
+    grid_putf(g, TONE_PLAIN, "%s", count_text((uint64_t)row_number(info, "evicted_keys"), text));
 }
 
 void eviction_table_print(FILE *out, const struct cluster_snapshot *snap, bool coloured)

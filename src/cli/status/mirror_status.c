@@ -26,8 +26,7 @@ static void put_keyspace(struct grid *g, const struct value *info)
                   (long long)row_number(info, "shards"));
     else
         grid_put(g, row_text(info, "mirror_state"), TONE_PLAIN);
-    grid_putf(g, tone_of(lag_ms), "%s",
-              lag_ms >= 0 ? time_text((uint64_t)lag_ms, text) : "");
+    grid_putf(g, tone_of(lag_ms), "%s", lag_ms >= 0 ? time_text((uint64_t)lag_ms, text) : "");
     if (contact_ms < 0)
         grid_put(g, BYTES_OF("none yet"), TONE_WARN);
     else

@@ -78,10 +78,9 @@ static void put_pair(struct grid *g, const struct site_pair *p)
     grid_put(g, p->from, TONE_PLAIN);
     grid_put(g, p->to, TONE_PLAIN);
     grid_putf(g, tone, "%s", p->writes < 0 ? "?" : count_text((uint64_t)p->writes, text));
-    grid_put(g,
-             p->behind_ms > 0 ? bytes_of_str(time_text((uint64_t)p->behind_ms, text))
-                              : BYTES_OF(""),
-             tone);
+    grid_put(
+        g, p->behind_ms > 0 ? bytes_of_str(time_text((uint64_t)p->behind_ms, text)) : BYTES_OF(""),
+        tone);
     grid_putf(g, TONE_PLAIN, "%s", size_text((uint64_t)p->bytes, text));
 }
 
@@ -105,8 +104,7 @@ bool sites_print(const struct sites *s, FILE *out, bool all, bool coloured)
     }
     const bool whole = left_out == s->n || grid_print(&g, out, coloured);
     if (left_out > 0)
-        fprintf(out, "  %u of %u server pairs have no backlog and are not shown\n",
-                left_out, s->n);
+        fprintf(out, "  %u of %u server pairs have no backlog and are not shown\n", left_out, s->n);
     grid_free(&g);
     return whole;
 }
@@ -119,8 +117,8 @@ void sites_json(const struct sites *s, FILE *out)
         fputs(i > 0 ? ",{" : "{", out);
         json_field(out, "from", p->from);
         json_field(out, "to", p->to);
-        fprintf(out, "\"writes\":%lld,\"behind_ms\":%lld,\"bytes\":%lld}",
-                (long long)p->writes, (long long)p->behind_ms, (long long)p->bytes);
+        fprintf(out, "\"writes\":%lld,\"behind_ms\":%lld,\"bytes\":%lld}", (long long)p->writes,
+                (long long)p->behind_ms, (long long)p->bytes);
     }
     fputc(']', out);
 }
@@ -142,8 +140,7 @@ struct site_sums sites_sum(const struct value *shards, struct bytes keyspace)
         shard = number(row, "shard");
         const struct site_sums before = most;
         most.conflicts = larger(most.conflicts, number(row, "conflicts"));
-        most.conflicts_minute = larger(most.conflicts_minute,
-                                       number(row, "conflicts-minute"));
+        most.conflicts_minute = larger(most.conflicts_minute, number(row, "conflicts-minute"));
         most.tombstones = larger(most.tombstones, number(row, "to-forget"));
         sum.conflicts += most.conflicts - before.conflicts;
         sum.conflicts_minute += most.conflicts_minute - before.conflicts_minute;
@@ -206,9 +203,9 @@ static void put_texts(struct grid *g, struct buf *text, const struct value *conf
 
 void conflicts_print(const struct value *conflicts, FILE *out, bool coloured)
 {
-    static const struct grid_column columns[] = {
-        {"TIME", GRID_TEXT},   {"KEY", GRID_TEXT},          {"POLICY", GRID_TEXT},
-        {"WINNER", GRID_TEXT}, {"OTHER VALUES", GRID_TEXT}, {"ERROR", GRID_TEXT}};
+    static const struct grid_column columns[] = {{"TIME", GRID_TEXT},         {"KEY", GRID_TEXT},
+                                                 {"POLICY", GRID_TEXT},       {"WINNER", GRID_TEXT},
+                                                 {"OTHER VALUES", GRID_TEXT}, {"ERROR", GRID_TEXT}};
     struct mem mem = memory_new(0);
     struct grid g = grid_new(columns, 6);
     struct buf text = buf_new(&mem);
@@ -219,8 +216,7 @@ void conflicts_print(const struct value *conflicts, FILE *out, bool coloured)
         const time_t seconds = (time_t)(number(conflict, "time-ms") / 1000);
         char when[32] = "";
         struct tm tm;
-        if (gmtime_r(&seconds, &tm) != NULL)
-            strftime(when, sizeof when, "%Y-%m-%dT%H:%M:%SZ", &tm);
+        if (gmtime_r(&seconds, &tm) != NULL) strftime(when, sizeof when, "%Y-%m-%dT%H:%M:%SZ", &tm);
         grid_put(&g, bytes_of_str(when), TONE_PLAIN);
         put_texts(&g, &text, conflict);
     }

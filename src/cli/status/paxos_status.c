@@ -22,8 +22,7 @@ static struct acceptor *acceptor_of(struct acceptors *a, const struct value *row
                        keyspace = value_text(value_of(row, "keyspace"));
 
     for (uint32_t i = 0; i < a->n; i++)
-        if (bytes_equal(a->all[i].server, server) &&
-            bytes_equal(a->all[i].keyspace, keyspace))
+        if (bytes_equal(a->all[i].server, server) && bytes_equal(a->all[i].keyspace, keyspace))
             return &a->all[i];
     a->all = realloc(a->all, (a->n + 1) * sizeof *a->all);
     check(a->all != NULL);
@@ -71,8 +70,8 @@ static void put_reaches(struct grid *g, const struct value *reaches)
 
     for (uint32_t i = 0; reaches != NULL && i < reaches->n && len < sizeof text; i++) {
         const struct bytes name = value_text(value_at(reaches, i));
-        len += (size_t)snprintf(text + len, sizeof text - len, "%s%.*s",
-                                i > 0 ? ", " : "", (int)name.len, (const char *)name.at);
+        len += (size_t)snprintf(text + len, sizeof text - len, "%s%.*s", i > 0 ? ", " : "",
+                                (int)name.len, (const char *)name.at);
     }
     grid_putf(g, len > 0 ? TONE_PLAIN : TONE_BAD, "%s", len > 0 ? text : "none");
 }
@@ -94,8 +93,7 @@ static void put_acceptor(struct grid *g, const struct acceptor *a)
         grid_putf(g, TONE_PLAIN, "%s", count_text((uint64_t)a->sums[i], text));
     grid_putf(g, TONE_PLAIN, "%lld/min", (long long)a->sums[ACCEPTOR_BALLOT_CONFLICTS]);
     if (writes > 0)
-        grid_putf(g, TONE_PLAIN, "%.2f",
-                  (double)a->sums[ACCEPTOR_TRIPS] / (double)writes);
+        grid_putf(g, TONE_PLAIN, "%.2f", (double)a->sums[ACCEPTOR_TRIPS] / (double)writes);
     else
         grid_put(g, BYTES_OF(""), TONE_PLAIN);
     for (uint32_t i = ACCEPTOR_AGAIN; i <= ACCEPTOR_WAITING; i++)
@@ -105,11 +103,9 @@ static void put_acceptor(struct grid *g, const struct acceptor *a)
 bool acceptors_print(const struct acceptors *a, FILE *out, bool all, bool coloured)
 {
     static const struct grid_column columns[] = {
-        {"SERVER", GRID_TEXT},        {"KEYSPACE", GRID_TEXT},
-        {"REACHES", GRID_TEXT},       {"SLOTS", GRID_NUMBER},
-        {"BALLOTS", GRID_NUMBER},     {"CONFLICTS", GRID_NUMBER},
-        {"TRIPS/WRITE", GRID_NUMBER}, {"READ RETRIES", GRID_NUMBER},
-        {"WAITING", GRID_NUMBER}};
+        {"SERVER", GRID_TEXT},        {"KEYSPACE", GRID_TEXT},       {"REACHES", GRID_TEXT},
+        {"SLOTS", GRID_NUMBER},       {"BALLOTS", GRID_NUMBER},      {"CONFLICTS", GRID_NUMBER},
+        {"TRIPS/WRITE", GRID_NUMBER}, {"READ RETRIES", GRID_NUMBER}, {"WAITING", GRID_NUMBER}};
     struct grid g = grid_new(columns, sizeof columns / sizeof columns[0]);
 
     g.all = all;

@@ -5,8 +5,7 @@
 #include "host/os/memory.h"
 
 /* Returns the rows of a keyspace's regions, or NULL if there are none. */
-static const struct value *regions_of(const struct cluster_snapshot *snap,
-                                      struct bytes keyspace)
+static const struct value *regions_of(const struct cluster_snapshot *snap, struct bytes keyspace)
 {
     const struct value *health = snapshot_health(snap, keyspace);
     const struct value *rows = health == NULL ? NULL : value_of(health, "regions");
@@ -31,8 +30,7 @@ static bool loss_is(const struct value *region, const char *loss)
 static void note_keyspace(struct cluster_snapshot *snap, struct bytes keyspace)
 {
     const struct value *rows = regions_of(snap, keyspace);
-    const int64_t misplaced = row_number(snapshot_health(snap, keyspace),
-                                         "misplaced_shards");
+    const int64_t misplaced = row_number(snapshot_health(snap, keyspace), "misplaced_shards");
 
     for (uint32_t i = 0; rows != NULL && i < rows->n; i++) {
         const struct value *region = value_at(rows, i);
@@ -97,14 +95,12 @@ static void put_keyspace(struct grid *g, struct bytes keyspace, struct bytes opt
         list.len = 0;
         for (uint32_t i = 0; i < rows->n; i++) {
             const struct value *region = value_at(rows, i);
-            if (!loss_is(region, outcomes[column].loss) &&
-                !loss_is(region, outcomes[column].also))
+            if (!loss_is(region, outcomes[column].loss) && !loss_is(region, outcomes[column].also))
                 continue;
             if (list.len > 0) buf_put_u8(&list, ',');
             buf_put(&list, name_of(region).at, name_of(region).len);
         }
-        grid_put(g, list.len > 0 ? buf_bytes(&list) : BYTES_OF(""),
-                 outcomes[column].tone);
+        grid_put(g, list.len > 0 ? buf_bytes(&list) : BYTES_OF(""), outcomes[column].tone);
     }
     buf_free(&list);
 }
@@ -123,8 +119,7 @@ void region_table_print(FILE *out, const struct cluster_snapshot *snap, bool col
     for (uint32_t i = 0; i < snap->n_keyspaces; i++) {
         const struct value *info = snap->infos[i].reply;
         const struct value *rows = regions_of(snap, row_text(info, "name"));
-        if (rows != NULL)
-            put_keyspace(&g, row_text(info, "name"), row_text(info, "regions"), rows);
+        if (rows != NULL) put_keyspace(&g, row_text(info, "name"), row_text(info, "regions"), rows);
     }
     put_keyspace(&g, BYTES_OF("(meta)"), BYTES_OF(""), meta);
     fputs("\n  If a region is lost:\n", out);

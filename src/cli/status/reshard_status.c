@@ -16,8 +16,7 @@ bool reshard_describe(const struct value *info, char text[RESHARD_TEXT_MAX])
     else if (bytes_equal(phase, BYTES_OF("sealing")))
         snprintf(text, RESHARD_TEXT_MAX, "cutting over");
     else
-        snprintf(text, RESHARD_TEXT_MAX, "%lld %% copied, %s of new writes pending",
-                 percent,
+        snprintf(text, RESHARD_TEXT_MAX, "%lld %% copied, %s of new writes pending", percent,
                  size_text((uint64_t)row_number(info, "reshard_lag_bytes"), lag));
     return true;
 }
@@ -30,9 +29,8 @@ static void print_resharding(FILE *out, const struct value *info, const char *pr
     char text[NOTE_TEXT_MAX];
 
     fputc('\n', out);
-    snprintf(text, sizeof text, "resharding %.*s into %lld new shard%s: %s",
-             (int)name.len, (const char *)name.at, shards, shards == 1 ? "" : "s",
-             progress);
+    snprintf(text, sizeof text, "resharding %.*s into %lld new shard%s: %s", (int)name.len,
+             (const char *)name.at, shards, shards == 1 ? "" : "s", progress);
     print_wrapped(out, screen_width(), 2, text);
     fputc('\n', out);
     if (failure.len == 0) return;

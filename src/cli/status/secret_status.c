@@ -21,13 +21,12 @@ static unsigned long long second_connections_of(const struct snapshot_server *s)
 
 static bool refuses(const struct snapshot_server *by, const struct snapshot_server *s)
 {
-    return first_of(by).len > 0 && first_of(s).len > 0 &&
-           !bytes_equal(first_of(s), first_of(by)) &&
+    return first_of(by).len > 0 && first_of(s).len > 0 && !bytes_equal(first_of(s), first_of(by)) &&
            !bytes_equal(first_of(s), second_of(by));
 }
 
-bool secrets_disagreement(const struct cluster_snapshot *snap,
-                          const struct snapshot_server *s, char out[NOTE_TEXT_MAX])
+bool secrets_disagreement(const struct cluster_snapshot *snap, const struct snapshot_server *s,
+                          char out[NOTE_TEXT_MAX])
 {
     const struct snapshot_server *first = NULL;
     char others[48] = "";
@@ -41,8 +40,8 @@ bool secrets_disagreement(const struct cluster_snapshot *snap,
              "cluster secrets differ: %.*s uses %.*s, which %.*s%s will refuse; correct "
              "cluster-secret-file or second-cluster-secret-file",
              (int)s->name.len, (const char *)s->name.at, (int)first_of(s).len,
-             (const char *)first_of(s).at, (int)first->name.len,
-             (const char *)first->name.at, others);
+             (const char *)first_of(s).at, (int)first->name.len, (const char *)first->name.at,
+             others);
     return true;
 }
 
@@ -59,8 +58,7 @@ void secrets_print(FILE *out, const struct cluster_snapshot *snap, bool only_rot
 
     for (uint32_t i = 0; i < snap->n_servers; i++) {
         const struct snapshot_server *s = &snap->servers[i];
-        const bool has_two = second_of(s).len > 0 &&
-                             !bytes_equal(first_of(s), second_of(s));
+        const bool has_two = second_of(s).len > 0 && !bytes_equal(first_of(s), second_of(s));
         is_shown |= has_two || (first_of(s).len > 0 && !only_rotation);
         grid_put(&g, s->name, TONE_PLAIN);
         grid_put(&g, first_of(s).len > 0 ? first_of(s) : BYTES_OF("unknown"),

@@ -76,9 +76,8 @@ struct options {
 /* Returns the rate per second of an INFO counter between two snapshots, as text. The text
  * is empty if the rate is not known yet. */
 static struct bytes rate_of(const struct cluster_snapshot *snap,
-                            const struct cluster_snapshot *before,
-                            const struct snapshot_server *s, const char *field,
-                            char text[UNIT_TEXT_MAX])
+                            const struct cluster_snapshot *before, const struct snapshot_server *s,
+                            const char *field, char text[UNIT_TEXT_MAX])
 {
     for (uint32_t i = 0; before != NULL && i < before->n_servers; i++) {
         const struct snapshot_server *then = &before->servers[i];
@@ -86,8 +85,8 @@ static struct bytes rate_of(const struct cluster_snapshot *snap,
         const uint64_t now = snapshot_info_number(s, field),
                        old = snapshot_info_number(then, field);
         if (s->info.reply == NULL || now < old || snap->at_ms <= before->at_ms) break;
-        return bytes_of_str(rate_text(
-            (double)(now - old) * 1000 / (double)(snap->at_ms - before->at_ms), text));
+        return bytes_of_str(
+            rate_text((double)(now - old) * 1000 / (double)(snap->at_ms - before->at_ms), text));
     }
     return BYTES_OF("");
 }
@@ -112,8 +111,7 @@ static void put_count(struct grid *g, const struct snapshot_server *s, const cha
 }
 
 static void put_server(struct grid *g, const struct cluster_snapshot *snap,
-                       const struct cluster_snapshot *before,
-                       const struct snapshot_server *s)
+                       const struct cluster_snapshot *before, const struct snapshot_server *s)
 {
     const bool stays = bytes_equal(row_text(s->row, "state"), BYTES_OF("active"));
     const int64_t level = row_number(s->row, "level");
@@ -136,15 +134,13 @@ static void put_server(struct grid *g, const struct cluster_snapshot *snap,
     grid_putf(g, TONE_PLAIN, "%llu",
               (unsigned long long)snapshot_info_number(s, "connected_clients"));
     grid_put(g, rate_of(snap, before, s, "total_commands_processed", text), TONE_PLAIN);
-    grid_putf(g, TONE_PLAIN, "%s",
-              size_text(snapshot_info_number(s, "used_memory"), text));
+    grid_putf(g, TONE_PLAIN, "%s", size_text(snapshot_info_number(s, "used_memory"), text));
     grid_putf(g, TONE_PLAIN, "%s",
               time_text(snapshot_info_number(s, "uptime_in_seconds") * 1000, text));
     const uint64_t log_s = snapshot_info_number(s, "wal_retention_seconds");
     grid_putf(g, TONE_PLAIN, "%s",
-              snapshot_info_text(s, "wal_retention_seconds").len > 0
-                  ? time_text(log_s * 1000, text)
-                  : "");
+              snapshot_info_text(s, "wal_retention_seconds").len > 0 ? time_text(log_s * 1000, text)
+                                                                     : "");
     put_count(g, s, "locks_held", TONE_PLAIN);
     put_count(g, s, "locks_waiting", TONE_PLAIN);
     put_count(g, s, "transactions_in_doubt", TONE_WARN);
@@ -153,8 +149,7 @@ static void put_server(struct grid *g, const struct cluster_snapshot *snap,
 
 /* Lists the servers that are connected to the cluster but that the CLI cannot reach. Only
  * their load figures are missing, because the queried server reports their replicas. */
-static void print_not_dialled(FILE *out, const struct cluster_snapshot *snap,
-                              uint32_t width)
+static void print_not_dialled(FILE *out, const struct cluster_snapshot *snap, uint32_t width)
 {
     char text[NOTE_TEXT_MAX];
     const char *denial = "";
@@ -165,11 +160,10 @@ static void print_not_dialled(FILE *out, const struct cluster_snapshot *snap,
         if (!s->connected || s->info.reply != NULL) continue;
         if (denial[0] == 0) denial = s->denial;
         len += (size_t)snprintf(text + len, sizeof text - len, "%s%.*s",
-                                len > 0 ? ", "
-                                : denial[0] != 0
-                                    ? "no load figures for "
-                                    : "no load figures, because the client address is "
-                                      "unreachable from here or needs a password: ",
+                                len > 0          ? ", "
+                                : denial[0] != 0 ? "no load figures for "
+                                                 : "no load figures, because the client address is "
+                                                   "unreachable from here or needs a password: ",
                                 (int)s->name.len, (const char *)s->name.at);
     }
     if (len == 0) return;
@@ -182,8 +176,8 @@ static void print_not_dialled(FILE *out, const struct cluster_snapshot *snap,
 }
 
 static bool print_servers(FILE *out, const struct cluster_snapshot *snap,
-                          const struct cluster_snapshot *before,
-                          const struct options *opts, bool compact)
+                          const struct cluster_snapshot *before, const struct options *opts,
+                          bool compact)
 {
     static const struct grid_column columns[] = {{"SERVER", GRID_TEXT},
                                                  {"ADDRESS", GRID_TEXT},
@@ -232,8 +226,7 @@ static void put_health(struct grid *g, const struct value *health)
         return;
     }
     grid_put(g, reads ? BYTES_OF("yes") : BYTES_OF("no"), reads ? TONE_PLAIN : TONE_BAD);
-    grid_put(g, writes ? BYTES_OF("yes") : BYTES_OF("no"),
-             writes ? TONE_PLAIN : TONE_BAD);
+    grid_put(g, writes ? BYTES_OF("yes") : BYTES_OF("no"), writes ? TONE_PLAIN : TONE_BAD);
     grid_put(g, left >= 0 ? row_text(health, "failures_left") : BYTES_OF(""),
              left == 0 && most > 0 ? TONE_WARN : TONE_PLAIN);
 }
@@ -259,8 +252,7 @@ static void put_policy(struct grid *g, const struct cluster_snapshot *snap,
     const bool multi = bytes_equal(row_text(info, "mode"), BYTES_OF("multi"));
     const bool paxos = bytes_equal(row_text(info, "mode"), BYTES_OF("paxos"));
     const struct bytes state = row_text(info, "state");
-    const int64_t maxlag = row_number(info, "maxlag"),
-                  learners = row_number(info, "learners"),
+    const int64_t maxlag = row_number(info, "maxlag"), learners = row_number(info, "learners"),
                   unsettled = row_number(info, "unsettled");
     char text[UNIT_TEXT_MAX];
 
@@ -272,12 +264,10 @@ static void put_policy(struct grid *g, const struct cluster_snapshot *snap,
              : multi ? BYTES_OF("one server")
                      : BYTES_OF("majority"),
              TONE_PLAIN);
-    grid_put(g, primary || multi ? row_text(info, "durability") : BYTES_OF("fsync"),
-             TONE_PLAIN);
+    grid_put(g, primary || multi ? row_text(info, "durability") : BYTES_OF("fsync"), TONE_PLAIN);
     grid_put(g, row_text(info, "failover"), TONE_PLAIN);
     grid_put(g, paxos ? BYTES_OF("linearizable") : row_text(info, "read"), TONE_PLAIN);
-    grid_put(g,
-             maxlag > 0 ? bytes_of_str(time_text((uint64_t)maxlag, text)) : BYTES_OF(""),
+    grid_put(g, maxlag > 0 ? bytes_of_str(time_text((uint64_t)maxlag, text)) : BYTES_OF(""),
              TONE_PLAIN);
     grid_put(g, row_text(info, "replicas"), TONE_PLAIN);
     grid_put(g, learners > 0 ? row_text(info, "learners") : BYTES_OF(""), TONE_PLAIN);
@@ -287,9 +277,8 @@ static void put_policy(struct grid *g, const struct cluster_snapshot *snap,
     if (!bytes_equal(state, BYTES_OF("active")))
         grid_put(g, state, TONE_WARN);
     else
-        grid_put(
-            g, bytes_of_str(row_text(info, "mirror").len > 0 ? "mirror (read-only)" : ""),
-            TONE_PLAIN);
+        grid_put(g, bytes_of_str(row_text(info, "mirror").len > 0 ? "mirror (read-only)" : ""),
+                 TONE_PLAIN);
 }
 
 static bool print_keyspaces(FILE *out, const struct cluster_snapshot *snap,
@@ -330,13 +319,12 @@ static bool row_is_healthy(const struct value *row)
     const struct bytes role = row_text(row, "role");
     const bool is_led = row_number(row, "leader") > 0 || row_is_authoritative(row);
 
-    return row_text(row, "trouble").len == 0 && row_number(row, "lag") < LAG_WARN &&
-           is_led && !bytes_equal(role, BYTES_OF("candidate")) &&
-           !bytes_equal(role, BYTES_OF("unknown"));
+    return row_text(row, "trouble").len == 0 && row_number(row, "lag") < LAG_WARN && is_led &&
+           !bytes_equal(role, BYTES_OF("candidate")) && !bytes_equal(role, BYTES_OF("unknown"));
 }
 
-static void put_number(struct grid *g, const struct value *row, const char *name,
-                       int64_t from, enum grid_tone tone)
+static void put_number(struct grid *g, const struct value *row, const char *name, int64_t from,
+                       enum grid_tone tone)
 {
     const int64_t v = row_number(row, name);
 
@@ -345,8 +333,7 @@ static void put_number(struct grid *g, const struct value *row, const char *name
 
 /* Returns the problem text of a replica. The text is empty if the replica's server is
  * unreachable, because that is reported once per server. */
-static struct bytes problem_of(const struct cluster_snapshot *snap,
-                               const struct value *row)
+static struct bytes problem_of(const struct cluster_snapshot *snap, const struct value *row)
 {
     const struct snapshot_server *s = snapshot_server_named(snap, row_text(row, "name"));
 
@@ -365,8 +352,7 @@ static void put_replica(struct grid *g, const struct cluster_snapshot *snap,
     grid_put(g, row_text(row, "keyspace"), TONE_PLAIN);
     grid_put(g, row_text(row, "slots"), TONE_PLAIN);
     grid_put(g, role,
-             bytes_equal(role, BYTES_OF("unknown")) ||
-                     bytes_equal(role, BYTES_OF("candidate"))
+             bytes_equal(role, BYTES_OF("unknown")) || bytes_equal(role, BYTES_OF("candidate"))
                  ? TONE_WARN
                  : TONE_PLAIN);
     put_number(g, row, "epoch", 1, TONE_PLAIN);
@@ -379,8 +365,7 @@ static void put_replica(struct grid *g, const struct cluster_snapshot *snap,
     grid_put(g, problem_of(snap, row), TONE_BAD);
 }
 
-static bool print_shards(FILE *out, const struct cluster_snapshot *snap,
-                         const struct options *opts)
+static bool print_shards(FILE *out, const struct cluster_snapshot *snap, const struct options *opts)
 {
     static const struct grid_column columns[] = {{"SHARD", GRID_NUMBER},
                                                  {"SERVER", GRID_TEXT},
@@ -394,8 +379,7 @@ static bool print_shards(FILE *out, const struct cluster_snapshot *snap,
                                                  {"KEYS", GRID_NUMBER},
                                                  {"PROBLEM", GRID_TEXT}};
     struct grid g = grid_new(columns, sizeof columns / sizeof columns[0]);
-    const uint32_t n = snap->shards.reply->kind == VALUE_ARRAY ? snap->shards.reply->n
-                                                               : 0;
+    const uint32_t n = snap->shards.reply->kind == VALUE_ARRAY ? snap->shards.reply->n : 0;
     const struct value *row = snap->shards.reply + 1;
     uint32_t left_out = 0;
     bool whole = true;
@@ -410,16 +394,16 @@ static bool print_shards(FILE *out, const struct cluster_snapshot *snap,
     }
     if (left_out < n) whole = grid_print(&g, out, opts->coloured);
     if (left_out > 0)
-        fprintf(out, "  %u of %u replicas are healthy and not shown; --all shows them\n",
-                left_out, n);
+        fprintf(out, "  %u of %u replicas are healthy and not shown; --all shows them\n", left_out,
+                n);
     grid_free(&g);
     return whole;
 }
 
 /* ---- the screen ---- */
 
-static void print_toned(FILE *out, const struct options *opts, enum grid_tone tone,
-                        uint32_t indent, const char *text)
+static void print_toned(FILE *out, const struct options *opts, enum grid_tone tone, uint32_t indent,
+                        const char *text)
 {
     tone_set(out, opts->coloured && tone != TONE_PLAIN, tone);
     print_wrapped(out, screen_width(), indent, text);
@@ -427,8 +411,7 @@ static void print_toned(FILE *out, const struct options *opts, enum grid_tone to
     fputc('\n', out);
 }
 
-static void print_notes(FILE *out, const struct cluster_snapshot *snap,
-                        const struct options *opts)
+static void print_notes(FILE *out, const struct cluster_snapshot *snap, const struct options *opts)
 {
     uint32_t shown = 0;
 
@@ -456,8 +439,7 @@ static void print_summary(FILE *out, const struct options *opts,
     char text[NOTE_TEXT_MAX + 32];
 
     snprintf(text, sizeof text, "%s%s",
-             snap->code == STATUS_HEALTHY && snap->n_notes == 0 ? "healthy: " : "",
-             snap->summary);
+             snap->code == STATUS_HEALTHY && snap->n_notes == 0 ? "healthy: " : "", snap->summary);
     print_toned(out, opts, snap->tone, 2, text);
     if (snap->help[0] == 0) return;
     snprintf(text, sizeof text, "  to do: %s", snap->help);
@@ -472,19 +454,17 @@ static void print_summary(FILE *out, const struct options *opts,
 
 /* Writes the URL of the dashboard on the queried server, or else on any connected server.
  * The text is empty if no such server has an HTTP address. */
-static const char *dashboard_url(const struct cluster_snapshot *snap,
-                                 char url[NOTE_TEXT_MAX])
+static const char *dashboard_url(const struct cluster_snapshot *snap, char url[NOTE_TEXT_MAX])
 {
     url[0] = 0;
     for (uint32_t i = 0; i < snap->n_servers; i++) {
         const struct snapshot_server *s = &snap->servers[i];
         const struct bytes http = row_text(s->row, "http");
-        const bool is_queried = s->flags.len >= 6 &&
-                                memcmp(s->flags.at, "myself", 6) == 0;
+        const bool is_queried = s->flags.len >= 6 && memcmp(s->flags.at, "myself", 6) == 0;
         if (http.len > 0 && s->connected && (url[0] == 0 || is_queried))
             snprintf(url, NOTE_TEXT_MAX, "%s%.*s/",
-                     memchr(http.at, '/', http.len) != NULL ? "" : "http://",
-                     (int)http.len, (const char *)http.at);
+                     memchr(http.at, '/', http.len) != NULL ? "" : "http://", (int)http.len,
+                     (const char *)http.at);
     }
     return url;
 }
@@ -495,8 +475,7 @@ static bool has_problem(const struct cluster_snapshot *snap)
     const struct value *shards = snap->shards.reply;
 
     if (snap->tone != TONE_PLAIN || snap->n_notes > 0) return true;
-    for (const struct value *row = shards + 1; row != shards + shards->span;
-         row += row->span)
+    for (const struct value *row = shards + 1; row != shards + shards->span; row += row->span)
         if (!row_is_healthy(row)) return true;
     for (uint32_t i = 0; i < snap->sites.n; i++)
         if (snap->sites.pairs[i].behind_ms >= SITE_LATE_MS) return true;
@@ -504,8 +483,7 @@ static bool has_problem(const struct cluster_snapshot *snap)
 }
 
 static void print_screen(FILE *out, const struct options *opts, const struct link *link,
-                         const struct cluster_snapshot *snap,
-                         const struct cluster_snapshot *before)
+                         const struct cluster_snapshot *snap, const struct cluster_snapshot *before)
 {
     char from[CONFIG_ENDPOINT_TEXT], named[CONFIG_ENDPOINT_TEXT], took[UNIT_TEXT_MAX];
     char text[NOTE_TEXT_MAX];
@@ -516,11 +494,10 @@ static void print_screen(FILE *out, const struct options *opts, const struct lin
     snprintf(text, sizeof text,
              "%u of %u servers connected, %u keyspace%s, %u shard%s, feature level %llu "
              "(via %s in %s%s%s%s)",
-             snap->n_connected, snap->n_servers, snap->n_keyspaces,
-             plural(snap->n_keyspaces), snap->n_shards, plural(snap->n_shards),
-             (unsigned long long)snapshot_feature_level(snap), from,
-             time_text(snap->took_ms, took), link->at != 0 ? "; " : "",
-             link->at != 0 ? named : "",
+             snap->n_connected, snap->n_servers, snap->n_keyspaces, plural(snap->n_keyspaces),
+             snap->n_shards, plural(snap->n_shards),
+             (unsigned long long)snapshot_feature_level(snap), from, time_text(snap->took_ms, took),
+             link->at != 0 ? "; " : "", link->at != 0 ? named : "",
              link->at != 0 ? " is unreachable or has no majority" : "");
     print_toned(out, opts, TONE_PLAIN, 2, text);
     if (dashboard_url(snap, text)[0] != 0) {
@@ -595,14 +572,12 @@ static void json_server(FILE *out, const struct snapshot_server *s)
             (unsigned long long)snapshot_info_number(s, "used_memory"),
             s->connected ? "true" : "false");
     fprintf(out, "\"shards_remaining\":%lld,\"client_reachable\":%s,",
-            (long long)row_number(s->row, "to-go"),
-            s->info.reply != NULL ? "true" : "false");
+            (long long)row_number(s->row, "to-go"), s->info.reply != NULL ? "true" : "false");
     secrets_json(out, s);
     json_broken_links(out, value_of(s->row, "broken-links"));
     fprintf(out, "\"transactions_in_doubt\":%llu,",
             (unsigned long long)snapshot_info_number(s, "transactions_in_doubt"));
-    fprintf(out,
-            "\"leads\":%u,\"locks_held\":%llu,\"locks_waiting\":%llu,\"dialled\":%s}",
+    fprintf(out, "\"leads\":%u,\"locks_held\":%llu,\"locks_waiting\":%llu,\"dialled\":%s}",
             s->leads, (unsigned long long)snapshot_info_number(s, "locks_held"),
             (unsigned long long)snapshot_info_number(s, "locks_waiting"),
             s->info.reply != NULL ? "true" : "false");
@@ -621,8 +596,7 @@ static void print_json(FILE *out, const struct cluster_snapshot *snap)
 {
     char url[NOTE_TEXT_MAX];
 
-    fprintf(out, "{\"level\":%llu,\"servers\":[",
-            (unsigned long long)snapshot_feature_level(snap));
+    fprintf(out, "{\"level\":%llu,\"servers\":[", (unsigned long long)snapshot_feature_level(snap));
     for (uint32_t i = 0; i < snap->n_servers; i++) {
         if (i > 0) fputc(',', out);
         json_server(out, &snap->servers[i]);
@@ -732,8 +706,8 @@ static void print_no_reply(FILE *out, const struct options *opts, const struct l
     fputs("no server replies: ", out);
     print_escaped(out, bytes_of_str(link->error));
     tone_set(out, opts->coloured, TONE_PLAIN);
-    fprintf(out, "\n\nretrying this server and %u other known server%s\n",
-            link->n_servers - 1, plural(link->n_servers - 1));
+    fprintf(out, "\n\nretrying this server and %u other known server%s\n", link->n_servers - 1,
+            plural(link->n_servers - 1));
 }
 
 /* Fetches the cluster's state through the current server, or through each other known
@@ -758,8 +732,7 @@ static int run_watch(const struct options *opts, struct link *link)
 
     /* The first connection must succeed, so that a wrong address is reported instead of
      * retried forever. */
-    if (!link_open(link, &opts->target, WATCH_TIMEOUT_MS))
-        return report_no_reply(opts, link);
+    if (!link_open(link, &opts->target, WATCH_TIMEOUT_MS)) return report_no_reply(opts, link);
     watch_begin(&watch, !opts->json && isatty(STDOUT_FILENO) != 0);
     for (bool known = false;;) {
         const bool seen = query_any_server(link, &now);

@@ -20,8 +20,7 @@ static bool drawn_in_place;
 static void on_end(int number)
 {
     (void)number;
-    if (drawn_in_place && write(STDOUT_FILENO, end_text, sizeof end_text - 1) < 0)
-        _exit(1);
+    if (drawn_in_place && write(STDOUT_FILENO, end_text, sizeof end_text - 1) < 0) _exit(1);
     _exit(0);
 }
 
@@ -57,8 +56,7 @@ static unsigned window_rows(void)
 {
     struct winsize size;
 
-    return ioctl(STDOUT_FILENO, TIOCGWINSZ, &size) == 0 && size.ws_row > 2 ? size.ws_row
-                                                                           : 24;
+    return ioctl(STDOUT_FILENO, TIOCGWINSZ, &size) == 0 && size.ws_row > 2 ? size.ws_row : 24;
 }
 
 /* Draws the frame over the previous frame. Erases the rest of each line, and everything

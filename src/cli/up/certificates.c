@@ -59,8 +59,7 @@ bool up_prepare_certificates(struct up *up)
     if (up->options.cacert == NULL) up->options.cacert = up->authority;
 
     const bool is_new = is_missing(up->authority);
-    if (is_new &&
-        !issue(&(struct cert_request){.kind = CERT_AUTHORITY, .dir = up->certs}))
+    if (is_new && !issue(&(struct cert_request){.kind = CERT_AUTHORITY, .dir = up->certs}))
         return false;
     for (uint32_t i = 0; i < up->n; i++) {
         const struct up_server *s = &up->servers[i];

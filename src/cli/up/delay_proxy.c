@@ -60,9 +60,8 @@ struct proxy {
 
 static struct sockaddr_in loopback(uint16_t port)
 {
-    return (struct sockaddr_in){.sin_family = AF_INET,
-                                .sin_port = htons(port),
-                                .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
+    return (struct sockaddr_in){
+        .sin_family = AF_INET, .sin_port = htons(port), .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
 }
 
 static void accept_connection(struct proxy *p, uint32_t target)
@@ -74,8 +73,7 @@ static void accept_connection(struct proxy *p, uint32_t target)
     if (from < 0) return;
     const int to = socket(AF_INET, SOCK_STREAM | flags, 0);
     if (to < 0 || p->n_connections == CONNECTIONS_MAX ||
-        (connect(to, (const struct sockaddr *)&at, sizeof at) != 0 &&
-         errno != EINPROGRESS)) {
+        (connect(to, (const struct sockaddr *)&at, sizeof at) != 0 && errno != EINPROGRESS)) {
         close(from);
         if (to >= 0) close(to);
         return;
@@ -83,9 +81,7 @@ static void accept_connection(struct proxy *p, uint32_t target)
     setsockopt(from, IPPROTO_TCP, TCP_NODELAY, &one, sizeof one);
     setsockopt(to, IPPROTO_TCP, TCP_NODELAY, &one, sizeof one);
     p->connections[p->n_connections++] = (struct connection){
-        .ends = {{.fd = from}, {.fd = to}},
-        .target = target,
-        .delay_ns = p->up->rtt_ns / 2};
+        .ends = {{.fd = from}, {.fd = to}}, .target = target, .delay_ns = p->up->rtt_ns / 2};
 }
 
 static void drop_first_chunk(struct end *e)
@@ -114,8 +110,8 @@ static bool is_from_same_region(const struct up *up, uint32_t target, struct byt
     struct hello hello;
     size_t used, want;
 
-    if (frame_decode(input, &used, &want, &frame) != FRAME_OK ||
-        frame.kind != FRAME_HELLO || !hello_decode(frame.body, &hello))
+    if (frame_decode(input, &used, &want, &frame) != FRAME_OK || frame.kind != FRAME_HELLO ||
+        !hello_decode(frame.body, &hello))
         return false;
     for (uint32_t i = 0; i < up->n; i++)
         if (bytes_equal(hello.name, bytes_of_str(up->servers[i].name)))
@@ -133,8 +129,7 @@ static void receive(const struct up *up, struct connection *c, int side)
     const size_t len = got < 0 ? 0 : (size_t)got;
     if (side == 0 && !c->is_identified) {
         c->is_identified = true;
-        if (is_from_same_region(up, c->target, (struct bytes){input, len}))
-            c->delay_ns = 0;
+        if (is_from_same_region(up, c->target, (struct bytes){input, len})) c->delay_ns = 0;
     }
     struct chunk *chunk = malloc(sizeof *chunk + len);
     check(chunk != NULL);
@@ -152,8 +147,8 @@ static bool deliver(struct end *from, int fd, uint64_t now_ns)
     while (from->first != NULL && from->first->due_ns <= now_ns) {
         struct chunk *chunk = from->first;
         if (chunk->len == 0) return false;
-        const ssize_t sent = send(fd, chunk->bytes + chunk->sent,
-                                  chunk->len - chunk->sent, MSG_NOSIGNAL);
+        const ssize_t sent = send(fd, chunk->bytes + chunk->sent, chunk->len - chunk->sent,
+                                  MSG_NOSIGNAL);
         if (sent < 0) return errno == EAGAIN || errno == EINTR;
         chunk->sent += (size_t)sent;
         if (chunk->sent == chunk->len) drop_first_chunk(from);
@@ -220,8 +215,7 @@ static int listen_on(uint16_t port)
     const int fd = socket(AF_INET, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
 
     if (fd >= 0 && setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &one, sizeof one) == 0 &&
-        bind(fd, (const struct sockaddr *)&at, sizeof at) == 0 &&
-        listen(fd, SOMAXCONN) == 0)
+        bind(fd, (const struct sockaddr *)&at, sizeof at) == 0 && listen(fd, SOMAXCONN) == 0)
         return fd;
     problem("up: the delay proxy cannot listen on port %u: %s", port, strerror(errno));
     if (fd >= 0) close(fd);

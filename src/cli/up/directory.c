@@ -31,8 +31,7 @@ static bool is_ours(const char *name)
     const size_t digits = name[0] == 's' ? strspn(name + 1, "0123456789") : 0;
 
     return name[0] == '.' || strcmp(name, "certs") == 0 ||
-           (digits > 0 &&
-            (name[1 + digits] == 0 || strcmp(name + 1 + digits, ".log") == 0));
+           (digits > 0 && (name[1 + digits] == 0 || strcmp(name + 1 + digits, ".log") == 0));
 }
 
 void up_hide_from_git(const struct up *up)
@@ -55,9 +54,8 @@ void up_hide_from_git(const struct up *up)
  * error would mention flags that `sennit up` does not have. */
 static bool port_is_free(uint16_t port)
 {
-    const struct sockaddr_in at = {.sin_family = AF_INET,
-                                   .sin_port = htons(port),
-                                   .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
+    const struct sockaddr_in at = {
+        .sin_family = AF_INET, .sin_port = htons(port), .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
     const int one = 1, fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
 
     /* Without a socket the port cannot be tested, so assume that the port is free. The

@@ -12,16 +12,14 @@
 #include "cli/up/up.h"
 #include "host/os/clock.h"
 
-void up_path(const struct up *up, const struct up_server *s, const char *suffix,
-             char out[PATH_MAX])
+void up_path(const struct up *up, const struct up_server *s, const char *suffix, char out[PATH_MAX])
 {
     snprintf(out, PATH_MAX, "%.2900s/%s%s", up->dir, s->name, suffix);
 }
 
 uint16_t up_peer_port(const struct up *up, uint32_t i)
 {
-    return (uint16_t)(up->port + i + CONFIG_PEER_OFFSET +
-                      (up->rtt_ns > 0 ? UP_NODES_MAX : 0));
+    return (uint16_t)(up->port + i + CONFIG_PEER_OFFSET + (up->rtt_ns > 0 ? UP_NODES_MAX : 0));
 }
 
 _Noreturn static void become_server(const struct up *up, const struct up_server *s,
@@ -41,8 +39,7 @@ _Noreturn static void become_server(const struct up *up, const struct up_server 
 
     /* Without the flag, a server gives up its HTTP port if another server needs it. */
     if (s->http_port == 0 || up->http_port != 0) {
-        if (s->http_port != 0)
-            snprintf(http, sizeof http, "127.0.0.1:%u", (unsigned)s->http_port);
+        if (s->http_port != 0) snprintf(http, sizeof http, "127.0.0.1:%u", (unsigned)s->http_port);
         args[n++] = "--http";
         args[n++] = http;
     }
@@ -51,22 +48,19 @@ _Noreturn static void become_server(const struct up *up, const struct up_server 
         args[n++] = up_region_of(up, s);
     }
     if (up->rtt_ns > 0) {
-        snprintf(proxy, sizeof proxy, "127.0.0.1:%u",
-                 (unsigned)s->port + CONFIG_PEER_OFFSET);
+        snprintf(proxy, sizeof proxy, "127.0.0.1:%u", (unsigned)s->port + CONFIG_PEER_OFFSET);
         args[n++] = "--advertise-peer";
         args[n++] = proxy;
     }
     if (join != NULL) {
-        snprintf(member, sizeof member, "127.0.0.1:%u",
-                 (unsigned)join->port + CONFIG_PEER_OFFSET);
+        snprintf(member, sizeof member, "127.0.0.1:%u", (unsigned)join->port + CONFIG_PEER_OFFSET);
         args[n++] = "--join";
         args[n++] = member;
     }
     if (up->options.tls) {
         snprintf(cert, sizeof cert, "%s/%s.crt", up->certs, s->name);
         snprintf(key, sizeof key, "%s/%s.key", up->certs, s->name);
-        const char *const tls[] = {"--tls-cert-file",    cert,
-                                   "--tls-key-file",     key,
+        const char *const tls[] = {"--tls-cert-file",    cert,         "--tls-key-file", key,
                                    "--tls-ca-cert-file", up->authority};
         memcpy(args + n, tls, sizeof tls);
     }

@@ -65,8 +65,8 @@ int up_choose_regions(struct up *up, const char *list)
     if (list == NULL && saved[0] == 0) return 0;
     const char *wrong = parse_list(up, list != NULL ? list : saved);
     if (wrong != NULL)
-        return usage_error("up: invalid %s: %s",
-                           list != NULL ? "--regions" : saved_path(up, path), wrong);
+        return usage_error("up: invalid %s: %s", list != NULL ? "--regions" : saved_path(up, path),
+                           wrong);
     if (list != NULL && saved[0] != 0 && strcmp(list, saved) != 0)
         return usage_error("up: the cluster in %s has the regions %s; leave out "
                            "--regions, or choose another --dir",
@@ -90,8 +90,7 @@ bool up_save_regions(const struct up *up)
 
 const char *up_region_of(const struct up *up, const struct up_server *s)
 {
-    return up->n_regions == 0 ? ""
-                              : up->regions[(size_t)(s - up->servers) % up->n_regions];
+    return up->n_regions == 0 ? "" : up->regions[(size_t)(s - up->servers) % up->n_regions];
 }
 
 bool up_spreads_votes(const struct up *up, const struct example_keyspace *k)
@@ -113,8 +112,8 @@ int up_region_options(const struct up *up, const struct example_keyspace *k,
     int n = 0;
 
     for (uint32_t i = 0; i < listed; i++)
-        len += (size_t)snprintf(list + len, UP_REGIONS_TEXT - len, "%s%s:%u",
-                                i > 0 ? "," : "", up->regions[i],
+        len += (size_t)snprintf(list + len, UP_REGIONS_TEXT - len, "%s%s:%u", i > 0 ? "," : "",
+                                up->regions[i],
                                 i == 0 && is_at_home ? up_expected_voters(at_home) : 1);
     args[n++] = "REGIONS";
     args[n++] = list;

@@ -45,8 +45,7 @@ static bool open_server(const struct up *up, const struct up_server *s, struct c
 {
     struct endpoint to = {"127.0.0.1", s->port};
 
-    if (client_open(c, &to, UP_ASK_MS + (unsigned)(8 * up->rtt_ns / MS_NS),
-                    up->credentials)) {
+    if (client_open(c, &to, UP_ASK_MS + (unsigned)(8 * up->rtt_ns / MS_NS), up->credentials)) {
         /* Fail at the timeout instead of waiting longer. The callers retry, and a long
          * wait would delay the handling of Ctrl-C. */
         c->strict_timeout = true;
@@ -124,8 +123,7 @@ static bool refuses_access(const struct up *up, const struct up_server *s)
     struct client c;
 
     const bool replied = open_server(up, s, &c) && client_call(&c, 2, nodes, &reply);
-    const bool refused = replied &&
-                         (is_code(reply, "NOAUTH") || is_code(reply, "NOPERM"));
+    const bool refused = replied && (is_code(reply, "NOAUTH") || is_code(reply, "NOPERM"));
     if (refused) print_error_reply(reply);
     if (c.is_denied) problem("up: %s", c.error);
     client_close(&c);
@@ -204,8 +202,7 @@ bool up_create_keyspace(const struct up *up, size_t which)
         return true;
     for (size_t i = 0; example_keyspaces[which].policy[i] != NULL; i++)
         args[n++] = example_keyspaces[which].policy[i];
-    if (up->n_regions > 0)
-        n += up_region_options(up, &example_keyspaces[which], regions, args + n);
+    if (up->n_regions > 0) n += up_region_options(up, &example_keyspaces[which], regions, args + n);
     for (int i = 0; i < 10; i++) {
         if (!open_server(up, up_first_member(up), &c)) return false;
         const bool answered = client_call(&c, n, args, &reply);
@@ -249,8 +246,8 @@ static uint32_t replicas_wanted(const struct up *up, struct bytes keyspace)
     if (!open_server(up, up_first_member(up), &c)) return wanted;
     if (client_call(&c, 3, args, &reply)) {
         const struct value *replicas = value_of(reply, "replicas");
-        if (replicas != NULL && replicas->kind == VALUE_INTEGER &&
-            replicas->integer >= 0 && replicas->integer < wanted)
+        if (replicas != NULL && replicas->kind == VALUE_INTEGER && replicas->integer >= 0 &&
+            replicas->integer < wanted)
             wanted = (uint32_t)replicas->integer;
     }
     client_close(&c);

@@ -11,8 +11,7 @@
 #include "host/os/memory.h"
 
 /* Returns the connection options of a printed command, which `storage` holds. */
-static const char *options_text(const struct up *up, bool for_redis_cli,
-                                struct buf *storage)
+static const char *options_text(const struct up *up, bool for_redis_cli, struct buf *storage)
 {
     hints_put_options(storage, &up->options, for_redis_cli);
     buf_put_u8(storage, 0);
@@ -70,8 +69,8 @@ static void print_keyspaces(const struct up *up, const bool there[EXAMPLE_KEYSPA
         grid_put(&g, bytes_of_str(example_keyspaces[i].name), TONE_PLAIN);
         grid_put(&g, bytes_of_str(example_keyspaces[i].what), TONE_PLAIN);
         grid_put(&g, bytes_of_str(commits_in(up, &example_keyspaces[i])), TONE_PLAIN);
-        grid_putf(&g, TONE_PLAIN, "redis-cli -p %u%s SET %s hello", (unsigned)s->port,
-                  options, example_keyspaces[i].key);
+        grid_putf(&g, TONE_PLAIN, "redis-cli -p %u%s SET %s hello", (unsigned)s->port, options,
+                  example_keyspaces[i].key);
     }
     grid_print(&g, stdout, coloured);
     grid_free(&g);
@@ -82,9 +81,8 @@ static void print_keyspaces(const struct up *up, const bool there[EXAMPLE_KEYSPA
  * if necessary. */
 static const char *program_word(const struct up *up, char out[PROGRAM_WORD])
 {
-    static const char plain[] =
-        "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
-        "/._-+,:@%";
+    static const char plain[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
+                                "/._-+,:@%";
     const char *path = getenv("PATH");
     size_t len = 0;
 
@@ -93,8 +91,7 @@ static const char *program_word(const struct up *up, char out[PROGRAM_WORD])
         const size_t n = strcspn(path, ":");
         snprintf(name, sizeof name, "%.*s/sennit", (int)(n < 3000 ? n : 3000), path);
         if (n > 0 && access(name, X_OK) == 0) {
-            if (path[0] == '/' && realpath(name, real) != NULL &&
-                strcmp(real, up->program) == 0)
+            if (path[0] == '/' && realpath(name, real) != NULL && strcmp(real, up->program) == 0)
                 return "sennit";
             /* The first sennit in PATH is not known to be this executable, so print the
              * full path. */
@@ -123,19 +120,16 @@ static void print_missing(const struct up *up, const char *options)
         const struct up_server *s = &up->servers[i];
         if (up_is_member(s)) continue;
         if (s->pid != 0) {
-            printf(
-                "%s is missing: its data is gone, and the other servers continue without "
-                "it.\nIf the data is permanently lost, let the server rejoin with an "
-                "empty disk:\n  %s cluster replace %s --server 127.0.0.1:%u%s\n\n",
-                s->name, program, s->name, (unsigned)up_first_member(up)->port, options);
+            printf("%s is missing: its data is gone, and the other servers continue without "
+                   "it.\nIf the data is permanently lost, let the server rejoin with an "
+                   "empty disk:\n  %s cluster replace %s --server 127.0.0.1:%u%s\n\n",
+                   s->name, program, s->name, (unsigned)up_first_member(up)->port, options);
             continue;
         }
-        printf(
-            "%s is missing, and the other servers continue without it; see its "
-            "log.\nIf its data is lost, run this command and restart `sennit up`; %s "
-            "then rejoins:\n  %s cluster remove %s --shrink --server 127.0.0.1:%u%s\n\n",
-            s->name, s->name, program, s->name, (unsigned)up_first_member(up)->port,
-            options);
+        printf("%s is missing, and the other servers continue without it; see its "
+               "log.\nIf its data is lost, run this command and restart `sennit up`; %s "
+               "then rejoins:\n  %s cluster remove %s --shrink --server 127.0.0.1:%u%s\n\n",
+               s->name, s->name, program, s->name, (unsigned)up_first_member(up)->port, options);
     }
 }
 
@@ -176,8 +170,7 @@ static void print_distance(const struct up *up, const bool there[EXAMPLE_KEYSPAC
     }
 }
 
-void up_print_summary(const struct up *up, const bool there[EXAMPLE_KEYSPACES],
-                      bool whole)
+void up_print_summary(const struct up *up, const bool there[EXAMPLE_KEYSPACES], bool whole)
 {
     const bool coloured = color_is_supported();
     const uint32_t n = up_count_members(up);

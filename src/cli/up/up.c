@@ -120,8 +120,7 @@ static int start_all(struct up *up)
     const uint32_t founder = first < up->n ? first : 0;
     const uint32_t second = with_data(up, founder + 1);
 
-    if (!up_start_server(up, &up->servers[founder],
-                         second < up->n ? &up->servers[second] : NULL))
+    if (!up_start_server(up, &up->servers[founder], second < up->n ? &up->servers[second] : NULL))
         return 1;
     if (first == up->n) {
         const int waited = up_wait_open(up, &up->servers[founder]);
@@ -178,8 +177,7 @@ static void unset_server_variables(void)
 
     for (enum setting_id id = 0; id < SETTINGS; id++) {
         config_variable(id, name);
-        const bool is_shared = settings[id].may_set &&
-                               settings[id].reloads == RELOAD_NONE;
+        const bool is_shared = settings[id].may_set && settings[id].reloads == RELOAD_NONE;
         if (!settings[id].is_flag || is_shared || getenv(name) == NULL) continue;
         problem("up: ignoring %s, which applies only to `sennit server`", name);
         unsetenv(name);
@@ -192,9 +190,8 @@ static void unset_server_variables(void)
 static uint32_t default_nodes(const struct up *up)
 {
     if (up->n_regions == 0) return UP_NODES_PER_REGION;
-    return up_has_data(up, &(struct up_server){.name = "s1"})
-               ? up->n_regions
-               : up->n_regions * UP_NODES_PER_REGION;
+    return up_has_data(up, &(struct up_server){.name = "s1"}) ? up->n_regions
+                                                              : up->n_regions * UP_NODES_PER_REGION;
 }
 
 /* Sets up->rtt_ns from the value of --rtt. Returns 0, or the exit code after printing an
@@ -204,14 +201,12 @@ static int read_rtt(struct up *up, const char *text)
     const unsigned port_max = 65535 - CONFIG_PEER_OFFSET - 2 * UP_NODES_MAX;
 
     if (text == NULL) return 0;
-    if (!parse_duration(bytes_of_str(text), &up->rtt_ns) ||
-        up->rtt_ns > UP_RTT_MAX_MS * MS_NS)
+    if (!parse_duration(bytes_of_str(text), &up->rtt_ns) || up->rtt_ns > UP_RTT_MAX_MS * MS_NS)
         return usage_error("up: --rtt must be a time with a unit, such as 80ms, and at "
                            "most %dms",
                            UP_RTT_MAX_MS);
     if (up->n_regions < 2)
-        return usage_error(
-            "up: --rtt needs at least two regions; add --regions eu,us,ap");
+        return usage_error("up: --rtt needs at least two regions; add --regions eu,us,ap");
     if (up->options.tls)
         return usage_error("up: --rtt cannot be combined with TLS, because the delay "
                            "proxy must read which server opened a connection");
@@ -233,8 +228,7 @@ int command_up(int n, const char *const *args)
         {"--regions", .value = &regions, .wants = "a list such as eu,us,ap"},
         {"--rtt", .value = &rtt_text, .wants = "a time such as 80ms"},
         CREDENTIAL_OPTIONS(&up.options)};
-    const struct grammar grammar = {"up", options, sizeof options / sizeof *options,
-                                    NULL};
+    const struct grammar grammar = {"up", options, sizeof options / sizeof *options, NULL};
     struct words words;
     int64_t nodes = 0, port, http_port = 0;
 
@@ -248,16 +242,14 @@ int command_up(int n, const char *const *args)
     unset_server_variables();
     if (nodes_text != NULL && !parse_number(nodes_text, 1, UP_NODES_MAX, &nodes))
         return usage_error("up: --nodes must be from 1 to %d", UP_NODES_MAX);
-    if (strlen(dir) > 2900)
-        return usage_error("up: --dir is too long: at most 2900 bytes");
+    if (strlen(dir) > 2900) return usage_error("up: --dir is too long: at most 2900 bytes");
     if (!parse_number(port_text, 1, 65535 - CONFIG_PEER_OFFSET - UP_NODES_MAX, &port))
         return usage_error("up: --port must be from 1 to %d",
                            65535 - CONFIG_PEER_OFFSET - UP_NODES_MAX);
     up.http_off = http_text != NULL && strcmp(http_text, "off") == 0;
     if (http_text != NULL && !up.http_off &&
         !parse_number(http_text, 1, 65535 - UP_NODES_MAX, &http_port))
-        return usage_error("up: --http must be off, or a port from 1 to %d",
-                           65535 - UP_NODES_MAX);
+        return usage_error("up: --http must be off, or a port from 1 to %d", 65535 - UP_NODES_MAX);
     up.http_port = (uint16_t)http_port;
     snprintf(up.dir, sizeof up.dir, "%s", dir);
     up.port = (uint16_t)port;
@@ -267,8 +259,7 @@ int command_up(int n, const char *const *args)
     if (wrong != 0) return wrong;
     up.n = nodes > 0 ? (uint32_t)nodes : default_nodes(&up);
     if (up.n < up.n_regions)
-        return usage_error("up: --nodes must be at least the number of regions, %u",
-                           up.n_regions);
+        return usage_error("up: --nodes must be at least the number of regions, %u", up.n_regions);
     catch_signals(&up);
     if (!prepare(&up, nodes > 0 || up.n_regions == 0 ? up.n : UP_NODES_MAX)) return 1;
     up.credentials = credentials_load(&up.options, true);

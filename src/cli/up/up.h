@@ -69,8 +69,8 @@ struct example_keyspace {
     const char *policy[9]; /* The options of KEYSPACE CREATE, followed by NULL. */
     /* Where the replicas go if the cluster has regions. */
     enum {
-        EXAMPLE_HOME,     /* The voters are in the first region. */
-        EXAMPLE_MAJORITY, /* The voters are in three regions, or else all in the first. */
+        EXAMPLE_HOME,      /* The voters are in the first region. */
+        EXAMPLE_MAJORITY,  /* The voters are in three regions, or else all in the first. */
         EXAMPLE_EVERYWHERE /* Each region has a replica that accepts writes. */
     } placement;
 };
@@ -154,8 +154,7 @@ int up_wait_replicated(struct up *up, bool *whole);
 
 /* Prints the servers, the keyspaces that exist (`there`), and commands to try. `whole`
  * means that every shard has its voters. */
-void up_print_summary(const struct up *up, const bool there[EXAMPLE_KEYSPACES],
-                      bool whole);
+void up_print_summary(const struct up *up, const bool there[EXAMPLE_KEYSPACES], bool whole);
 
 /* ---- regions.c ---- */
 

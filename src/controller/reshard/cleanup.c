@@ -63,14 +63,12 @@ static bool step_adopted(struct server *s, struct group_state *gs, struct bytes 
 
     if (k != NULL && k->state != KEYSPACE_CREATING && !k->policy.numbered) {
         const struct bytes name = meta_text_bytes(&k->name);
-        const bool is_closed = shard_closed(gs->shard, name, &closed) &&
-                               closed.keyspace >= k->id;
+        const bool is_closed = shard_closed(gs->shard, name, &closed) && closed.keyspace >= k->id;
         if (!is_closed && shard_close(gs->shard, name, k->id, CLOSING_ALL) != SHARD_TAKEN)
             return false;
         *has_advanced = !is_closed;
     }
-    if (!keeps_copies && !shard_reshard_delete_moved(gs->shard, has_advanced))
-        return false;
+    if (!keeps_copies && !shard_reshard_delete_moved(gs->shard, has_advanced)) return false;
     const bool was_sealed = shard_reshard_seal(gs->shard, &seal);
     const bool is_done = shard_reshard_unseal(gs->shard);
     *has_advanced |= was_sealed && !shard_reshard_seal(gs->shard, &seal);
@@ -114,11 +112,10 @@ static bool step(struct server *s, struct group_id group)
         if (!is_done) return false;
     }
     if (is_cleaning(&s->meta, kind))
-        reshard_report_send(s,
-                            &(struct reshard_report){.group = group,
-                                                     .staging = s->meta.reshard.staging,
-                                                     .term = shard_term(gs->shard),
-                                                     .state = RESHARD_STATE_CLEANED});
+        reshard_report_send(s, &(struct reshard_report){.group = group,
+                                                        .staging = s->meta.reshard.staging,
+                                                        .term = shard_term(gs->shard),
+                                                        .state = RESHARD_STATE_CLEANED});
     return true;
 }
 

@@ -22,8 +22,8 @@ void reshard_reporter_free(struct server *s);
 /* ---- leader.c: on the meta leader ---- */
 /* Evaluates RESHARD_REPORT. A report that completes a step leads to the next step in
  * `change` immediately, because clients wait during a round. */
-void reshard_leader_receive(struct server *s, struct bytes reports,
-                            struct meta_change *change, struct reply *reply);
+void reshard_leader_receive(struct server *s, struct bytes reports, struct meta_change *change,
+                            struct reply *reply);
 /* Takes the next step of the resharding, if one is due. Returns true if effects were
  * written to `change`. */
 bool reshard_leader_plan(struct server *s, struct meta_change *change);

@@ -19,26 +19,24 @@ static bool describe_step(const struct meta *m, const struct meta_reshard *befor
     const struct meta_reshard *r = &m->reshard;
     const uint32_t n = r->destinations.n;
 
-    if (r->id == 0 || (r->phase == before->phase && r->staging == before->staging))
-        return false;
+    if (r->id == 0 || (r->phase == before->phase && r->staging == before->staging)) return false;
     if (r->cancelled)
         snprintf(text, STEP_TEXT_MAX, "was cancelled, because %s; no keys were moved",
                  reshard_failure_text(r->failure));
     else if (r->phase == RESHARD_IDLE)
         snprintf(text, STEP_TEXT_MAX, "has finished");
     else if (r->phase == RESHARD_CLEANING)
-        snprintf(text, STEP_TEXT_MAX, "has cut over to %u new shard%s", n,
-                 n == 1 ? "" : "s");
+        snprintf(text, STEP_TEXT_MAX, "has cut over to %u new shard%s", n, n == 1 ? "" : "s");
     else if (r->staging == before->staging)
         return false;
     else if (r->attempt > 1)
-        snprintf(text, STEP_TEXT_MAX, "has restarted with attempt %u, because %s",
-                 r->attempt, reshard_failure_text(r->failure));
+        snprintf(text, STEP_TEXT_MAX, "has restarted with attempt %u, because %s", r->attempt,
+                 reshard_failure_text(r->failure));
     else if (r->kind == RESHARD_ADOPT)
         snprintf(text, STEP_TEXT_MAX, "has started: it adopts keys from 'default'");
     else
-        snprintf(text, STEP_TEXT_MAX, "has started: from %u to %u shard%s", r->sources.n,
-                 n, n == 1 ? "" : "s");
+        snprintf(text, STEP_TEXT_MAX, "has started: from %u to %u shard%s", r->sources.n, n,
+                 n == 1 ? "" : "s");
     return true;
 }
 
@@ -49,19 +47,17 @@ void reshard_log_step(struct server *s, const struct meta_reshard *before)
     char text[STEP_TEXT_MAX];
 
     if (r->phase == RESHARD_SEALING && r->round != before->round)
-        server_log(
-            s, LOG_INFO,
-            "resharding of keyspace '%s' holds requests for the cutover (round %llu)",
-            name->at, (unsigned long long)r->round);
+        server_log(s, LOG_INFO,
+                   "resharding of keyspace '%s' holds requests for the cutover (round %llu)",
+                   name->at, (unsigned long long)r->round);
     if (!describe_step(&s->meta, before, text)) return;
     const bool has_failed = r->failure != RESHARD_FAILURE_NONE &&
                             r->failure != RESHARD_FAILURE_CANCELLED &&
                             (r->cancelled || r->phase == RESHARD_COPYING);
-    server_log(s, has_failed ? LOG_WARNING : LOG_INFO, "resharding of keyspace '%s' %s",
-               name->at, text);
+    server_log(s, has_failed ? LOG_WARNING : LOG_INFO, "resharding of keyspace '%s' %s", name->at,
+               text);
     event_log_add(s, has_failed ? CLUSTER_EVENT_RESHARD_FAILED : CLUSTER_EVENT_RESHARD,
-                  (struct bytes){NULL, 0},
-                  (struct bytes){(const uint8_t *)name->at, name->len},
+                  (struct bytes){NULL, 0}, (struct bytes){(const uint8_t *)name->at, name->len},
                   "The resharding of keyspace %s %s", name->at, text);
 }
 

@@ -127,9 +127,8 @@ static void store_report(struct server *s, struct reshard_leader *l,
         source->report.state = RESHARD_STATE_CLEANED;
         return;
     }
-    if (report->state == RESHARD_STATE_COPYING &&
-        (report->bytes_sent > source->report.bytes_sent ||
-         report->keys_sent > source->report.keys_sent)) {
+    if (report->state == RESHARD_STATE_COPYING && (report->bytes_sent > source->report.bytes_sent ||
+                                                   report->keys_sent > source->report.keys_sent)) {
         l->advanced_at = s->now;
         l->least_lag_bytes = UINT64_MAX;
     }
@@ -150,8 +149,7 @@ static void sum_progress(const struct server *s, struct reshard_leader *l)
         const bool is_copying = r->state == RESHARD_STATE_COPYING;
         n_reported += r->state != 0;
         n_copying += is_copying;
-        sum.keys_sent += is_copying && r->keys_sent < r->keys_total ? r->keys_sent
-                                                                    : r->keys_total;
+        sum.keys_sent += is_copying && r->keys_sent < r->keys_total ? r->keys_sent : r->keys_total;
         sum.keys_total += r->keys_total;
         sum.bytes_sent += r->bytes_sent;
         sum.lag_bytes += r->lag_bytes;
@@ -173,15 +171,13 @@ static void sum_progress(const struct server *s, struct reshard_leader *l)
 static const struct reshard_report *restart_report(const struct reshard_leader *l)
 {
     for (uint32_t i = 0; i < l->n_sources; i++)
-        if (l->sources[i].report.state == RESHARD_STATE_RESTART)
-            return &l->sources[i].report;
+        if (l->sources[i].report.state == RESHARD_STATE_RESTART) return &l->sources[i].report;
     return NULL;
 }
 
 /* ---- lost servers ---- */
 
-static uint32_t count_alive(const struct server *s, const struct server_id *ids,
-                            uint32_t n)
+static uint32_t count_alive(const struct server *s, const struct server_id *ids, uint32_t n)
 {
     uint32_t alive = 0;
 
@@ -201,11 +197,9 @@ static bool are_destinations_usable(const struct server *s)
 {
     const struct meta_shard *d;
 
-    for (uint32_t i = 0; (d = meta_shard_of(&s->meta, s->meta.staging.id, i)) != NULL;
-         i++)
+    for (uint32_t i = 0; (d = meta_shard_of(&s->meta, s->meta.staging.id, i)) != NULL; i++)
         if (!has_majority(s, d) ||
-            (meta_unborn(d) &&
-             count_alive(s, d->learners, d->n_learners) < d->n_learners))
+            (meta_unborn(d) && count_alive(s, d->learners, d->n_learners) < d->n_learners))
             return false;
     return true;
 }
@@ -214,13 +208,11 @@ static bool are_destinations_usable(const struct server *s)
 
 /* Restarts or cancels the attempt if it has failed. Returns true if the attempt must not
  * continue. */
-static bool step_failure(struct server *s, struct reshard_leader *l,
-                         struct meta_change *change)
+static bool step_failure(struct server *s, struct reshard_leader *l, struct meta_change *change)
 {
     const struct meta_judge judge = reconcile_judge(s);
     const struct reshard_report *restart = restart_report(l);
-    const uint64_t pause_ns = (uint64_t)s->meta.reshard.attempt * RESTART_PAUSE_MS *
-                              MS_NS;
+    const uint64_t pause_ns = (uint64_t)s->meta.reshard.attempt * RESTART_PAUSE_MS * MS_NS;
 
     if (are_destinations_usable(s)) l->destinations_usable_at = s->now;
     if (l->is_full)
@@ -291,12 +283,11 @@ static bool has_new_source_leader(const struct reshard_leader *l)
     return false;
 }
 
-static void step_sealing(struct server *s, struct reshard_leader *l,
-                         struct meta_change *change)
+static void step_sealing(struct server *s, struct reshard_leader *l, struct meta_change *change)
 {
     const struct meta_judge judge = reconcile_judge(s);
-    const uint64_t limit_ns = server_timeout_ns(s, ROUND_MS, ROUND_TRIPS) *
-                              (2 + backoff_steps(l)) / 2;
+    const uint64_t limit_ns = server_timeout_ns(s, ROUND_MS, ROUND_TRIPS) * (2 + backoff_steps(l)) /
+                              2;
     const uint32_t unended = first_unended(s, l);
 
     if (unended == l->n_sources) {
@@ -304,12 +295,11 @@ static void step_sealing(struct server *s, struct reshard_leader *l,
     } else if (has_new_source_leader(l)) {
         meta_reshard_abandon(&s->meta, change);
     } else if (has_passed(s, l->phase_at, limit_ns)) {
-        server_log(
-            s, LOG_WARNING,
-            "resharding of keyspace '%s': the cutover is postponed, because shard %u "
-            "did not finish round %llu within %llu ms",
-            s->meta.planned.name.at, source_at(&s->meta, unended)->group.v,
-            (unsigned long long)l->round, (unsigned long long)(limit_ns / MS_NS));
+        server_log(s, LOG_WARNING,
+                   "resharding of keyspace '%s': the cutover is postponed, because shard %u "
+                   "did not finish round %llu within %llu ms",
+                   s->meta.planned.name.at, source_at(&s->meta, unended)->group.v,
+                   (unsigned long long)l->round, (unsigned long long)(limit_ns / MS_NS));
         l->n_abandoned++;
         meta_reshard_abandon(&s->meta, change);
     }
@@ -344,8 +334,8 @@ bool reshard_leader_plan(struct server *s, struct meta_change *change)
     return change->effects->len > before;
 }
 
-void reshard_leader_receive(struct server *s, struct bytes reports,
-                            struct meta_change *change, struct reply *reply)
+void reshard_leader_receive(struct server *s, struct bytes reports, struct meta_change *change,
+                            struct reply *reply)
 {
     struct reshard_leader *l = leader_of(s);
     struct cursor in = cursor_of(reports), first = in;

@@ -37,8 +37,7 @@ static void send_reply(struct server *s, const struct confirmation *c)
     peer_said_urgent(s, c->to, start);
 }
 
-static void send_not_leader(struct server *s, struct confirmation *c,
-                            const struct shard *replica)
+static void send_not_leader(struct server *s, struct confirmation *c, const struct shard *replica)
 {
     c->reply.status = BATCH_NOT_LEADER;
     c->reply.sequence = 0;
@@ -69,12 +68,11 @@ static bool has_space(const struct server *s, const struct group_state *gs,
 {
     const uint8_t holds = PRESSURE_FULL | PRESSURE_HOLDS_GROWTH;
 
-    return wal_room(s->wal) && ((batch->record.flags & STREAM_IS_END) != 0 ||
-                                (request_pressure(s, gs) & holds) == 0);
+    return wal_room(s->wal) &&
+           ((batch->record.flags & STREAM_IS_END) != 0 || (request_pressure(s, gs) & holds) == 0);
 }
 
-void reshard_receive_batch(struct server *s, struct server_id from,
-                           struct group_id destination,
+void reshard_receive_batch(struct server *s, struct server_id from, struct group_id destination,
                            const struct reshard_message *message, struct block *block)
 {
     const struct reshard_batch *batch = &message->batch;
@@ -96,8 +94,7 @@ void reshard_receive_batch(struct server *s, struct server_id from,
     c.reply.sequence = c.import.sequence;
     c.reply.has_position = c.import.has_position;
     c.reply.position = c.import.position;
-    if (c.reply.status == BATCH_REFUSED && s->wal_full != 0)
-        c.reply.status = BATCH_NO_SPACE;
+    if (c.reply.status == BATCH_REFUSED && s->wal_full != 0) c.reply.status = BATCH_NO_SPACE;
     if (c.reply.status != BATCH_COMMITTED) {
         send_reply(s, &c);
         return;
@@ -114,12 +111,10 @@ void reshard_confirm_batches(struct server *s)
 
     for (size_t i = 0; i < n; i++) {
         struct confirmation *c = &all[i];
-        if (meta_reshard_role(&s->meta, c->destination) != RESHARD_ROLE_DESTINATION)
-            continue;
+        if (meta_reshard_role(&s->meta, c->destination) != RESHARD_ROLE_DESTINATION) continue;
         const struct shard *replica = group_state_replica(
             server_group_state_find(s, c->destination));
-        switch (replica != NULL ? shard_import_state(replica, &c->import)
-                                : CONDITION_LOST) {
+        switch (replica != NULL ? shard_import_state(replica, &c->import) : CONDITION_LOST) {
         case CONDITION_MET: send_reply(s, c); break;
         case CONDITION_PENDING: all[kept++] = *c; break;
         case CONDITION_LOST:

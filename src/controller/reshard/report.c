@@ -42,11 +42,10 @@ bool reshard_report_decode(struct cursor *in, struct reshard_report *out)
 {
     uint8_t state, failure;
 
-    if (!get_u32(in, &out->group.v) || !get_u32(in, &out->staging) ||
-        !get_u64(in, &out->term.v) || !get_u8(in, &state) || !get_u8(in, &failure))
+    if (!get_u32(in, &out->group.v) || !get_u32(in, &out->staging) || !get_u64(in, &out->term.v) ||
+        !get_u8(in, &state) || !get_u8(in, &failure))
         return false;
-    if (state == 0 || state >= RESHARD_STATE_END || failure >= RESHARD_FAILURE_END)
-        return false;
+    if (state == 0 || state >= RESHARD_STATE_END || failure >= RESHARD_FAILURE_END) return false;
     out->state = (enum reshard_state)state;
     out->failure = (enum reshard_failure)failure;
     return get_u64(in, &out->round) && get_u64(in, &out->keys_sent) &&
@@ -69,17 +68,16 @@ void reshard_progress_reply(struct reply *reply, uint32_t staging,
     buf_free(&out);
 }
 
-static bool progress_decode(struct bytes reply, uint32_t *staging,
-                            struct reshard_progress *out)
+static bool progress_decode(struct bytes reply, uint32_t *staging, struct reshard_progress *out)
 {
     struct cursor in = cursor_of(reply);
     struct bytes bulk;
 
     if (!reply_read_bulk(&in, &bulk)) return false;
     in = cursor_of(bulk);
-    return get_u32(&in, staging) && get_u32(&in, &out->percent) &&
-           get_u64(&in, &out->keys_sent) && get_u64(&in, &out->keys_total) &&
-           get_u64(&in, &out->bytes_sent) && get_u64(&in, &out->lag_bytes);
+    return get_u32(&in, staging) && get_u32(&in, &out->percent) && get_u64(&in, &out->keys_sent) &&
+           get_u64(&in, &out->keys_total) && get_u64(&in, &out->bytes_sent) &&
+           get_u64(&in, &out->lag_bytes);
 }
 
 /* ---- the stored reports ---- */
@@ -114,9 +112,7 @@ static struct reshard_reporter *reporter_of(struct server *s)
 
 void reshard_report_send(struct server *s, const struct reshard_report *report)
 {
-    if (s->meta.reshard.phase == RESHARD_IDLE ||
-        report->staging != s->meta.reshard.staging)
-        return;
+    if (s->meta.reshard.phase == RESHARD_IDLE || report->staging != s->meta.reshard.staging) return;
     struct reshard_reporter *reporter = reporter_of(s);
     struct reshard_report *stored = hmap_find(&reporter->reports, report->group.v);
 
@@ -124,8 +120,7 @@ void reshard_report_send(struct server *s, const struct reshard_report *report)
         stored = mem_zero(s->mem, sizeof *stored);
         hmap_put(&reporter->reports, report->group.v, stored);
     }
-    reporter->is_urgent |= stored->state != report->state ||
-                           stored->round != report->round;
+    reporter->is_urgent |= stored->state != report->state || stored->round != report->round;
     *stored = *report;
 }
 
@@ -136,8 +131,7 @@ struct reshard_progress reshard_progress(const struct server *s)
 
     if (reporter != NULL && reporter->staging == s->meta.reshard.staging)
         progress = reporter->progress;
-    if (s->meta.reshard.phase == RESHARD_SEALING ||
-        s->meta.reshard.phase == RESHARD_CLEANING)
+    if (s->meta.reshard.phase == RESHARD_SEALING || s->meta.reshard.phase == RESHARD_CLEANING)
         progress.percent = 100;
     if (s->meta.reshard.phase == RESHARD_CLEANING) progress.lag_bytes = 0;
     return progress;
@@ -157,8 +151,8 @@ void reshard_reporter_free(struct server *s)
 /* ---- sending ---- */
 
 /* Errors are ignored, because the command is repeated. */
-static void on_reply(struct server *s, struct request *r,
-                     const struct forward_reply *reply, enum error_code outcome)
+static void on_reply(struct server *s, struct request *r, const struct forward_reply *reply,
+                     enum error_code outcome)
 {
     struct reshard_reporter *reporter = s->controller->reshard_reporter;
     struct reshard_progress progress;
@@ -187,8 +181,7 @@ static const struct meta_shard *full_destination(const struct server *s)
 
     if ((s->wal_full == 0 && s->store_lacks == 0) || !meta_reshard_is_copying(&s->meta))
         return NULL;
-    for (uint32_t i = 0; (d = meta_shard_of(&s->meta, s->meta.staging.id, i)) != NULL;
-         i++)
+    for (uint32_t i = 0; (d = meta_shard_of(&s->meta, s->meta.staging.id, i)) != NULL; i++)
         if (meta_server_has(d, s->identity.server)) return d;
     return NULL;
 }
@@ -203,10 +196,9 @@ static void send_reports(struct server *s, struct reshard_reporter *reporter)
     while (hmap_next(&reporter->reports, &at, &group, &report))
         if (still_leads(s, report)) report_encode(&encoded, report);
     if (full != NULL)
-        report_encode(&encoded,
-                      &(struct reshard_report){.group = full->group,
-                                               .staging = reporter->staging,
-                                               .state = RESHARD_STATE_NO_SPACE});
+        report_encode(&encoded, &(struct reshard_report){.group = full->group,
+                                                         .staging = reporter->staging,
+                                                         .state = RESHARD_STATE_NO_SPACE});
     struct request *r = request_meta_command(
         s, 2,
         &(struct meta_command){.kind = META_COMMAND_RESHARD_REPORT,
@@ -223,12 +215,12 @@ void reshard_report_expired(struct server *s, struct group_id group)
 {
     struct buf encoded = buf_new(s->mem);
 
-    report_encode(&encoded, &(struct reshard_report){.group = group,
-                                                     .state = RESHARD_STATE_EXPIRED});
-    request_submit(s, request_meta_command(
-                          s, 2,
-                          &(struct meta_command){.kind = META_COMMAND_RESHARD_REPORT,
-                                                 .reports = buf_bytes(&encoded)}));
+    report_encode(&encoded,
+                  &(struct reshard_report){.group = group, .state = RESHARD_STATE_EXPIRED});
+    request_submit(s,
+                   request_meta_command(s, 2,
+                                        &(struct meta_command){.kind = META_COMMAND_RESHARD_REPORT,
+                                                               .reports = buf_bytes(&encoded)}));
     buf_free(&encoded);
 }
 

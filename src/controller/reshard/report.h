@@ -18,7 +18,7 @@ enum reshard_state {
     RESHARD_STATE_CAUGHT_UP,
     /* The END of `round` is committed and synced in every destination of the source. */
     RESHARD_STATE_ENDED,
-    RESHARD_STATE_RESTART, /* The attempt cannot continue, for the reason in `failure`. */
+    RESHARD_STATE_RESTART,  /* The attempt cannot continue, for the reason in `failure`. */
     RESHARD_STATE_NO_SPACE, /* The disk of a destination is full. */
     RESHARD_STATE_CLEANED,  /* After the cutover: the source has finished its cleanup. */
     /* No reader of the change feed can finish the log of a former shard any more. */

@@ -79,8 +79,8 @@ void reshard_senders_on_reply(struct server *s, struct group_id destination,
 
 void reshard_senders_on_load(struct server *s, const struct wal_read_done *done)
 {
-    const struct group_state *gs = server_group_state_find(
-        s, (struct group_id){(uint32_t)done->tag});
+    const struct group_state *gs = server_group_state_find(s,
+                                                           (struct group_id){(uint32_t)done->tag});
 
     if (gs != NULL && gs->shard != NULL) shard_source_on_load(gs->shard, done);
     wake_by(s, s->now);
@@ -97,8 +97,7 @@ static bool can_reach(const struct server *s, struct server_id id)
  * leader first. Without one, the voters are tried in turn, and name the leader. */
 static void choose_leader(struct server *s, struct reshard_stream *x)
 {
-    const struct shard *replica = group_state_replica(
-        server_group_state_find(s, x->destination));
+    const struct shard *replica = group_state_replica(server_group_state_find(s, x->destination));
     const struct meta_shard *record = meta_shard(&s->meta, x->destination);
 
     if (replica != NULL && shard_leader(replica).v != x->local_leader.v) {
@@ -130,9 +129,8 @@ static void send_batch(struct server *s, struct reshard_stream *x, struct block 
     }
     reshard_message_begin_batch(body, x->pass);
     if (bytes.len >= BATCH_LARGE_BYTES) {
-        peer_said_around(
-            s, x->to, start,
-            &(struct far){.block = batch, .len = bytes.len, .at = body->len});
+        peer_said_around(s, x->to, start,
+                         &(struct far){.block = batch, .len = bytes.len, .at = body->len});
         return;
     }
     buf_put(body, bytes.at, bytes.len);
@@ -177,20 +175,19 @@ static void report(struct server *s, const struct group_state *gs,
                                          ? RESHARD_STATE_NO_SPACE
                                          : state_of(status);
 
-    reshard_report_send(s, &(struct reshard_report){
-                               .group = gs->group,
-                               .staging = s->meta.reshard.staging,
-                               .term = shard_term(gs->shard),
-                               .state = state,
-                               .failure = state == RESHARD_STATE_RESTART
-                                              ? status->failure
-                                              : RESHARD_FAILURE_NONE,
-                               .round = state == RESHARD_STATE_ENDED ? status->round : 0,
-                               .keys_sent = status->keys_sent,
-                               .keys_total = status->keys_total,
-                               .bytes_sent = status->bytes_sent,
-                               .lag_bytes = status->lag_bytes,
-                           });
+    reshard_report_send(
+        s, &(struct reshard_report){
+               .group = gs->group,
+               .staging = s->meta.reshard.staging,
+               .term = shard_term(gs->shard),
+               .state = state,
+               .failure = state == RESHARD_STATE_RESTART ? status->failure : RESHARD_FAILURE_NONE,
+               .round = state == RESHARD_STATE_ENDED ? status->round : 0,
+               .keys_sent = status->keys_sent,
+               .keys_total = status->keys_total,
+               .bytes_sent = status->bytes_sent,
+               .lag_bytes = status->lag_bytes,
+           });
 }
 
 /* Returns the window for the copy of `source`, if this server leads `n_led` sources.
@@ -200,8 +197,7 @@ static void report(struct server *s, const struct group_state *gs,
  * busier the servers are, the longer a commit takes, and the fewer batches are sent. The
  * sending servers divide the window, unless the cluster has enough servers for each to send to
  * different ones. */
-static uint64_t copy_window_bytes(const struct server *s, struct group_id source,
-                                  uint32_t n_led)
+static uint64_t copy_window_bytes(const struct server *s, struct group_id source, uint32_t n_led)
 {
     const uint64_t rtt_ms = peers_rtt_max_ns(s) / MS_NS;
     const uint64_t n_replicas = (uint64_t)s->meta.reshard.sources.n *
@@ -211,10 +207,8 @@ static uint64_t copy_window_bytes(const struct server *s, struct group_id source
                                           : COPY_WINDOW_BYTES;
 
     if (bytes < BATCH_BYTES) bytes = BATCH_BYTES;
-    if (rtt_ms > LAN_RTT_MS)
-        bytes += (rtt_ms - LAN_RTT_MS) * WINDOW_BYTES / WINDOW_RTT_MS;
-    return bytes < WINDOW_TIMES_MAX * WINDOW_BYTES ? bytes
-                                                   : WINDOW_TIMES_MAX * WINDOW_BYTES;
+    if (rtt_ms > LAN_RTT_MS) bytes += (rtt_ms - LAN_RTT_MS) * WINDOW_BYTES / WINDOW_RTT_MS;
+    return bytes < WINDOW_TIMES_MAX * WINDOW_BYTES ? bytes : WINDOW_TIMES_MAX * WINDOW_BYTES;
 }
 
 /* Lets another source copy its checkpoint, if `source` was the one that could. */
@@ -250,8 +244,7 @@ static void run_source(struct server *s, struct group_state *gs, uint32_t n_led,
 static uint64_t tail_window_bytes(const struct server *s, uint32_t n_sources)
 {
     const uint64_t times = 1 + peers_rtt_max_ns(s) / (WINDOW_RTT_MS * MS_NS);
-    const uint64_t all = WINDOW_BYTES *
-                         (times < WINDOW_TIMES_MAX ? times : WINDOW_TIMES_MAX);
+    const uint64_t all = WINDOW_BYTES * (times < WINDOW_TIMES_MAX ? times : WINDOW_TIMES_MAX);
     const uint64_t part = all / (n_sources > 0 ? n_sources : 1);
 
     return part > BATCH_BYTES ? part : BATCH_BYTES;
@@ -264,14 +257,12 @@ void reshard_senders_on_iteration(struct server *s)
     if (UNLIKELY(senders->confirmations.len > 0)) reshard_confirm_batches(s);
     senders->wake.ns = 0;
     if (LIKELY(!meta_reshard_is_copying(&s->meta))) return;
-    if (meta_reshard_role(&s->meta, senders->copier) != RESHARD_ROLE_SOURCE)
-        senders->copier.v = 0;
+    if (meta_reshard_role(&s->meta, senders->copier) != RESHARD_ROLE_SOURCE) senders->copier.v = 0;
 
     const struct group_list sources = s->meta.reshard.sources;
     const uint32_t first = senders->first, n_led = senders->n_led;
     struct source_turn turn = {.now = s->now,
-                               .budget_bytes = (int64_t)s->work.apply_max *
-                                               BYTES_PER_UNIT,
+                               .budget_bytes = (int64_t)s->work.apply_max * BYTES_PER_UNIT,
                                .tail_window_bytes = tail_window_bytes(s, n_led)};
     senders->n_led = 0;
     for (uint32_t i = 0; i < sources.n; i++) {

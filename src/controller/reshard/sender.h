@@ -13,8 +13,7 @@
 
 struct reshard_senders {
     uint32_t first; /* The index of the source that works first in the next iteration. */
-    uint32_t
-        n_led; /* The number of sources that this server led in the last iteration. */
+    uint32_t n_led; /* The number of sources that this server led in the last iteration. */
     /* The only source that may copy its checkpoint now, or 0 if any source may begin. */
     struct group_id copier;
     struct instant wake;
@@ -39,8 +38,7 @@ void reshard_senders_on_reply(struct server *s, struct group_id destination,
 /* ---- receiver.c ---- */
 /* Handles a batch for the shard `destination` from the server `from`, which may be this
  * server. `block` is the buffer that contains the batch, or NULL. */
-void reshard_receive_batch(struct server *s, struct server_id from,
-                           struct group_id destination,
+void reshard_receive_batch(struct server *s, struct server_id from, struct group_id destination,
                            const struct reshard_message *message, struct block *block);
 /* Replies for the batches that have been committed or lost since the last call. */
 void reshard_confirm_batches(struct server *s);

@@ -75,8 +75,7 @@ static uint64_t paged_elements(const struct item *item)
     return n;
 }
 
-static bool count_item(void *ctx, struct key_place place, struct bytes key,
-                       const struct item *item)
+static bool count_item(void *ctx, struct key_place place, struct bytes key, const struct item *item)
 {
     struct status_space *count = ctx;
     struct bytes prefix;
@@ -114,9 +113,8 @@ static void count_some(struct server *s, struct status_space *count)
     else if (store_scan(shard_store(replica), &scan))
         count->place = scan.from.v;
     else
-        count->place = kind == PLACE_KEY && count->moving_elements > 0
-                           ? first_page
-                           : DATA_SIZE_COMPLETE;
+        count->place = kind == PLACE_KEY && count->moving_elements > 0 ? first_page
+                                                                       : DATA_SIZE_COMPLETE;
 }
 
 /* Turns a request into its reply. */
@@ -129,21 +127,19 @@ static void measure(struct server *s, struct status_space *space)
     /* The newest data is not in the storage engine yet. */
     for (uint32_t i = 0; i < s->n_slots; i++)
         if (s->all_groups[i]->shard != NULL)
-            space->stored_bytes += store_memtable_bytes(
-                shard_store(s->all_groups[i]->shard));
+            space->stored_bytes += store_memtable_bytes(shard_store(s->all_groups[i]->shard));
     if (space->group != 0) count_some(s, space);
 }
 
-static bool send_space(struct server *s, struct server_id to, enum report_kind kind,
-                       uint64_t id, const struct status_space *space)
+static bool send_space(struct server *s, struct server_id to, enum report_kind kind, uint64_t id,
+                       const struct status_space *space)
 {
     struct buf record = buf_new(s->mem);
 
-    status_record_put(&record, &(struct status_record){.kind = STATUS_RECORD_SPACE,
-                                                       .as.space = *space});
+    status_record_put(&record,
+                      &(struct status_record){.kind = STATUS_RECORD_SPACE, .as.space = *space});
     const bool is_sent = report_send(
-        s, to, &(struct report){.kind = kind, .id = id, .records = buf_bytes(&record)},
-        NULL);
+        s, to, &(struct report){.kind = kind, .id = id, .records = buf_bytes(&record)}, NULL);
     buf_free(&record);
     return is_sent;
 }
@@ -234,8 +230,7 @@ static bool plan(struct server *s, struct space_check *c)
     return reshards;
 }
 
-static struct space_check *check_new(struct server *s, const struct bytes *args,
-                                     uint32_t n_args)
+static struct space_check *check_new(struct server *s, const struct bytes *args, uint32_t n_args)
 {
     struct space_check *c = mem_zero(s->mem, sizeof *c);
 
@@ -256,8 +251,7 @@ static struct space_check *check_new(struct server *s, const struct bytes *args,
     return c;
 }
 
-struct space_check *space_check_begin(struct server *s, const struct bytes *args,
-                                      uint32_t n_args)
+struct space_check *space_check_begin(struct server *s, const struct bytes *args, uint32_t n_args)
 {
     if (!s->meta.founded || s->meta.n_servers == 0) return NULL;
 
@@ -275,8 +269,7 @@ struct space_check *space_check_begin(struct server *s, const struct bytes *args
     return c;
 }
 
-struct request *space_check_request(struct server *s, const struct space_check *c,
-                                    uint8_t resp)
+struct request *space_check_request(struct server *s, const struct space_check *c, uint8_t resp)
 {
     return request_to_meta(s, resp, c->args, c->n_args);
 }
@@ -353,8 +346,7 @@ static bool continue_count(struct server *s, struct space_check *c)
     while ((shard = meta_shard_of(&s->meta, c->source, c->n_counted)) != NULL) {
         struct disk *d = holder_of(c, shard);
         if (c->count.group != shard->group.v)
-            c->count = (struct status_space){.group = shard->group.v,
-                                             .prefix = c->count.prefix};
+            c->count = (struct status_space){.group = shard->group.v, .prefix = c->count.prefix};
         if (d != NULL && c->count.place != DATA_SIZE_COMPLETE) {
             ask(s, c, d);
             return true;
@@ -370,8 +362,7 @@ static unsigned long long megabytes(uint64_t bytes)
     return (bytes + 999999) / 1000000;
 }
 
-enum space_result space_check_step(struct server *s, struct space_check *c,
-                                   struct reply *reply)
+enum space_result space_check_step(struct server *s, struct space_check *c, struct reply *reply)
 {
     for (uint32_t i = 0; i < c->n_disks; i++) {
         if (c->disks[i].is_asked && s->now.ns < c->deadline.ns) return SPACE_PENDING;

@@ -126,8 +126,7 @@ static bool exclude_successors(struct cut *c)
     bool changed = false;
 
     while (get_u32(&in, &source) && get_u32(&in, &successor))
-        if (shard_of(c, source)->end != NO_END)
-            changed |= end_at(shard_of(c, successor), 0);
+        if (shard_of(c, source)->end != NO_END) changed |= end_at(shard_of(c, successor), 0);
     return changed;
 }
 

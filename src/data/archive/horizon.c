@@ -67,8 +67,7 @@ void horizon_remove(struct horizon *h, uint32_t shard)
     end_span(h);
 }
 
-void horizon_note_entry(struct horizon *h, uint32_t shard, uint64_t index,
-                        int64_t time_ms)
+void horizon_note_entry(struct horizon *h, uint32_t shard, uint64_t index, int64_t time_ms)
 {
     struct horizon_stream *s = stream_of(h, shard);
 
@@ -108,9 +107,8 @@ bool horizon_wants_info(const struct horizon *h, uint32_t shard)
 {
     const struct horizon_stream *s = stream_of(h, shard);
 
-    return !s->is_finished &&
-           (s->step == HORIZON_ASKS_LIMIT || s->step == HORIZON_ASKS_PREPARED ||
-            s->step == HORIZON_ASKS_RESOLVED);
+    return !s->is_finished && (s->step == HORIZON_ASKS_LIMIT || s->step == HORIZON_ASKS_PREPARED ||
+                               s->step == HORIZON_ASKS_RESOLVED);
 }
 
 void horizon_note_info(struct horizon *h, uint32_t shard, const struct horizon_info *info)
@@ -132,8 +130,7 @@ void horizon_note_info(struct horizon *h, uint32_t shard, const struct horizon_i
         s->step = HORIZON_ASKS_RESOLVED;
     }
     if (s->step == HORIZON_ASKS_RESOLVED &&
-        (info->prepared_index == 0 || info->prepared_index > s->awaited ||
-         h->bug_skips_prepared)) {
+        (info->prepared_index == 0 || info->prepared_index > s->awaited || h->bug_skips_prepared)) {
         s->awaited = info->last_index;
         s->step = HORIZON_READS;
     }

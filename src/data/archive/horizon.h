@@ -73,8 +73,7 @@ void horizon_add(struct horizon *h, uint32_t shard, bool has_snapshot, uint64_t 
 /* Removes a stream whose keyspace was dropped, which ends the current span. */
 void horizon_remove(struct horizon *h, uint32_t shard);
 /* Records an entry after the snapshot, or the snapshot's last entry. */
-void horizon_note_entry(struct horizon *h, uint32_t shard, uint64_t index,
-                        int64_t time_ms);
+void horizon_note_entry(struct horizon *h, uint32_t shard, uint64_t index, int64_t time_ms);
 /* Records that XREAD has returned no entries. */
 void horizon_note_idle(struct horizon *h, uint32_t shard);
 /* Records that a resharding has ended the stream. Add the successors first. */
@@ -85,7 +84,6 @@ void horizon_begin_round(struct horizon *h);
 /* Returns whether the round needs a reply to XINFO STREAM from this shard. */
 bool horizon_wants_info(const struct horizon *h, uint32_t shard);
 /* Handles the reply to a request that was sent while horizon_wants_info() was true. */
-void horizon_note_info(struct horizon *h, uint32_t shard,
-                       const struct horizon_info *info);
+void horizon_note_info(struct horizon *h, uint32_t shard, const struct horizon_info *info);
 /* Continues the round. Returns true if the round has ended and has extended the span. */
 MUST_USE bool horizon_advance(struct horizon *h);

@@ -35,8 +35,7 @@ bool batch_walk_next(struct batch_walk *w, struct effect *out)
     if (w->elements.at == w->elements.end) return false;
     *out = (struct effect){.kind = EFFECT_REMOVE, .key = w->effect.key};
     if (w->effect.kind == EFFECT_CUT) return get_blob(&w->elements, &out->field);
-    if (batch_next(&w->effect, &w->elements, out) && out->field.at[0] != PART_SCORES)
-        return true;
+    if (batch_next(&w->effect, &w->elements, out) && out->field.at[0] != PART_SCORES) return true;
     w->elements.at = w->elements.end;
     return false;
 }
@@ -167,7 +166,6 @@ static void remove_elements(struct tree *t, const struct effect *e)
 void batch_apply(struct collection *c, enum item_type type, const struct effect *e)
 {
     if (e->kind == EFFECT_PUT && e->type == type) put_elements(c, e);
-    if (e->kind == EFFECT_CUT &&
-        (type == ITEM_LIST || type == ITEM_SET || type == ITEM_ZSET))
+    if (e->kind == EFFECT_CUT && (type == ITEM_LIST || type == ITEM_SET || type == ITEM_ZSET))
         remove_elements(&c->tree, e);
 }

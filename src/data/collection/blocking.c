@@ -34,8 +34,7 @@ static enum error_code timeout_read(struct bytes text, struct wall now, uint64_t
 static enum error_code pop_read(struct blocking *b, struct wall now)
 {
     const enum command_id id = b->command->id;
-    const bool sorted = id == COMMAND_BZPOPMIN || id == COMMAND_BZPOPMAX ||
-                        id == COMMAND_BZMPOP;
+    const bool sorted = id == COMMAND_BZPOPMIN || id == COMMAND_BZPOPMAX || id == COMMAND_BZMPOP;
     bool left;
 
     b->type = sorted ? ITEM_ZSET : ITEM_LIST;
@@ -49,8 +48,7 @@ static enum error_code pop_read(struct blocking *b, struct wall now)
         b->low = m.low;
         return timeout_read(b->args[1], now, &b->ms);
     }
-    if (id == COMMAND_BLMOVE &&
-        (!list_side(b->args[3], &left) || !list_side(b->args[4], &left)))
+    if (id == COMMAND_BLMOVE && (!list_side(b->args[3], &left) || !list_side(b->args[4], &left)))
         return ERROR_SYNTAX;
     b->first = 1;
     b->n_keys = b->pops ? b->n_args - 2 : 1;
@@ -142,8 +140,8 @@ uint64_t blocking_supply(const struct blocking_look *look, const struct demand *
     return n;
 }
 
-void blocking_pin(const struct blocking_look *look, const struct blocking *b,
-                  struct bytes *args, struct buf *ids)
+void blocking_pin(const struct blocking_look *look, const struct blocking *b, struct bytes *args,
+                  struct buf *ids)
 {
     const struct command_call call = call_of(look, &(struct reply){ids, 2});
     struct bytes *seen = args + b->first + b->n_keys, id;
@@ -215,8 +213,7 @@ static void pop_first(const struct command_call *call, const struct blocking *b)
 
 void eval_blocking(const struct command_call *call)
 {
-    struct blocking b = {
-        .command = call->command, .args = call->args, .n_args = call->n_args};
+    struct blocking b = {.command = call->command, .args = call->args, .n_args = call->n_args};
     const enum error_code o = pop_read(&b, call->now);
 
     if (o != ERROR_NONE) {
@@ -251,8 +248,8 @@ static bool next_word(struct cursor *in, struct bytes *word)
  * ZADD in reverse order. The element that was popped last is then put back first, and
  * each score precedes its member, as ZADD requires. ZADD gets NX, so that a member that
  * was added again in the meantime keeps its newer score. */
-void blocking_undo(struct popped from, struct bytes reply, struct mem *mem,
-                   blocking_undo_fn *give, void *ctx)
+void blocking_undo(struct popped from, struct bytes reply, struct mem *mem, blocking_undo_fn *give,
+                   void *ctx)
 {
     /* Maximum number of values in one generated LPUSH, RPUSH or ZADD. Must be even, so
      * that a score stays with its member. */
@@ -263,9 +260,7 @@ void blocking_undo(struct popped from, struct bytes reply, struct mem *mem,
     const uint32_t head = from.type == ITEM_ZSET ? 3 : 2;
 
     if (!next_word(&in, &args[1])) return;
-    args[0] = bytes_of_str(from.type == ITEM_ZSET ? "ZADD"
-                           : from.low             ? "LPUSH"
-                                                  : "RPUSH");
+    args[0] = bytes_of_str(from.type == ITEM_ZSET ? "ZADD" : from.low ? "LPUSH" : "RPUSH");
     args[2] = BYTES_OF("NX");
     while (next_word(&in, &word))
         buf_put(&words, &word, sizeof word);

@@ -73,8 +73,8 @@ uint64_t blocking_supply(const struct blocking_look *look, const struct demand *
 
 /* For XREAD, replaces each "$" in `args` with the stream's current last ID. `args` are
  * the arguments of `b`, and `ids` provides the storage for the IDs. */
-void blocking_pin(const struct blocking_look *look, const struct blocking *b,
-                  struct bytes *args, struct buf *ids);
+void blocking_pin(const struct blocking_look *look, const struct blocking *b, struct bytes *args,
+                  struct buf *ids);
 
 /* ---- Blocking pops ---- */
 
@@ -89,5 +89,5 @@ uint32_t blocking_narrow(const struct blocking *b, uint32_t nth_key,
 typedef void blocking_undo_fn(void *ctx, const struct bytes *args, uint32_t n_args);
 /* Passes to `give` the commands that put the elements in a pop's reply back into their
  * key, in the original order. */
-void blocking_undo(struct popped from, struct bytes reply, struct mem *mem,
-                   blocking_undo_fn *give, void *ctx);
+void blocking_undo(struct popped from, struct bytes reply, struct mem *mem, blocking_undo_fn *give,
+                   void *ctx);

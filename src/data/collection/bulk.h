@@ -83,8 +83,7 @@ struct sort_item *gathered_sort(const struct gathered *g, bool by_score);
 MUST_USE enum error_code bulk_store(const struct gathered *g, struct bytes key,
                                     enum item_type type);
 /* Calls bulk_store(), and replies with the number of elements or with the error. */
-void bulk_store_and_reply(const struct gathered *g, struct bytes key,
-                          enum item_type type);
+void bulk_store_and_reply(const struct gathered *g, struct bytes key, enum item_type type);
 /* Replaces `to` with a copy of the collection `from`, without a TTL. Returns false after
  * replying with an error. */
 bool bulk_copy(const struct command_call *call, struct bytes from, struct bytes to,
@@ -106,8 +105,7 @@ bool marks_next(const struct marks *m, uint64_t *offset);
 
 /* Returns the reason why `n` scattered elements of `e` cannot be removed, or ERROR_NONE.
  * `bytes` is the total length of their names, if known. */
-MUST_USE enum error_code bulk_removal_refusal(const struct elements *e, uint64_t n,
-                                              uint64_t bytes);
+MUST_USE enum error_code bulk_removal_refusal(const struct elements *e, uint64_t n, uint64_t bytes);
 /* Removes the marked elements of a list or set. At least one element must remain. */
 void bulk_remove(struct elements *e, const struct marks *m);
 
@@ -117,8 +115,8 @@ bool bulk_scans_members(const struct elements *e, uint64_t n);
 typedef bool bulk_member_test(const void *ctx, struct bytes member, const uint8_t *score);
 /* Removes members from a sorted set by scanning its whole index by name (FIELDS). `m`
  * marks their ranks. `is_removed` must return true for exactly these members. */
-void bulk_remove_members(struct elements *e, const struct marks *m,
-                         bulk_member_test *is_removed, const void *ctx);
+void bulk_remove_members(struct elements *e, const struct marks *m, bulk_member_test *is_removed,
+                         const void *ctx);
 /* Removes the elements with ranks in [from, to), which must not be all elements of a list
  * or sorted set. */
 void bulk_cut(struct elements *e, uint64_t from, uint64_t to);

@@ -77,8 +77,7 @@ enum error_code bulk_removal_refusal(const struct elements *e, uint64_t n, uint6
 
     if (may_batch(e, n)) {
         size.bytes += n * LENGTH_BYTES;
-        size.effects = e->c.tree.count / step_elements(e) + size.bytes / step_bytes(e) +
-                       2;
+        size.effects = e->c.tree.count / step_elements(e) + size.bytes / step_bytes(e) + 2;
         if (size.effects > n) size.effects = n;
     }
     return bulk_refusal(e->call, e->key, size);
@@ -87,8 +86,8 @@ enum error_code bulk_removal_refusal(const struct elements *e, uint64_t n, uint6
 /* Appends the tree keys of the marked elements for one effect, starting at the marked offset
  * *offset, and advances *offset. Earlier effects have removed `removed` elements. Returns the
  * number of keys. */
-static uint64_t put_names(const struct elements *e, const struct marks *m,
-                          uint64_t *offset, uint64_t removed, struct buf *out)
+static uint64_t put_names(const struct elements *e, const struct marks *m, uint64_t *offset,
+                          uint64_t removed, struct buf *out)
 {
     enum { STEPS_PER_SEEK = 16 };
     const uint64_t end = *offset + step_elements(e);
@@ -97,8 +96,7 @@ static uint64_t put_names(const struct elements *e, const struct marks *m,
     struct element element;
 
     tree_seek_rank(&w, &e->c.tree, m->first + at - removed);
-    for (; out->len < step_bytes(e) && marks_next(m, offset) && *offset < end;
-         ++*offset, n++) {
+    for (; out->len < step_bytes(e) && marks_next(m, offset) && *offset < end; ++*offset, n++) {
         if (*offset - at > STEPS_PER_SEEK) {
             tree_walk_end(&w);
             at = *offset;
@@ -166,8 +164,7 @@ void bulk_remove(struct elements *e, const struct marks *m)
     for (uint64_t offset = 0, removed = 0; marks_next(m, &offset); offset++, removed++) {
         tree_seek_rank(&w, &e->c.tree, m->first + offset - removed);
         check(tree_next(&w, &element));
-        emit_step(e, &(struct effect){
-                         .kind = EFFECT_REMOVE, .key = e->key, .field = element.key});
+        emit_step(e, &(struct effect){.kind = EFFECT_REMOVE, .key = e->key, .field = element.key});
         tree_walk_end(&w);
     }
 }
@@ -176,14 +173,14 @@ void bulk_remove(struct elements *e, const struct marks *m)
 
 bool bulk_scans_members(const struct elements *e, uint64_t n)
 {
-    return e->type == ITEM_ZSET && may_batch(e, n) && e->c.both &&
-           n < elements_count(e) && n >= elements_count(e) / SCANNED_PER_SEARCH;
+    return e->type == ITEM_ZSET && may_batch(e, n) && e->c.both && n < elements_count(e) &&
+           n >= elements_count(e) / SCANNED_PER_SEARCH;
 }
 
 /* Marks the `n` members that `is_removed` selects in the index by name (FIELDS). The ranks
  * are those after the members have left the index by score. */
-static struct marks mark_members(struct elements *e, uint64_t n,
-                                 bulk_member_test *is_removed, const void *ctx)
+static struct marks mark_members(struct elements *e, uint64_t n, bulk_member_test *is_removed,
+                                 const void *ctx)
 {
     const uint64_t count = elements_count(e), end = n - e->call->view->bugs.member_kept;
     struct marks m = {.first = count - n, .bits = scratch_new(e->call)};
@@ -194,16 +191,15 @@ static struct marks mark_members(struct elements *e, uint64_t n,
     e->c.tree.work = NULL;
     tree_seek_rank(&w, &e->c.tree, count);
     for (uint64_t offset = 0; m.n < end && tree_next(&w, &element); offset++)
-        if (is_removed(ctx, part_member(element.key), element.value.at))
-            marks_add(&m, offset);
+        if (is_removed(ctx, part_member(element.key), element.value.at)) marks_add(&m, offset);
     tree_walk_end(&w);
     check(m.n == end);
     note_removed(e, n);
     return m;
 }
 
-void bulk_remove_members(struct elements *e, const struct marks *m,
-                         bulk_member_test *is_removed, const void *ctx)
+void bulk_remove_members(struct elements *e, const struct marks *m, bulk_member_test *is_removed,
+                         const void *ctx)
 {
     struct marks by_name = mark_members(e, m->n, is_removed, ctx);
 
@@ -237,8 +233,7 @@ struct range { /* A range of tree keys; `end` is exclusive. */
     struct buf first, end;
 };
 
-static void range_find(struct range *r, const struct elements *e, uint64_t from,
-                       uint64_t to)
+static void range_find(struct range *r, const struct elements *e, uint64_t from, uint64_t to)
 {
     r->first.len = r->end.len = 0;
     put_key_at(e, from, &r->first);
@@ -298,11 +293,10 @@ static void cut_in_steps(struct elements *e, struct range *r, uint64_t from, uin
         const uint64_t n = is_last ? to - from : step_elements(e);
 
         range_find(r, e, from, from + n);
-        (is_last ? elements_emit
-                 : emit_step)(e, &(struct effect){.kind = EFFECT_CUT,
-                                                  .key = e->key,
-                                                  .field = buf_bytes(&r->first),
-                                                  .value = buf_bytes(&r->end)});
+        (is_last ? elements_emit : emit_step)(e, &(struct effect){.kind = EFFECT_CUT,
+                                                                  .key = e->key,
+                                                                  .field = buf_bytes(&r->first),
+                                                                  .value = buf_bytes(&r->end)});
         to -= n;
     }
 }

@@ -34,8 +34,7 @@ static bool has_memory(const struct command_call *call, uint64_t bytes)
 {
     const struct mem *mem = call->reply->out->mem;
 
-    return bytes <= MEMORY_FREE_BYTES + mem_limit(mem) / MEMORY_FREE_PART ||
-           mem_room(mem, bytes);
+    return bytes <= MEMORY_FREE_BYTES + mem_limit(mem) / MEMORY_FREE_PART || mem_room(mem, bytes);
 }
 
 enum error_code bulk_refusal(const struct command_call *call, struct bytes key,
@@ -43,9 +42,8 @@ enum error_code bulk_refusal(const struct command_call *call, struct bytes key,
 {
     const struct view *view = call->view;
     const uint64_t earlier = view->entry_bytes != NULL ? view->entry_bytes(view->ctx) : 0;
-    const uint64_t bytes = size.bytes +
-                           size.effects * (key.len + EFFECT_HEAD_BYTES +
-                                           (call->many_write ? MANY_META_BYTES : 0));
+    const uint64_t bytes = size.bytes + size.effects * (key.len + EFFECT_HEAD_BYTES +
+                                                        (call->many_write ? MANY_META_BYTES : 0));
 
     if (earlier + bytes > BULK_ENTRY_MAX) return ERROR_WRITE_LARGE;
     if (size.frees || has_memory(call, MEMORY_TIMES * bytes)) return ERROR_NONE;
@@ -136,8 +134,7 @@ static void sort_by_member(struct sort_item *items, size_t n, struct mem *mem)
             skip = sort_common_len((struct bytes){first.at, skip}, member_of(&items[i]));
         for (size_t i = 0; i < n; i++) {
             const struct bytes member = member_of(&items[i]);
-            items[i].head = sort_head_of(
-                (struct bytes){member.at + skip, member.len - skip});
+            items[i].head = sort_head_of((struct bytes){member.at + skip, member.len - skip});
         }
     }
     sort_items(items, n, by_member, mem);
@@ -154,8 +151,7 @@ struct sort_item *gathered_sort(const struct gathered *g, bool by_score)
     for (uint64_t i = 0; i < g->n; i++, at = value.at + value.len) {
         const struct bytes key = gathered_at(at, &value);
         items[i].at = at;
-        items[i].head = by_score ? load_u64be(value.at)
-                                 : sort_head_of(key) >> UNUSED_BITS;
+        items[i].head = by_score ? load_u64be(value.at) : sort_head_of(key) >> UNUSED_BITS;
     }
     sort_items(items, g->n, by_score ? NULL : gathered_compare, g->all.mem);
     for (size_t first = 0, end = 0; by_score && first < g->n; first = end) {
@@ -249,8 +245,7 @@ static bool may_batch(const struct gathered *g, enum item_type type)
     /* A small hash must receive its fields in insertion order. Each field can have a
      * second element for its TTL. */
     if (type == ITEM_HASH && g->n <= 2 * HASH_ORDER_FIELDS_MAX) return false;
-    return g->call->view->batches && type != ITEM_CHUNKS &&
-           g->all.len >= BATCHED_BYTES_MIN;
+    return g->call->view->batches && type != ITEM_CHUNKS && g->all.len >= BATCHED_BYTES_MIN;
 }
 
 static enum error_code store_refusal(const struct gathered *g, struct bytes key,
@@ -261,9 +256,8 @@ static enum error_code store_refusal(const struct gathered *g, struct bytes key,
     if (g->refusal != ERROR_NONE) return g->refusal;
     /* A hash field can have a second element for its TTL. */
     const uint64_t n = type == ITEM_HASH ? g->n / 2 : g->n;
-    const enum error_code o = n > 0 && type != ITEM_CHUNKS
-                                  ? eval_may_store(g->call, type, n)
-                                  : ERROR_NONE;
+    const enum error_code o = n > 0 && type != ITEM_CHUNKS ? eval_may_store(g->call, type, n)
+                                                           : ERROR_NONE;
     if (o != ERROR_NONE) return o;
     if (may_batch(g, type)) {
         if (type == ITEM_ZSET) size.bytes *= 2;
@@ -273,8 +267,7 @@ static enum error_code store_refusal(const struct gathered *g, struct bytes key,
     return bulk_refusal(g->call, key, size);
 }
 
-enum error_code bulk_store(const struct gathered *g, struct bytes key,
-                           enum item_type type)
+enum error_code bulk_store(const struct gathered *g, struct bytes key, enum item_type type)
 {
     const struct command_call *call = g->call;
     const enum error_code refusal = store_refusal(g, key, type);
@@ -341,8 +334,7 @@ static void gather_elements(struct gathered *g, struct elements *source)
     struct ordered_walk w;
     struct element element;
 
-    ordered_walk_begin(&w, &source->c,
-                       g->call->view->bugs.copy_unordered ? ITEM_NONE : type, 0);
+    ordered_walk_begin(&w, &source->c, g->call->view->bugs.copy_unordered ? ITEM_NONE : type, 0);
     /* Field TTLs follow the fields in the tree, and are copied too. Expired fields are
      * copied with their TTLs. */
     uint64_t n = collection_count(&source->c, type) + source->c.timed.count;
@@ -356,8 +348,7 @@ static void gather_elements(struct gathered *g, struct elements *source)
              * that added the element, so the copy needs new tree keys. */
             part_put_place(key, PART_MIDDLE - n);
         }
-        if (!gathered_begin(g, key->len > 0 ? buf_bytes(key) : element.key,
-                            element.value.len))
+        if (!gathered_begin(g, key->len > 0 ? buf_bytes(key) : element.key, element.value.len))
             break;
         elements_read(source, &element, &g->all);
     }

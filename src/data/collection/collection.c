@@ -42,8 +42,8 @@ static inline const uint8_t *head_load(const uint8_t *at, struct collection *c)
     return at;
 }
 
-void collection_open(struct collection *c, struct bytes value,
-                     const struct tree_pages *pages, struct mem *mem)
+void collection_open(struct collection *c, struct bytes value, const struct tree_pages *pages,
+                     struct mem *mem)
 {
     static const uint8_t no_head[] = {0, 0, 0};
 
@@ -58,8 +58,7 @@ static bool get_timed(struct cursor *in, struct timed *t)
 {
     uint64_t count, first, end;
 
-    if (!get_varint(in, &count) || !get_varint(in, &first) || !get_varint(in, &end))
-        return false;
+    if (!get_varint(in, &count) || !get_varint(in, &first) || !get_varint(in, &end)) return false;
     *t = (struct timed){count, (int64_t)first, (int64_t)end};
     return count > 0 && first > 0 && first <= FIELD_TTL_MS_MAX && end <= FIELD_TTL_MS_MAX;
 }
@@ -69,8 +68,7 @@ static bool head_decode(struct cursor *in, struct collection *c)
     uint64_t nth;
     uint8_t flags;
 
-    if (!get_varint(in, &c->id.entry) || !get_varint(in, &nth) || !get_u8(in, &flags))
-        return false;
+    if (!get_varint(in, &c->id.entry) || !get_varint(in, &nth) || !get_u8(in, &flags)) return false;
     c->id.nth = (uint32_t)nth;
     if (has_head(flags) && !get_blob(in, &c->head)) return false;
     if (flags >= HAS_TIMED && !get_timed(in, &c->timed)) return false;
@@ -98,8 +96,7 @@ bool collection_timed(struct bytes value, struct timed *out)
     uint8_t flags;
 
     return get_varint(&in, &entry) && get_varint(&in, &nth) && get_u8(&in, &flags) &&
-           flags >= HAS_TIMED && (!has_head(flags) || get_blob(&in, &head)) &&
-           get_timed(&in, out);
+           flags >= HAS_TIMED && (!has_head(flags) || get_blob(&in, &head)) && get_timed(&in, out);
 }
 
 bool collection_is_sound(struct bytes value)
@@ -150,8 +147,7 @@ void collection_close(struct collection *c)
 
 uint64_t collection_count(const struct collection *c, enum item_type type)
 {
-    return type == ITEM_ZSET && c->both ? c->tree.count / 2
-                                        : c->tree.count - 2 * c->timed.count;
+    return type == ITEM_ZSET && c->both ? c->tree.count / 2 : c->tree.count - 2 * c->timed.count;
 }
 
 bool collection_page_is_of_queue(struct bytes page)
@@ -258,8 +254,7 @@ bool collection_takes_element(const struct effect *e)
     const bool is_typed = e->kind == EFFECT_PUT;
 
     if (e->type == ITEM_CHUNKS) return chunks_takes(e);
-    if (part_is_of_stream(e->field.at[0]) || e->type == ITEM_STREAM)
-        return stream_takes(e);
+    if (part_is_of_stream(e->field.at[0]) || e->type == ITEM_STREAM) return stream_takes(e);
     if (is_typed && e->type == ITEM_ZSET && e->value.len != SCORE_BYTES) return false;
     if (is_typed && e->type == ITEM_SET && e->value.len != 0) return false;
     switch (e->field.at[0]) {
@@ -395,8 +390,7 @@ void collection_apply(struct collection *c, enum item_type type, const struct ef
         collection_apply_element(c, type, e);
 }
 
-void collection_apply_element(struct collection *c, enum item_type type,
-                              const struct effect *e)
+void collection_apply_element(struct collection *c, enum item_type type, const struct effect *e)
 {
     const bool scored = type == ITEM_ZSET;
 

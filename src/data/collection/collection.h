@@ -98,8 +98,8 @@ struct collection {
 /* Opens the collection in `value`, which is the stored value of a key and must be
  * well-formed. An empty `value` opens a new collection, and the caller must then set
  * c->id. */
-void collection_open(struct collection *c, struct bytes value,
-                     const struct tree_pages *pages, struct mem *mem);
+void collection_open(struct collection *c, struct bytes value, const struct tree_pages *pages,
+                     struct mem *mem);
 /* Reads from a collection's stored value the ID of its tree, and whether the tree has
  * pages besides its root. Returns false if the value is malformed. */
 MUST_USE bool collection_id(struct bytes value, struct tree_id *id, bool *has_pages);
@@ -110,8 +110,7 @@ bool collection_timed(struct bytes value, struct timed *out);
  * (CUT). `type` is the collection's type, which REMOVE and CUT effects do not carry. */
 void collection_apply(struct collection *c, enum item_type type, const struct effect *e);
 /* Works like collection_apply(), for an effect that is not a batch effect. */
-void collection_apply_element(struct collection *c, enum item_type type,
-                              const struct effect *e);
+void collection_apply_element(struct collection *c, enum item_type type, const struct effect *e);
 /* Finds the score of a sorted set member. `field` is the member's name as encoded by
  * part_put_field(). Returns false if there is no such member. */
 bool collection_score(const struct collection *c, struct bytes field, double *score);

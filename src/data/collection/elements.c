@@ -37,8 +37,7 @@ static struct bytes peek_page(void *ctx, uint64_t number)
  * have expired but are still stored. */
 static void open_now(struct elements *e)
 {
-    const struct bytes value = e->item.type != ITEM_NONE ? e->item.value
-                                                         : (struct bytes){NULL, 0};
+    const struct bytes value = e->item.type != ITEM_NONE ? e->item.value : (struct bytes){NULL, 0};
 
     collection_open(&e->c, value, &e->pages, scratch_mem(e->call));
     e->c.tree.work = e->call->written;
@@ -64,8 +63,7 @@ static void remove_expired(struct elements *e)
 
 /* Returns the reason why the arguments after the key cannot be written as elements, or
  * ERROR_NONE. */
-static NOT_INLINED enum error_code too_many(const struct command_call *call,
-                                            enum item_type type)
+static NOT_INLINED enum error_code too_many(const struct command_call *call, enum item_type type)
 {
     enum { FIELD_BYTES = 16 }; /* Upper limit for what a tree key adds to a name. */
     const bool adds = (call->command->flags & CF_DENYOOM) != 0;
@@ -105,8 +103,7 @@ static enum error_code too_long(const struct command_call *call, struct bytes ke
         /* Hash field names are recognized here by their even argument index. The options
          * of HSETEX shift those indexes, so HSETEX checks the length of its field names
          * itself. */
-        if (is_name && call->args[i].len > NAME_MAX &&
-            call->command->id != COMMAND_HSETEX)
+        if (is_name && call->args[i].len > NAME_MAX && call->command->id != COMMAND_HSETEX)
             return ERROR_NAME_LONG;
         if (call->args[i].len > ELEMENT_MAX) return ERROR_STRING_LONG;
     }
@@ -163,8 +160,7 @@ bool elements_is_past(const struct elements *e, struct bytes key)
 
 void elements_emit_to(const struct command_call *call, const struct effect *effect)
 {
-    eval_spend(call,
-               CHANGE_COST + effect->key.len + effect->field.len + effect->value.len);
+    eval_spend(call, CHANGE_COST + effect->key.len + effect->field.len + effect->value.len);
     call->view->emit(call->view->ctx, effect);
 }
 
@@ -202,16 +198,15 @@ uint8_t elements_creation_flags(const struct command_call *call, enum item_type 
 
 void elements_put_key(struct elements *e, struct bytes key, struct bytes value)
 {
-    elements_emit(e, &(struct effect){
-                         .kind = EFFECT_PUT,
-                         .flags = e->item.type == ITEM_NONE
-                                      ? elements_creation_flags(e->call, e->type)
-                                      : 0,
-                         .type = e->type,
-                         .key = e->key,
-                         .field = key,
-                         .value = value,
-                     });
+    elements_emit(
+        e, &(struct effect){
+               .kind = EFFECT_PUT,
+               .flags = e->item.type == ITEM_NONE ? elements_creation_flags(e->call, e->type) : 0,
+               .type = e->type,
+               .key = e->key,
+               .field = key,
+               .value = value,
+           });
 }
 
 void elements_put(struct elements *e, struct bytes name, struct bytes value)
@@ -229,21 +224,19 @@ void elements_add(struct elements *e, struct bytes name, struct bytes sum, int64
             elements_put_deadline(e, name, deadline_ms);
         return;
     }
-    elements_emit(
-        e, &(struct effect){.kind = EFFECT_ADD,
-                            .flags = e->item.type == ITEM_NONE ? EFFECT_CREATED : 0,
-                            .type = e->type,
-                            .key = e->key,
-                            .field = field_of(e, name),
-                            .value = sum,
-                            .delta = delta,
-                            .part = part});
+    elements_emit(e, &(struct effect){.kind = EFFECT_ADD,
+                                      .flags = e->item.type == ITEM_NONE ? EFFECT_CREATED : 0,
+                                      .type = e->type,
+                                      .key = e->key,
+                                      .field = field_of(e, name),
+                                      .value = sum,
+                                      .delta = delta,
+                                      .part = part});
 }
 
 void elements_remove_key(struct elements *e, struct bytes key)
 {
-    elements_emit(e,
-                  &(struct effect){.kind = EFFECT_REMOVE, .key = e->key, .field = key});
+    elements_emit(e, &(struct effect){.kind = EFFECT_REMOVE, .key = e->key, .field = key});
 }
 
 int64_t elements_deadline_ms(struct elements *e, struct bytes name)
@@ -265,23 +258,20 @@ void elements_put_deadline(struct elements *e, struct bytes name, int64_t deadli
     buf_free(&key);
 }
 
-bool elements_check_fields(const struct command_call *call, uint32_t at,
-                           enum error_code too_few)
+bool elements_check_fields(const struct command_call *call, uint32_t at, enum error_code too_few)
 {
     int64_t n;
 
-    if (!bytes_equal_nocase(call->args[at], "fields"))
-        return eval_refused(call, ERROR_FIELDS_WORD);
+    if (!bytes_equal_nocase(call->args[at], "fields")) return eval_refused(call, ERROR_FIELDS_WORD);
     if (!parse_i64(call->args[at + 1], &n) || n < 1) return eval_refused(call, too_few);
     return n == call->n_args - at - 2 || eval_refused(call, ERROR_FIELDS_COUNT);
 }
 
 static void clear(struct elements *e)
 {
-    elements_emit(e, &(struct effect){.kind = EFFECT_CLEAR,
-                                      .flags = EFFECT_ELEMENTS,
-                                      .key = e->key,
-                                      .emptied = true});
+    elements_emit(
+        e, &(struct effect){
+               .kind = EFFECT_CLEAR, .flags = EFFECT_ELEMENTS, .key = e->key, .emptied = true});
 }
 
 bool elements_remove(struct elements *e, struct bytes name)
@@ -289,15 +279,13 @@ bool elements_remove(struct elements *e, struct bytes name)
     struct element element;
     double score;
 
-    if (e->type == ITEM_ZSET ? !elements_score(e, name, &score)
-                             : !elements_find(e, name, &element))
+    if (e->type == ITEM_ZSET ? !elements_score(e, name, &score) : !elements_find(e, name, &element))
         return false;
     if (elements_count(e) == 1)
         clear(e);
     else
-        elements_emit(e, &(struct effect){.kind = EFFECT_REMOVE,
-                                          .key = e->key,
-                                          .field = buf_bytes(&e->field)});
+        elements_emit(e, &(struct effect){
+                             .kind = EFFECT_REMOVE, .key = e->key, .field = buf_bytes(&e->field)});
     return true;
 }
 
@@ -375,8 +363,7 @@ void elements_reply_count(const struct command_call *call, enum item_type type)
 
 /* ---- Values ---- */
 
-void elements_read(const struct elements *e, const struct element *element,
-                   struct buf *out)
+void elements_read(const struct elements *e, const struct element *element, struct buf *out)
 {
     const struct view *view = e->call->view;
 
@@ -387,8 +374,7 @@ void elements_read(const struct elements *e, const struct element *element,
         view->read_page(view->ctx, e->c.id, element->apart, out);
 }
 
-void elements_reply(const struct elements *e, struct reply *reply,
-                    const struct element *element)
+void elements_reply(const struct elements *e, struct reply *reply, const struct element *element)
 {
     reply_bulk_begin(reply, element->value.len);
     elements_read(e, element, reply->out);
@@ -479,8 +465,7 @@ static void scan(struct elements *e, int64_t cursor, elements_give *give, uint32
     const bool whole = begin_scan(e, cursor, &w);
     struct glob glob = glob_open(found_buf.mem, o.pattern);
     bool more;
-    while (
-        (more = ordered_walk_next(&w, &element) && !part_is_timed(element.key.at[0]))) {
+    while ((more = ordered_walk_next(&w, &element) && !part_is_timed(element.key.at[0]))) {
         const uint64_t after = load_u32be(element.key.at + 1) + UINT64_C(1);
         const bool is_enough = looked >= o.count || glob.steps >= GLOB_BATCH_STEPS;
         if (!whole && is_enough && after != next) break;
@@ -505,8 +490,8 @@ static void scan(struct elements *e, int64_t cursor, elements_give *give, uint32
     buf_free(&found_buf);
 }
 
-void elements_scan(const struct command_call *call, enum item_type type,
-                   elements_give *give, uint32_t each)
+void elements_scan(const struct command_call *call, enum item_type type, elements_give *give,
+                   uint32_t each)
 {
     struct elements e;
     int64_t cursor;

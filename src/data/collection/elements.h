@@ -84,8 +84,7 @@ void elements_put_deadline(struct elements *e, struct bytes name, int64_t deadli
 /* Checks that the arguments from `at` on are "FIELDS numfields field [field ...]".
  * Returns false after replying with an error, which is `too_few` if numfields is not a
  * positive integer. */
-bool elements_check_fields(const struct command_call *call, uint32_t at,
-                           enum error_code too_few);
+bool elements_check_fields(const struct command_call *call, uint32_t at, enum error_code too_few);
 /* Returns whether the hash field with this tree key has expired. Code that walks the tree
  * directly must skip such fields. */
 bool elements_is_past(const struct elements *e, struct bytes key);
@@ -117,25 +116,22 @@ bool elements_may_pop(const struct elements *e, uint64_t n);
 void elements_cut(struct elements *e, uint64_t from, uint64_t to);
 
 /* Writes an element's value as a bulk string, loading the value first if needed. */
-void elements_reply(const struct elements *e, struct reply *reply,
-                    const struct element *element);
+void elements_reply(const struct elements *e, struct reply *reply, const struct element *element);
 /* Appends an element's value to `out`, loading the value first if needed. */
-void elements_read(const struct elements *e, const struct element *element,
-                   struct buf *out);
+void elements_read(const struct elements *e, const struct element *element, struct buf *out);
 
 /* Returns whether the reply may grow by `bytes`. If not, replaces the reply from offset
  * `start` with an error. */
 bool elements_room(const struct elements *e, size_t start, uint64_t bytes);
 
 /* Writes an element to a reply, for example as a name and a value. */
-typedef void elements_give(struct elements *e, struct reply *reply,
-                           const struct element *element);
+typedef void elements_give(struct elements *e, struct reply *reply, const struct element *element);
 /* Implements HSCAN, SSCAN and ZSCAN. The callback `give` writes one element to the reply,
  * and `each` is the number of reply values that the callback writes per element. */
-void elements_scan(const struct command_call *call, enum item_type type,
-                   elements_give *give, uint32_t each);
+void elements_scan(const struct command_call *call, enum item_type type, elements_give *give,
+                   uint32_t each);
 /* Implements HRANDFIELD, SRANDMEMBER and ZRANDMEMBER. `with` is the name of the option
  * that asks for values or scores (such as WITHVALUES), or NULL. If the call has that
  * option, `give` writes each element. Otherwise the reply has only names. */
-void elements_random(const struct command_call *call, enum item_type type,
-                     const char *with, elements_give *give);
+void elements_random(const struct command_call *call, enum item_type type, const char *with,
+                     elements_give *give);

@@ -64,8 +64,7 @@ uint64_t field_ttl_count_past(const struct collection *c, struct wall now)
     uint8_t room[FIELD_TTL_BOUND_BYTES];
 
     if (c->timed.count == 0 || now.ms <= c->timed.first_ms) return 0;
-    return tree_rank(&c->tree, due_bound(room, now.ms)) -
-           (c->tree.count - c->timed.count);
+    return tree_rank(&c->tree, due_bound(room, now.ms)) - (c->tree.count - c->timed.count);
 }
 
 static int64_t earlier(int64_t ms, int64_t or_none_ms)
@@ -116,8 +115,8 @@ static void put_due_names(const struct view *view, struct bytes key, struct byte
     if (!view->find(view->ctx, key, &hash)) return;
     collection_open(&source.c, hash.value, &pages, out->mem);
     tree_seek(&w, &source.c.tree, DUE_BEGIN);
-    for (uint32_t n = 0;
-         n < FIELD_TTL_CUT_MAX && tree_next(&w, &e) && bytes_compare(e.key, to) < 0; n++)
+    for (uint32_t n = 0; n < FIELD_TTL_CUT_MAX && tree_next(&w, &e) && bytes_compare(e.key, to) < 0;
+         n++)
         buf_put_blob(out, (struct bytes){e.key.at + NAME_AT, e.key.len - NAME_AT});
     tree_walk_end(&w);
     collection_close(&source.c);
@@ -134,11 +133,10 @@ void field_ttl_emit_cut(const struct view *view, struct bytes key, struct wall n
         put_due_names(view, key, value, &named);
         value = buf_bytes(&named);
     }
-    view->emit(view->ctx, &(struct effect){.kind = EFFECT_CUT,
-                                           .key = key,
-                                           .by_fields = true,
-                                           .field = DUE_BEGIN,
-                                           .value = value});
+    view->emit(
+        view->ctx,
+        &(struct effect){
+            .kind = EFFECT_CUT, .key = key, .by_fields = true, .field = DUE_BEGIN, .value = value});
     buf_free(&named);
 }
 
@@ -152,8 +150,7 @@ static bool takes_cut(const struct effect *e)
 {
     struct bytes name;
 
-    if (!bytes_equal(e->field, DUE_BEGIN) || e->value.len < FIELD_TTL_BOUND_BYTES)
-        return false;
+    if (!bytes_equal(e->field, DUE_BEGIN) || e->value.len < FIELD_TTL_BOUND_BYTES) return false;
     for (struct cursor in = field_ttl_cut_names(e); cursor_left(&in) > 0;)
         if (!get_blob(&in, &name) || name.len > KEY_MAX) return false;
     return true;
@@ -203,15 +200,13 @@ static void cut_due(struct collection *c, struct bytes to)
     uint32_t n = 0;
 
     tree_seek(&w, &c->tree, DUE_BEGIN);
-    for (; n < FIELD_TTL_CUT_MAX && tree_next(&w, &e) && bytes_compare(e.key, to) < 0;
-         n++)
+    for (; n < FIELD_TTL_CUT_MAX && tree_next(&w, &e) && bytes_compare(e.key, to) < 0; n++)
         buf_put_blob(&all, e.key);
     tree_walk_end(&w);
     if (n > 0) c->timed.count -= tree_cut(&c->tree, DUE_BEGIN, to, n);
-    for (struct cursor in = cursor_of(buf_bytes(&all)); get_blob(&in, &due);
-         key.len = 0) {
-        field_ttl_put_key(
-            &key, (struct bytes){due.at + FIELD_TTL_BYTES, due.len - FIELD_TTL_BYTES});
+    for (struct cursor in = cursor_of(buf_bytes(&all)); get_blob(&in, &due); key.len = 0) {
+        field_ttl_put_key(&key,
+                          (struct bytes){due.at + FIELD_TTL_BYTES, due.len - FIELD_TTL_BYTES});
         tree_remove(&c->tree, buf_bytes(&key));
         key.at[0] = PART_FIELDS;
         hash_order_remove(c, buf_bytes(&key));
@@ -255,6 +250,5 @@ void field_ttl_apply(struct collection *c, const struct effect *e)
     t->first_ms = t->end_ms = 0;
     if (t->count == 0) return;
     t->first_ms = deadline_at(c, c->tree.count - t->count);
-    if (t->count == collection_count(c, ITEM_HASH))
-        t->end_ms = deadline_at(c, c->tree.count - 1);
+    if (t->count == collection_count(c, ITEM_HASH)) t->end_ms = deadline_at(c, c->tree.count - 1);
 }

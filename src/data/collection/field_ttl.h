@@ -42,8 +42,8 @@ static inline bool part_is_timed(uint8_t part)
 
 /* Parses a time argument as a field's expiry time: `from_ms` plus the number times
  * `unit_ms`. Returns an error code without replying. */
-MUST_USE enum error_code field_ttl_parse(struct bytes text, int64_t unit_ms,
-                                         int64_t from_ms, int64_t *expiry_ms);
+MUST_USE enum error_code field_ttl_parse(struct bytes text, int64_t unit_ms, int64_t from_ms,
+                                         int64_t *expiry_ms);
 
 /* Appends the tree key under which a hash field's expiry time is stored. `field` is the
  * tree key of the field itself. */

@@ -14,8 +14,7 @@ bool geo_point_read(const struct command_call *call, uint32_t at, struct point *
         !zset_score_read(call->args[at + 1], &out->latitude))
         return eval_refused(call, ERROR_NOT_FLOAT);
     if (geohash_takes(*out)) return true;
-    reply_errorf(call->reply, error_row(ERROR_GEO_POINT)->text, out->longitude,
-                 out->latitude);
+    reply_errorf(call->reply, error_row(ERROR_GEO_POINT)->text, out->longitude, out->latitude);
     return false;
 }
 
@@ -108,8 +107,7 @@ void eval_geoadd(const struct command_call *call)
     zadd.n_args = first;
     for (; at < call->n_args && geo_point_read(call, at, &p); at += 3) {
         uint8_t *text = buf_extend(&scores, I64_TEXT_MAX);
-        args[zadd.n_args++] = (struct bytes){text,
-                                             format_i64((char *)text, geohash_score(p))};
+        args[zadd.n_args++] = (struct bytes){text, format_i64((char *)text, geohash_score(p))};
         args[zadd.n_args++] = call->args[at + 2];
     }
     if (at == call->n_args) eval_zadd(&zadd);

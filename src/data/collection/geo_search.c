@@ -70,16 +70,14 @@ uint32_t eval_next_radius(uint32_t after, const struct bytes *args, uint32_t n_a
     return next_key(after, args, n_args, RADIUS_OPTIONS_AT);
 }
 
-uint32_t eval_next_radius_member(uint32_t after, const struct bytes *args,
-                                 uint32_t n_args)
+uint32_t eval_next_radius_member(uint32_t after, const struct bytes *args, uint32_t n_args)
 {
     return next_key(after, args, n_args, MEMBER_OPTIONS_AT);
 }
 
 static bool member_read(struct search *s, uint32_t at)
 {
-    return elements_count(&s->e) == 0 ||
-           geo_find(&s->e, s->call->args[at], &s->area.centre) ||
+    return elements_count(&s->e) == 0 || geo_find(&s->e, s->call->args[at], &s->area.centre) ||
            eval_refused(s->call, ERROR_GEO_MEMBER);
 }
 
@@ -99,8 +97,7 @@ static bool box_read(struct search *s, uint32_t at)
 {
     double width, height;
 
-    if (!zset_score_read(s->call->args[at], &width))
-        return eval_refused(s->call, ERROR_GEO_WIDTH);
+    if (!zset_score_read(s->call->args[at], &width)) return eval_refused(s->call, ERROR_GEO_WIDTH);
     if (!zset_score_read(s->call->args[at + 1], &height))
         return eval_refused(s->call, ERROR_GEO_HEIGHT);
     if (width < 0 || height < 0) return eval_refused(s->call, ERROR_GEO_BOX_BELOW);
@@ -193,8 +190,7 @@ static bool arguments_read(struct search *s)
     if (id == COMMAND_GEORADIUS || id == COMMAND_GEORADIUS_RO)
         return geo_point_read(s->call, 2, &s->area.centre) && radius_read(s, 4) &&
                options_read(s, RADIUS_OPTIONS_AT);
-    if (elements_count(&s->e) > 0 && (!member_read(s, 2) || !radius_read(s, 3)))
-        return false;
+    if (elements_count(&s->e) > 0 && (!member_read(s, 2) || !radius_read(s, 3))) return false;
     return options_read(s, MEMBER_OPTIONS_AT);
 }
 
@@ -206,8 +202,7 @@ static enum error_code look_at(struct search *s, struct bytes key)
     struct hit hit = {0, part_score(key), s->names.len, name.len};
 
     s->looked++;
-    if (!geohash_is_within(&s->area, geohash_point(hit.score), &hit.distance))
-        return ERROR_NONE;
+    if (!geohash_is_within(&s->area, geohash_point(hit.score), &hit.distance)) return ERROR_NONE;
     hit.distance /= s->unit;
     buf_put(&s->hits, &hit, sizeof hit);
     buf_put(&s->names, name.at, name.len);
@@ -269,8 +264,7 @@ static bool find(struct search *s)
 
 static struct bytes hit_at(const struct search *s, uint64_t i, struct hit *out)
 {
-    memcpy(out, s->order != NULL ? s->order[i].at : s->hits.at + i * sizeof *out,
-           sizeof *out);
+    memcpy(out, s->order != NULL ? s->order[i].at : s->hits.at + i * sizeof *out, sizeof *out);
     if (out->name_len == 0) return BYTES_OF("");
     return (struct bytes){s->names.at + out->name_at, out->name_len};
 }

@@ -36,9 +36,8 @@ static double middle_of(uint32_t step, double max)
 }
 
 /* Masks of alternating runs of ones and zeros, with run lengths 1, 2, 4, ... 32. */
-static const uint64_t combs[] = {0x5555555555555555, 0x3333333333333333,
-                                 0x0f0f0f0f0f0f0f0f, 0x00ff00ff00ff00ff,
-                                 0x0000ffff0000ffff, 0x00000000ffffffff};
+static const uint64_t combs[] = {0x5555555555555555, 0x3333333333333333, 0x0f0f0f0f0f0f0f0f,
+                                 0x00ff00ff00ff00ff, 0x0000ffff0000ffff, 0x00000000ffffffff};
 
 /* Moves bit n to bit 2n. */
 static uint64_t spread(uint64_t v)
@@ -137,10 +136,8 @@ static struct bounds bounds_of(const struct area *a)
     const double sine = sin(bounded(a->width / 4 / EARTH_RADIUS, 90 * DEGREE)) /
                         cos(polar * DEGREE);
     const double aside = 2 * asin(bounded(sine, 1)) / DEGREE;
-    const uint32_t north = step_of(bounded(a->centre.latitude + up, LATITUDE_MAX),
-                                   LATITUDE_MAX);
-    const uint32_t south = step_of(bounded(a->centre.latitude - up, LATITUDE_MAX),
-                                   LATITUDE_MAX);
+    const uint32_t north = step_of(bounded(a->centre.latitude + up, LATITUDE_MAX), LATITUDE_MAX);
+    const uint32_t south = step_of(bounded(a->centre.latitude - up, LATITUDE_MAX), LATITUDE_MAX);
 
     return (struct bounds){
         .west = step_of(a->centre.longitude - aside + 360, LONGITUDE_MAX),
@@ -165,8 +162,7 @@ uint32_t geohash_cover(const struct area *a, struct score_range out[GEOHASH_RANG
      * the cells until few enough of them cover the area. */
     double scores = 1;
 
-    while ((uint64_t)(b.east - b.west + 1) * (b.north - b.south + 1) >
-           GEOHASH_CELLS_MAX) {
+    while ((uint64_t)(b.east - b.west + 1) * (b.north - b.south + 1) > GEOHASH_CELLS_MAX) {
         b = (struct bounds){b.west / 2, b.east / 2, b.south / 2, b.north / 2};
         around /= 2;
         scores *= 4;

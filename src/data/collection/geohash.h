@@ -25,11 +25,7 @@ struct score_range {
     double from, to; /* `to` is exclusive. */
 };
 
-enum {
-    GEOHASH_TEXT = 11,
-    GEOHASH_CELLS_MAX = 16,
-    GEOHASH_RANGES_MAX = GEOHASH_CELLS_MAX + 1
-};
+enum { GEOHASH_TEXT = 11, GEOHASH_CELLS_MAX = 16, GEOHASH_RANGES_MAX = GEOHASH_CELLS_MAX + 1 };
 
 /* Returns whether the position can be encoded. The polar regions cannot. */
 bool geohash_takes(struct point p);

@@ -151,9 +151,8 @@ void eval_hincrby(const struct command_call *call)
     } else if (__builtin_add_overflow(v, delta, &v)) {
         eval_refuse(call, ERROR_OVERFLOW);
     } else {
-        elements_add(&e, call->args[2],
-                     (struct bytes){(const uint8_t *)text, format_i64(text, v)}, delta,
-                     0);
+        elements_add(&e, call->args[2], (struct bytes){(const uint8_t *)text, format_i64(text, v)},
+                     delta, 0);
         reply_int(call->reply, v);
     }
     elements_close(&e);
@@ -189,8 +188,7 @@ void eval_hincrbyfloat(const struct command_call *call)
 
 /* ---- HRANDFIELD and HSCAN ---- */
 
-static void give_field(struct elements *e, struct reply *reply,
-                       const struct element *element)
+static void give_field(struct elements *e, struct reply *reply, const struct element *element)
 {
     reply_bulk(reply, part_member(element->key));
     elements_reply(e, reply, element);

@@ -24,8 +24,8 @@ struct options {
 
 static enum word word_of(struct bytes text, bool sets)
 {
-    static const char *const names[UNKNOWN] = {
-        "ex", "px", "exat", "pxat", "keepttl", "persist", "fnx", "fxx", "fields"};
+    static const char *const names[UNKNOWN] = {"ex",      "px",  "exat", "pxat",  "keepttl",
+                                               "persist", "fnx", "fxx",  "fields"};
     const enum word word = (enum word)eval_word(text, names, UNKNOWN);
     const bool only_for_hsetex = word == KEEPTTL || word == FNX || word == FXX;
 
@@ -48,8 +48,7 @@ static enum error_code parse_fields(const struct command_call *call, struct opti
     return ERROR_NONE;
 }
 
-static enum error_code parse_ttl(const struct command_call *call, enum word word,
-                                 struct options *o)
+static enum error_code parse_ttl(const struct command_call *call, enum word word, struct options *o)
 {
     if (o->ttl != FIELD_TTL_DEFAULT) return o->sets ? ERROR_HSETEX_TTL : ERROR_HGETEX_TTL;
     if (word == KEEPTTL || word == PERSIST) {
@@ -179,8 +178,7 @@ static bool meets_condition(struct elements *e, const struct options *o)
 
     if (!o->only_new && !o->only_existing) return true;
     for (uint32_t i = o->first; i < o->end; i += 2)
-        if (elements_find(e, e->call->args[i], &element) != o->only_existing)
-            return false;
+        if (elements_find(e, e->call->args[i], &element) != o->only_existing) return false;
     return true;
 }
 

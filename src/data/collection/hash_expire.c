@@ -9,8 +9,7 @@ enum { NO_FIELD = -2, NO_DEADLINE = -1, NOT_MET = 0, CHANGED = 1, DELETED = 2 };
 
 /* Checks "FIELDS numfields field [field ...]" starting at argument `at`, and begins the
  * reply array. Returns false after replying with an error. */
-static bool fields_read(const struct command_call *call, uint32_t at,
-                        enum error_code too_few)
+static bool fields_read(const struct command_call *call, uint32_t at, enum error_code too_few)
 {
     if (!elements_check_fields(call, at, too_few)) return false;
     reply_array(call->reply, call->n_args - at - 2);
@@ -21,8 +20,7 @@ static bool time_read(const struct command_call *call, int64_t *when_ms)
 {
     const enum command_id id = call->command->id;
     const int64_t unit_ms = id == COMMAND_HEXPIRE || id == COMMAND_HEXPIREAT ? 1000 : 1;
-    const int64_t from_ms = id == COMMAND_HEXPIRE || id == COMMAND_HPEXPIRE ? call->now.ms
-                                                                            : 0;
+    const int64_t from_ms = id == COMMAND_HEXPIRE || id == COMMAND_HPEXPIRE ? call->now.ms : 0;
     const enum error_code o = field_ttl_parse(call->args[2], unit_ms, from_ms, when_ms);
 
     if (o != ERROR_NONE) eval_refuse_name(call, o);
@@ -39,8 +37,7 @@ static int64_t deadline_of(struct elements *e, struct bytes name)
     return ms != 0 ? ms : NO_DEADLINE;
 }
 
-static int expire_field(struct elements *e, struct bytes name, unsigned condition,
-                        int64_t when_ms)
+static int expire_field(struct elements *e, struct bytes name, unsigned condition, int64_t when_ms)
 {
     const int64_t was_ms = deadline_of(e, name);
 
@@ -63,8 +60,7 @@ void eval_hexpire(const struct command_call *call)
     int64_t when_ms;
 
     if (!elements_open(&e, call, call->args[1], ITEM_HASH)) return;
-    const bool good = time_read(call, &when_ms) &&
-                      fields_read(call, at, ERROR_FIELDS_ZERO);
+    const bool good = time_read(call, &when_ms) && fields_read(call, at, ERROR_FIELDS_ZERO);
     for (uint32_t i = at + 2; good && i < call->n_args; i++)
         reply_int(call->reply, expire_field(&e, call->args[i], condition, when_ms));
     elements_close(&e);

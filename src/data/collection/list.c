@@ -150,8 +150,7 @@ void eval_lindex(const struct command_call *call)
     if (e.item.type != ITEM_NONE && rank_of(&e, index, &rank)) {
         const size_t start = call->reply->out->len;
         element_at(&e, rank, &w, &element);
-        if (elements_room(&e, start, element.value.len))
-            elements_reply(&e, call->reply, &element);
+        if (elements_room(&e, start, element.value.len)) elements_reply(&e, call->reply, &element);
         tree_walk_end(&w);
     } else {
         reply_null(call->reply);
@@ -193,8 +192,8 @@ static bool range_read(const struct command_call *call, int64_t *first, int64_t 
 /* Converts a client's inclusive range of list indexes, which may be negative, to the
  * range [*from, *to) counted from the start. Clamps the range as Redis does. An empty
  * range gives *from == *to. */
-static void range_bound(const struct elements *e, int64_t first, int64_t last,
-                        uint64_t *from, uint64_t *to)
+static void range_bound(const struct elements *e, int64_t first, int64_t last, uint64_t *from,
+                        uint64_t *to)
 {
     const int64_t count = (int64_t)elements_count(e);
 
@@ -367,14 +366,12 @@ bool list_side(struct bytes word, bool *left)
 
 /* ---- Searching by value ---- */
 
-static bool is_value(const struct elements *e, const struct element *element,
-                     struct bytes value)
+static bool is_value(const struct elements *e, const struct element *element, struct bytes value)
 {
     struct buf read = scratch_new(e->call);
 
     if (element->value.len != value.len) return false;
-    if (element->value.at != NULL || value.len == 0)
-        return bytes_equal(element->value, value);
+    if (element->value.at != NULL || value.len == 0) return bytes_equal(element->value, value);
     elements_read(e, element, &read);
     const bool same = bytes_equal(buf_bytes(&read), value);
     buf_free(&read);
@@ -413,9 +410,7 @@ void eval_lrem(const struct command_call *call)
 
     if (!eval_arg_i64(call, 2, &most) || !list_open(&e, call, 1)) return;
     const bool back = most < 0;
-    const uint64_t limit = most == 0 ? UINT64_MAX
-                           : back    ? -(uint64_t)most
-                                     : (uint64_t)most;
+    const uint64_t limit = most == 0 ? UINT64_MAX : back ? -(uint64_t)most : (uint64_t)most;
     tree_seek_rank(&w, &e.c.tree, back ? elements_count(&e) : 0);
     while (m.n < limit && look_on(&w, back, &looked, &element)) {
         if (!is_value(&e, &element, call->args[3])) continue;
@@ -425,8 +420,7 @@ void eval_lrem(const struct command_call *call)
     tree_walk_end(&w);
     if (back) reverse_marks(&e, &m, looked);
     const bool is_all = m.n == elements_count(&e);
-    const enum error_code o = is_all ? ERROR_NONE
-                                     : bulk_removal_refusal(&e, m.n, key_bytes);
+    const enum error_code o = is_all ? ERROR_NONE : bulk_removal_refusal(&e, m.n, key_bytes);
     if (o != ERROR_NONE) {
         eval_refuse(call, o);
     } else {
@@ -442,8 +436,7 @@ void eval_lrem(const struct command_call *call)
 
 /* Writes a sort key (place) that lies after the element at index `from` - 1 and before
  * the element at index `to`. */
-static void put_place_in(const struct elements *e, uint64_t from, uint64_t to,
-                         struct buf *out)
+static void put_place_in(const struct elements *e, uint64_t from, uint64_t to, struct buf *out)
 {
     struct buf low = scratch_new(e->call);
     struct tree_walk w;
@@ -547,9 +540,7 @@ void eval_linsert(const struct command_call *call)
         found = is_value(&e, &element, call->args[3]);
     tree_walk_end(&w);
     if (found) insert(&e, looked - !behind, call->args[4]);
-    reply_int(call->reply, e.item.type == ITEM_NONE ? 0
-                           : found                  ? (int64_t)elements_count(&e)
-                                                    : -1);
+    reply_int(call->reply, e.item.type == ITEM_NONE ? 0 : found ? (int64_t)elements_count(&e) : -1);
     elements_close(&e);
 }
 
@@ -573,11 +564,9 @@ static enum error_code search_read(const struct command_call *call, struct searc
             if (s->rank == 0) return ERROR_RANK_ZERO;
         } else if (bytes_equal_nocase(word, "count")) {
             s->many = true;
-            if (!parse_i64(call->args[i + 1], &s->count) || s->count < 0)
-                return ERROR_COUNT_BELOW;
+            if (!parse_i64(call->args[i + 1], &s->count) || s->count < 0) return ERROR_COUNT_BELOW;
         } else if (bytes_equal_nocase(word, "maxlen")) {
-            if (!parse_i64(call->args[i + 1], &s->most) || s->most < 0)
-                return ERROR_MAXLEN_BELOW;
+            if (!parse_i64(call->args[i + 1], &s->most) || s->most < 0) return ERROR_MAXLEN_BELOW;
         } else {
             return ERROR_SYNTAX;
         }
@@ -606,8 +595,7 @@ void eval_lpos(const struct command_call *call)
     const uint64_t limit = s.count == 0 ? UINT64_MAX : (uint64_t)s.count;
     uint64_t skip = (uint64_t)(back ? -s.rank : s.rank) - 1;
     tree_seek_rank(&w, &e.c.tree, back ? count : 0);
-    while (o == ERROR_NONE && n_found < limit &&
-           (s.most == 0 || looked < (uint64_t)s.most) &&
+    while (o == ERROR_NONE && n_found < limit && (s.most == 0 || looked < (uint64_t)s.most) &&
            look_on(&w, back, &looked, &element)) {
         if (!is_value(&e, &element, call->args[2])) continue;
         if (skip > 0) {

@@ -33,8 +33,7 @@ bool sort_integer_members(struct bytes blobs, uint64_t n, int64_t out[INTSET_MEM
 
     if (n > INTSET_MEMBERS_MAX) return false;
     for (uint64_t i = 0; i < n; i++)
-        if (!get_blob(&in, &key) || !get_blob(&in, &value) ||
-            !parse_i64(part_member(key), &out[i]))
+        if (!get_blob(&in, &key) || !get_blob(&in, &value) || !parse_i64(part_member(key), &out[i]))
             return false;
     qsort(out, n, sizeof *out, compare_integers);
     return true;
@@ -54,8 +53,8 @@ static struct bytes read_element(struct ordered_walk *w, struct walked_element *
 }
 
 /* Reads and sorts all `n` elements. Returns false if a set has a non-integer member. */
-static bool read_sorted(struct ordered_walk *w, const struct collection *c,
-                        enum item_type type, uint32_t n)
+static bool read_sorted(struct ordered_walk *w, const struct collection *c, enum item_type type,
+                        uint32_t n)
 {
     enum { USUAL_KEY_BYTES = 16 };
 
@@ -73,8 +72,8 @@ static bool read_sorted(struct ordered_walk *w, const struct collection *c,
     return true;
 }
 
-void ordered_walk_begin(struct ordered_walk *w, const struct collection *c,
-                        enum item_type type, uint64_t skip)
+void ordered_walk_begin(struct ordered_walk *w, const struct collection *c, enum item_type type,
+                        uint64_t skip)
 {
     const uint64_t n = collection_count(c, type);
     const bool may_sort = type == ITEM_HASH ? hash_is_ordered(c)
@@ -96,15 +95,13 @@ bool ordered_walk_next(struct ordered_walk *w, struct element *out)
 {
     if (w->next == w->n_sorted) return tree_next(&w->tree, out);
     const struct walked_element *e = &w->sorted[w->next++];
-    *out = (struct element){.key = {w->keys.at + e->key_at, e->key_len},
-                            .value = e->value};
+    *out = (struct element){.key = {w->keys.at + e->key_at, e->key_len}, .value = e->value};
     return true;
 }
 
 void ordered_walk_end(struct ordered_walk *w)
 {
-    if (w->n_sorted > 0)
-        mem_free(w->keys.mem, w->sorted, w->n_sorted * sizeof *w->sorted);
+    if (w->n_sorted > 0) mem_free(w->keys.mem, w->sorted, w->n_sorted * sizeof *w->sorted);
     w->n_sorted = 0;
     buf_free(&w->keys);
     tree_walk_end(&w->tree);

@@ -36,8 +36,8 @@ struct ordered_walk {
 
 /* Starts iterating over a collection, skipping the first `skip` elements. If `type` is
  * ITEM_NONE, the elements come in tree order instead of Redis' order. */
-void ordered_walk_begin(struct ordered_walk *w, const struct collection *c,
-                        enum item_type type, uint64_t skip);
+void ordered_walk_begin(struct ordered_walk *w, const struct collection *c, enum item_type type,
+                        uint64_t skip);
 /* Reads the next element. Returns false at the end of the tree. */
 bool ordered_walk_next(struct ordered_walk *w, struct element *out);
 /* Frees the memory of a walk. */
@@ -45,5 +45,4 @@ void ordered_walk_end(struct ordered_walk *w);
 
 /* Sorts `n` set members numerically. `blobs` holds the tree key and the empty value of each member. Returns false and leaves `out`
  * undefined if there are too many or if one is not an integer. */
-bool sort_integer_members(struct bytes blobs, uint64_t n,
-                          int64_t out[INTSET_MEMBERS_MAX]);
+bool sort_integer_members(struct bytes blobs, uint64_t n, int64_t out[INTSET_MEMBERS_MAX]);

@@ -13,8 +13,7 @@ static bool element_at(const struct elements *e, uint64_t rank, struct tree_walk
     return tree_next(w, out);
 }
 
-static void reply_name(struct elements *e, struct reply *reply,
-                       const struct element *element)
+static void reply_name(struct elements *e, struct reply *reply, const struct element *element)
 {
     (void)e;
     reply_bulk(reply, part_member(element->key));
@@ -23,8 +22,7 @@ static void reply_name(struct elements *e, struct reply *reply,
 /* Performs one step of Floyd's algorithm for sampling without replacement [FLOYD]. Picks
  * a random rank up to `j`, or `j` itself if that rank is already in `drawn`. Every subset
  * is equally likely. */
-static uint64_t draw_another(const struct command_call *call, struct hmap *drawn,
-                             uint64_t j)
+static uint64_t draw_another(const struct command_call *call, struct hmap *drawn, uint64_t j)
 {
     uint64_t rank = prng_below(call->prng, j + 1);
 
@@ -52,8 +50,7 @@ static uint64_t draw(const struct elements *e, struct hmap *drawn)
 {
     for (;;) {
         const uint64_t rank = prng_below(e->call->prng, elements_count(e) + e->past);
-        if (!is_past(e, rank) &&
-            (drawn == NULL || hmap_put(drawn, rank + 1, drawn) == NULL))
+        if (!is_past(e, rank) && (drawn == NULL || hmap_put(drawn, rank + 1, drawn) == NULL))
             return rank;
     }
 }
@@ -168,8 +165,7 @@ static void reply_one(struct elements *e)
     tree_walk_end(&w);
 }
 
-static enum error_code count_read(const struct command_call *call, const char *with,
-                                  int64_t *n)
+static enum error_code count_read(const struct command_call *call, const char *with, int64_t *n)
 {
     if (call->n_args == 2) return ERROR_NONE;
     if (call->n_args > 3 && with == NULL) return ERROR_SYNTAX;
@@ -180,8 +176,8 @@ static enum error_code count_read(const struct command_call *call, const char *w
     return *n < -INT64_MAX / 2 || *n > INT64_MAX / 2 ? ERROR_RANGE : ERROR_NONE;
 }
 
-void elements_random(const struct command_call *call, enum item_type type,
-                     const char *with, elements_give *give)
+void elements_random(const struct command_call *call, enum item_type type, const char *with,
+                     elements_give *give)
 {
     struct elements e;
     int64_t n = 1;

@@ -42,15 +42,13 @@ void eval_sismember(const struct command_call *call)
     struct element found;
 
     if (!elements_open(&e, call, call->args[1], ITEM_SET)) return;
-    if (call->command->id == COMMAND_SMISMEMBER)
-        reply_array(call->reply, call->n_args - 2);
+    if (call->command->id == COMMAND_SMISMEMBER) reply_array(call->reply, call->n_args - 2);
     for (uint32_t i = 2; i < call->n_args; i++)
         reply_int(call->reply, elements_find(&e, call->args[i], &found));
     elements_close(&e);
 }
 
-static void reply_member(struct elements *e, struct reply *reply,
-                         const struct element *element)
+static void reply_member(struct elements *e, struct reply *reply, const struct element *element)
 {
     (void)e;
     reply_bulk(reply, part_member(element->key));
@@ -242,12 +240,11 @@ static void sets_close(struct sets *s)
     mem_free(scratch_mem(s->call), s->at, s->n * sizeof *s->at);
 }
 
-static bool sets_open(struct sets *s, const struct command_call *call, uint32_t first,
-                      uint32_t n)
+static bool sets_open(struct sets *s, const struct command_call *call, uint32_t first, uint32_t n)
 {
     *s = (struct sets){call, mem_alloc(scratch_mem(call), n * sizeof *s->at), n, 0};
-    while (s->opened < n && elements_open(&s->at[s->opened], call,
-                                          call->args[first + s->opened], ITEM_SET))
+    while (s->opened < n &&
+           elements_open(&s->at[s->opened], call, call->args[first + s->opened], ITEM_SET))
         s->opened++;
     if (s->opened == n) return true;
     sets_close(s);
@@ -270,8 +267,7 @@ static bool is_in_others(struct sets *s, uint32_t of, struct bytes key, bool all
 
 /* Computes the intersection, union or difference, stopping at `most` members. Adds the
  * members to `out`, unless `out` is NULL, and returns their number. */
-static uint64_t sets_join(struct sets *s, enum joining how, uint64_t most,
-                          struct gathered *out)
+static uint64_t sets_join(struct sets *s, enum joining how, uint64_t most, struct gathered *out)
 {
     struct hmap united = hmap_new(scratch_mem(s->call));
     uint32_t first = 0, end = how == JOIN_UNION ? s->n : 1;
@@ -285,8 +281,7 @@ static uint64_t sets_join(struct sets *s, enum joining how, uint64_t most,
         struct element element;
 
         tree_seek(&w, &s->at[i].c.tree, no_value);
-        while (n < most && (out == NULL || out->refusal == ERROR_NONE) &&
-               tree_next(&w, &element)) {
+        while (n < most && (out == NULL || out->refusal == ERROR_NONE) && tree_next(&w, &element)) {
             if (how == JOIN_UNION && s->n > 1)
                 n += gathered_unite(out, &united, element.key, no_value) == NULL;
             else if (is_in_others(s, i, element.key, how == JOIN_INTER))

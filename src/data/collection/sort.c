@@ -83,8 +83,7 @@ static bool options_read(struct sort *s)
         case DESC: s->descending = true; break;
         case ALPHA: s->alpha = true; break;
         case LIMIT:
-            if (!eval_arg_i64(call, at - 2, &s->offset) ||
-                !eval_arg_i64(call, at - 1, &s->count))
+            if (!eval_arg_i64(call, at - 2, &s->offset) || !eval_arg_i64(call, at - 1, &s->count))
                 return false;
             break;
         case BY:
@@ -93,8 +92,7 @@ static bool options_read(struct sort *s)
             break;
         case GET: buf_put_u32(&s->gets, at - 1); break;
         case STORE:
-            if (call->command->id == COMMAND_SORT_RO)
-                return eval_refused(call, ERROR_SYNTAX);
+            if (call->command->id == COMMAND_SORT_RO) return eval_refused(call, ERROR_SYNTAX);
             s->target = at - 1;
             break;
         case OPTIONS: return eval_refused(call, ERROR_SYNTAX);
@@ -126,8 +124,8 @@ static bool text_begin(struct sort *s, uint64_t len, struct text *out)
     return has_room(s, s->texts.len + len);
 }
 
-static bool text_of_element(struct sort *s, const struct elements *e,
-                            const struct element *element, struct text *out)
+static bool text_of_element(struct sort *s, const struct elements *e, const struct element *element,
+                            struct text *out)
 {
     if (!text_begin(s, element->value.len, out)) return false;
     elements_read(e, element, &s->texts);
@@ -139,29 +137,25 @@ static bool text_of_element(struct sort *s, const struct elements *e,
 /* Returns whether SORT may read a key that a BY or GET pattern names, and replies with an
  * error if not. If a cross-shard transaction has locked the key, the whole request is
  * rolled back and evaluated again later. */
-static bool may_read(const struct command_call *call, enum option option,
-                     struct bytes key)
+static bool may_read(const struct command_call *call, enum option option, struct bytes key)
 {
     if (call->caller != NULL && !call->caller->may_also_read(call->caller, call, key))
-        return eval_refused(call,
-                            option == BY ? ERROR_SORT_BY_DENIED : ERROR_SORT_GET_DENIED);
+        return eval_refused(call, option == BY ? ERROR_SORT_BY_DENIED : ERROR_SORT_GET_DENIED);
     const enum error_code o = call->view->touch(call->view->ctx, key, false);
 
     if (o == ERROR_NONE) return true;
     if (o == ERROR_CLAIMED) *call->stopped = true;
-    return eval_refused(
-        call, o == ERROR_LUA_KEY_APART || o == ERROR_LUA_KEY_TXN ? ERROR_SORT_APART : o);
+    return eval_refused(call,
+                        o == ERROR_LUA_KEY_APART || o == ERROR_LUA_KEY_TXN ? ERROR_SORT_APART : o);
 }
 
-static bool read_field(struct sort *s, struct bytes key, struct bytes field,
-                       struct text *out)
+static bool read_field(struct sort *s, struct bytes key, struct bytes field, struct text *out)
 {
     struct elements e;
     struct element element;
 
     if (!elements_open(&e, s->call, key, ITEM_HASH)) return false;
-    const bool good = !elements_find(&e, field, &element) ||
-                      text_of_element(s, &e, &element, out);
+    const bool good = !elements_find(&e, field, &element) || text_of_element(s, &e, &element, out);
     elements_close(&e);
     return good;
 }
@@ -246,9 +240,8 @@ static bool rows_read(struct sort *s, const struct elements *e)
     bool good = true;
 
     s->from = s->offset < 0 ? 0 : (uint64_t)s->offset < all ? (uint64_t)s->offset : all;
-    s->to = s->count >= 0 && (uint64_t)s->count < all - s->from
-                ? s->from + (uint64_t)s->count
-                : all;
+    s->to = s->count >= 0 && (uint64_t)s->count < all - s->from ? s->from + (uint64_t)s->count
+                                                                : all;
     const uint64_t skip = s->unsorted ? s->from : 0, n = s->unsorted ? s->to - skip : all;
     if (!is_affordable(s, n)) return false;
     s->n = n;
@@ -258,8 +251,7 @@ static bool rows_read(struct sort *s, const struct elements *e)
     ordered_walk_begin(&w, &e->c, e->type, back ? all - skip : skip);
     for (uint64_t i = 0; i < n && good; i++) {
         check(back ? tree_before(&w.tree, &element) : ordered_walk_next(&w, &element));
-        if (e->type != ITEM_LIST)
-            element = (struct element){.value = part_member(element.key)};
+        if (e->type != ITEM_LIST) element = (struct element){.value = part_member(element.key)};
         s->rows[i] = (struct row){.sort = s};
         good = text_of_element(s, e, &element, &s->rows[i].element);
     }
@@ -278,8 +270,7 @@ static bool source_read(struct sort *s)
         return eval_refused(call, ERROR_WRONGTYPE);
     /* As in Redis, a set is sorted alphabetically for STORE and for scripts even if BY
      * disables sorting, so that the result is deterministic. */
-    if (s->unsorted && item.type == ITEM_SET &&
-        (s->target != 0 || call->written != NULL)) {
+    if (s->unsorted && item.type == ITEM_SET && (s->target != 0 || call->written != NULL)) {
         s->unsorted = false;
         s->alpha = true;
         s->by = 0;
@@ -310,8 +301,7 @@ static int by_text(const void *a, const void *b)
     const struct sort *s = x->sort;
     int order = x->weight.found - y->weight.found;
 
-    if (order == 0)
-        order = bytes_compare(text_bytes(s, x->weight), text_bytes(s, y->weight));
+    if (order == 0) order = bytes_compare(text_bytes(s, x->weight), text_bytes(s, y->weight));
     if (order == 0) return (x > y) - (x < y);
     return s->descending ? -order : order;
 }
@@ -344,14 +334,13 @@ static bool rows_sort(struct sort *s)
         const struct bytes weight = text_bytes(s, s->rows[i].weight);
 
         if (s->alpha)
-            store_u64be(
-                head, sort_head_of((struct bytes){weight.at + skip, weight.len - skip}));
+            store_u64be(head, sort_head_of((struct bytes){weight.at + skip, weight.len - skip}));
         else if (zset_score_read(number_loose(weight), &score))
             score_store(head, score);
         else
             return eval_refused(s->call, ERROR_SORT_NUMBER);
-        s->order[i] = (struct sort_item){
-            s->descending ? ~load_u64be(head) : load_u64be(head), &s->rows[i]};
+        s->order[i] = (struct sort_item){s->descending ? ~load_u64be(head) : load_u64be(head),
+                                         &s->rows[i]};
     }
     sort_items(s->order, s->n, s->alpha ? by_text : by_element, s->texts.mem);
     return true;
@@ -401,8 +390,7 @@ static void answer(const struct sort *s, const struct text *results, size_t n)
  * number and size of elements. If not, replies with an error. The usual check before a
  * write sees only keys and arguments, but GET patterns can produce more and larger
  * elements. */
-static bool suits_many(const struct command_call *call, const struct text *results,
-                       size_t n)
+static bool suits_many(const struct command_call *call, const struct text *results, size_t n)
 {
     if (n > MANY_REMOVED_MAX && !call->view->many->has_mass_writes(call->view->ctx))
         return eval_refused(call, ERROR_MANY_LARGE);
@@ -432,15 +420,10 @@ static void store(const struct sort *s, const struct text *results, size_t n)
 void eval_sort(const struct command_call *call)
 {
     const struct buf empty = scratch_new(call);
-    struct sort s = {.call = call,
-                     .count = -1,
-                     .gets = empty,
-                     .texts = empty,
-                     .key = empty,
-                     .results = empty};
+    struct sort s = {
+        .call = call, .count = -1, .gets = empty, .texts = empty, .key = empty, .results = empty};
 
-    const bool good = options_read(&s) && source_read(&s) && rows_sort(&s) &&
-                      results_read(&s);
+    const bool good = options_read(&s) && source_read(&s) && rows_sort(&s) && results_read(&s);
     rows_free(&s);
     if (good)
         (s.target != 0 ? store : answer)(&s, (const void *)s.results.at,

@@ -57,12 +57,10 @@ static uint32_t add_options(const struct command_call *call, unsigned *flags)
     return at;
 }
 
-static enum error_code add_refused(const struct command_call *call, unsigned flags,
-                                   uint32_t first)
+static enum error_code add_refused(const struct command_call *call, unsigned flags, uint32_t first)
 {
     const uint32_t rest = call->n_args - first;
-    const bool gt = (flags & ADD_GT) != 0, lt = (flags & ADD_LT) != 0,
-               nx = (flags & ADD_NX) != 0;
+    const bool gt = (flags & ADD_GT) != 0, lt = (flags & ADD_LT) != 0, nx = (flags & ADD_NX) != 0;
 
     if (rest == 0 || rest % 2 != 0) return ERROR_SYNTAX;
     if (nx && (flags & ADD_XX) != 0) return ERROR_NX_XX;
@@ -97,8 +95,7 @@ static void increment(struct elements *e, struct bytes member, double score, dou
     uint8_t value[SCORE_BYTES];
 
     score_store(value, score);
-    elements_add(e, member, (struct bytes){value, sizeof value}, 0,
-                 isinf(score) ? score : by);
+    elements_add(e, member, (struct bytes){value, sizeof value}, 0, isinf(score) ? score : by);
 }
 
 static void add(const struct command_call *call, unsigned flags, uint32_t first)
@@ -191,8 +188,7 @@ void eval_zrank(const struct command_call *call)
     struct elements e;
     double score;
 
-    if (call->n_args > 4 ||
-        (with_score && !bytes_equal_nocase(call->args[3], "withscore"))) {
+    if (call->n_args > 4 || (with_score && !bytes_equal_nocase(call->args[3], "withscore"))) {
         eval_refuse_name(call, call->n_args > 4 ? ERROR_ARITY : ERROR_SYNTAX);
         return;
     }
@@ -227,8 +223,7 @@ void eval_zrem(const struct command_call *call)
 
 /* Writes a member and its score for ZSCAN, which returns scores as strings even in
  * RESP3. */
-static void give_scanned(struct elements *e, struct reply *reply,
-                         const struct element *element)
+static void give_scanned(struct elements *e, struct reply *reply, const struct element *element)
 {
     zset_give(e, &(struct reply){reply->out, 2}, element);
 }
@@ -299,12 +294,11 @@ static void ranks_bound(int64_t first, int64_t last, uint64_t count, struct span
     if (last < 0) last += n;
     if (first < 0) first = 0;
     if (last >= n) last = n - 1;
-    *out = first <= last ? (struct span){(uint64_t)first, (uint64_t)last + 1}
-                         : (struct span){0, 0};
+    *out = first <= last ? (struct span){(uint64_t)first, (uint64_t)last + 1} : (struct span){0, 0};
 }
 
-static struct span span_by_rank(const struct elements *e, struct bytes first,
-                                struct bytes last, bool reverse)
+static struct span span_by_rank(const struct elements *e, struct bytes first, struct bytes last,
+                                bool reverse)
 {
     const uint64_t count = elements_count(e);
     int64_t from, to;
@@ -316,8 +310,7 @@ static struct span span_by_rank(const struct elements *e, struct bytes first,
     return (struct span){count - span.to, count - span.from};
 }
 
-static struct span span_by_score(const struct elements *e, struct bytes low,
-                                 struct bytes high)
+static struct span span_by_score(const struct elements *e, struct bytes low, struct bytes high)
 {
     struct buf key = scratch_new(e->call);
     struct span span;
@@ -338,8 +331,7 @@ struct spans { /* An array of rank ranges (spans) in ascending order. */
 
 static struct spans spans_in(const struct buf *array)
 {
-    return (struct spans){(struct span *)(void *)array->at,
-                          array->len / sizeof(struct span)};
+    return (struct spans){(struct span *)(void *)array->at, array->len / sizeof(struct span)};
 }
 
 static uint64_t count_members(struct spans spans)
@@ -377,8 +369,8 @@ static void selection_close(struct selection *s)
 /* Opens the key in argument `at` and finds the range given by the next two arguments.
  * With `reverse`, the upper bound comes first. Returns false after replying with an
  * error. */
-static bool selection_open(struct selection *s, const struct command_call *call,
-                           uint32_t at, enum zset_by by, bool reverse)
+static bool selection_open(struct selection *s, const struct command_call *call, uint32_t at,
+                           enum zset_by by, bool reverse)
 {
     const struct bytes first = call->args[at + 1], last = call->args[at + 2];
     const struct bytes low = reverse ? last : first, high = reverse ? first : last;
@@ -455,14 +447,12 @@ static size_t key_len_at(const struct elements *e, uint64_t rank)
  * entry would be too large. */
 static enum error_code remove_spans(struct elements *e, struct spans spans, uint64_t n)
 {
-    if (spans.n > 1 && bulk_scans_members(e, n) && remove_by_scan(e, spans))
-        return ERROR_NONE;
+    if (spans.n > 1 && bulk_scans_members(e, n) && remove_by_scan(e, spans)) return ERROR_NONE;
     struct bulk_size size = {.effects = spans.n, .frees = true};
     /* The effect for a span holds the tree keys at both ends of the span. */
     for (size_t i = 0; spans.n > 1 && i < spans.n; i++)
         size.bytes += key_len_at(e, spans.at[i].from) + key_len_at(e, spans.at[i].to);
-    const enum error_code o = spans.n > 1 ? bulk_refusal(e->call, e->key, size)
-                                          : ERROR_NONE;
+    const enum error_code o = spans.n > 1 ? bulk_refusal(e->call, e->key, size) : ERROR_NONE;
     /* Remove the spans from last to first, so that the ranks of the spans still to be
      * removed do not shift. */
     for (size_t i = spans.n; o == ERROR_NONE && i-- > 0;)
@@ -507,8 +497,8 @@ struct range {
     int64_t offset, count;
 };
 
-static enum error_code range_options(const struct command_call *call, uint32_t at,
-                                     bool plain, struct range *r)
+static enum error_code range_options(const struct command_call *call, uint32_t at, bool plain,
+                                     struct range *r)
 {
     r->count = -1;
     for (; at < call->n_args; at++) {
@@ -604,8 +594,7 @@ static void store_spans(const struct elements *e, struct spans spans)
 
         if (span.from == span.to) continue;
         tree_seek_rank(&w, &e->c.tree, span.from);
-        for (uint64_t rank = span.from; rank < span.to && g.refusal == ERROR_NONE;
-             rank++) {
+        for (uint64_t rank = span.from; rank < span.to && g.refusal == ERROR_NONE; rank++) {
             check(tree_next(&w, &element));
             zset_put_result(&g, &key, part_member(element.key), part_score(element.key));
         }
@@ -644,8 +633,7 @@ void eval_zrange(const struct command_call *call)
     if (stores)
         store_spans(&s.set, spans);
     else
-        reply_spans(&s.set, spans, r.reverse, r.scores,
-                    r.scores && call->reply->version > 2);
+        reply_spans(&s.set, spans, r.reverse, r.scores, r.scores && call->reply->version > 2);
     selection_close(&s);
 }
 

@@ -37,7 +37,6 @@ bool zset_lex_contains(struct bytes low, struct bytes high, struct bytes member)
 
 /* Adds a member and its score to a command's result. `key` is a scratch buffer. Returns
  * false if the result has exceeded a limit. */
-bool zset_put_result(struct gathered *g, struct buf *key, struct bytes member,
-                     double score);
+bool zset_put_result(struct gathered *g, struct buf *key, struct bytes member, double score);
 /* Appends a member and its score to `all`, in the format of txresult_reply(). */
 void zset_gather(struct buf *all, struct bytes member, double score);

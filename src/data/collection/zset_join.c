@@ -32,8 +32,7 @@ void zset_gather(struct buf *all, struct bytes member, double score)
     buf_put(all, &score, sizeof score);
 }
 
-bool zset_put_result(struct gathered *g, struct buf *key, struct bytes member,
-                     double score)
+bool zset_put_result(struct gathered *g, struct buf *key, struct bytes member, double score)
 {
     uint8_t value[SCORE_BYTES];
 
@@ -45,8 +44,7 @@ bool zset_put_result(struct gathered *g, struct buf *key, struct bytes member,
 
 /* A stored score has no negative zero, but Redis returns one if a weight produces it. So
  * a result that is not stored has one more byte after each score: the sign. */
-static struct bytes encode_score(const struct join *j, uint8_t room[SCORE_BYTES + 1],
-                                 double score)
+static struct bytes encode_score(const struct join *j, uint8_t room[SCORE_BYTES + 1], double score)
 {
     score_store(room, score);
     room[SCORE_BYTES] = signbit(score) != 0;
@@ -212,8 +210,7 @@ static uint64_t join_run(struct join *j, uint64_t most, struct gathered *out)
         struct element element;
 
         tree_seek_rank(&w, &e->c.tree, e->c.both ? left : 0);
-        for (; left > 0 && n < most && (out == NULL || out->refusal == ERROR_NONE);
-             left--) {
+        for (; left > 0 && n < most && (out == NULL || out->refusal == ERROR_NONE); left--) {
             check(tree_next(&w, &element));
             n += joins(j, i, part_member(element.key), score_of(e, &element), out);
         }
@@ -236,10 +233,8 @@ static enum error_code options_read(struct join *j, uint32_t at, bool stores)
 
         if (weighs && bytes_equal_nocase(word, "weights") && at + j->n < call->n_args) {
             for (uint32_t i = 0; i < j->n; i++)
-                if (!zset_score_read(call->args[++at], &j->at[i].weight))
-                    return ERROR_WEIGHT;
-        } else if (weighs && bytes_equal_nocase(word, "aggregate") &&
-                   at + 1 < call->n_args) {
+                if (!zset_score_read(call->args[++at], &j->at[i].weight)) return ERROR_WEIGHT;
+        } else if (weighs && bytes_equal_nocase(word, "aggregate") && at + 1 < call->n_args) {
             const struct bytes how = call->args[++at];
             if (bytes_equal_nocase(how, "sum"))
                 j->aggregate = TAKE_SUM;

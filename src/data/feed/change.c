@@ -81,8 +81,7 @@ static void put_escape(struct buf *out, uint32_t code)
         return;
     }
     buf_put_u8(out, 'u');
-    hex_put(out,
-            (struct bytes){(const uint8_t[]){(uint8_t)(code >> 8), (uint8_t)code}, 2});
+    hex_put(out, (struct bytes){(const uint8_t[]){(uint8_t)(code >> 8), (uint8_t)code}, 2});
 }
 
 /* Appends valid UTF-8 as the content of a JSON string. All control characters are escaped, so
@@ -108,8 +107,7 @@ static void put_escaped(struct buf *out, struct bytes *in, size_t most)
 
 static void put_base64(struct buf *out, struct bytes *in, size_t most)
 {
-    static const char digits[] =
-        "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+    static const char digits[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     const size_t groups = ((most < in->len ? most : in->len) + 2) / 3;
     const size_t len = 3 * groups < in->len ? 3 * groups : in->len;
     uint8_t *to = buf_extend(out, 4 * groups);
@@ -217,8 +215,7 @@ static bool put_details(struct buf *out, const struct feed_change *c)
 /* Appends all members except the value. Returns whether a value follows. */
 static bool put_members(struct buf *out, const struct feed_change *c)
 {
-    if (c->op != FEED_FLUSH && c->op != FEED_SNAPSHOT_END)
-        put_short(out, ",\"key", c->key);
+    if (c->op != FEED_FLUSH && c->op != FEED_SNAPSHOT_END) put_short(out, ",\"key", c->key);
     if (c->op == FEED_PUT || c->op == FEED_REMOVE_RANGE) {
         put_literal(out, ",\"type\":\"");
         put_literal(out, eval_type_name(c->type));
@@ -296,15 +293,12 @@ static size_t advance(struct feed_change_writer *w, struct buf *out, size_t most
         if (before > 0) (w->is_binary ? put_base64 : put_escaped)(out, &w->rest, most);
         if (w->rest.len > 0) return most;
         if (!next_string(w)) w->phase = CHANGE_WRITTEN;
-        put_literal(out, w->phase == CHANGE_WRITING ? "\",\""
-                         : w->is_array              ? "\"]}"
-                                                    : "\"}");
+        put_literal(out, w->phase == CHANGE_WRITING ? "\",\"" : w->is_array ? "\"]}" : "\"}");
     }
     return before + STRING_WORK;
 }
 
-void feed_change_begin(struct feed_change_writer *w, struct buf *out,
-                       const struct feed_change *c)
+void feed_change_begin(struct feed_change_writer *w, struct buf *out, const struct feed_change *c)
 {
     static const char *const openings[] = {
         [FEED_PUT] = "{\"op\":\"put\"",

@@ -53,7 +53,7 @@ struct feed_change {
     /* For REMOVE_RANGE: tree keys (collection.h). `to` is exclusive. */
     struct bytes from, to;
     uint32_t first_slot, last_slot; /* For FLUSH: the hash slots of the shard. */
-    bool expired, evicted; /* For DELETE and REMOVE: the cause, if not a command. */
+    bool expired, evicted;          /* For DELETE and REMOVE: the cause, if not a command. */
 };
 
 /* Appends the whole change to `out`. */
@@ -73,8 +73,7 @@ struct feed_change_writer {
 };
 
 /* Appends everything that precedes the change's value. */
-void feed_change_begin(struct feed_change_writer *w, struct buf *out,
-                       const struct feed_change *c);
+void feed_change_begin(struct feed_change_writer *w, struct buf *out, const struct feed_change *c);
 /* Continues the change, and subtracts the bytes processed from *budget. Returns true if the
  * change is complete, or false if the budget is used up. */
 bool feed_change_step(struct feed_change_writer *w, struct buf *out, size_t *budget);

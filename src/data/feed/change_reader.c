@@ -7,8 +7,8 @@
 
 bool feed_effect_is_public(const struct effect *e)
 {
-    return (e->flags & (EFFECT_SYSTEM | EFFECT_ABSENT)) == 0 &&
-           e->kind != EFFECT_IMPORT && e->type != ITEM_MARK;
+    return (e->flags & (EFFECT_SYSTEM | EFFECT_ABSENT)) == 0 && e->kind != EFFECT_IMPORT &&
+           e->type != ITEM_MARK;
 }
 
 /* Returns the type of collection in which a CUT that starts at the tree key `from` removes a
@@ -32,8 +32,7 @@ bool feed_changes_open(struct feed_change_reader *r, const struct effect *e)
         r->expired = field_ttl_cut_names(e);
         return cursor_left(&r->expired) > 0;
     }
-    if (e->kind == EFFECT_CUT && !batch_is(e) && range_type(e->field) == ITEM_NONE)
-        return false;
+    if (e->kind == EFFECT_CUT && !batch_is(e) && range_type(e->field) == ITEM_NONE) return false;
     batch_walk_begin(&r->walk, e);
     return true;
 }
@@ -53,8 +52,7 @@ static bool describe_element(const struct effect *e, struct feed_change *c)
     case PART_FIELDS:
         c->field_kind = FEED_FIELD_NAME;
         c->field = part_member(e->field);
-        if (e->type == ITEM_ZSET && e->value.len == SCORE_BYTES)
-            c->score = score_load(e->value.at);
+        if (e->type == ITEM_ZSET && e->value.len == SCORE_BYTES) c->score = score_load(e->value.at);
         return true;
     case PART_LIST:
         c->field_kind = FEED_FIELD_POSITION;
@@ -84,9 +82,7 @@ static bool describe(const struct effect *e, struct feed_change *c)
         if (e->field.len > 0) return describe_element(e, c);
         c->expire_at_ms = e->deadline_ms;
         return true;
-    case EFFECT_REMOVE:
-        c->op = FEED_REMOVE;
-        return e->field.len > 0 && describe_element(e, c);
+    case EFFECT_REMOVE: c->op = FEED_REMOVE; return e->field.len > 0 && describe_element(e, c);
     case EFFECT_CUT:
         c->op = FEED_REMOVE_RANGE;
         c->type = range_type(e->field);

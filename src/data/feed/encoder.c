@@ -11,8 +11,8 @@ static void spend(size_t *budget, size_t work)
     *budget -= work < *budget ? work : *budget;
 }
 
-void feed_encoder_begin(struct feed_encoder *enc, enum feed_form form,
-                        struct feed_filter filter, struct buf *out)
+void feed_encoder_begin(struct feed_encoder *enc, enum feed_form form, struct feed_filter filter,
+                        struct buf *out)
 {
     *enc = (struct feed_encoder){.filter = filter, .last_slot = SLOTS - 1, .form = form};
     if (form == FEED_JSON) buf_put_u8(out, '[');
@@ -68,8 +68,7 @@ static bool begin_effect(struct feed_encoder *enc, struct effect *e, struct byte
     if (e->kind == EFFECT_RENAME && shows(enc, e->value) != is_shown) {
         /* The log does not contain the elements of a renamed collection. */
         if (!is_shown) return false;
-        *e = (struct effect){
-            .kind = EFFECT_CLEAR, .flags = EFFECT_ELEMENTS, .key = e->key};
+        *e = (struct effect){.kind = EFFECT_CLEAR, .flags = EFFECT_ELEMENTS, .key = e->key};
         raw.len = 0;
         if (enc->form == FEED_RAW) effect_encode(out, e);
     }
@@ -101,8 +100,7 @@ static bool continue_effect(struct feed_encoder *enc, size_t *budget, struct buf
     return false;
 }
 
-enum feed_result feed_encoder_step(struct feed_encoder *enc, size_t *budget,
-                                   struct buf *out)
+enum feed_result feed_encoder_step(struct feed_encoder *enc, size_t *budget, struct buf *out)
 {
     struct effect e;
 
@@ -112,10 +110,8 @@ enum feed_result feed_encoder_step(struct feed_encoder *enc, size_t *budget,
         if (effect_decode(&enc->effects, &e) != EFFECT_OK) return FEED_MALFORMED;
         /* Decoding validates each element of a batch effect. */
         const bool is_batch = e.field.len > 0 && batch_is(&e);
-        spend(budget,
-              EFFECT_WORK + e.key.len + e.field.len + (is_batch ? e.value.len : 0));
-        if (!begin_effect(enc, &e,
-                          (struct bytes){start, (size_t)(enc->effects.at - start)}, out))
+        spend(budget, EFFECT_WORK + e.key.len + e.field.len + (is_batch ? e.value.len : 0));
+        if (!begin_effect(enc, &e, (struct bytes){start, (size_t)(enc->effects.at - start)}, out))
             return FEED_GAP;
     }
     return FEED_MORE;

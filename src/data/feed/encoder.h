@@ -53,8 +53,8 @@ struct feed_encoder {
 };
 
 /* Starts an entry at the end of `out`. */
-void feed_encoder_begin(struct feed_encoder *enc, enum feed_form form,
-                        struct feed_filter filter, struct buf *out);
+void feed_encoder_begin(struct feed_encoder *enc, enum feed_form form, struct feed_filter filter,
+                        struct buf *out);
 /* Sets the effects to encode next: the payload of a log entry, or a chunk of a snapshot. The
  * bytes must stay valid until a step returns FEED_DONE. More effects may then be added. */
 void feed_encoder_add(struct feed_encoder *enc, struct bytes payload);

@@ -18,8 +18,8 @@ enum error_code database_read(struct bytes text, uint8_t *database)
     return ERROR_NONE;
 }
 
-enum error_code destination_read(const struct command *c, const struct bytes *args,
-                                 uint32_t n_args, uint8_t from, struct destination *out)
+enum error_code destination_read(const struct command *c, const struct bytes *args, uint32_t n_args,
+                                 uint8_t from, struct destination *out)
 {
     const bool moves = c->id == COMMAND_MOVE;
 
@@ -48,8 +48,7 @@ static uint8_t database_here(const struct view *view)
 bool destination_here(const struct command_call *call, struct destination *out)
 {
     const uint8_t here = database_here(call->view);
-    enum error_code o = destination_read(call->command, call->args, call->n_args, here,
-                                         out);
+    enum error_code o = destination_read(call->command, call->args, call->n_args, here, out);
 
     if (o == ERROR_NONE && out->database != here) o = ERROR_DB_OTHER;
     if (o != ERROR_NONE) eval_refuse(call, o);

@@ -18,9 +18,8 @@ struct destination { /* The target of a MOVE or COPY. */
 };
 /* Parses the target of a MOVE or COPY whose source key is in database `from`. Returns an
  * error code without replying. */
-MUST_USE enum error_code destination_read(const struct command *c,
-                                          const struct bytes *args, uint32_t n_args,
-                                          uint8_t from, struct destination *out);
+MUST_USE enum error_code destination_read(const struct command *c, const struct bytes *args,
+                                          uint32_t n_args, uint8_t from, struct destination *out);
 /* Parses the target key and database of a MOVE or COPY that a single shard evaluates.
  * Returns false after replying with an error if the arguments are invalid or name a
  * database other than the shard's own. */
@@ -34,6 +33,5 @@ static inline uint8_t database_written(const struct command *c, const struct byt
     struct destination to;
 
     if (LIKELY(c->id != COMMAND_COPY && c->id != COMMAND_MOVE)) return from;
-    return destination_read(c, args, n_args, from, &to) == ERROR_NONE ? to.database
-                                                                      : from;
+    return destination_read(c, args, n_args, from, &to) == ERROR_NONE ? to.database : from;
 }

@@ -201,9 +201,8 @@ static bool put_elements_under(const struct command_call *call, struct bytes key
 
     if (clear_source && !call->many_write && !separates) {
         if (eval_key_find(call, key, &old)) eval_key_clear(call, key, old.type);
-        view->emit(
-            view->ctx,
-            &(struct effect){.kind = EFFECT_RENAME, .key = call->args[1], .value = key});
+        view->emit(view->ctx,
+                   &(struct effect){.kind = EFFECT_RENAME, .key = call->args[1], .value = key});
         return true;
     }
     if (!bulk_copy(call, call->args[1], key, type)) return false;
@@ -215,11 +214,10 @@ static bool put_elements_under(const struct command_call *call, struct bytes key
 /* Copies the value of args[1] to `key`, and deletes the source if `clear_source` is set.
  * A string is first copied into a buffer, because the first write to the shard
  * invalidates the bytes that `item` points to. Returns false after replying with an error. */
-static bool put_under(const struct command_call *call, struct bytes key,
-                      const struct item *item, bool clear_source)
+static bool put_under(const struct command_call *call, struct bytes key, const struct item *item,
+                      bool clear_source)
 {
-    if (item->type != ITEM_STRING)
-        return put_elements_under(call, key, item, clear_source);
+    if (item->type != ITEM_STRING) return put_elements_under(call, key, item, clear_source);
     size_t begin;
     struct buf value = eval_value_new(call, key, item->value.len, &begin);
     const int64_t deadline_ms = item->deadline_ms;
@@ -301,9 +299,9 @@ static void flush_some(const struct command_call *call, struct key_place place)
         copy.len = 0;
         /* Copy the key, because emit() invalidates the result of walk(). */
         buf_put(&copy, key.at, key.len);
-        view->emit(view->ctx, &(struct effect){.kind = EFFECT_CLEAR,
-                                               .key = buf_bytes(&copy),
-                                               .delta = ELEMENTS_MAX});
+        view->emit(
+            view->ctx,
+            &(struct effect){.kind = EFFECT_CLEAR, .key = buf_bytes(&copy), .delta = ELEMENTS_MAX});
         n++;
     }
     buf_free(&copy);
@@ -323,9 +321,8 @@ void eval_flush(const struct command_call *call)
         flush_some(call, (struct key_place){(uint64_t)place});
         return;
     }
-    if (call->n_args > 2 ||
-        (call->n_args == 2 && !bytes_equal_nocase(call->args[1], "async") &&
-         !bytes_equal_nocase(call->args[1], "sync"))) {
+    if (call->n_args > 2 || (call->n_args == 2 && !bytes_equal_nocase(call->args[1], "async") &&
+                             !bytes_equal_nocase(call->args[1], "sync"))) {
         eval_refuse(call, ERROR_SYNTAX);
         return;
     }

@@ -108,8 +108,7 @@ static uint64_t tree_bytes(const struct tree *t, uint64_t samples)
         struct element element;
 
         tree_seek_rank(&w, t, i * t->count / samples);
-        if (tree_next(&w, &element))
-            sum += element.key.len + element.value.len + BESIDE_BYTES;
+        if (tree_next(&w, &element)) sum += element.key.len + element.value.len + BESIDE_BYTES;
         tree_walk_end(&w);
     }
     return samples > 0 ? sum * t->count / samples : 0;
@@ -131,8 +130,7 @@ void eval_usage(const struct command_call *call)
     if (item_has_fields(item.type)) {
         if (!elements_open(&e, call, call->args[2], item.type)) return;
         if (e.c.tree.last > 0)
-            bytes = tree_bytes(&e.c.tree, samples) +
-                    (item.type == ITEM_HASH ? e.c.head.len : 0);
+            bytes = tree_bytes(&e.c.tree, samples) + (item.type == ITEM_HASH ? e.c.head.len : 0);
         eval_spend(call, samples * EVAL_ELEMENT_BYTES);
         elements_close(&e);
     }

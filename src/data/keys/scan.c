@@ -60,8 +60,7 @@ static bool lives(const struct command_call *call, const struct item *item)
 }
 
 /* Returns whether the reply may contain `key`. Adds the work for the user's patterns to *steps. */
-static bool is_permitted(const struct command_call *call, struct bytes key,
-                         uint64_t *steps)
+static bool is_permitted(const struct command_call *call, struct bytes key, uint64_t *steps)
 {
     const struct view *view = call->view;
     const struct caller *caller = call->caller;
@@ -84,8 +83,7 @@ struct scan {
 static bool scan_wants(const struct scan *s, struct glob *glob, struct bytes key,
                        const struct item *item)
 {
-    if (s->typed && !bytes_equal_nocase(s->type, eval_type_name(item->type)))
-        return false;
+    if (s->typed && !bytes_equal_nocase(s->type, eval_type_name(item->type))) return false;
     return !s->matching || glob_test(glob, key);
 }
 
@@ -205,8 +203,7 @@ void eval_keys(const struct command_call *call)
     uint64_t n_found = 0;
     struct bytes key;
     struct item item;
-    bool fits = call->view->count(call->view->ctx) <=
-                (uint64_t)KEYS_SCANS * call->steps_max;
+    bool fits = call->view->count(call->view->ctx) <= (uint64_t)KEYS_SCANS * call->steps_max;
 
     while (fits && walk_next(&w, &key, &item)) {
         if (lives(call, &item) && scan_wants(&s, &glob, key, &item) &&
@@ -265,8 +262,7 @@ void eval_randomkey(const struct command_call *call)
     if (walk_next(&w, &key, &item)) {
         uint64_t left = prng_below(call->prng, RANDOM_STEPS);
         w = walk_from(call, random_place(call, w.place.v));
-        for (uint32_t step = 0; step < call->steps_max && steps < GLOB_BATCH_STEPS;
-             step++) {
+        for (uint32_t step = 0; step < call->steps_max && steps < GLOB_BATCH_STEPS; step++) {
             if (!walk_next(&w, &key, &item)) {
                 w = walk_from(call, 0);
                 continue;

@@ -83,13 +83,11 @@ bool crdt_collection_is_decodable(struct bytes value)
     return stored_decode(value, &s);
 }
 
-void crdt_tree_open(struct crdt_collection *b, struct crdt_collection_tree *t,
-                    struct bytes value)
+void crdt_tree_open(struct crdt_collection *b, struct crdt_collection_tree *t, struct bytes value)
 {
     t->mem = b->mem;
     t->all = &b->pages;
-    t->pages = (struct tree_pages){
-        .find = find_page, .put = put_page, .drop = drop_page, .ctx = t};
+    t->pages = (struct tree_pages){.find = find_page, .put = put_page, .drop = drop_page, .ctx = t};
     collection_open(&t->c, value, &t->pages, b->mem);
 }
 
@@ -153,10 +151,8 @@ bool crdt_collection_show(struct item *item, int64_t now_ms)
     const struct stored s = stored_of(item->value);
     const struct stored_tree *shown = NULL;
 
-    for (const struct stored_tree *t = s.types; t < s.types + CRDT_COLLECTION_TYPES;
-         t++) {
-        if (t->value.len == 0 || (t->until_ms != 0 && now_ms > (int64_t)t->until_ms))
-            continue;
+    for (const struct stored_tree *t = s.types; t < s.types + CRDT_COLLECTION_TYPES; t++) {
+        if (t->value.len == 0 || (t->until_ms != 0 && now_ms > (int64_t)t->until_ms)) continue;
         if (shown == NULL || t->begun > shown->begun) shown = t;
     }
     if (shown == NULL) return false;
@@ -181,8 +177,7 @@ bool crdt_collection_is_key(const struct crdt_collection *b)
 /* Returns the tree key under which a cell (the CRDT state of one element) is stored. The
  * same tree also holds an index of cells by cleanup time (B3 in crdt_collection.h). If
  * `due_ms` is not 0, returns the tree key of the cell's entry in that index instead. */
-static struct bytes key_of(struct crdt_collection *b, struct cell_name name,
-                           int64_t due_ms)
+static struct bytes key_of(struct crdt_collection *b, struct cell_name name, int64_t due_ms)
 {
     b->key.len = 0;
     if (due_ms != 0) {
@@ -201,8 +196,8 @@ static struct cell_name name_of(const uint8_t *at, size_t len)
 
 /* Copies a stored cell (the CRDT state of one element) into the buffer `room`, and points
  * *out at the copy. */
-static void read_cell(const struct crdt_collection *b, const struct element *e,
-                      struct buf *room, struct cell_bytes *out)
+static void read_cell(const struct crdt_collection *b, const struct element *e, struct buf *room,
+                      struct cell_bytes *out)
 {
     const struct bytes mark = MASS_NUMBER_MARK;
     uint64_t due_ms, last_mass = 0;
@@ -225,8 +220,8 @@ static void read_cell(const struct crdt_collection *b, const struct element *e,
     out->behind = behind < b->mass.n_pending ? (uint32_t)behind : b->mass.n_pending;
 }
 
-bool crdt_collection_get(struct crdt_collection *b, struct cell_name name,
-                         struct buf *room, struct cell_bytes *out)
+bool crdt_collection_get(struct crdt_collection *b, struct cell_name name, struct buf *room,
+                         struct cell_bytes *out)
 {
     struct element e = {0};
 
@@ -259,8 +254,8 @@ uint64_t crdt_collection_rank(struct crdt_collection *b, struct cell_name name)
     return tree_rank(&b->cells.c.tree, key_of(b, name, 0));
 }
 
-bool crdt_collection_first(const struct crdt_collection *b, enum item_type type,
-                           struct bytes from, struct bytes to, struct buf *field)
+bool crdt_collection_first(const struct crdt_collection *b, enum item_type type, struct bytes from,
+                           struct bytes to, struct buf *field)
 {
     struct tree_walk w;
     struct element e;
@@ -302,8 +297,7 @@ struct crdt_collection_head crdt_collection_head_of(const struct version *v)
     const bool begins = v->value.len == sizeof ms;
 
     return (struct crdt_collection_head){
-        begins ? v->time : (int64_t)load_u64le(v->value.at + sizeof ms),
-        ms == 0 ? INT64_MAX : ms};
+        begins ? v->time : (int64_t)load_u64le(v->value.at + sizeof ms), ms == 0 ? INT64_MAX : ms};
 }
 
 /* ---- Hidden elements: expired with their collection, but still restorable ---- */
@@ -328,8 +322,7 @@ bool crdt_collection_first_hidden(const struct crdt_collection *b, enum item_typ
     if (b->mass.n_pending > 0 && b->mass.hidden[type - ITEM_HASH].n == 0) return false;
     put_hidden_key(room, (struct cell_name){.type = type}, from_ms);
     tree_seek(&w, &b->cells.c.tree, buf_bytes(room));
-    const bool found = tree_next(&w, &e) && e.key.at[0] == HIDDEN_PART &&
-                       e.key.at[1] == type;
+    const bool found = tree_next(&w, &e) && e.key.at[0] == HIDDEN_PART && e.key.at[1] == type;
     if (found) {
         room->len = 0;
         buf_put(room, e.key.at + HIDDEN_FIELD_AT, e.key.len - HIDDEN_FIELD_AT);
@@ -341,8 +334,7 @@ bool crdt_collection_first_hidden(const struct crdt_collection *b, enum item_typ
     return found;
 }
 
-uint64_t crdt_collection_count_hidden(const struct crdt_collection *b,
-                                      enum item_type type)
+uint64_t crdt_collection_count_hidden(const struct crdt_collection *b, enum item_type type)
 {
     const uint8_t from[] = {HIDDEN_PART, (uint8_t)type};
     const uint8_t to[] = {HIDDEN_PART, (uint8_t)(type + 1)};
@@ -358,12 +350,10 @@ bool crdt_collection_hidden_part(const struct cell *c, int64_t from_ms,
 
     out->until_ms = out->hidden_ms = INT64_MAX;
     for (uint32_t i = 0; i < of_versions->n + c->row_times.n; i++) {
-        const struct deadline *d = i < of_versions->n
-                                       ? &of_versions->at[i]
-                                       : &c->row_times.at[i - of_versions->n];
+        const struct deadline *d = i < of_versions->n ? &of_versions->at[i]
+                                                      : &c->row_times.at[i - of_versions->n];
 
-        if (d->ms < from_ms || d->ms > out->until_ms || d->ms != cell_until(c, d->of))
-            continue;
+        if (d->ms < from_ms || d->ms > out->until_ms || d->ms != cell_until(c, d->of)) continue;
         if (d->ms < out->until_ms || d->time / 1000 < out->hidden_ms)
             out->hidden_ms = d->time / 1000;
         out->until_ms = d->ms;
@@ -375,8 +365,8 @@ bool crdt_collection_hidden_part(const struct cell *c, int64_t from_ms,
  * crdt_collection.h). An element is hidden if it expired with its collection but a
  * concurrent TTL extension may still restore it. The index has one entry per expiry time
  * in `c`, the element's CRDT state. */
-static void list_hidden(struct crdt_collection *b, struct cell_name name,
-                        const struct cell *c, bool adds)
+static void list_hidden(struct crdt_collection *b, struct cell_name name, const struct cell *c,
+                        bool adds)
 {
     struct crdt_collection_hidden x;
     uint8_t value[sizeof x.hidden_ms];
@@ -385,15 +375,14 @@ static void list_hidden(struct crdt_collection *b, struct cell_name name,
         put_hidden_key(&b->key, name, x.until_ms);
         store_u64le(value, (uint64_t)x.hidden_ms);
         if (adds)
-            tree_put(&b->cells.c.tree, buf_bytes(&b->key),
-                     (struct bytes){value, sizeof value});
+            tree_put(&b->cells.c.tree, buf_bytes(&b->key), (struct bytes){value, sizeof value});
         else
             tree_remove(&b->cells.c.tree, buf_bytes(&b->key));
     }
 }
 
-static void unlist_hidden(struct crdt_collection *b, struct cell_name name,
-                          struct cell_bytes old, bool lww, const struct writers *w)
+static void unlist_hidden(struct crdt_collection *b, struct cell_name name, struct cell_bytes old,
+                          bool lww, const struct writers *w)
 {
     struct cell c = cell_new(b->mem, lww);
 
@@ -429,8 +418,7 @@ static void unlist_reset(struct crdt_collection *b, struct cell_name name)
                              tree_rank(cells, (struct bytes){&from, 1});
 }
 
-bool crdt_collection_take_reset(struct crdt_collection *b, struct buf *room,
-                                struct cell_name *name)
+bool crdt_collection_take_reset(struct crdt_collection *b, struct buf *room, struct cell_name *name)
 {
     const uint8_t part = RESET_PART;
     struct tree_walk w;
@@ -471,8 +459,8 @@ static bool unlist_due(struct crdt_collection *b, struct cell_name name, struct 
  * cell is causally stable, which means that every replica has received its writes. That
  * is checked by time (struct settled), and the check covers a cell only from the time at
  * which the cell reached this replica. */
-static void put_cell(struct crdt_collection *b, struct cell_name name,
-                     struct cell_bytes cell, int64_t due_ms)
+static void put_cell(struct crdt_collection *b, struct cell_name name, struct cell_bytes cell,
+                     int64_t due_ms)
 {
     struct tree *cells = &b->cells.c.tree;
     struct buf room = buf_new(b->mem);
@@ -518,8 +506,7 @@ static int64_t head_due_ms(const struct crdt_collection_tree *t)
     return t->until_ms == INT64_MAX ? 0 : t->until_ms;
 }
 
-void crdt_collection_reschedule(struct crdt_collection *b, enum item_type type,
-                                bool had_elements)
+void crdt_collection_reschedule(struct crdt_collection *b, enum item_type type, bool had_elements)
 {
     const struct crdt_collection_tree *t = crdt_collection_tree(b, type);
     const struct cell_name head = {.type = type};
@@ -534,8 +521,7 @@ void crdt_collection_reschedule(struct crdt_collection *b, enum item_type type,
     buf_free(&room);
 }
 
-void crdt_tree_show(struct crdt_collection_tree *t, struct cell_name name,
-                    const struct cell *c)
+void crdt_tree_show(struct crdt_collection_tree *t, struct cell_name name, const struct cell *c)
 {
     struct effect e = {.kind = EFFECT_REMOVE, .type = name.type, .field = name.field};
     struct buf room = buf_new(t->mem);
@@ -545,15 +531,13 @@ void crdt_tree_show(struct crdt_collection_tree *t, struct cell_name name,
         e.kind = EFFECT_PUT;
         e.value = merged_value(c, &shown, name.type, CRDT_COLLECTION_NOW_MS, &room);
     }
-    if (e.kind == EFFECT_PUT || t->c.tree.count > 0)
-        collection_apply(&t->c, name.type, &e);
+    if (e.kind == EFFECT_PUT || t->c.tree.count > 0) collection_apply(&t->c, name.type, &e);
     buf_free(&room);
 }
 
 /* Copies an element's current value from its CRDT state `c` to the ordinary collection
  * that commands read (B1 in crdt_collection.h). */
-static void show_element(struct crdt_collection *b, struct cell_name name,
-                         const struct cell *c)
+static void show_element(struct crdt_collection *b, struct cell_name name, const struct cell *c)
 {
     struct crdt_collection_tree *t = &b->types[name.type - ITEM_HASH];
     const bool had_elements = t->c.tree.count > 0;
@@ -562,8 +546,8 @@ static void show_element(struct crdt_collection *b, struct cell_name name,
     crdt_collection_reschedule(b, name.type, had_elements);
 }
 
-void crdt_collection_put(struct crdt_collection *b, struct cell_name name,
-                         const struct cell *c, struct writers *w)
+void crdt_collection_put(struct crdt_collection *b, struct cell_name name, const struct cell *c,
+                         struct writers *w)
 {
     struct buf meta = buf_new(b->mem), room = buf_new(b->mem);
     struct cell_bytes old;
@@ -578,9 +562,7 @@ void crdt_collection_put(struct crdt_collection *b, struct cell_name name,
     int64_t due_ms = cell_due_ms(c, 1);
 
     if (name.type == ITEM_STRING) {
-        b->string = cell_is_key(c)     ? STRING_VALUE
-                    : cell_is_empty(c) ? STRING_NONE
-                                       : STRING_MARK;
+        b->string = cell_is_key(c) ? STRING_VALUE : cell_is_empty(c) ? STRING_NONE : STRING_MARK;
     } else if (cell_name_is_head(name)) {
         note_head(&b->types[name.type - ITEM_HASH], &c->reg);
         due_ms = head_due_ms(crdt_collection_tree(b, name.type));
@@ -588,11 +570,9 @@ void crdt_collection_put(struct crdt_collection *b, struct cell_name name,
         show_element(b, name, c);
         list_hidden(b, name, c, true);
         crdt_mass_note(b, name, c);
-        if (UNLIKELY(b->mass.has_resets) && cell_count_resets(c) == 0)
-            unlist_reset(b, name);
+        if (UNLIKELY(b->mass.has_resets) && cell_count_resets(c) == 0) unlist_reset(b, name);
     }
-    put_cell(b, name, (struct cell_bytes){.meta = buf_bytes(&meta), .value = value},
-             due_ms);
+    put_cell(b, name, (struct cell_bytes){.meta = buf_bytes(&meta), .value = value}, due_ms);
     buf_free(&meta);
     buf_free(&room);
 }
@@ -600,8 +580,7 @@ void crdt_collection_put(struct crdt_collection *b, struct cell_name name,
 void crdt_collection_adopt(struct crdt_collection *b, const struct item *item)
 {
     b->string = item->type == ITEM_MARK ? STRING_MARK : STRING_VALUE;
-    put_cell(b, CELL_STRING,
-             (struct cell_bytes){.meta = item->meta, .value = item->value},
+    put_cell(b, CELL_STRING, (struct cell_bytes){.meta = item->meta, .value = item->value},
              item->deadline_ms);
 }
 
@@ -615,8 +594,7 @@ static bool takes_name(struct cell_name name)
     if (!crdt_collection_has_type(name.type) || name.field.len > FIELD_MAX) return false;
     if (cell_name_is_head(name)) return true;
     if (name.type == ITEM_LIST)
-        return name.field.at[0] == PART_LIST &&
-               name.field.len == CRDT_COLLECTION_PLACE_BYTES;
+        return name.field.at[0] == PART_LIST && name.field.len == CRDT_COLLECTION_PLACE_BYTES;
     return name.field.at[0] == PART_FIELDS && collection_takes(&e);
 }
 
@@ -627,8 +605,7 @@ static bool takes_value(struct cell_name name, struct bytes value)
         return (value.len == sizeof(int64_t) || value.len == 2 * sizeof(int64_t)) &&
                load_u64le(value.at) <= INT64_MAX &&
                load_u64le(value.at + value.len - sizeof(int64_t)) <= INT64_MAX;
-    if (name.type == ITEM_ZSET)
-        return value.len == SCORE_BYTES && !isnan(score_load(value.at));
+    if (name.type == ITEM_ZSET) return value.len == SCORE_BYTES && !isnan(score_load(value.at));
     return name.type != ITEM_SET || value.len == 0;
 }
 
@@ -640,8 +617,7 @@ static bool takes_sums(struct cell_name name)
 bool crdt_collection_takes_write(struct cell_name name, const struct write *w, bool lww)
 {
     if (!takes_name(name)) return false;
-    if (w->kind == WRITE_DEADLINE ? name.field.len == 0 || w->deadline_ms < 0
-                                  : w->deadline_ms != 0)
+    if (w->kind == WRITE_DEADLINE ? name.field.len == 0 || w->deadline_ms < 0 : w->deadline_ms != 0)
         return false;
     if (w->kind == WRITE_PUT && !takes_value(name, w->value)) return false;
     if (w->kind == WRITE_ADD && !takes_sums(name)) return false;

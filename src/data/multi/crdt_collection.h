@@ -245,8 +245,8 @@ static inline const struct crdt_collection_tree *crdt_collection_tree(
 /* Reads the cell (the CRDT state of one element or string) with this name into the buffer
  * `room`, and points *out at it. If there is none, sets *out to an empty cell and returns
  * false. */
-bool crdt_collection_get(struct crdt_collection *b, struct cell_name name,
-                         struct buf *room, struct cell_bytes *out);
+bool crdt_collection_get(struct crdt_collection *b, struct cell_name name, struct buf *room,
+                         struct cell_bytes *out);
 /* Reads the name and CRDT state of one element or string (a cell). `rank` is the cell's
  * index in order of cell names, starting at 0. Returns false if `rank` is past the last
  * cell. */
@@ -258,8 +258,8 @@ uint64_t crdt_collection_rank(struct crdt_collection *b, struct cell_name name);
 /* Finds the first element whose key in the collection's tree is in the range [from, to),
  * and writes that key to `field`. An empty `to` means no upper limit. Returns false if
  * the range has no element. Used to remove a range of elements (EFFECT_CUT). */
-bool crdt_collection_first(const struct crdt_collection *b, enum item_type type,
-                           struct bytes from, struct bytes to, struct buf *field);
+bool crdt_collection_first(const struct crdt_collection *b, enum item_type type, struct bytes from,
+                           struct bytes to, struct buf *field);
 
 struct crdt_collection_due {
     struct cell_name name;
@@ -297,8 +297,7 @@ bool crdt_collection_first_hidden(const struct crdt_collection *b, enum item_typ
                                   int64_t from_ms, struct buf *room,
                                   struct crdt_collection_hidden *out);
 /* Returns the number of entries of this type in the index of hidden elements. */
-uint64_t crdt_collection_count_hidden(const struct crdt_collection *b,
-                                      enum item_type type);
+uint64_t crdt_collection_count_hidden(const struct crdt_collection *b, enum item_type type);
 /* Finds the earliest expiry time at or after `from_ms` in the cell `c` of a hidden
  * (expired but still restorable) element. Sets out->until_ms to that time, and
  * out->hidden_ms to the time at which the element was hidden. Returns false if there is
@@ -313,8 +312,8 @@ bool crdt_collection_hidden_part(const struct cell *c, int64_t from_ms,
  * cleanup time, and the index of expired but restorable elements (B1, B3 and B4 in the
  * header of this file). All values in `c` must be in memory, and none may point into
  * `b`. */
-void crdt_collection_put(struct crdt_collection *b, struct cell_name name,
-                         const struct cell *c, struct writers *w);
+void crdt_collection_put(struct crdt_collection *b, struct cell_name name, const struct cell *c,
+                         struct writers *w);
 /* Adds a stored element to the index of resets (B5 in the header of this file). */
 void crdt_collection_note_reset(struct crdt_collection *b, struct cell_name name);
 /* Removes the first element from the index of resets, and sets *name to its name. Returns
@@ -329,8 +328,7 @@ void crdt_collection_adopt(struct crdt_collection *b, const struct item *item);
 /* Returns whether a write to a collection, received from another replica, is well-formed.
  * `name` identifies the element or TTL that the write changes, and must not be
  * CELL_STRING. */
-MUST_USE bool crdt_collection_takes_write(struct cell_name name, const struct write *w,
-                                          bool lww);
+MUST_USE bool crdt_collection_takes_write(struct cell_name name, const struct write *w, bool lww);
 /* Returns whether a collection's cell (CRDT state), received from another replica, is
  * well-formed. `name` must not be the cell that holds the key's string value. */
 MUST_USE bool crdt_collection_takes_cell(struct cell_name name, const struct cell *c);

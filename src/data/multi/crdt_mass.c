@@ -22,8 +22,7 @@ static void span_add(struct crdt_collection_tree *t, struct dot first, uint64_t 
     while (i < t->n_spans && t->spans[i].first.writer != first.writer)
         i++;
     if (i == t->n_spans) {
-        t->spans = rows_open(t->mem, t->spans, &t->n_spans, &t->spans_cap, i,
-                             sizeof *t->spans);
+        t->spans = rows_open(t->mem, t->spans, &t->n_spans, &t->spans_cap, i, sizeof *t->spans);
         t->spans[i] = (struct writer_span){first, last};
     }
     if (first.n < t->spans[i].first.n) t->spans[i].first = first;
@@ -32,8 +31,8 @@ static void span_add(struct crdt_collection_tree *t, struct dot first, uint64_t 
 
 /* Adds a visible part to the spans. The part's expiry times count too, because a write
  * that restored the part keeps it visible despite a concurrent write that hides it. */
-static void span_part(struct crdt_collection_tree *t, const struct deadlines *d,
-                      struct dot part, uint64_t last)
+static void span_part(struct crdt_collection_tree *t, const struct deadlines *d, struct dot part,
+                      uint64_t last)
 {
     if (deadlines_longest(d, part) != INT64_MAX) return;
     span_add(t, part, last);
@@ -74,8 +73,7 @@ bool crdt_mass_covers(const struct crdt_collection *b, enum item_type type,
 static void raise_hidden(struct vector *hidden, const struct deadlines *d)
 {
     for (uint32_t i = 0; i < d->n; i++)
-        if (deadlines_longest(d, d->at[i].of) != INT64_MAX)
-            vector_raise(hidden, d->at[i].of);
+        if (deadlines_longest(d, d->at[i].of) != INT64_MAX) vector_raise(hidden, d->at[i].of);
 }
 
 /* Empties the hidden range of a type whose last hidden element is gone. */
@@ -83,8 +81,7 @@ static void trim_hidden(struct crdt_collection *b, enum item_type type)
 {
     struct vector *hidden = &b->mass.hidden[type - ITEM_HASH];
 
-    if (hidden->n > 0 && b->mass.n_pending == 0 &&
-        crdt_collection_count_hidden(b, type) == 0)
+    if (hidden->n > 0 && b->mass.n_pending == 0 && crdt_collection_count_hidden(b, type) == 0)
         hidden->n = 0;
 }
 
@@ -193,8 +190,8 @@ static uint64_t cost_of(const struct cell_bytes *bytes)
 
 /* Checks the next visible elements. A sorted set lists each member under its score first,
  * so the scan ends before the index by name. */
-static void scan_step(struct crdt_collection *b, struct survivor_scan *scan,
-                      uint64_t cells, struct cell_format format)
+static void scan_step(struct crdt_collection *b, struct survivor_scan *scan, uint64_t cells,
+                      struct cell_format format)
 {
     const bool by_score = scan->type == ITEM_ZSET;
     struct buf room = buf_new(b->mem), field = buf_new(b->mem);
@@ -225,12 +222,10 @@ static void scan_step(struct crdt_collection *b, struct survivor_scan *scan,
 
 void crdt_mass_scan(struct crdt_collection *b, uint64_t cells, struct cell_format format)
 {
-    if (b->mass.scan != NULL && !b->mass.scan->is_done)
-        scan_step(b, b->mass.scan, cells, format);
+    if (b->mass.scan != NULL && !b->mass.scan->is_done) scan_step(b, b->mass.scan, cells, format);
 }
 
-void crdt_mass_note(struct crdt_collection *b, struct cell_name name,
-                    const struct cell *c)
+void crdt_mass_note(struct crdt_collection *b, struct cell_name name, const struct cell *c)
 {
     struct vector *hidden = &b->mass.hidden[name.type - ITEM_HASH];
     struct survivor_scan *scan = b->mass.scan;
@@ -243,8 +238,7 @@ void crdt_mass_note(struct crdt_collection *b, struct cell_name name,
 
     const struct vector nothing = vector_new(b->mem);
     struct cell copy = cell_new(b->mem, c->reg.lww);
-    cell_join(&copy, c, &nothing, c,
-              &nothing); /* Merging a cell with itself copies it. */
+    cell_join(&copy, c, &nothing, c, &nothing); /* Merging a cell with itself copies it. */
     sift(scan, name, &copy);
     cell_free(&copy);
 }
@@ -267,8 +261,8 @@ static void swap_in(struct crdt_collection *b, struct survivor_scan *scan)
     crdt_collection_reschedule(b, scan->type, has_elements(&old));
 }
 
-void crdt_mass_apply(struct crdt_collection *b, enum item_type type,
-                     const struct mass_write *w, bool is_local, struct cell_format format)
+void crdt_mass_apply(struct crdt_collection *b, enum item_type type, const struct mass_write *w,
+                     bool is_local, struct cell_format format)
 {
     struct crdt_mass *all = &b->mass;
     struct vector *hidden = &all->hidden[type - ITEM_HASH];

@@ -54,9 +54,8 @@ void crdt_mass_begin_scan(struct crdt_collection *b, enum item_type type,
 /* Applies a mass write. If the write has survivors that no scan has collected, this
  * function collects them first, in time proportional to the visible elements. `is_local`
  * means that this replica is creating the write, so nothing survives. */
-void crdt_mass_apply(struct crdt_collection *b, enum item_type type,
-                     const struct mass_write *w, bool is_local,
-                     struct cell_format format);
+void crdt_mass_apply(struct crdt_collection *b, enum item_type type, const struct mass_write *w,
+                     bool is_local, struct cell_format format);
 /* Advances the scan by about `cells` cells. Does nothing if there is no scan. */
 void crdt_mass_scan(struct crdt_collection *b, uint64_t cells, struct cell_format format);
 /* Advances the pass by about `cells` cells. If `stable_ms` is not 0, all pending writes
@@ -81,21 +80,17 @@ void crdt_mass_encode(const struct crdt_collection *b, struct buf *out);
 void crdt_mass_close(struct crdt_collection *b);
 /* Updates the spans, the hidden range and the survivors after the element `name` got the
  * cell `c`. */
-void crdt_mass_note(struct crdt_collection *b, struct cell_name name,
-                    const struct cell *c);
+void crdt_mass_note(struct crdt_collection *b, struct cell_name name, const struct cell *c);
 
 /* Opens the stored collection `value` as one of the trees of `b`. */
-void crdt_tree_open(struct crdt_collection *b, struct crdt_collection_tree *t,
-                    struct bytes value);
+void crdt_tree_open(struct crdt_collection *b, struct crdt_collection_tree *t, struct bytes value);
 /* Appends the tree as a blob. */
 void crdt_tree_encode(const struct crdt_collection_tree *t, struct buf *out);
 /* Frees the memory of an open tree. */
 void crdt_tree_close(struct crdt_collection_tree *t);
 /* Puts the element's visible value into the ordinary collection `t`, or removes the
  * element there if the cell `c` has no such value. */
-void crdt_tree_show(struct crdt_collection_tree *t, struct cell_name name,
-                    const struct cell *c);
+void crdt_tree_show(struct crdt_collection_tree *t, struct cell_name name, const struct cell *c);
 /* Updates the cleanup time of a type's head after its collection became empty or
  * non-empty (B3 in crdt_collection.h). `had_elements` describes the earlier state. */
-void crdt_collection_reschedule(struct crdt_collection *b, enum item_type type,
-                                bool had_elements);
+void crdt_collection_reschedule(struct crdt_collection *b, enum item_type type, bool had_elements);

@@ -37,8 +37,7 @@ static bool put_union(struct buf *out, struct edited alive)
     struct hll h = {0};
 
     for (uint32_t i = 0; i < alive.n; i++)
-        if (is_sketch(alive.at[i]->value) && !hll_merge(&h, alive.at[i]->value))
-            return false;
+        if (is_sketch(alive.at[i]->value) && !hll_merge(&h, alive.at[i]->value)) return false;
     hll_encode(&h, out);
     return true;
 }
@@ -76,14 +75,13 @@ static struct bytes merge_versions(const struct reg *r, const struct version *la
     return value;
 }
 
-struct bytes merged_value(const struct cell *c, const struct shown *shown,
-                          enum item_type type, int64_t now_ms, struct buf *room)
+struct bytes merged_value(const struct cell *c, const struct shown *shown, enum item_type type,
+                          int64_t now_ms, struct buf *room)
 {
     struct bytes base = {NULL, 0};
 
     room->len = 0;
-    if (shown->value != NULL)
-        base = merge_versions(&c->reg, shown->value, type, now_ms, room);
+    if (shown->value != NULL) base = merge_versions(&c->reg, shown->value, type, now_ms, room);
     /* Return the value unchanged if there are no increments to add. A merged bitmap or
      * HyperLogLog, which `room` would now hold, is not a number and cannot be
      * incremented. */
@@ -93,8 +91,7 @@ struct bytes merged_value(const struct cell *c, const struct shown *shown,
     if (type == ITEM_ZSET ? result.len == SCORE_BYTES && !isnan(score_load(result.at))
                           : result.len > 0)
         return result;
-    if (type != ITEM_ZSET)
-        return number_put_sum(room, base, shown->sum) ? buf_bytes(room) : base;
+    if (type != ITEM_ZSET) return number_put_sum(room, base, shown->sum) ? buf_bytes(room) : base;
     /* The sum of the increments is finite, so adding that sum to an infinite score cannot
      * give NaN. */
     const double score = base.len > 0 ? score_load(base.at) : 0;

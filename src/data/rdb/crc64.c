@@ -9,43 +9,34 @@
 
 #define BITS_1(x, a) (x), (x) ^ UINT64_C(a)
 #define BITS_2(x, a, b) BITS_1(x, a), BITS_1((x) ^ UINT64_C(b), a)
-#define BITS_4(x, a, b, c, d)                                                            \
-    BITS_2(x, a, b), BITS_2((x) ^ UINT64_C(c), a, b), BITS_2((x) ^ UINT64_C(d), a, b),   \
+#define BITS_4(x, a, b, c, d)                                                                      \
+    BITS_2(x, a, b), BITS_2((x) ^ UINT64_C(c), a, b), BITS_2((x) ^ UINT64_C(d), a, b),             \
         BITS_2((x) ^ UINT64_C(c) ^ UINT64_C(d), a, b)
-#define BITS_5(x, a, b, c, d, e)                                                         \
-    BITS_4(x, a, b, c, d), BITS_4((x) ^ UINT64_C(e), a, b, c, d)
-#define BITS_6(x, a, b, c, d, e, f)                                                      \
+#define BITS_5(x, a, b, c, d, e) BITS_4(x, a, b, c, d), BITS_4((x) ^ UINT64_C(e), a, b, c, d)
+#define BITS_6(x, a, b, c, d, e, f)                                                                \
     BITS_5(x, a, b, c, d, e), BITS_5((x) ^ UINT64_C(f), a, b, c, d, e)
-#define BITS_7(x, a, b, c, d, e, f, g)                                                   \
+#define BITS_7(x, a, b, c, d, e, f, g)                                                             \
     BITS_6(x, a, b, c, d, e, f), BITS_6((x) ^ UINT64_C(g), a, b, c, d, e, f)
-#define BITS_8(x, a, b, c, d, e, f, g, h)                                                \
+#define BITS_8(x, a, b, c, d, e, f, g, h)                                                          \
     BITS_7(x, a, b, c, d, e, f, g), BITS_7((x) ^ UINT64_C(h), a, b, c, d, e, f, g)
 
 static const uint64_t table[8][256] = {
-    {BITS_8(0, 0x7ad870c830358979, 0xf5b0e190606b12f2, 0xc038e5739841b68f,
-            0xab28ecb46814fe75, 0x7d08ff3b88be6f81, 0xfa11fe77117cdf02,
-            0xdf7adabd7a6e2d6f, 0x95ac9329ac4bc9b5)},
-    {BITS_8(0, 0x89e99ffd73bddf69, 0x388a19a9bfec2db9, 0x711433537fd85b72,
-            0xe22866a6ffb0b6e4, 0xef09eb1ea7f6fea3, 0xf54af06e177a6e2d,
-            0xc1ccc68f76634f31, 0xa8c0ab4db4510d09)},
-    {BITS_8(0, 0xf4125129ce4038be, 0xc37d8400c417e217, 0xada22e52d0b85745,
-            0x701d7af6f9e73de1, 0xe03af5edf3ce7bc2, 0xeb2ccd88bf0b64ef,
-            0xfd00bd4226815ab5, 0xd1585cd715952601)},
-    {BITS_8(0, 0x8ce168638c796306, 0x329bf69440655567, 0x6537ed2880caaace,
-            0xca6fda510195559c, 0xbf8692f15bbd3853, 0x545403b1efede3cd,
-            0xa8a80763dfdbc79a, 0x7a092894e7201c5f)},
-    {BITS_8(0, 0x3504e58b9ba6dd1e, 0x6a09cb17374dba3c, 0xd413962e6e9b7478,
-            0x837e0a0f85a17b9b, 0x2da5324c53d5645d, 0x5b4a6498a7aac8ba,
-            0xb694c9314f559174, 0x4670b431c63cb183)},
-    {BITS_8(0, 0xe39d1389931b9354, 0xec6301407ea0b5c3, 0xf39f24d3a5d6f8ed,
-            0xcc676ff4133a62b1, 0xb397f9bb7ee35609, 0x4c76d525a5513f79,
-            0x98edaa4b4aa27ef2, 0x1a8272c5cdd36e8f)},
-    {BITS_8(0, 0x62a95de6e302eff2, 0xc552bbcdc605dfe4, 0xa1fc51c8d49c2ca3,
-            0x68a185c2f1afca2d, 0xd1430b85e35f945a, 0x89df31589e28bbdf,
-            0x38e744e264c6e4d5, 0x71ce89c4c98dc9aa)},
-    {BITS_8(0, 0x381d0015c96f4444, 0x703a002b92de8888, 0xe074005725bd1110,
-            0xebb126fd13edb14b, 0xfc3b6ba97f4cf1fd, 0xd32ff101a60e7091,
-            0x8d06c450148b7249, 0x3154aef3718177f9)},
+    {BITS_8(0, 0x7ad870c830358979, 0xf5b0e190606b12f2, 0xc038e5739841b68f, 0xab28ecb46814fe75,
+            0x7d08ff3b88be6f81, 0xfa11fe77117cdf02, 0xdf7adabd7a6e2d6f, 0x95ac9329ac4bc9b5)},
+    {BITS_8(0, 0x89e99ffd73bddf69, 0x388a19a9bfec2db9, 0x711433537fd85b72, 0xe22866a6ffb0b6e4,
+            0xef09eb1ea7f6fea3, 0xf54af06e177a6e2d, 0xc1ccc68f76634f31, 0xa8c0ab4db4510d09)},
+    {BITS_8(0, 0xf4125129ce4038be, 0xc37d8400c417e217, 0xada22e52d0b85745, 0x701d7af6f9e73de1,
+            0xe03af5edf3ce7bc2, 0xeb2ccd88bf0b64ef, 0xfd00bd4226815ab5, 0xd1585cd715952601)},
+    {BITS_8(0, 0x8ce168638c796306, 0x329bf69440655567, 0x6537ed2880caaace, 0xca6fda510195559c,
+            0xbf8692f15bbd3853, 0x545403b1efede3cd, 0xa8a80763dfdbc79a, 0x7a092894e7201c5f)},
+    {BITS_8(0, 0x3504e58b9ba6dd1e, 0x6a09cb17374dba3c, 0xd413962e6e9b7478, 0x837e0a0f85a17b9b,
+            0x2da5324c53d5645d, 0x5b4a6498a7aac8ba, 0xb694c9314f559174, 0x4670b431c63cb183)},
+    {BITS_8(0, 0xe39d1389931b9354, 0xec6301407ea0b5c3, 0xf39f24d3a5d6f8ed, 0xcc676ff4133a62b1,
+            0xb397f9bb7ee35609, 0x4c76d525a5513f79, 0x98edaa4b4aa27ef2, 0x1a8272c5cdd36e8f)},
+    {BITS_8(0, 0x62a95de6e302eff2, 0xc552bbcdc605dfe4, 0xa1fc51c8d49c2ca3, 0x68a185c2f1afca2d,
+            0xd1430b85e35f945a, 0x89df31589e28bbdf, 0x38e744e264c6e4d5, 0x71ce89c4c98dc9aa)},
+    {BITS_8(0, 0x381d0015c96f4444, 0x703a002b92de8888, 0xe074005725bd1110, 0xebb126fd13edb14b,
+            0xfc3b6ba97f4cf1fd, 0xd32ff101a60e7091, 0x8d06c450148b7249, 0x3154aef3718177f9)},
 };
 
 uint64_t crc64(uint64_t crc, struct bytes b)
@@ -55,8 +46,8 @@ uint64_t crc64(uint64_t crc, struct bytes b)
     for (; b.len - i >= sizeof crc; i += sizeof crc) {
         const uint64_t w = crc ^ load_u64le(b.at + i);
         crc = table[7][w & 255] ^ table[6][w >> 8 & 255] ^ table[5][w >> 16 & 255] ^
-              table[4][w >> 24 & 255] ^ table[3][w >> 32 & 255] ^
-              table[2][w >> 40 & 255] ^ table[1][w >> 48 & 255] ^ table[0][w >> 56];
+              table[4][w >> 24 & 255] ^ table[3][w >> 32 & 255] ^ table[2][w >> 40 & 255] ^
+              table[1][w >> 48 & 255] ^ table[0][w >> 56];
     }
     for (; i < b.len; i++)
         crc = table[0][(crc ^ b.at[i]) & 255] ^ crc >> 8;

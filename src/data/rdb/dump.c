@@ -87,8 +87,7 @@ void dump_put_tail(struct buf *out, enum dump_kind kind, uint64_t crc)
     buf_put_u64(out, crc64(crc, (struct bytes){out->at + at, out->len - at}));
 }
 
-void dump_put_head(struct buf *out, const struct collection *c, enum item_type type,
-                   uint64_t count)
+void dump_put_head(struct buf *out, const struct collection *c, enum item_type type, uint64_t count)
 {
     if (c->timed.count > 0) {
         buf_put_u8(out, KIND_HASH_TIMED);
@@ -99,8 +98,7 @@ void dump_put_head(struct buf *out, const struct collection *c, enum item_type t
     dump_put_length(out, count);
 }
 
-void dump_walk_begin(struct ordered_walk *w, const struct collection *c,
-                     enum item_type type)
+void dump_walk_begin(struct ordered_walk *w, const struct collection *c, enum item_type type)
 {
     ordered_walk_begin(w, c, type == ITEM_HASH ? type : ITEM_NONE, 0);
 }

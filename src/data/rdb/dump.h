@@ -122,8 +122,7 @@ void dump_put_tail(struct buf *out, enum dump_kind kind, uint64_t crc);
  * small hash that stores its insertion order is written in that order. A set is written
  * in the order of its tree, because the order that clients see follows from the members
  * alone. */
-void dump_walk_begin(struct ordered_walk *w, const struct collection *c,
-                     enum item_type type);
+void dump_walk_begin(struct ordered_walk *w, const struct collection *c, enum item_type type);
 
 /* Appends an element. For a hash or list, the caller must then append the bytes of the
  * element's value. */

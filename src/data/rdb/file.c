@@ -72,13 +72,11 @@ static bool names_are_distinct(struct rdb_file *f)
     while (slots < 2 * n)
         slots *= 2;
     f->text.len = 0;
-    uint32_t *table = memset(buf_extend(&f->text, slots * sizeof *table), 0,
-                             slots * sizeof *table);
+    uint32_t *table = memset(buf_extend(&f->text, slots * sizeof *table), 0, slots * sizeof *table);
     for (uint32_t i = 0; i < n; i++) {
         size_t at = hashes[i].lo & (slots - 1);
         for (; table[at] != 0; at = (at + 1) & (slots - 1))
-            if (memcmp(&hashes[table[at] - 1], &hashes[i], sizeof *hashes) == 0)
-                return false;
+            if (memcmp(&hashes[table[at] - 1], &hashes[i], sizeof *hashes) == 0) return false;
         table[at] = i + 1;
     }
     return true;
@@ -107,8 +105,7 @@ static bool scan_element(struct reading *r, const struct undump_element *e)
     return true;
 }
 
-static bool scan_stream(struct reading *r, const struct stream_key *key,
-                        struct bytes value)
+static bool scan_stream(struct reading *r, const struct stream_key *key, struct bytes value)
 {
     const struct scan *s = r->ctx;
 
@@ -119,12 +116,11 @@ static bool scan_stream(struct reading *r, const struct stream_key *key,
     }
     if (key->part == PART_GROUPS || key->part == PART_CONSUMERS)
         note_name(s->f, stream_key_encode(&s->f->text, key));
-    measure(r, key->part == PART_PENDING ? 2 : 1, key->group.len + key->consumer.len,
-            value.len);
+    measure(r, key->part == PART_PENDING ? 2 : 1, key->group.len + key->consumer.len, value.len);
     /* A node is never split, so its entries must fit into one part. */
     return key->part != PART_ENTRIES ||
-           undump_fits(r, "a stream node", s->record->length - s->before_node,
-                       ELEMENT_MAX, ERROR_STRING_LONG);
+           undump_fits(r, "a stream node", s->record->length - s->before_node, ELEMENT_MAX,
+                       ERROR_STRING_LONG);
 }
 
 static bool scan_node(struct reading *r, struct bytes node)
@@ -154,14 +150,12 @@ static bool scan_value(struct reading *r, struct rdb_file *f, struct rdb_record 
     if (key->type == ITEM_STRING) {
         if (!undump_locate(r, &text)) return false;
         key->length = text.len;
-        return f->validated ||
-               undump_pieces(r, &text, RDB_PART_BYTES, &f->text, scan_piece, f);
+        return f->validated || undump_pieces(r, &text, RDB_PART_BYTES, &f->text, scan_piece, f);
     }
     f->names.len = 0;
     if (!undump_collection(r, key->encoding)) return false;
     r->item = start;
-    return names_are_distinct(f) ||
-           undump_corrupt(r, "a collection contains the same name twice");
+    return names_are_distinct(f) || undump_corrupt(r, "a collection contains the same name twice");
 }
 
 /* ---- Records ---- */
@@ -172,8 +166,7 @@ static bool get_text(struct reading *r, const char *what, uint64_t most, struct 
 {
     struct undump_text text;
 
-    return undump_locate(r, &text) &&
-           undump_fits(r, what, text.len, most, ERROR_DUMP_DATA) &&
+    return undump_locate(r, &text) && undump_fits(r, what, text.len, most, ERROR_DUMP_DATA) &&
            undump_decode(r, &text, room, out);
 }
 
@@ -209,8 +202,7 @@ static bool read_key(struct reading *r, struct rdb_file *f, struct rdb_record *k
     return true;
 }
 
-static bool read_function(struct reading *r, struct rdb_file *f,
-                          struct rdb_record *record)
+static bool read_function(struct reading *r, struct rdb_file *f, struct rdb_record *record)
 {
     if (!get_text(r, "a function library", LIBRARY_BYTES_MAX, &f->text, &record->value))
         return false;
@@ -338,19 +330,18 @@ static bool read_header(struct reading *r, struct rdb_file *f)
     if (f->version > 0 && undump_knows_version(f->version) &&
         is_valkey == (f->version >= DUMP_VERSION_VALKEY))
         return true;
-    return undump_unsupported(
-        r,
-        "unknown RDB version %" PRIu32 " of %s: sennit knows the "
-        "versions up to %d of Redis and %d of Valkey; upgrade sennit",
-        f->version, is_valkey ? "Valkey" : "Redis", DUMP_VERSION_REDIS,
-        DUMP_VERSION_VALKEY);
+    return undump_unsupported(r,
+                              "unknown RDB version %" PRIu32 " of %s: sennit knows the "
+                              "versions up to %d of Redis and %d of Valkey; upgrade sennit",
+                              f->version, is_valkey ? "Valkey" : "Redis", DUMP_VERSION_REDIS,
+                              DUMP_VERSION_VALKEY);
 }
 
 /* Old releases of Redis could save an empty collection, and Redis skips one on load. */
 static bool is_empty_collection(const struct rdb_record *record)
 {
-    return record->kind == RDB_KEY && record->elements == 0 &&
-           record->type != ITEM_STRING && record->type != ITEM_STREAM;
+    return record->kind == RDB_KEY && record->elements == 0 && record->type != ITEM_STRING &&
+           record->type != ITEM_STREAM;
 }
 
 void rdb_file_open(struct rdb_file *f, struct bytes all, struct mem *mem)

@@ -23,8 +23,8 @@ static bool pass_piece(void *ctx, struct bytes piece, const uint8_t *read)
     return true;
 }
 
-bool rdb_key_string(struct rdb_file *f, const struct rdb_record *key,
-                    rdb_take_piece *take, void *ctx)
+bool rdb_key_string(struct rdb_file *f, const struct rdb_record *key, rdb_take_piece *take,
+                    void *ctx)
 {
     struct reading r = {.in = cursor_of(key->value), .mem = f->mem};
     struct pieces p = {f, take, ctx};
@@ -47,8 +47,7 @@ void rdb_key_payload(const struct rdb_record *key, struct buf *out)
 
     buf_put_u8(out, (uint8_t)key->encoding);
     buf_put(out, key->value.at, key->value.len);
-    dump_put_tail(out, key->encoding,
-                  crc64(0, (struct bytes){out->at + start, out->len - start}));
+    dump_put_tail(out, key->encoding, crc64(0, (struct bytes){out->at + start, out->len - start}));
 }
 
 /* ---- Parts ---- */
@@ -181,8 +180,7 @@ static void begin_group(struct splitter *s, struct bytes name, struct stream_gro
     dump_put_length(&s->group, (uint64_t)g.read);
 }
 
-static void begin_consumer(struct splitter *s, struct bytes name,
-                           struct stream_consumer c)
+static void begin_consumer(struct splitter *s, struct bytes name, struct stream_consumer c)
 {
     dump_put_string(&s->consumer, name);
     buf_put_u64(&s->consumer, (uint64_t)c.seen_ms);
@@ -199,8 +197,7 @@ static void add_pending(struct splitter *s, struct stream_id id, struct stream_p
     s->owned.n++;
 }
 
-static bool add_stream(struct reading *r, const struct stream_key *key,
-                       struct bytes value)
+static bool add_stream(struct reading *r, const struct stream_key *key, struct bytes value)
 {
     struct splitter *s = r->ctx;
 
@@ -228,18 +225,15 @@ static bool add_stream(struct reading *r, const struct stream_key *key,
     return true;
 }
 
-bool rdb_key_parts(struct rdb_file *f, const struct rdb_record *key, rdb_take_part *take,
-                   void *ctx)
+bool rdb_key_parts(struct rdb_file *f, const struct rdb_record *key, rdb_take_part *take, void *ctx)
 {
     static const struct undump_sink sink = {
         .element = add_element, .stream = add_stream, .node = add_node};
     struct splitter s = {.f = f, .key = key, .take = take, .ctx = ctx};
-    struct buf *const buffers[] = {&s.items.all,  &s.group,       &s.consumer,
-                                   &s.groups.all, &s.pending.all, &s.consumers.all,
-                                   &s.owned.all,  &s.payload};
+    struct buf *const buffers[] = {&s.items.all,   &s.group,         &s.consumer,  &s.groups.all,
+                                   &s.pending.all, &s.consumers.all, &s.owned.all, &s.payload};
     const size_t n_buffers = sizeof buffers / sizeof buffers[0];
-    struct reading r = {
-        .in = cursor_of(key->value), .mem = f->mem, .sink = &sink, .ctx = &s};
+    struct reading r = {.in = cursor_of(key->value), .mem = f->mem, .sink = &sink, .ctx = &s};
 
     for (size_t i = 0; i < n_buffers; i++)
         *buffers[i] = buf_new(f->mem);

@@ -15,8 +15,8 @@
 typedef bool rdb_take_piece(void *ctx, struct bytes piece);
 /* Passes the key->length bytes of a string to `take`, in pieces of at most about
  * RDB_PART_BYTES. May be called again for the same key. Returns false if `take` did. */
-bool rdb_key_string(struct rdb_file *f, const struct rdb_record *key,
-                    rdb_take_piece *take, void *ctx);
+bool rdb_key_string(struct rdb_file *f, const struct rdb_record *key, rdb_take_piece *take,
+                    void *ctx);
 
 /* Returns whether a value is small enough for rdb_key_payload(). */
 bool rdb_key_is_small(const struct rdb_record *key);

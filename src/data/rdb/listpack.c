@@ -110,8 +110,7 @@ bool listpack_open(struct listpack_reader *r, struct bytes pack)
     if (pack.len <= LISTPACK_HEAD || load_u32le(pack.at) != pack.len ||
         pack.at[pack.len - 1] != END)
         return false;
-    r->in = cursor_of(
-        (struct bytes){pack.at + LISTPACK_HEAD, pack.len - LISTPACK_HEAD - 1});
+    r->in = cursor_of((struct bytes){pack.at + LISTPACK_HEAD, pack.len - LISTPACK_HEAD - 1});
     return true;
 }
 
@@ -133,13 +132,11 @@ static bool get_item(struct listpack_reader *r, struct bytes *out)
     if (first < STRING_6) return give_number(r, first, out);
     if (first < NUMBER_13) return get_bytes(in, first & 0x3F, out);
     if (first < STRING_12)
-        return get_u8(in, &low) &&
-               give_number(r, sign_of((uint64_t)first << 8 | low, 13), out);
+        return get_u8(in, &low) && give_number(r, sign_of((uint64_t)first << 8 | low, 13), out);
     if (first < STRING_32)
         return get_u8(in, &low) && get_bytes(in, (size_t)(first & 0x0F) << 8 | low, out);
     if (first == STRING_32) return get_u32(in, &len) && get_bytes(in, len, out);
-    return listpack_get_signed(in, sizes[first - NUMBER_16], &v) &&
-           give_number(r, v, out);
+    return listpack_get_signed(in, sizes[first - NUMBER_16], &v) && give_number(r, v, out);
 }
 
 /* Reads and checks the back-length of an item of `len` bytes. */

@@ -28,8 +28,7 @@ static bool may_grow(struct reading *r, uint64_t so_far, uint64_t more)
      * stored therefore fails here, long before memory is full. */
     const uint64_t need = so_far > SMALL_BYTES ? so_far + more : more;
 
-    return undump_fits(r, "the value", so_far + more, BULK_ENTRY_MAX,
-                       ERROR_WRITE_LARGE) &&
+    return undump_fits(r, "the value", so_far + more, BULK_ENTRY_MAX, ERROR_WRITE_LARGE) &&
            has_memory(r, need);
 }
 
@@ -61,8 +60,7 @@ static bool are_distinct(struct reading *r)
     if (b->n_unordered < 2) return true;
     if (!has_memory(r, b->n_unordered * SORT_ITEM_BYTES)) return false;
     struct sort_item *items = mem_alloc(r->mem, b->n_unordered * sizeof *items);
-    for (const uint8_t *at = in.at; get_blob(&in, &key) && get_blob(&in, &value);
-         at = in.at)
+    for (const uint8_t *at = in.at; get_blob(&in, &key) && get_blob(&in, &value); at = in.at)
         if (may_repeat(key)) items[n++] = (struct sort_item){hash64(key) >> 32, at};
     sort_items(items, n, gathered_compare, r->mem);
     for (size_t i = 1; i < n && distinct; i++)
@@ -112,8 +110,7 @@ static bool put_element(struct reading *r, const struct undump_element *e)
     return put(r, (struct bytes){number, sizeof number});
 }
 
-static bool put_stream(struct reading *r, const struct stream_key *key,
-                       struct bytes value)
+static bool put_stream(struct reading *r, const struct stream_key *key, struct bytes value)
 {
     struct building *b = r->ctx;
 

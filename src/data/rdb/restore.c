@@ -17,8 +17,7 @@ static void read_large(void *ctx, const struct element *element, struct buf *out
 
 /* put_stream() and put_elements() append a collection's DUMP payload to `out`. They
  * return false if they stopped early because the payload exceeded `most` bytes. */
-static bool put_stream(struct elements *e, uint64_t most, struct buf *out,
-                       enum dump_kind *tail)
+static bool put_stream(struct elements *e, uint64_t most, struct buf *out, enum dump_kind *tail)
 {
     struct stream_dump d;
 
@@ -49,8 +48,8 @@ static bool put_elements(struct elements *e, uint64_t most, struct buf *out)
 
 /* Appends the payload of the collection in args[1]. Sets *tail to the argument for
  * dump_put_tail(). Returns false after replying with an error. */
-static bool put_collection(const struct command_call *call, enum item_type type,
-                           struct buf *out, enum dump_kind *tail)
+static bool put_collection(const struct command_call *call, enum item_type type, struct buf *out,
+                           enum dump_kind *tail)
 {
     /* Use only half of the free memory, because the payload is copied into the reply. */
     const uint64_t room = mem_left(out->mem) / 2 + REPLY_BYTES_FREE;
@@ -74,8 +73,8 @@ static bool reply_has_room(const struct command_call *call, uint64_t bytes)
     return o == ERROR_NONE;
 }
 
-static bool put_value(const struct command_call *call, const struct item *item,
-                      struct buf *out, enum dump_kind *tail)
+static bool put_value(const struct command_call *call, const struct item *item, struct buf *out,
+                      enum dump_kind *tail)
 {
     if (!item_is_string(item->type)) return put_collection(call, item->type, out, tail);
     const uint64_t len = eval_value_len(call, item);
@@ -94,8 +93,7 @@ void eval_dump(const struct command_call *call)
 
     if (!eval_key_find(call, call->args[1], &item)) {
         reply_null(call->reply);
-    } else if (put_value(call, &item, &out, &tail) &&
-               reply_has_room(call, out.len + DUMP_TAIL)) {
+    } else if (put_value(call, &item, &out, &tail) && reply_has_room(call, out.len + DUMP_TAIL)) {
         dump_put_tail(&out, tail, crc64(0, buf_bytes(&out)));
         reply_bulk(call->reply, buf_bytes(&out));
     }
@@ -173,13 +171,11 @@ static enum error_code put(const struct command_call *call, const struct undumpe
     }
     if (!past) g = (struct gathered){.call = call, .all = u->value, .n = u->elements};
     const enum error_code o = bulk_store(&g, key, u->type);
-    if (o == ERROR_NONE && g.n > 0 && deadline_ms != 0)
-        eval_key_deadline(call, key, deadline_ms);
+    if (o == ERROR_NONE && g.n > 0 && deadline_ms != 0) eval_key_deadline(call, key, deadline_ms);
     return o;
 }
 
-static bool has_element(struct elements *e, uint64_t rank, struct bytes field,
-                        struct bytes value)
+static bool has_element(struct elements *e, uint64_t rank, struct bytes field, struct bytes value)
 {
     struct element element;
     struct tree_walk w;
@@ -223,8 +219,7 @@ static bool follows(const struct elements *e, const struct undumped *part, uint6
  * calls, and replies OK. A part may be sent twice. If the collection already has the
  * part's elements, nothing changes, and the reply is the collection's number of
  * elements. */
-static void put_part(const struct command_call *call, const struct undumped *part,
-                     uint64_t at)
+static void put_part(const struct command_call *call, const struct undumped *part, uint64_t at)
 {
     struct cursor in = cursor_of(buf_bytes(&part->value));
     struct bytes field, value;
@@ -302,8 +297,7 @@ static enum error_code restore(const struct command_call *call, struct undumped 
     if (options.is_part && u->type == ITEM_STRING) return ERROR_DUMP_DATA;
     if (options.is_part && (found || (options.at > 0 && !u->timed))) {
         if (old.type != u->type || old.deadline_ms != deadline_ms) return ERROR_BUSYKEY;
-        o = bulk_refusal(call, call->args[1],
-                         (struct bulk_size){u->elements, u->value.len, false});
+        o = bulk_refusal(call, call->args[1], (struct bulk_size){u->elements, u->value.len, false});
         if (o == ERROR_NONE) put_part(call, u, (uint64_t)options.at);
     } else {
         o = put(call, u, deadline_ms);

@@ -103,8 +103,7 @@ static void spell_count(struct node *n)
     struct listpack pack = listpack_new(n->pack.bytes.mem);
     char text[I64_TEXT_MAX];
 
-    listpack_put(&pack,
-                 (struct bytes){(const uint8_t *)text, format_i64(text, n->entries)});
+    listpack_put(&pack, (struct bytes){(const uint8_t *)text, format_i64(text, n->entries)});
     buf_put(&pack.bytes, n->pack.bytes.at + OLD_END, n->pack.bytes.len - OLD_END);
     buf_free(&n->pack.bytes);
     n->pack.bytes = pack.bytes;
@@ -147,8 +146,7 @@ static void put_entries(struct stream_dump *d, struct buf *out)
     dump_put_counted(out, &nodes);
     dump_put_length(out, d->done - before);
     stream_dump_id(out, head.last);
-    stream_dump_id(out,
-                   stream_first(&d->c->tree, (struct stream_key){.part = PART_ENTRIES}));
+    stream_dump_id(out, stream_first(&d->c->tree, (struct stream_key){.part = PART_ENTRIES}));
     stream_dump_id(out, head.deleted);
     dump_put_length(out, head.added);
 }
@@ -159,8 +157,8 @@ static void put_entries(struct stream_dump *d, struct buf *out)
  * over that group's consumers or that consumer's pending entries. Does nothing if *inside
  * is set, which means that `inner` is still open from the previous part of the dump.
  * Returns false when `outer` is at its end. */
-static bool enter(struct stream_dump *d, struct stream_walk *outer,
-                  struct stream_walk *inner, bool *inside)
+static bool enter(struct stream_dump *d, struct stream_walk *outer, struct stream_walk *inner,
+                  bool *inside)
 {
     if (*inside) return true;
     if (!stream_next(outer)) return false;
@@ -190,8 +188,7 @@ static void put_pending(struct stream_dump *d, struct stream_key key, struct buf
     dump_put_length(out, p.deliveries);
 }
 
-static void put_consumer(struct stream_dump *d, struct dump_counted *pending,
-                         struct buf *out)
+static void put_consumer(struct stream_dump *d, struct dump_counted *pending, struct buf *out)
 {
     const struct stream_consumer c = stream_consumer_decode(d->consumers.element.value);
     struct dump_counted ids = counted_new(d);
@@ -219,8 +216,7 @@ static void put_group(struct stream_dump *d, struct buf *out)
     put_string(d, out, d->groups.at.group);
     stream_dump_id(out, g.last);
     dump_put_length(out, (uint64_t)g.read);
-    for (; has_room(d) && enter(d, &d->consumers, &d->owned, &d->in_consumer);
-         consumers.n++)
+    for (; has_room(d) && enter(d, &d->consumers, &d->owned, &d->in_consumer); consumers.n++)
         put_consumer(d, &pending, &consumers.all);
     if (has_room(d)) leave(&d->consumers, &d->in_group);
     dump_put_counted(out, &pending);
@@ -237,18 +233,16 @@ static enum dump_kind oldest_kind(const struct tree *t)
     struct tree_walk w;
 
     tree_seek(&w, t, (struct bytes){&part, 1});
-    while (c.active_ms == c.seen_ms && tree_next(&w, &element) &&
-           element.key.at[0] == part)
+    while (c.active_ms == c.seen_ms && tree_next(&w, &element) && element.key.at[0] == part)
         c = stream_consumer_decode(element.value);
     tree_walk_end(&w);
     return c.active_ms == c.seen_ms ? KIND_STREAM_COUNTED : KIND_STREAM_ACTIVE;
 }
 
-void stream_dump_open(struct stream_dump *d, const struct collection *c,
-                      stream_dump_read *read, void *ctx)
+void stream_dump_open(struct stream_dump *d, const struct collection *c, stream_dump_read *read,
+                      void *ctx)
 {
-    *d = (struct stream_dump){
-        .c = c, .read = read, .ctx = ctx, .kind = oldest_kind(&c->tree)};
+    *d = (struct stream_dump){.c = c, .read = read, .ctx = ctx, .kind = oldest_kind(&c->tree)};
     stream_seek(&d->entries, &c->tree, &(struct stream_key){.part = PART_ENTRIES});
     stream_seek(&d->groups, &c->tree, &(struct stream_key){.part = PART_GROUPS});
 }

@@ -61,8 +61,8 @@ void stream_dump_id(struct buf *out, struct stream_id id);
 void stream_dump_raw_id(struct buf *out, struct stream_id id);
 
 /* Starts dumping the stream `c`. */
-void stream_dump_open(struct stream_dump *d, const struct collection *c,
-                      stream_dump_read *read, void *ctx);
+void stream_dump_open(struct stream_dump *d, const struct collection *c, stream_dump_read *read,
+                      void *ctx);
 /* Frees the memory of a dump. */
 void stream_dump_close(struct stream_dump *d);
 /* Appends a DUMP payload with the next part of the stream, without the trailing RDB

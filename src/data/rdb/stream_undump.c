@@ -23,8 +23,7 @@ struct reader {
 
 static bool put(struct reader *s, const struct stream_key *key, struct bytes value)
 {
-    return undump_fits(s->r, "a stream entry", value.len, ELEMENT_MAX,
-                       ERROR_STRING_LONG) &&
+    return undump_fits(s->r, "a stream entry", value.len, ELEMENT_MAX, ERROR_STRING_LONG) &&
            s->r->sink->stream(s->r, key, value);
 }
 
@@ -82,16 +81,14 @@ static bool get_fields(struct reader *s, struct node *node, bool same_names, boo
         if (!listpack_get(&node->items, &item)) return false;
         stream_fields_put(&s->value, item, i == n);
     }
-    return listpack_get_number(&node->items, &items) &&
-           items == 3 + (same_names ? n : 1 + 2 * n);
+    return listpack_get_number(&node->items, &items) && items == 3 + (same_names ? n : 1 + 2 * n);
 }
 
 static bool take_entry(struct reader *s, struct node *node)
 {
     int64_t flags, ms, seq;
 
-    if (!listpack_get_number(&node->items, &flags) ||
-        !listpack_get_number(&node->items, &ms) ||
+    if (!listpack_get_number(&node->items, &flags) || !listpack_get_number(&node->items, &ms) ||
         !listpack_get_number(&node->items, &seq))
         return false;
     const bool lives = (flags & STREAM_ENTRY_DELETED) == 0;
@@ -101,14 +98,12 @@ static bool take_entry(struct reader *s, struct node *node)
     --*left;
     if (!lives) return true;
 
-    const struct stream_id id = {node->id.ms + (uint64_t)ms,
-                                 node->id.seq + (uint64_t)seq};
+    const struct stream_id id = {node->id.ms + (uint64_t)ms, node->id.seq + (uint64_t)seq};
     if (!stream_id_less(s->head.last, id))
         return undump_corrupt(s->r, "the IDs of a stream do not ascend");
     if (s->head.length++ == 0) s->first = id;
     s->head.last = id;
-    return put(s, &(struct stream_key){.part = PART_ENTRIES, .id = id},
-               buf_bytes(&s->value));
+    return put(s, &(struct stream_key){.part = PART_ENTRIES, .id = id}, buf_bytes(&s->value));
 }
 
 static bool take_entries(struct reader *s, struct stream_id id, struct bytes pack)
@@ -116,8 +111,7 @@ static bool take_entries(struct reader *s, struct stream_id id, struct bytes pac
     struct node node = {.id = id};
     int64_t zero;
 
-    if (!listpack_open(&node.items, pack) ||
-        !listpack_get_number(&node.items, &node.live) ||
+    if (!listpack_open(&node.items, pack) || !listpack_get_number(&node.items, &node.live) ||
         !listpack_get_number(&node.items, &node.deleted) ||
         !listpack_get_number(&node.items, &node.names) ||
         !get_shape(&node.items, node.names, false, &s->node_shape) ||
@@ -155,11 +149,10 @@ static bool take_head(struct reader *s)
     if (!undump_length(r, &head->added) || !get_id(r, &head->last)) return false;
     if (head->added != head->length || stream_id_less(head->last, top))
         return undump_corrupt(r, "a stream's length or last ID contradicts its entries");
-    if (s->kind != KIND_STREAM && (!get_id(r, &first) || !get_id(r, &head->deleted) ||
-                                   !undump_length(r, &head->added)))
+    if (s->kind != KIND_STREAM &&
+        (!get_id(r, &first) || !get_id(r, &head->deleted) || !undump_length(r, &head->added)))
         return false;
-    return put(s, &(struct stream_key){.part = PART_HEAD},
-               stream_head_encode(&s->value, head));
+    return put(s, &(struct stream_key){.part = PART_HEAD}, stream_head_encode(&s->value, head));
 }
 
 /* ---- Consumer groups ---- */
@@ -167,8 +160,8 @@ static bool take_head(struct reader *s)
 static bool get_name(struct reader *s, struct buf *room, struct bytes *name)
 {
     return undump_next(s->r, room, name) &&
-           undump_fits(s->r, "the name of a consumer or group", name->len,
-                       STREAM_NAME_MAX, ERROR_X_NAME_LONG);
+           undump_fits(s->r, "the name of a consumer or group", name->len, STREAM_NAME_MAX,
+                       ERROR_X_NAME_LONG);
 }
 
 static bool get_pending(struct reading *r, struct bytes *raw, struct stream_pending *p)
@@ -191,8 +184,8 @@ static bool note_pending(struct reader *s)
     void **slot = omap_slot(s->unowned, hash64(raw));
     if (*slot != NULL) return mismatch(s);
     *slot = (void *)(uintptr_t)raw.at;
-    return undump_fits(s->r, "the index of pending entries", sizeof *slot,
-                       mem_left(s->r->mem), ERROR_WRITE_MEMORY);
+    return undump_fits(s->r, "the index of pending entries", sizeof *slot, mem_left(s->r->mem),
+                       ERROR_WRITE_MEMORY);
 }
 
 static bool take_owned(struct reader *s, struct stream_key key)
@@ -216,8 +209,7 @@ static bool take_consumer(struct reader *s, struct bytes group)
     struct stream_consumer c;
     uint64_t n;
 
-    if (!get_name(s, &s->room, &key.consumer) || !undump_time(s->r, &c.seen_ms))
-        return false;
+    if (!get_name(s, &s->room, &key.consumer) || !undump_time(s->r, &c.seen_ms)) return false;
     c.active_ms = c.seen_ms;
     if (s->kind >= KIND_STREAM_ACTIVE && !undump_time(s->r, &c.active_ms)) return false;
     if (!put(s, &key, stream_consumer_encode(&s->value, &c)) || !undump_items(s->r, &n))
@@ -241,9 +233,8 @@ static bool take_each(struct reader *s, bool (*take)(struct reader *s))
 /* XNACK leaves a pending entry without a consumer, which sennit cannot represent. */
 static bool refuse_released(struct reader *s)
 {
-    return undump_unsupported(s->r,
-                              "pending entries that XNACK has released are not "
-                              "supported; claim or acknowledge them, then save again");
+    return undump_unsupported(s->r, "pending entries that XNACK has released are not "
+                                    "supported; claim or acknowledge them, then save again");
 }
 
 static bool take_group(struct reader *s)
@@ -256,8 +247,8 @@ static bool take_group(struct reader *s)
     uint64_t read = (uint64_t)stream_added_upto(&s->head, s->first, g.last);
     if (s->kind != KIND_STREAM && !undump_length(s->r, &read)) return false;
     g.read = (int64_t)read;
-    if (!put(s, &key, stream_group_encode(&s->value, &g)) ||
-        !take_each(s, note_pending) || !undump_items(s->r, &n))
+    if (!put(s, &key, stream_group_encode(&s->value, &g)) || !take_each(s, note_pending) ||
+        !undump_items(s->r, &n))
         return false;
     for (; n > 0; n--)
         if (!take_consumer(s, key.group)) return false;
@@ -272,8 +263,7 @@ static bool take_idempotence(struct reading *r)
     enum { DEFAULT_SECONDS = 100, DEFAULT_SIZE = 100 };
     uint64_t seconds, size, producers, added, duplicates;
 
-    if (!undump_length(r, &seconds) || !undump_length(r, &size) ||
-        !undump_items(r, &producers))
+    if (!undump_length(r, &seconds) || !undump_length(r, &size) || !undump_items(r, &producers))
         return false;
     if (producers > 0)
         return undump_unsupported(r, "the message IDs that XADD IDMP tracks are not "
@@ -293,8 +283,7 @@ bool undump_stream(struct reading *r, enum dump_kind kind)
     struct reader s = {.r = r, .kind = kind, .unowned = omap_new(r->mem)};
 
     s.room = s.group_room = s.node_shape = s.shape = s.value = buf_new(r->mem);
-    const bool good = take_each(&s, take_node) && take_head(&s) &&
-                      take_each(&s, take_group) &&
+    const bool good = take_each(&s, take_node) && take_head(&s) && take_each(&s, take_group) &&
                       (kind < KIND_STREAM_IDMP || take_idempotence(r));
     buf_free(&s.room);
     buf_free(&s.group_room);

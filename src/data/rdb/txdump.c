@@ -33,8 +33,7 @@ void eval_txdump(const struct command_call *call)
     struct item item;
     bool fits = true;
 
-    if (!eval_arg_i64(call, 2, &bytes_max) || !eval_arg_i64(call, 3, &elements_max))
-        return;
+    if (!eval_arg_i64(call, 2, &bytes_max) || !eval_arg_i64(call, 3, &elements_max)) return;
     if (bytes_max < 0 || elements_max < 0) {
         eval_refuse(call, ERROR_NOT_POSITIVE);
         return;
@@ -52,8 +51,7 @@ void eval_txdump(const struct command_call *call)
         eval_dump(call);
     else
         /* A server of feature level 3 recognizes only ERROR_TXN_LARGE. */
-        eval_refuse(call,
-                    bytes_max == TXDUMP_LEVEL_3_BYTES ? ERROR_TXN_LARGE : ERROR_TXN_SIZE);
+        eval_refuse(call, bytes_max == TXDUMP_LEVEL_3_BYTES ? ERROR_TXN_LARGE : ERROR_TXN_SIZE);
 }
 
 /* ---- TXSIZE and TXFILTER ---- */
@@ -100,10 +98,8 @@ static void keep_member(struct elements *e, struct bytes member, struct buf *all
     double score;
 
     if (member.len > NAME_MAX) return;
-    if (e->type == ITEM_SET && elements_find(e, member, &element))
-        buf_put_blob(all, member);
-    if (e->type == ITEM_ZSET && elements_score(e, member, &score))
-        zset_gather(all, member, score);
+    if (e->type == ITEM_SET && elements_find(e, member, &element)) buf_put_blob(all, member);
+    if (e->type == ITEM_ZSET && elements_score(e, member, &score)) zset_gather(all, member, score);
 }
 
 /* Calls keep_member() for each member in the payload of a set or sorted set. A payload of
@@ -167,12 +163,10 @@ void eval_txfilter(const struct command_call *call)
 static bool next_element(struct cursor *in, enum item_type type, struct bytes *element,
                          struct bytes *score)
 {
-    return get_blob(in, element) &&
-           get_bytes(in, type == ITEM_ZSET ? sizeof(double) : 0, score);
+    return get_blob(in, element) && get_bytes(in, type == ITEM_ZSET ? sizeof(double) : 0, score);
 }
 
-void txresult_reply(const struct command_call *call, enum item_type type,
-                    struct bytes all)
+void txresult_reply(const struct command_call *call, enum item_type type, struct bytes all)
 {
     struct buf payload = scratch_new(call);
     struct bytes element, score;
@@ -212,8 +206,7 @@ bool txresult_runs(const struct command *c)
     return false;
 }
 
-uint32_t txresult_destination(const struct command *c, const struct bytes *args,
-                              uint32_t n_args)
+uint32_t txresult_destination(const struct command *c, const struct bytes *args, uint32_t n_args)
 {
     const uint32_t first = command_next_key(c, 0, args, n_args);
 
@@ -222,8 +215,7 @@ uint32_t txresult_destination(const struct command *c, const struct bytes *args,
 
 /* Returns whether the command has a destination, and its other keys are the `n` keys in
  * `keys`. Only those keys were used to choose the shard and to check key locks. */
-static bool reads_only(const struct command_call *call, const struct bytes *keys,
-                       uint32_t n)
+static bool reads_only(const struct command_call *call, const struct bytes *keys, uint32_t n)
 {
     const struct command *c = call->command;
     const uint32_t to = txresult_destination(c, call->args, call->n_args);
@@ -253,8 +245,7 @@ void eval_txresult(const struct command_call *call)
     if (!eval_numkeys(call, 1, &n)) return;
     inner.args += 2 + n;
     inner.n_args -= 2 + n;
-    inner.command = inner.n_args > 0 ? command_find(inner.args, inner.n_args, &container)
-                                     : NULL;
+    inner.command = inner.n_args > 0 ? command_find(inner.args, inner.n_args, &container) : NULL;
     inner.view = &view;
     inner.dumps_result = true;
     view.touch = refuse_key;

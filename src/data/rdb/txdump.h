@@ -26,10 +26,8 @@ bool txresult_runs(const struct command *c);
 /* Returns the argument index of the key to which a command such as SINTERSTORE writes, or
  * 0 if there is none. That is the first key, or the second key if the first is only read,
  * as in SORT. */
-uint32_t txresult_destination(const struct command *c, const struct bytes *args,
-                              uint32_t n_args);
+uint32_t txresult_destination(const struct command *c, const struct bytes *args, uint32_t n_args);
 /* Replies with a payload of a list, set or sorted set, or with null if `all` is empty.
  * `all` holds each element as a length-prefixed string. In a sorted set, the score
  * follows each member as a double. */
-void txresult_reply(const struct command_call *call, enum item_type type,
-                    struct bytes all);
+void txresult_reply(const struct command_call *call, enum item_type type, struct bytes all);

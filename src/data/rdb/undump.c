@@ -24,10 +24,8 @@ struct walk {
 static bool put(struct walk *w, const struct undump_element *e)
 {
     w->named = false;
-    return undump_fits(w->r, "a field name or member", e->name.len, NAME_MAX,
-                       ERROR_NAME_LONG) &&
-           undump_fits(w->r, "an element", e->value.len, ELEMENT_MAX,
-                       ERROR_STRING_LONG) &&
+    return undump_fits(w->r, "a field name or member", e->name.len, NAME_MAX, ERROR_NAME_LONG) &&
+           undump_fits(w->r, "an element", e->value.len, ELEMENT_MAX, ERROR_STRING_LONG) &&
            w->r->sink->element(w->r, e);
 }
 
@@ -55,9 +53,8 @@ static bool invalid_expiry(struct walk *w)
 static bool put_field(struct walk *w, struct bytes value, uint64_t ms)
 {
     if (ms > FIELD_TTL_MS_MAX) return invalid_expiry(w);
-    return put(w, &(struct undump_element){.name = buf_bytes(&w->name),
-                                           .value = value,
-                                           .expiry_ms = (int64_t)ms});
+    return put(w, &(struct undump_element){
+                      .name = buf_bytes(&w->name), .value = value, .expiry_ms = (int64_t)ms});
 }
 
 /* Processes the next string of a collection: a list element, a set member, a name, or the
@@ -112,14 +109,12 @@ static bool take_timed_pack(struct walk *w, struct bytes pack)
 
     if (!listpack_open(&items, pack)) return false;
     while (cursor_left(&items.in) > 0) {
-        if (!listpack_get(&items, &s) || !take(w, s) || !listpack_get(&items, &s))
-            return false;
+        if (!listpack_get(&items, &s) || !take(w, s) || !listpack_get(&items, &s)) return false;
         /* Read the expiry time through a copy of the listpack reader. If the field's
          * value `s` is an integer, `s` points into a buffer inside `items`, which the
          * next read from `items` would overwrite. */
         struct listpack_reader next = items;
-        if (!listpack_get_number(&next, &ms) || !put_field(w, s, (uint64_t)ms))
-            return false;
+        if (!listpack_get_number(&next, &ms) || !put_field(w, s, (uint64_t)ms)) return false;
         items = next;
     }
     return true;
@@ -193,13 +188,11 @@ static bool take_compact(struct walk *w, enum dump_kind kind)
 
     if (!undump_next(w->r, &w->room, &s)) return false;
     switch ((int)kind) {
-    case KIND_SET_INTS:
-        return take_ints(w, s) || undump_corrupt(w->r, "an intset is invalid");
+    case KIND_SET_INTS: return take_ints(w, s) || undump_corrupt(w->r, "an intset is invalid");
     case KIND_ZSET_ZIP:
     case KIND_LIST_ZIP:
     case KIND_LIST_ZIPS:
-    case KIND_HASH_ZIP:
-        return take_zip(w, s) || undump_corrupt(w->r, "a ziplist is invalid");
+    case KIND_HASH_ZIP: return take_zip(w, s) || undump_corrupt(w->r, "a ziplist is invalid");
     default:
         return (dump_has_field_ttls(kind) ? take_timed_pack(w, s) : take_pack(w, s)) ||
                undump_corrupt(w->r, "a listpack is invalid");
@@ -247,8 +240,7 @@ static bool take_redis_field(struct walk *w, uint64_t first_ms)
     uint64_t stored, ms = 0;
 
     if (!undump_length(w->r, &stored)) return false;
-    if (stored > 0 && __builtin_add_overflow(first_ms, stored - 1, &ms))
-        return invalid_expiry(w);
+    if (stored > 0 && __builtin_add_overflow(first_ms, stored - 1, &ms)) return invalid_expiry(w);
     return take_next(w) && undump_next(w->r, &w->room, &value) && put_field(w, value, ms);
 }
 
@@ -301,8 +293,8 @@ static bool take_item(struct walk *w, enum dump_kind kind, uint64_t first_ms)
 static bool is_compact(enum dump_kind kind)
 {
     return (kind >= KIND_LIST_ZIP && kind <= KIND_HASH_ZIP) || kind == KIND_HASH_PACK ||
-           kind == KIND_ZSET_PACK || kind == KIND_SET_PACK ||
-           kind == KIND_HASH_TIMED_PACK || kind == KIND_HASH_TIMED_PACK_EARLY;
+           kind == KIND_ZSET_PACK || kind == KIND_SET_PACK || kind == KIND_HASH_TIMED_PACK ||
+           kind == KIND_HASH_TIMED_PACK_EARLY;
 }
 
 static bool take_all(struct walk *w, enum dump_kind kind)
@@ -310,8 +302,7 @@ static bool take_all(struct walk *w, enum dump_kind kind)
     int64_t first_ms = 0;
     uint64_t n;
 
-    if ((kind == KIND_HASH_TIMED || kind == KIND_HASH_TIMED_PACK) &&
-        !undump_time(w->r, &first_ms))
+    if ((kind == KIND_HASH_TIMED || kind == KIND_HASH_TIMED_PACK) && !undump_time(w->r, &first_ms))
         return false;
     if (is_compact(kind)) return take_compact(w, kind);
     if (!undump_items(w->r, &n)) return false;

@@ -59,9 +59,8 @@ bool undump_unsupported(struct reading *r, const char *format, ...) PRINTF_LIKE(
 bool undump_too_long(struct reading *r, const char *what, uint64_t size, uint64_t most,
                      enum error_code refusal);
 /* Returns whether `size` is at most `most`. Otherwise calls undump_too_long(). */
-static inline MUST_USE bool undump_fits(struct reading *r, const char *what,
-                                        uint64_t size, uint64_t most,
-                                        enum error_code refusal)
+static inline MUST_USE bool undump_fits(struct reading *r, const char *what, uint64_t size,
+                                        uint64_t most, enum error_code refusal)
 {
     return size <= most || undump_too_long(r, what, size, most, refusal);
 }
@@ -89,12 +88,11 @@ struct undump_text {
 /* Reads the next string without decompressing it. */
 MUST_USE bool undump_locate(struct reading *r, struct undump_text *out);
 /* Works like lzf_expand(), and records a failure. */
-MUST_USE bool undump_expand(struct reading *r, struct lzf *z, size_t step,
-                            struct buf *out);
+MUST_USE bool undump_expand(struct reading *r, struct lzf *z, size_t step, struct buf *out);
 /* Sets *out to the contents of `text`. A compressed or integer-encoded string is decoded
  * into `room`. */
-MUST_USE bool undump_decode(struct reading *r, const struct undump_text *text,
-                            struct buf *room, struct bytes *out);
+MUST_USE bool undump_decode(struct reading *r, const struct undump_text *text, struct buf *room,
+                            struct bytes *out);
 /* Reads and decodes the next string. */
 MUST_USE bool undump_next(struct reading *r, struct buf *room, struct bytes *out);
 
@@ -103,9 +101,8 @@ MUST_USE bool undump_next(struct reading *r, struct buf *room, struct bytes *out
 typedef bool undump_take_piece(void *ctx, struct bytes piece, const uint8_t *read);
 /* Passes the contents of `text` to `take` in pieces of about `step` bytes. `room` is
  * scratch space. */
-MUST_USE bool undump_pieces(struct reading *r, const struct undump_text *text,
-                            size_t step, struct buf *room, undump_take_piece *take,
-                            void *ctx);
+MUST_USE bool undump_pieces(struct reading *r, const struct undump_text *text, size_t step,
+                            struct buf *room, undump_take_piece *take, void *ctx);
 
 /* ---- Values ---- */
 

@@ -74,9 +74,8 @@ static bool refuse_module(struct reading *r, const char *what, const char *remed
         return undump_corrupt(r, "the ID of a module is invalid");
     for (uint32_t i = 0; i < MODULE_NAME_CHARS; i++)
         name[i] = alphabet[id >> (58 - 6 * i) & 63];
-    return undump_unsupported(
-        r, "%s '%s' is not supported, because sennit has no modules; %s", what, name,
-        remedy);
+    return undump_unsupported(r, "%s '%s' is not supported, because sennit has no modules; %s",
+                              what, name, remedy);
 }
 
 /* Returns the name and remedy for a kind that Redis or Valkey defines, or else NULL. */
@@ -110,9 +109,9 @@ bool undump_refuse_kind(struct reading *r, enum dump_kind kind, uint32_t version
         return refuse_module(r, "the data of the module type",
                              "unload the module, then save again");
     if (known != NULL) return undump_unsupported(r, "%s", known);
-    return undump_unsupported(
-        r, "unknown type %u in RDB version %" PRIu32 " of %s; %s", (unsigned)kind & 255,
-        version, version >= DUMP_VERSION_VALKEY ? "Valkey" : "Redis",
-        version > newest_version(version) ? "upgrade sennit, or " REMEDY
-                                          : "the data is probably corrupt");
+    return undump_unsupported(r, "unknown type %u in RDB version %" PRIu32 " of %s; %s",
+                              (unsigned)kind & 255, version,
+                              version >= DUMP_VERSION_VALKEY ? "Valkey" : "Redis",
+                              version > newest_version(version) ? "upgrade sennit, or " REMEDY
+                                                                : "the data is probably corrupt");
 }

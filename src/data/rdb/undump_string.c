@@ -12,8 +12,8 @@ enum { CODE_LZF = 3 };
 
 /* ---- Failures ---- */
 
-static PRINTF_LIKE(3, 4) bool fail(struct reading *r, enum error_code refusal,
-                                   const char *format, ...)
+static PRINTF_LIKE(3, 4) bool fail(struct reading *r, enum error_code refusal, const char *format,
+                                   ...)
 {
     va_list args;
 
@@ -112,8 +112,7 @@ bool undump_length(struct reading *r, uint64_t *n)
 
 bool undump_items(struct reading *r, uint64_t *n)
 {
-    return undump_length(r, n) &&
-           (*n <= cursor_left(&r->in) || truncated(r, *n, "elements"));
+    return undump_length(r, n) && (*n <= cursor_left(&r->in) || truncated(r, *n, "elements"));
 }
 
 static bool take_bytes(struct reading *r, uint64_t len, struct bytes *out)
@@ -159,10 +158,8 @@ bool undump_locate(struct reading *r, struct undump_text *out)
     out->len = stored;
     out->is_compressed = coded && stored == CODE_LZF;
     if (coded && stored < CODE_LZF) return locate_number(r, 1U << stored, out);
-    if (coded && stored > CODE_LZF)
-        return undump_corrupt(r, "a string has an invalid encoding");
-    if (coded && (!undump_length(r, &stored) || !undump_length(r, &out->len)))
-        return false;
+    if (coded && stored > CODE_LZF) return undump_corrupt(r, "a string has an invalid encoding");
+    if (coded && (!undump_length(r, &stored) || !undump_length(r, &out->len))) return false;
     r->item = start;
     return take_bytes(r, stored, &out->bytes) &&
            undump_fits(r, "a string", out->len, VALUE_MAX, ERROR_DUMP_DATA);
@@ -178,13 +175,11 @@ bool undump_decode(struct reading *r, const struct undump_text *text, struct buf
                    struct bytes *out)
 {
     *out = text->bytes;
-    if (!text->is_compressed && text->bytes.at != (const uint8_t *)text->number)
-        return true;
+    if (!text->is_compressed && text->bytes.at != (const uint8_t *)text->number) return true;
     room->len = 0;
     if (text->is_compressed) {
         struct lzf z = {cursor_of(text->bytes), text->len};
-        if (r->sink->may_expand != NULL && !r->sink->may_expand(r, text->len))
-            return false;
+        if (r->sink->may_expand != NULL && !r->sink->may_expand(r, text->len)) return false;
         if (!undump_expand(r, &z, SIZE_MAX, room)) return false;
     } else {
         buf_put(room, text->bytes.at, text->bytes.len);
@@ -217,8 +212,8 @@ static bool expand_pieces(struct reading *r, const struct undump_text *text, siz
     return true;
 }
 
-bool undump_pieces(struct reading *r, const struct undump_text *text, size_t step,
-                   struct buf *room, undump_take_piece *take, void *ctx)
+bool undump_pieces(struct reading *r, const struct undump_text *text, size_t step, struct buf *room,
+                   undump_take_piece *take, void *ctx)
 {
     if (text->is_compressed) return expand_pieces(r, text, step, room, take, ctx);
     for (size_t done = 0; done < text->len;) {

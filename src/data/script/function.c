@@ -26,8 +26,7 @@ static bool listing_read(const struct command_call *call, struct listing *o)
             o->with_code = true;
         } else if (o->pattern != NULL || !bytes_equal_nocase(arg, "libraryname")) {
             reply_errorf(call->reply, "ERR Unknown argument %.*s",
-                         arg.len < SHOWN_MAX ? (int)arg.len : SHOWN_MAX,
-                         (const char *)arg.at);
+                         arg.len < SHOWN_MAX ? (int)arg.len : SHOWN_MAX, (const char *)arg.at);
             return false;
         } else if (++i == call->n_args) {
             reply_error(call->reply, "ERR library name argument was not given");
@@ -43,8 +42,7 @@ static struct bytes lower_case(struct buf *room, struct bytes text)
 {
     room->len = 0;
     for (size_t i = 0; i < text.len; i++)
-        buf_put_u8(room, text.at[i] >= 'A' && text.at[i] <= 'Z' ? text.at[i] | 0x20
-                                                                : text.at[i]);
+        buf_put_u8(room, text.at[i] >= 'A' && text.at[i] <= 'Z' ? text.at[i] | 0x20 : text.at[i]);
     return buf_bytes(room);
 }
 
@@ -103,8 +101,8 @@ void eval_function_list(const struct command_call *call)
     uint32_t n = 0;
 
     if (!listing_read(call, &o) || !has_room(call)) return;
-    const struct bytes pattern = lower_case(
-        &pattern_room, o.pattern != NULL ? *o.pattern : BYTES_OF("*"));
+    const struct bytes pattern = lower_case(&pattern_room,
+                                            o.pattern != NULL ? *o.pattern : BYTES_OF("*"));
     struct glob glob = glob_open(pattern_room.mem, pattern);
     for (uint32_t i = 0; i < set->n; i++)
         if (glob_test(&glob, lower_case(&name_room, set->libraries[i]->name)))
@@ -169,10 +167,8 @@ static bool refuse(struct buf *why, const char *text)
 bool function_undump(struct scripts *s, struct bytes payload, struct functions *set,
                      struct buf *why)
 {
-    if (payload.len > DUMP_TAIL && !function_room(0, payload.len - DUMP_TAIL, why))
-        return false;
-    if (!is_whole(payload))
-        return refuse(why, "DUMP payload version or checksum are wrong");
+    if (payload.len > DUMP_TAIL && !function_room(0, payload.len - DUMP_TAIL, why)) return false;
+    if (!is_whole(payload)) return refuse(why, "DUMP payload version or checksum are wrong");
 
     struct cursor in = cursor_of((struct bytes){payload.at, payload.len - DUMP_TAIL});
     struct buf room = buf_new(s->mem);

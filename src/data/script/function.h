@@ -23,8 +23,8 @@
 MUST_USE bool function_load(struct scripts *s, struct bytes code, struct functions *set,
                             struct buf *why);
 /* Works like function_load() for every library in a dump. */
-MUST_USE bool function_undump(struct scripts *s, struct bytes payload,
-                              struct functions *set, struct buf *why);
+MUST_USE bool function_undump(struct scripts *s, struct bytes payload, struct functions *set,
+                              struct buf *why);
 /* Returns whether `set` has no function with the same name as any of the encoded
  * `functions`. */
 MUST_USE bool function_names_free(struct cursor functions, const struct functions *set,
@@ -35,7 +35,6 @@ MUST_USE bool function_room(uint32_t libraries, size_t bytes, struct buf *why);
 
 /* Returns the Lua sandbox in which the library's code has run, creating it on first use.
  * Returns NULL on failure. */
-struct sandbox *function_sandbox(struct scripts *s, struct library *library,
-                                 struct buf *why);
+struct sandbox *function_sandbox(struct scripts *s, struct library *library, struct buf *why);
 /* Pushes the registered function with this name onto the stack of a library's sandbox. */
 void function_push(lua_State *L, struct bytes name);

@@ -20,8 +20,8 @@ enum {
 #define CALLBACKS "callbacks"
 /* Key in the Lua registry of struct loading, which is set while a library's code runs. */
 #define LOADING "loading"
-#define BAD_NAME                                                                         \
-    "Library names can only contain letters, numbers, or underscores(_) and must be at " \
+#define BAD_NAME                                                                                   \
+    "Library names can only contain letters, numbers, or underscores(_) and must be at "           \
     "least one character long"
 
 struct loading {
@@ -112,27 +112,21 @@ static void take_named(lua_State *L, struct function *f)
     lua_settop(L, CALLBACK);
     sandbox_count_walk(L, 1);
     for (lua_pushnil(L); lua_next(L, 1) != 0; lua_settop(L, CALLBACK + 1)) {
-        const struct bytes key = string_at(L, -2,
-                                           "named argument key" GIVEN " is not a string");
+        const struct bytes key = string_at(L, -2, "named argument key" GIVEN " is not a string");
         if (bytes_equal_nocase(key, "function_name")) {
-            f->name = string_at(L, -1,
-                                "function_name argument" GIVEN " must be a string");
+            f->name = string_at(L, -1, "function_name argument" GIVEN " must be a string");
         } else if (bytes_equal_nocase(key, "description")) {
-            f->description = string_at(L, -1,
-                                       "description argument" GIVEN " must be a string");
+            f->description = string_at(L, -1, "description argument" GIVEN " must be a string");
         } else if (bytes_equal_nocase(key, "flags")) {
             f->flags = take_flags(L);
         } else {
             require(L, bytes_equal_nocase(key, "callback"), "unknown argument" GIVEN);
-            require(L, lua_isfunction(L, -1),
-                    "callback argument" GIVEN " must be a function");
+            require(L, lua_isfunction(L, -1), "callback argument" GIVEN " must be a function");
             lua_replace(L, CALLBACK);
         }
     }
-    require(L, f->name.at != NULL,
-            "redis.register_function must get a function name argument");
-    require(L, !lua_isnil(L, CALLBACK),
-            "redis.register_function must get a callback argument");
+    require(L, f->name.at != NULL, "redis.register_function must get a function name argument");
+    require(L, !lua_isnil(L, CALLBACK), "redis.register_function must get a callback argument");
 }
 
 static int register_function(lua_State *L)
@@ -144,14 +138,12 @@ static int register_function(lua_State *L)
     struct loading *l = lua_touserdata(L, -1);
     lua_pop(L, 1);
     if (l == NULL)
-        return refuse(
-            L, "redis.register_function can only be called on FUNCTION LOAD command");
+        return refuse(L, "redis.register_function can only be called on FUNCTION LOAD command");
     require(L, n == 1 || n == 2, "wrong number of arguments to redis.register_function");
     if (n == 1)
         take_named(L, &f);
     else
-        f.name = string_at(L, 1,
-                           "first argument to redis.register_function must be a string");
+        f.name = string_at(L, 1, "first argument to redis.register_function must be a string");
     require(L, lua_isfunction(L, CALLBACK),
             "second argument to redis.register_function must be a function");
     const char *refusal = name_refusal(f.name);
@@ -160,9 +152,8 @@ static int register_function(lua_State *L)
     require(L, lua_isnil(L, -1), "Function already exists in the library");
     function_encode(l->record, &f);
     if (++l->n > LIBRARY_FUNCTIONS_MAX || l->record->len > LIBRARY_BYTES_MAX)
-        return luaL_error(
-            L, "library too large: at most %d functions and %d bytes; split it",
-            LIBRARY_FUNCTIONS_MAX, LIBRARY_BYTES_MAX);
+        return luaL_error(L, "library too large: at most %d functions and %d bytes; split it",
+                          LIBRARY_FUNCTIONS_MAX, LIBRARY_BYTES_MAX);
     push_place(L, f.name);
     lua_pushvalue(L, CALLBACK);
     lua_rawset(L, -3);
@@ -229,9 +220,8 @@ static int run_code(lua_State *L)
     return 0;
 }
 
-static struct sandbox *sandbox_of_code(struct scripts *s, struct bytes code,
-                                       size_t steps_max, struct buf *record,
-                                       struct buf *why)
+static struct sandbox *sandbox_of_code(struct scripts *s, struct bytes code, size_t steps_max,
+                                       struct buf *record, struct buf *why)
 {
     const struct sandbox_bound bound = {steps_max, LOAD_BYTES_MAX};
     const struct command_call call = {.scripts = s};
@@ -256,14 +246,12 @@ static struct sandbox *sandbox_of_code(struct scripts *s, struct bytes code,
     return failure == NULL ? sandbox : NULL;
 }
 
-struct sandbox *function_sandbox(struct scripts *s, struct library *library,
-                                 struct buf *why)
+struct sandbox *function_sandbox(struct scripts *s, struct library *library, struct buf *why)
 {
     struct buf unused = buf_new(s->mem);
 
     if (library->sandbox == NULL)
-        library->sandbox = sandbox_of_code(s, library->code, STORED_STEPS_MAX, &unused,
-                                           why);
+        library->sandbox = sandbox_of_code(s, library->code, STORED_STEPS_MAX, &unused, why);
     buf_free(&unused);
     return library->sandbox;
 }
@@ -291,15 +279,13 @@ static bool take_name(struct bytes code, const struct functions *set, struct byt
     if (name_refusal(*name) != NULL)
         buf_putf(why, "%s", name_refusal(*name));
     else if (functions_library(set, *name) != NULL)
-        buf_putf(why, "Library '%.*s' already exists", (int)name->len,
-                 (const char *)name->at);
+        buf_putf(why, "Library '%.*s' already exists", (int)name->len, (const char *)name->at);
     else
         return true;
     return false;
 }
 
-bool function_names_free(struct cursor functions, const struct functions *set,
-                         struct buf *why)
+bool function_names_free(struct cursor functions, const struct functions *set, struct buf *why)
 {
     struct function f, other;
 
@@ -312,8 +298,7 @@ bool function_names_free(struct cursor functions, const struct functions *set,
     return true;
 }
 
-bool function_load(struct scripts *s, struct bytes code, struct functions *set,
-                   struct buf *why)
+bool function_load(struct scripts *s, struct bytes code, struct functions *set, struct buf *why)
 {
     struct buf record = buf_new(s->mem);
     struct bytes name;

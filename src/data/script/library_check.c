@@ -33,8 +33,7 @@ bool library_check_add(struct library_check *c, struct bytes code, struct buf *w
 static bool fits_beside(struct library_check *c, const struct library *old, bool replaces,
                         struct buf *why)
 {
-    const struct library *same_name = functions_library(&c->scripts->functions,
-                                                        old->name);
+    const struct library *same_name = functions_library(&c->scripts->functions, old->name);
 
     if (same_name == NULL) return library_check_add(c, old->code, why);
     if (replaces || bytes_equal(same_name->code, old->code)) return true;

@@ -38,10 +38,8 @@ static int on_error(lua_State *L)
     if (lua_isstring(L, -1)) text = lua_tostring(L, -1);
     r->error.len = 0;
     buf_putf(&r->error, "%s%.*s script: %.*s, on @%s:%d.", code, ERROR_MAX,
-             text != NULL ? text : luaL_typename(L, 1), (int)r->name.len,
-             (const char *)r->name.at,
-             command_is_fcall(r->call->command) ? FUNCTION_SOURCE : SCRIPT_NAME,
-             at.currentline);
+             text != NULL ? text : luaL_typename(L, 1), (int)r->name.len, (const char *)r->name.at,
+             command_is_fcall(r->call->command) ? FUNCTION_SOURCE : SCRIPT_NAME, at.currentline);
     return 1;
 }
 
@@ -111,8 +109,7 @@ static void run_script(struct script_run *r, struct sandbox *sandbox)
         if (call->view->bugs.script_undone) *call->stopped = true;
         /* on_error() normally formats the error text. The text is empty if Lua ran out of
          * memory before on_error() could run. */
-        if (r->error.len == 0)
-            buf_putf(&r->error, "ERR %.*s", (int)why.len, (const char *)why.at);
+        if (r->error.len == 0) buf_putf(&r->error, "ERR %.*s", (int)why.len, (const char *)why.at);
         buf_put_u8(&r->error, 0);
         reply_error(call->reply, (const char *)r->error.at);
     } else if (r->refused != ERROR_NONE) {
@@ -139,14 +136,13 @@ static struct script *keep(const struct command_call *call, struct bytes text)
 {
     struct buf why = scratch_new(call);
     uint8_t flags;
-    const bool is_lua = text.len > SCRIPT_TEXT_MAX ||
-                        shebang_of_script(text, &flags, &why);
+    const bool is_lua = text.len > SCRIPT_TEXT_MAX || shebang_of_script(text, &flags, &why);
     struct script *script = is_lua ? scripts_keep(call->scripts, text, &why) : NULL;
 
     if (script == NULL)
         reply_errorf(call->reply, "ERR %s%.*s",
-                     is_lua ? "Error compiling script (new function): " : "",
-                     (int)why.len, (const char *)why.at);
+                     is_lua ? "Error compiling script (new function): " : "", (int)why.len,
+                     (const char *)why.at);
     buf_free(&why);
     return script;
 }
@@ -203,8 +199,7 @@ void eval_script(const struct command_call *call)
         return;
     }
     r.name = (struct bytes){(const uint8_t *)script->sha, SCRIPT_SHA_LEN};
-    if (take_flags(&r, script->flags))
-        run_script(&r, script_sandbox(call->scripts, script));
+    if (take_flags(&r, script->flags)) run_script(&r, script_sandbox(call->scripts, script));
 }
 
 void eval_fcall(const struct command_call *call)
@@ -239,9 +234,8 @@ static void exists(const struct command_call *call)
 
 static void forget(const struct command_call *call)
 {
-    if (call->n_args > 3 ||
-        (call->n_args == 3 && !bytes_equal_nocase(call->args[2], "sync") &&
-         !bytes_equal_nocase(call->args[2], "async"))) {
+    if (call->n_args > 3 || (call->n_args == 3 && !bytes_equal_nocase(call->args[2], "sync") &&
+                             !bytes_equal_nocase(call->args[2], "async"))) {
         eval_refuse(call, ERROR_SCRIPT_FLUSH);
         return;
     }

@@ -31,7 +31,7 @@ enum {
 
 struct script_run {
     const struct command_call *call; /* The EVAL or FCALL call. */
-    struct bytes name; /* The SHA1 of the script, or the name of the function. */
+    struct bytes name;               /* The SHA1 of the script, or the name of the function. */
     const struct bytes *keys, *args;
     uint32_t n_keys, n_args;
     uint32_t last_key; /* Index in `keys` of the key that a command used last. */
@@ -68,8 +68,7 @@ bool script_lists_keys(const struct command *c);
 /* Executes KEYS, SCAN, DBSIZE or RANDOMKEY for a script, on the shard where the script
  * runs, and writes the reply to r->heard. If the script reaches a limit, raises a Lua
  * error that ends the script. */
-void script_list_keys(lua_State *L, struct script_run *r,
-                      const struct command_call *call);
+void script_list_keys(lua_State *L, struct script_run *r, const struct command_call *call);
 
 /* Converts a command's RESP reply to a Lua value and pushes that value. */
 void script_push(lua_State *L, struct bytes reply);

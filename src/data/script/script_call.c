@@ -106,20 +106,16 @@ static enum error_code refusal(const struct script_run *r, const struct command 
 {
     if (c == NULL) return ERROR_LUA_UNKNOWN;
     if (!command_arity_ok(c, n_args)) return ERROR_LUA_ARITY;
-    if (!(c->flags & (CF_SHARD | CF_KEYLESS)) && !script_lists_keys(c))
-        return ERROR_LUA_REFUSED;
+    if (!(c->flags & (CF_SHARD | CF_KEYLESS)) && !script_lists_keys(c)) return ERROR_LUA_REFUSED;
     if ((c->id >= COMMAND_EVAL && c->id <= COMMAND_FUNCTION_KILL) || (c->flags & CF_LOCK))
         return ERROR_LUA_REFUSED;
     if (c->id == COMMAND_MIRROR_APPLY) return ERROR_LUA_REFUSED;
     const bool publishes = c->id == COMMAND_PUBLISH || c->id == COMMAND_SPUBLISH;
-    if (r->reads_only && ((c->flags & CF_WRITE) || publishes))
-        return ERROR_LUA_READS_ONLY;
+    if (r->reads_only && ((c->flags & CF_WRITE) || publishes)) return ERROR_LUA_READS_ONLY;
     /* A script that can write runs without `may_write` only in a mirror. */
     if (!r->call->may_write && (c->flags & CF_WRITE)) return ERROR_MIRROR;
-    if (r->call->full != ERROR_NONE && command_may_grow(c, args, n_args))
-        return r->call->full;
-    if ((c->id == COMMAND_XREAD || c->id == COMMAND_XREADGROUP) &&
-        has_block_option(args, n_args))
+    if (r->call->full != ERROR_NONE && command_may_grow(c, args, n_args)) return r->call->full;
+    if ((c->id == COMMAND_XREAD || c->id == COMMAND_XREADGROUP) && has_block_option(args, n_args))
         return ERROR_LUA_BLOCK;
     return ERROR_NONE;
 }
@@ -181,8 +177,7 @@ static size_t run(lua_State *L, struct script_run *r, const struct command *c,
     /* A script that trims a collection must succeed at any size, or the collection could
      * only grow. Each element can be removed only once, so the extra time is limited. */
     if (UNLIKELY(removed > 0))
-        sandbox_extend(L, removed * REMOVAL_STEPS,
-                       removed * REMOVAL_STEPS * SCRIPT_NS_PER_STEP);
+        sandbox_extend(L, removed * REMOVAL_STEPS, removed * REMOVAL_STEPS * SCRIPT_NS_PER_STEP);
     return ARG_STEPS * n_args + (r->heard.len + written) / SCRIPT_BYTES_PER_STEP +
            (c->id == COMMAND_RANDOMKEY ? call.steps_max : 0);
 }
@@ -196,15 +191,13 @@ uint64_t script_output_bytes(const struct command_call *call)
            (messages != NULL ? messages->len : 0);
 }
 
-static void show_to_monitors(const struct script_run *r, const struct bytes *args,
-                             uint32_t n_args)
+static void show_to_monitors(const struct script_run *r, const struct bytes *args, uint32_t n_args)
 {
     const struct scripts *s = r->call->scripts;
     const struct view *view = r->call->view;
 
     if (s->monitor == NULL) return;
-    s->monitor(s->ctx, view->database != NULL ? view->database(view->ctx) : 0, args,
-               n_args);
+    s->monitor(s->ctx, view->database != NULL ? view->database(view->ctx) : 0, args, n_args);
 }
 
 static void check_limits(lua_State *L, const struct script_run *r)
@@ -216,8 +209,8 @@ static void check_limits(lua_State *L, const struct script_run *r)
 
 /* Returns whether the script's user may not execute the command. In that case writes the
  * error to r->heard. */
-static bool is_denied(struct script_run *r, const struct command *c,
-                      const struct bytes *args, uint32_t n_args)
+static bool is_denied(struct script_run *r, const struct command *c, const struct bytes *args,
+                      uint32_t n_args)
 {
     const struct caller *caller = r->call->caller;
 
@@ -225,8 +218,8 @@ static bool is_denied(struct script_run *r, const struct command *c,
     struct buf why = scratch_new(r->call);
     const bool denied = !caller->may_run(caller, c, args, n_args, &why);
     if (denied)
-        reply_errorf(&(struct reply){&r->heard, 2}, "ERR ACL failure in script: %.*s",
-                     (int)why.len, (const char *)why.at);
+        reply_errorf(&(struct reply){&r->heard, 2}, "ERR ACL failure in script: %.*s", (int)why.len,
+                     (const char *)why.at);
     buf_free(&why);
     return denied;
 }
@@ -259,8 +252,7 @@ static void call_command(lua_State *L, struct script_run *r)
     if (o != ERROR_NONE) {
         struct reply reply = {&r->heard, 2};
         if (o == ERROR_LUA_BLOCK)
-            reply_errorf(&reply, error_row(o)->text, (int)args[0].len,
-                         (const char *)args[0].at);
+            reply_errorf(&reply, error_row(o)->text, (int)args[0].len, (const char *)args[0].at);
         else
             reply_error(&reply, error_row(o)->text);
         return;
@@ -343,8 +335,7 @@ static int redis_acl_check_cmd(lua_State *L)
     if (!command_arity_ok(c, (uint32_t)n))
         return raise(L, "ERR Wrong number of args for redis.acl_check_cmd()");
     sandbox_count(L, ARG_STEPS * (size_t)n);
-    lua_pushboolean(L, caller == NULL ||
-                           caller->may_run(caller, c, args, (uint32_t)n, NULL));
+    lua_pushboolean(L, caller == NULL || caller->may_run(caller, c, args, (uint32_t)n, NULL));
     sandbox_check_time(L);
     return 1;
 }
@@ -356,8 +347,7 @@ static int redis_log(lua_State *L)
     size_t len;
 
     if (n < 2) return raise(L, "ERR redis.log() requires two arguments or more.");
-    if (!lua_isnumber(L, 1))
-        return raise(L, "ERR First argument must be a number (log level).");
+    if (!lua_isnumber(L, 1)) return raise(L, "ERR First argument must be a number (log level).");
     const lua_Integer level = lua_tointeger(L, 1);
     if (level < 0 || level > WARNING) return raise(L, "ERR Invalid debug level.");
     lua_pushliteral(L, "");
@@ -369,8 +359,7 @@ static int redis_log(lua_State *L)
     }
     const char *text = lua_tolstring(L, -1, &len);
     if (scripts->log != NULL)
-        scripts->log(scripts->ctx, (int)level,
-                     (struct bytes){(const uint8_t *)text, len});
+        scripts->log(scripts->ctx, (int)level, (struct bytes){(const uint8_t *)text, len});
     return 0;
 }
 
@@ -396,8 +385,7 @@ static int redis_set_repl(lua_State *L)
 {
     const lua_Integer flags = lua_tointeger(L, 1);
 
-    if (lua_gettop(L) != 1)
-        return raise(L, "ERR redis.set_repl() requires one argument.");
+    if (lua_gettop(L) != 1) return raise(L, "ERR redis.set_repl() requires one argument.");
     if (flags < 0 || flags > REPLICATE_ALL)
         return raise(L, "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, "
                         "REPL_ALL or REPL_NONE.");

@@ -57,19 +57,15 @@ static enum error_code parse_scan(const struct command_call *call, struct listin
 }
 
 /* Examines the next `count` keys of the shard, and appends the matches to r->found. */
-static void scan_once(struct script_run *r, const struct command_call *call,
-                      struct listing *l, uint64_t count)
+static void scan_once(struct script_run *r, const struct command_call *call, struct listing *l,
+                      uint64_t count)
 {
     char from_text[I64_TEXT_MAX], count_text[I64_TEXT_MAX];
     const struct bytes args[] = {
-        BYTES_OF("SCAN"),
-        {(const uint8_t *)from_text, format_i64(from_text, (int64_t)l->from)},
-        BYTES_OF("COUNT"),
-        {(const uint8_t *)count_text, format_i64(count_text, (int64_t)count)},
-        BYTES_OF("MATCH"),
-        l->glob,
-        BYTES_OF("TYPE"),
-        l->type != NULL ? *l->type : BYTES_OF(""),
+        BYTES_OF("SCAN"),  {(const uint8_t *)from_text, format_i64(from_text, (int64_t)l->from)},
+        BYTES_OF("COUNT"), {(const uint8_t *)count_text, format_i64(count_text, (int64_t)count)},
+        BYTES_OF("MATCH"), l->glob,
+        BYTES_OF("TYPE"),  l->type != NULL ? *l->type : BYTES_OF(""),
     };
     struct command_call part = *call;
     /* The row keeps the id of the script's command, whose permissions select the keys. */
@@ -106,15 +102,13 @@ static void list_keys(lua_State *L, struct script_run *r, const struct command_c
         sandbox_count(L, count * STEPS_PER_KEY);
         sandbox_check_time(L);
         if (r->found.len > SCRIPT_BYTES_MAX)
-            sandbox_stop(
-                L,
-                "a script may list at most 64 MB of keys; use SCAN with a smaller COUNT");
+            sandbox_stop(L,
+                         "a script may list at most 64 MB of keys; use SCAN with a smaller COUNT");
     }
     if (call->command->id == COMMAND_SCAN) {
         reply_array(call->reply, 2);
-        reply_bulk_int(call->reply, l->from < l->end.v
-                                        ? (int64_t)(l->from >> KEY_PLACE_CURSOR_CUT)
-                                        : 0);
+        reply_bulk_int(call->reply,
+                       l->from < l->end.v ? (int64_t)(l->from >> KEY_PLACE_CURSOR_CUT) : 0);
     }
     reply_array(call->reply, l->n_found);
     buf_put(call->reply->out, r->found.at, r->found.len);
@@ -137,8 +131,7 @@ void script_list_keys(lua_State *L, struct script_run *r, const struct command_c
     enum error_code o = id == COMMAND_SCAN ? parse_scan(call, &l) : ERROR_NONE;
 
     if (o == ERROR_NONE && view->may_list != NULL)
-        o = view->may_list(view->ctx, id == COMMAND_RANDOMKEY ? NULL : &l.glob, &begin,
-                           &l.end);
+        o = view->may_list(view->ctx, id == COMMAND_RANDOMKEY ? NULL : &l.glob, &begin, &l.end);
     if (o == ERROR_CLAIMED || o == ERROR_CLOSED || o == ERROR_LUA_KEY_TXN) {
         r->refused = o;
         sandbox_stop(L, call->command->name);

@@ -138,8 +138,7 @@ static enum error_code put_text(const struct command_call *call, lua_State *L, i
     const enum error_code o = eval_reply_room(call, len);
 
     sandbox_count(L, len / SCRIPT_BYTES_PER_STEP);
-    if (o == ERROR_NONE)
-        reply_bulk(call->reply, (struct bytes){(const uint8_t *)text, len});
+    if (o == ERROR_NONE) reply_bulk(call->reply, (struct bytes){(const uint8_t *)text, len});
     return o;
 }
 
@@ -184,8 +183,7 @@ static bool put_marked(struct reply *reply, lua_State *L)
     } else {
         return false;
     }
-    if (lua_type(L, -1) == LUA_TSTRING)
-        sandbox_count(L, lua_objlen(L, -1) / SCRIPT_BYTES_PER_STEP);
+    if (lua_type(L, -1) == LUA_TSTRING) sandbox_count(L, lua_objlen(L, -1) / SCRIPT_BYTES_PER_STEP);
     lua_pop(L, 1);
     return true;
 }

@@ -72,8 +72,8 @@ void stream_remove_all(struct stream *s, struct stream_key scope, uint32_t at)
 /* Converts a stored stream element to the value of the PUT effect that would create it. A
  * stored entry may refer to a shared list of field names, whereas an effect must include
  * the names. */
-static struct bytes effect_value(struct elements *e, enum part part,
-                                 const struct element *element, struct buf *room)
+static struct bytes effect_value(struct elements *e, enum part part, const struct element *element,
+                                 struct buf *room)
 {
     struct buf *stored = &e->field;
     struct stream_fields f;
@@ -151,8 +151,7 @@ static bool threshold_read(const struct command_call *call, uint32_t *at, struct
 static bool trim_read(const struct command_call *call, uint32_t *at, struct trim *t)
 {
     for (;; ++*at) {
-        if (stream_is_option(call, *at, "maxlen") ||
-            stream_is_option(call, *at, "minid")) {
+        if (stream_is_option(call, *at, "maxlen") || stream_is_option(call, *at, "minid")) {
             if (!threshold_read(call, at, t)) return false;
         } else if (stream_is_option(call, *at, "limit")) {
             if (!eval_arg_i64(call, ++*at, &t->limit)) return false;
@@ -166,8 +165,7 @@ static bool trim_read(const struct command_call *call, uint32_t *at, struct trim
 
 static bool trim_is_sound(const struct command_call *call, const struct trim *t)
 {
-    if (t->by == TRIM_NONE && t->limit > 0)
-        return stream_refuse(call, ERROR_X_LIMIT_ALONE);
+    if (t->by == TRIM_NONE && t->limit > 0) return stream_refuse(call, ERROR_X_LIMIT_ALONE);
     if (t->by == TRIM_NONE && call->command->id == COMMAND_XTRIM)
         return stream_refuse(call, ERROR_X_TRIM_NONE);
     return !t->has_limit || t->approximate || stream_refuse(call, ERROR_X_LIMIT_EXACT);
@@ -180,8 +178,7 @@ static uint64_t excess(struct stream *s, const struct trim *t)
 
     if (t->by == TRIM_MAXLEN)
         return length > (uint64_t)t->length ? length - (uint64_t)t->length : 0;
-    return tree_rank(s->tree, stream_key_encode(&s->value, &key)) -
-           (s->tree->count - length);
+    return tree_rank(s->tree, stream_key_encode(&s->value, &key)) - (s->tree->count - length);
 }
 
 /* For trimming with "~", rounds `n` down to roughly the size of whole Redis stream nodes.
@@ -265,8 +262,7 @@ static bool add_read(const struct command_call *call, struct add *a)
 
     for (;; at++) {
         if (!trim_read(call, &at, &a->trim)) return false;
-        if (at == call->n_args || !bytes_equal_nocase(call->args[at], "nomkstream"))
-            break;
+        if (at == call->n_args || !bytes_equal_nocase(call->args[at], "nomkstream")) break;
         a->must_exist = true;
     }
     if (at < call->n_args && !add_id_parse(call->args[at], a))
@@ -292,8 +288,7 @@ static bool id_choose(const struct stream *s, struct add *a)
     struct stream_id least = s->head.last;
 
     if (!stream_id_next(&least)) return stream_refuse(s->call, ERROR_X_EXHAUSTED);
-    if (a->given == GIVEN_NONE && s->call->now.ms > 0)
-        a->id.ms = (uint64_t)s->call->now.ms;
+    if (a->given == GIVEN_NONE && s->call->now.ms > 0) a->id.ms = (uint64_t)s->call->now.ms;
     if (!stream_id_less(a->id, least)) return true;
     if (a->given == GIVEN_ALL || (a->given == GIVEN_MS && a->id.ms != least.ms))
         return stream_refuse(s->call, ERROR_X_ID_BACK);
@@ -404,8 +399,7 @@ static bool setid_read(const struct command_call *call, struct setid *o)
             if (o->added < 0) return stream_refuse(call, ERROR_X_ADDED);
         } else if (stream_is_option(call, i, "maxdeletedid")) {
             if (!stream_arg_id(call, i + 1, &o->deleted)) return false;
-            if (stream_id_less(o->last, o->deleted))
-                return stream_refuse(call, ERROR_X_SET_GIVEN);
+            if (stream_id_less(o->last, o->deleted)) return stream_refuse(call, ERROR_X_SET_GIVEN);
         } else {
             return stream_refuse(call, ERROR_SYNTAX);
         }

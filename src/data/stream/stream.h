@@ -66,8 +66,7 @@ bool stream_gather(struct gathered *g, struct bytes key);
 /* Implements blocking_read() for XREAD and XREADGROUP. */
 bool stream_blocks(const struct command_call *call, struct blocking *b);
 /* Implements blocking_supply() for streams. */
-uint64_t stream_supply(const struct command_call *call, const struct demand *d,
-                       bool waited);
+uint64_t stream_supply(const struct command_call *call, const struct demand *d, bool waited);
 
 /* ---- Arguments ---- */
 /* Replies with the error `o` and returns false. */
@@ -106,8 +105,7 @@ void stream_reply_id(struct reply *r, struct stream_id id);
 bool stream_reply_room(struct stream *s, uint64_t bytes);
 /* Replies with an entry's ID and fields. Returns false and writes nothing if the reply
  * has reached a limit. */
-bool stream_reply_entry(struct stream *s, struct stream_id id,
-                        const struct element *entry);
+bool stream_reply_entry(struct stream *s, struct stream_id id, const struct element *entry);
 /* Writes the entries in a range to the reply, without an array header, and returns their
  * number. */
 uint64_t stream_reply_range(struct stream *s, const struct stream_range *range);
@@ -137,8 +135,7 @@ struct stream_key stream_owned_key(const struct stream *s, struct bytes consumer
                                    struct stream_id id);
 /* Finds a pending entry of the current group. If there is none, zeroes *out and returns
  * false. */
-bool stream_pending_find(const struct stream *s, struct stream_id id,
-                         struct stream_pending *out);
+bool stream_pending_find(const struct stream *s, struct stream_id id, struct stream_pending *out);
 /* Emits the effect that stores a pending entry of the current group. */
 void stream_pending_put(struct stream *s, struct stream_id id,
                         const struct stream_pending *pending);

@@ -14,8 +14,7 @@ static struct stream_key group_key(const struct stream *s)
 
 static struct stream_key consumer_key(const struct stream *s, struct bytes name)
 {
-    return (struct stream_key){
-        .part = PART_CONSUMERS, .group = s->group_name, .consumer = name};
+    return (struct stream_key){.part = PART_CONSUMERS, .group = s->group_name, .consumer = name};
 }
 
 bool stream_group_find(struct stream *s, struct bytes name)
@@ -35,8 +34,8 @@ bool stream_group_need(struct stream *s, struct bytes name, enum error_code o)
     const struct bytes second = o == ERROR_X_NO_GROUP ? s->e.key : name;
 
     if (stream_group_find(s, name)) return true;
-    reply_errorf(s->call->reply, error_row(o)->text, (int)first.len,
-                 (const char *)first.at, (int)second.len, (const char *)second.at);
+    reply_errorf(s->call->reply, error_row(o)->text, (int)first.len, (const char *)first.at,
+                 (int)second.len, (const char *)second.at);
     return false;
 }
 
@@ -52,8 +51,7 @@ int64_t stream_idle_ms(const struct stream *s, int64_t since_ms)
     int64_t idle_ms;
 
     if (since_ms >= s->call->now.ms) return 0;
-    return __builtin_sub_overflow(s->call->now.ms, since_ms, &idle_ms) ? INT64_MAX
-                                                                       : idle_ms;
+    return __builtin_sub_overflow(s->call->now.ms, since_ms, &idle_ms) ? INT64_MAX : idle_ms;
 }
 
 void stream_consumer_seen(struct stream *s, struct bytes name, bool active)
@@ -65,8 +63,7 @@ void stream_consumer_seen(struct stream *s, struct bytes name, bool active)
 
     if (stream_find(s->tree, &key, &element)) {
         c = stream_consumer_decode(element.value);
-        if (active ? c.active_ms == now_ms : stream_idle_ms(s, c.seen_ms) < SEEN_EVERY_MS)
-            return;
+        if (active ? c.active_ms == now_ms : stream_idle_ms(s, c.seen_ms) < SEEN_EVERY_MS) return;
     }
     c.seen_ms = now_ms;
     if (active) c.active_ms = now_ms;

@@ -14,16 +14,14 @@ struct info {
 
 typedef void give(struct info *i, const struct stream_walk *w);
 
-static void reply_each(struct info *i, const struct stream_key *scope, uint64_t most,
-                       give *one)
+static void reply_each(struct info *i, const struct stream_key *scope, uint64_t most, give *one)
 {
     const size_t start = i->r->out->len;
     struct stream_walk w;
     uint64_t n = 0;
 
     stream_seek(&w, i->s.tree, scope);
-    for (; n < most && stream_next(&w) && stream_reply_room(&i->s, w.element.key.len);
-         n++)
+    for (; n < most && stream_next(&w) && stream_reply_room(&i->s, w.element.key.len); n++)
         one(i, &w);
     stream_walk_end(&w);
     stream_reply_array_at(i->r, start, n);
@@ -66,8 +64,7 @@ static void pairs_pending(struct info *i, const struct stream_key *scope)
 
 static void give_consumer(struct info *i, const struct stream_walk *w)
 {
-    const struct stream_key owned = stream_owned_key(&i->s, w->at.consumer,
-                                                     STREAM_ID_MIN);
+    const struct stream_key owned = stream_owned_key(&i->s, w->at.consumer, STREAM_ID_MIN);
     const struct stream_consumer c = stream_consumer_decode(w->element.value);
 
     reply_map(i->r, i->full ? 5 : 4);
@@ -97,8 +94,7 @@ static void pairs_progress(const struct info *i, struct stream_group g)
         g.read = (int64_t)(head->added - head->length);
     else if (g.read == STREAM_UNKNOWN || gap)
         g.read = stream_added_upto(head, i->first, g.last);
-    pair_if_known(i->r, "lag", g.read != STREAM_UNKNOWN,
-                  (int64_t)(head->added - (uint64_t)g.read));
+    pair_if_known(i->r, "lag", g.read != STREAM_UNKNOWN, (int64_t)(head->added - (uint64_t)g.read));
 }
 
 static void give_group(struct info *i, const struct stream_walk *w)

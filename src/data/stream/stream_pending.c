@@ -14,8 +14,7 @@ struct stream_key stream_owned_key(const struct stream *s, struct bytes consumer
     return (struct stream_key){PART_OWNED, s->group_name, consumer, id};
 }
 
-bool stream_pending_find(const struct stream *s, struct stream_id id,
-                         struct stream_pending *out)
+bool stream_pending_find(const struct stream *s, struct stream_id id, struct stream_pending *out)
 {
     const struct stream_key key = stream_pending_key(s, id);
     struct element element;
@@ -25,8 +24,7 @@ bool stream_pending_find(const struct stream *s, struct stream_id id,
     return found;
 }
 
-void stream_pending_put(struct stream *s, struct stream_id id,
-                        const struct stream_pending *pending)
+void stream_pending_put(struct stream *s, struct stream_id id, const struct stream_pending *pending)
 {
     const struct stream_key key = stream_pending_key(s, id);
 
@@ -64,8 +62,7 @@ static void reply_owners(struct stream *s)
     struct stream_walk w;
     uint64_t n = 0;
 
-    stream_seek(&w, s->tree,
-                &(struct stream_key){.part = PART_CONSUMERS, .group = s->group_name});
+    stream_seek(&w, s->tree, &(struct stream_key){.part = PART_CONSUMERS, .group = s->group_name});
     while (stream_next(&w) && stream_reply_room(s, w.at.consumer.len)) {
         const struct stream_key owned = stream_owned_key(s, w.at.consumer, STREAM_ID_MIN);
         const uint64_t count = stream_count(s->tree, &owned);
@@ -116,16 +113,14 @@ static bool filter_read(const struct command_call *call, struct filter *f)
     }
     if (at + 3 > call->n_args) return stream_refuse(call, ERROR_SYNTAX);
     if (at + 3 < call->n_args) f->consumer = &call->args[at + 3];
-    return eval_arg_i64(call, at + 2, &f->count) &&
-           stream_arg_bound(call, at, false, &f->from) &&
+    return eval_arg_i64(call, at + 2, &f->count) && stream_arg_bound(call, at, false, &f->from) &&
            stream_arg_bound(call, at + 1, true, &f->to);
 }
 
 static void reply_filtered(struct stream *s, const struct filter *f)
 {
-    const struct stream_key from = f->consumer != NULL
-                                       ? stream_owned_key(s, *f->consumer, f->from)
-                                       : stream_pending_key(s, f->from);
+    const struct stream_key from = f->consumer != NULL ? stream_owned_key(s, *f->consumer, f->from)
+                                                       : stream_pending_key(s, f->from);
     struct reply *r = s->call->reply;
     const size_t start = r->out->len;
     struct stream_walk w;
@@ -188,8 +183,7 @@ static bool claim_number(const struct command_call *call, uint32_t at, const cha
 static bool claim_begin(const struct command_call *call, struct claim *c)
 {
     *c = (struct claim){.delivered_ms = call->now.ms, .deliveries = -1};
-    return claim_number(call, 4, "min-idle-time", &c->idle_ms) &&
-           stream_arg_name(call, 3);
+    return claim_number(call, 4, "min-idle-time", &c->idle_ms) && stream_arg_name(call, 3);
 }
 
 /* Transfers the pending entry `id` to the claiming consumer, if the entry has been idle
@@ -201,8 +195,7 @@ static bool claim_one(struct stream *s, struct claim *c, struct stream_id id)
     struct stream_pending p;
     struct element entry;
 
-    if (!stream_find(s->tree, &(struct stream_key){.part = PART_ENTRIES, .id = id},
-                     &entry)) {
+    if (!stream_find(s->tree, &(struct stream_key){.part = PART_ENTRIES, .id = id}, &entry)) {
         c->dropped += stream_remove(s, &key);
         return false;
     }
@@ -233,8 +226,7 @@ static bool claim_end(struct stream *s, const struct claim *c, size_t start)
     return true;
 }
 
-static bool claim_options_read(const struct command_call *call, uint32_t at,
-                               struct claim *c)
+static bool claim_options_read(const struct command_call *call, uint32_t at, struct claim *c)
 {
     const int64_t now_ms = call->now.ms;
     bool good = true;
@@ -249,8 +241,7 @@ static bool claim_options_read(const struct command_call *call, uint32_t at,
             c->just_id = true;
         } else if (stream_is_option(call, at, "idle")) {
             good = claim_number(call, ++at, "IDLE option", &idle_ms);
-            c->delivered_ms = idle_ms > 0 && idle_ms <= now_ms ? now_ms - idle_ms
-                                                               : now_ms;
+            c->delivered_ms = idle_ms > 0 && idle_ms <= now_ms ? now_ms - idle_ms : now_ms;
         } else if (stream_is_option(call, at, "time")) {
             good = claim_number(call, ++at, "TIME option", &c->delivered_ms);
             if (c->delivered_ms < 0 || c->delivered_ms > now_ms) c->delivered_ms = now_ms;
@@ -259,8 +250,8 @@ static bool claim_options_read(const struct command_call *call, uint32_t at,
         } else if (stream_is_option(call, at, "lastid")) {
             good = stream_arg_id(call, ++at, &c->last);
         } else {
-            reply_errorf(call->reply, error_row(ERROR_X_CLAIM_OPTION)->text,
-                         (int)word.len, (const char *)word.at);
+            reply_errorf(call->reply, error_row(ERROR_X_CLAIM_OPTION)->text, (int)word.len,
+                         (const char *)word.at);
             good = false;
         }
     }
@@ -296,8 +287,7 @@ void eval_xclaim(const struct command_call *call)
     stream_close(&s);
 }
 
-static bool autoclaim_options_read(const struct command_call *call, struct claim *c,
-                                   uint64_t *most)
+static bool autoclaim_options_read(const struct command_call *call, struct claim *c, uint64_t *most)
 {
     int64_t count = 100;
 
@@ -328,8 +318,7 @@ static bool pending_from(const struct stream *s, struct stream_id *id)
     return found;
 }
 
-static void claim_from(struct stream *s, struct claim *c, struct stream_id id,
-                       uint64_t most)
+static void claim_from(struct stream *s, struct claim *c, struct stream_id id, uint64_t most)
 {
     enum { LOOKS_FOR_EACH = 10 };
     struct reply *r = s->call->reply;
@@ -339,8 +328,7 @@ static void claim_from(struct stream *s, struct claim *c, struct stream_id id,
 
     for (uint64_t looks = most * LOOKS_FOR_EACH;
          more && looks > 0 && c->claimed + c->dropped < most; looks--) {
-        if (!claim_one(s, c, id))
-            stream_reply_id(&(struct reply){&dropped, r->version}, id);
+        if (!claim_one(s, c, id)) stream_reply_id(&(struct reply){&dropped, r->version}, id);
         if (s->refusal != ERROR_NONE) break;
         more = stream_id_next(&id) && pending_from(s, &id);
     }

@@ -42,8 +42,7 @@ static bool timeout_read(struct read *r, uint32_t at)
     int64_t until_ms;
 
     r->blocks = true;
-    if (!parse_i64(call->args[at], &r->timeout_ms))
-        return stream_refuse(call, ERROR_X_BLOCK);
+    if (!parse_i64(call->args[at], &r->timeout_ms)) return stream_refuse(call, ERROR_X_BLOCK);
     if (r->timeout_ms < 0) return stream_refuse(call, ERROR_TIMEOUT_BELOW);
     return !__builtin_add_overflow(r->timeout_ms, call->now.ms, &until_ms) ||
            stream_refuse(call, ERROR_TIMEOUT_RANGE);
@@ -58,8 +57,8 @@ static bool keys_read(struct read *r, uint32_t at)
     r->keys_at = at + 1;
     r->n_keys = (call->n_args - r->keys_at) / 2;
     if ((call->n_args - r->keys_at) % 2 != 0) {
-        reply_errorf(call->reply, error_row(ERROR_X_UNBALANCED)->text,
-                     call->command->name, r->of_group ? ">" : "$");
+        reply_errorf(call->reply, error_row(ERROR_X_UNBALANCED)->text, call->command->name,
+                     r->of_group ? ">" : "$");
         return false;
     }
     if (eval_next_stream(0, call->args, call->n_args) != r->keys_at)
@@ -117,8 +116,7 @@ static bool position_read(const struct read *r, struct stream *s, uint32_t at,
 {
     const struct command_call *call = r->call;
 
-    if (r->of_group &&
-        !stream_group_need(s, call->args[r->group_at], ERROR_X_NO_GROUP_READ))
+    if (r->of_group && !stream_group_need(s, call->args[r->group_at], ERROR_X_NO_GROUP_READ))
         return false;
     if (bytes_equal(call->args[at], BYTES_OF("$"))) {
         *after = s->head.last;
@@ -135,8 +133,7 @@ static bool position_read(const struct read *r, struct stream *s, uint32_t at,
     return stream_arg_id(call, at, after);
 }
 
-static bool open_nth(const struct read *r, uint32_t nth, struct stream *s,
-                     struct stream_id *after)
+static bool open_nth(const struct read *r, uint32_t nth, struct stream *s, struct stream_id *after)
 {
     if (!stream_open(s, r->call, r->call->args[r->keys_at + nth])) return false;
     if (position_read(r, s, r->keys_at + r->n_keys + nth, after)) return true;
@@ -182,8 +179,7 @@ static uint64_t deliver_new(const struct read *r, struct stream *s, struct bytes
     struct element entry;
     uint64_t n = 0;
 
-    for (; n < r->most && step(s, &key, &entry) && stream_reply_entry(s, key.id, &entry);
-         n++) {
+    for (; n < r->most && step(s, &key, &entry) && stream_reply_entry(s, key.id, &entry); n++) {
         advance(s, first, key.id);
         if (!r->no_ack) stream_pending_put(s, key.id, &pending);
     }
@@ -191,8 +187,7 @@ static uint64_t deliver_new(const struct read *r, struct stream *s, struct bytes
     return n;
 }
 
-static uint64_t deliver_again(const struct read *r, struct stream *s,
-                              struct stream_key owned)
+static uint64_t deliver_again(const struct read *r, struct stream *s, struct stream_key owned)
 {
     struct reply *reply = r->call->reply;
     struct stream_pending pending;
@@ -326,8 +321,7 @@ static uint64_t count_behind(struct stream *s, struct stream_id id)
 
 /* If the stream or group is deleted, a blocked XREADGROUP is woken to receive the error.
  * A blocked XREAD keeps waiting for the stream to be created again. */
-uint64_t stream_supply(const struct command_call *call, const struct demand *d,
-                       bool waited)
+uint64_t stream_supply(const struct command_call *call, const struct demand *d, bool waited)
 {
     struct stream_id seen;
     struct stream s;
@@ -335,8 +329,7 @@ uint64_t stream_supply(const struct command_call *call, const struct demand *d,
 
     if (!stream_open(&s, call, d->key)) return waited && !d->takes ? 0 : SUPPLY_ALL;
     if (d->takes)
-        n = stream_group_find(&s, d->detail) ? count_behind(&s, s.group.last)
-                                             : SUPPLY_ALL;
+        n = stream_group_find(&s, d->detail) ? count_behind(&s, s.group.last) : SUPPLY_ALL;
     else if (is_last_entry(d->detail))
         n = count_behind(&s, STREAM_ID_MIN) > 0 ? SUPPLY_ALL : 0;
     else if (stream_id_parse(d->detail, &seen) && count_behind(&s, seen) > 0)

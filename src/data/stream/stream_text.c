@@ -28,8 +28,7 @@ static bool get_decimal(struct cursor *in, uint64_t *v)
     if (cursor_left(in) > 0 && *in->at == '+') in->at++;
     const uint8_t *first = in->at;
     for (*v = 0; cursor_left(in) > 0 && *in->at >= '0' && *in->at <= '9'; in->at++)
-        if (__builtin_mul_overflow(*v, 10, v) ||
-            __builtin_add_overflow(*v, *in->at - '0', v))
+        if (__builtin_mul_overflow(*v, 10, v) || __builtin_add_overflow(*v, *in->at - '0', v))
             return false;
     return in->at != first;
 }
@@ -81,16 +80,14 @@ bool stream_arg_bound(const struct command_call *call, uint32_t at, bool is_end,
         return true;
     }
     if (excluded) text = (struct bytes){text.at + 1, text.len - 1};
-    if (!id_parse(text, is_end ? UINT64_MAX : 0, id))
-        return stream_refuse(call, ERROR_X_ID);
+    if (!id_parse(text, is_end ? UINT64_MAX : 0, id)) return stream_refuse(call, ERROR_X_ID);
     if (!excluded || (is_end ? stream_id_previous(id) : stream_id_next(id))) return true;
     return stream_refuse(call, is_end ? ERROR_X_END : ERROR_X_START);
 }
 
 bool stream_arg_name(const struct command_call *call, uint32_t at)
 {
-    return call->args[at].len <= STREAM_NAME_MAX ||
-           stream_refuse(call, ERROR_X_NAME_LONG);
+    return call->args[at].len <= STREAM_NAME_MAX || stream_refuse(call, ERROR_X_NAME_LONG);
 }
 
 bool stream_is_option(const struct command_call *call, uint32_t at, const char *word)
@@ -125,8 +122,7 @@ bool stream_reply_room(struct stream *s, uint64_t bytes)
     return s->refusal == ERROR_NONE;
 }
 
-bool stream_reply_entry(struct stream *s, struct stream_id id,
-                        const struct element *entry)
+bool stream_reply_entry(struct stream *s, struct stream_id id, const struct element *entry)
 {
     struct reply *r = s->call->reply;
     struct bytes name, value = entry->value;
@@ -166,8 +162,7 @@ uint64_t stream_reply_range(struct stream *s, const struct stream_range *range)
         stream_seek_behind(&w, s->tree, &key);
     else
         stream_seek(&w, s->tree, &key);
-    while (n < range->most && range_next(&w, range) &&
-           stream_reply_entry(s, w.at.id, &w.element))
+    while (n < range->most && range_next(&w, range) && stream_reply_entry(s, w.at.id, &w.element))
         n++;
     stream_walk_end(&w);
     return n;

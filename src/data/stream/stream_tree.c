@@ -174,8 +174,7 @@ struct stream_group stream_group_decode(struct bytes value)
     return group;
 }
 
-struct bytes stream_consumer_encode(struct buf *out,
-                                    const struct stream_consumer *consumer)
+struct bytes stream_consumer_encode(struct buf *out, const struct stream_consumer *consumer)
 {
     out->len = 0;
     buf_put_varint(out, (uint64_t)consumer->seen_ms);
@@ -277,8 +276,8 @@ struct bytes stream_fields_encode(struct buf *out, const struct stream_fields *f
 
 /* ---- Reading ---- */
 
-static void seek(struct stream_walk *w, const struct tree *t,
-                 const struct stream_key *key, bool behind)
+static void seek(struct stream_walk *w, const struct tree *t, const struct stream_key *key,
+                 bool behind)
 {
     w->scope = buf_new(t->own.mem);
     const size_t len = scope_encode(&w->scope, key).len;
@@ -288,14 +287,12 @@ static void seek(struct stream_walk *w, const struct tree *t,
     w->scope.len = len;
 }
 
-void stream_seek(struct stream_walk *w, const struct tree *t,
-                 const struct stream_key *key)
+void stream_seek(struct stream_walk *w, const struct tree *t, const struct stream_key *key)
 {
     seek(w, t, key, false);
 }
 
-void stream_seek_behind(struct stream_walk *w, const struct tree *t,
-                        const struct stream_key *key)
+void stream_seek_behind(struct stream_walk *w, const struct tree *t, const struct stream_key *key)
 {
     seek(w, t, key, true);
 }
@@ -365,8 +362,7 @@ struct stream_id stream_last(const struct tree *t, struct stream_key scope)
     return id;
 }
 
-bool stream_has_gap(const struct stream_head *head, struct stream_id first,
-                    struct stream_id from)
+bool stream_has_gap(const struct stream_head *head, struct stream_id first, struct stream_id from)
 {
     return head->length > 0 && !stream_id_less(head->deleted, first) &&
            !stream_id_less(head->deleted, from);
@@ -381,8 +377,7 @@ int64_t stream_added_upto(const struct stream_head *head, struct stream_id first
     if (head->added == 0) return 0;
     if (stream_id_less(head->last, id)) return STREAM_UNKNOWN;
     if (head->length == 0 || stream_id_equal(id, head->last)) return (int64_t)head->added;
-    if (stream_id_less(first, id) || stream_has_gap(head, first, first))
-        return STREAM_UNKNOWN;
+    if (stream_id_less(first, id) || stream_has_gap(head, first, first)) return STREAM_UNKNOWN;
     return (int64_t)(head->added - head->length + stream_id_equal(id, first));
 }
 
@@ -395,8 +390,7 @@ static bool effect_key(const struct effect *e, struct stream_key *key)
         return key->part == PART_ENTRIES && bytes_compare(e->field, e->value) < 0;
     if (e->kind == EFFECT_REMOVE) return key->part != PART_HEAD;
     if (e->kind != EFFECT_PUT || e->type != ITEM_STREAM) return false;
-    if (key->part == PART_ENTRIES)
-        return e->value.len > 0 && e->value.at[0] <= FIELDS_BARE;
+    if (key->part == PART_ENTRIES) return e->value.len > 0 && e->value.at[0] <= FIELDS_BARE;
     return e->value.len < TREE_APART_MIN;
 }
 
@@ -448,16 +442,14 @@ static void put_entry(struct change *c, struct stream_id id, const struct effect
     if (stream_id_less(c->head.last, id)) c->head.last = id;
 }
 
-static struct bytes owned_key(struct change *c, struct stream_key key,
-                              struct bytes pending)
+static struct bytes owned_key(struct change *c, struct stream_key key, struct bytes pending)
 {
     key.part = PART_OWNED;
     key.consumer = stream_pending_decode(pending).consumer;
     return stream_key_encode(&c->room, &key);
 }
 
-static void change_pending(struct change *c, const struct stream_key *key,
-                           const struct effect *e)
+static void change_pending(struct change *c, const struct stream_key *key, const struct effect *e)
 {
     struct element old;
     const bool puts = e->kind == EFFECT_PUT, found = tree_find(c->tree, e->field, &old);
@@ -466,8 +458,7 @@ static void change_pending(struct change *c, const struct stream_key *key,
                                         stream_pending_decode(e->value).consumer);
 
     if (found && !same_owner) tree_remove(c->tree, owned_key(c, *key, old.value));
-    if (puts && !same_owner)
-        tree_put(c->tree, owned_key(c, *key, e->value), BYTES_OF(""));
+    if (puts && !same_owner) tree_put(c->tree, owned_key(c, *key, e->value), BYTES_OF(""));
     if (puts)
         tree_put(c->tree, e->field, e->value);
     else
@@ -539,9 +530,8 @@ static void note_removed(struct change *c, const struct stream_key *key)
 
 void stream_apply(struct collection *c, const struct effect *e)
 {
-    struct change change = {.tree = &c->tree,
-                            .head = stream_head_decode(c->head),
-                            .room = buf_new(c->tree.own.mem)};
+    struct change change = {
+        .tree = &c->tree, .head = stream_head_decode(c->head), .room = buf_new(c->tree.own.mem)};
     struct stream_key key;
 
     /* Ignore an effect whose field is not a valid key for a stream's tree. Such an effect

@@ -112,8 +112,7 @@ struct stream_pending {
 struct bytes stream_key_encode(struct buf *out, const struct stream_key *key);
 struct bytes stream_head_encode(struct buf *out, const struct stream_head *head);
 struct bytes stream_group_encode(struct buf *out, const struct stream_group *group);
-struct bytes stream_consumer_encode(struct buf *out,
-                                    const struct stream_consumer *consumer);
+struct bytes stream_consumer_encode(struct buf *out, const struct stream_consumer *consumer);
 struct bytes stream_pending_encode(struct buf *out, const struct stream_pending *pending);
 
 /* Decodes a tree key. Returns false if the key is malformed or not a stream's. */
@@ -163,11 +162,9 @@ struct stream_walk {
 
 /* Starts an iterator just before `key`. The iterator covers only elements of the same
  * kind as `key` (its scope), such as all entries or one group's consumers. */
-void stream_seek(struct stream_walk *w, const struct tree *t,
-                 const struct stream_key *key);
+void stream_seek(struct stream_walk *w, const struct tree *t, const struct stream_key *key);
 /* Works like stream_seek(), but starts the iterator just after `key`. */
-void stream_seek_behind(struct stream_walk *w, const struct tree *t,
-                        const struct stream_key *key);
+void stream_seek_behind(struct stream_walk *w, const struct tree *t, const struct stream_key *key);
 /* Reads the next element into w->at and w->element. Returns false after the last element
  * of the kind that the iterator covers. */
 bool stream_next(struct stream_walk *w);
@@ -195,8 +192,7 @@ int64_t stream_added_upto(const struct stream_head *head, struct stream_id first
                           struct stream_id id);
 /* Returns whether XDEL may have left a gap among the entries at or after the ID
  * `from`. */
-bool stream_has_gap(const struct stream_head *head, struct stream_id first,
-                    struct stream_id from);
+bool stream_has_gap(const struct stream_head *head, struct stream_id first, struct stream_id from);
 
 /* ---- Effects ---- */
 /* Returns whether an effect on a stream is valid. Used by collection_takes(). */

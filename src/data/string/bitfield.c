@@ -39,8 +39,7 @@ static bool type_read(struct bytes text, struct step *s)
     if (!parse_behind_first(text, &width)) return false;
     s->is_signed = text.at[0] == 'i';
     s->width = (uint32_t)width;
-    return (s->is_signed || text.at[0] == 'u') && width >= 1 &&
-           width <= 63 + s->is_signed;
+    return (s->is_signed || text.at[0] == 'u') && width >= 1 && width <= 63 + s->is_signed;
 }
 
 /* Parses a bit offset. If `counts` is set, "#N" means N times the field's width. */
@@ -56,8 +55,7 @@ static bool offset_read(struct bytes text, bool counts, struct step *s)
 
 /* Parses the operation (GET, SET, INCRBY or OVERFLOW) at argument *at, and advances *at
  * past it. The OVERFLOW mode stays in `s` and applies to later operations. */
-static enum error_code step_read(const struct command_call *call, uint32_t *at,
-                                 struct step *s)
+static enum error_code step_read(const struct command_call *call, uint32_t *at, struct step *s)
 {
     static const char *const verbs[VERB_END] = {"get", "set", "incrby", "overflow"};
     static const char *const rules[OVERFLOW_END] = {"wrap", "sat", "fail"};
@@ -73,8 +71,7 @@ static enum error_code step_read(const struct command_call *call, uint32_t *at,
     }
     if (!type_read(args[1], s)) return ERROR_BIT_TYPE;
     if (!offset_read(args[2], true, s)) return ERROR_BIT_OFFSET;
-    return s->verb == VERB_GET || parse_i64(args[3], &s->operand) ? ERROR_NONE
-                                                                  : ERROR_NOT_INT;
+    return s->verb == VERB_GET || parse_i64(args[3], &s->operand) ? ERROR_NONE : ERROR_NOT_INT;
 }
 
 /* ---- Operations on one field ---- */
@@ -114,8 +111,7 @@ static bool step_run(const struct step *s, uint8_t *at, struct reply *reply)
     wide v = old;
 
     if (s->verb == VERB_INCRBY) v += s->operand;
-    if (s->verb == VERB_SET)
-        v = s->is_signed ? (wide)s->operand : (wide)(uint64_t)s->operand;
+    if (s->verb == VERB_SET) v = s->is_signed ? (wide)s->operand : (wide)(uint64_t)s->operand;
     if (s->overflow == OVERFLOW_FAIL && (v < min || v > max)) {
         reply_null(reply);
         return false;
@@ -158,8 +154,7 @@ static bool run_edit(struct run *r)
     const size_t len = out->len;
 
     out->len = r->start;
-    r->edits = edit_begin(&r->edit, r->call, &r->item, r->end,
-                          r->writes * sizeof(uint64_t));
+    r->edits = edit_begin(&r->edit, r->call, &r->item, r->end, r->writes * sizeof(uint64_t));
     if (r->edits) out->len = len;
     return r->edits;
 }
@@ -190,8 +185,7 @@ static bool run_step(struct run *r, const struct step *s)
     const bool good = !changed || r->edits || run_edit(r);
     if (changed && good) {
         const bool sets = s->width == 1 && field_load(s, bytes.at) != 0;
-        eval_merge_by(r->call, MERGE_BITS,
-                      &(struct bit_range){s->offset, s->width, sets});
+        eval_merge_by(r->call, MERGE_BITS, &(struct bit_range){s->offset, s->width, sets});
         edit_write(&r->edit, s->offset / 8, buf_bytes(&bytes));
     }
     buf_free(&bytes);
@@ -236,8 +230,7 @@ void eval_bit(const struct command_call *call)
 
     if (!offset_read(call->args[2], false, &s)) {
         eval_refuse(call, ERROR_BIT_OFFSET);
-    } else if (sets &&
-               (!parse_i64(call->args[3], &s.operand) || (uint64_t)s.operand > 1)) {
+    } else if (sets && (!parse_i64(call->args[3], &s.operand) || (uint64_t)s.operand > 1)) {
         eval_refuse(call, ERROR_BIT_VALUE);
     } else {
         run_plan(&r, &s);

@@ -23,8 +23,7 @@ struct bits {
 static bool unit_read(const struct command_call *call, uint32_t at, int64_t *unit)
 {
     *unit = at < call->n_args && bytes_equal_nocase(call->args[at], "bit") ? 1 : 8;
-    if (at >= call->n_args || *unit == 1 || bytes_equal_nocase(call->args[at], "byte"))
-        return true;
+    if (at >= call->n_args || *unit == 1 || bytes_equal_nocase(call->args[at], "byte")) return true;
     return eval_refused(call, ERROR_SYNTAX);
 }
 
@@ -69,8 +68,7 @@ static bool count_range_read(struct bits *b)
     int64_t first = 0, last = -1, unit;
 
     if (call->n_args == 3 || call->n_args > 5) return eval_refused(call, ERROR_SYNTAX);
-    if (call->n_args > 2 &&
-        (!eval_arg_i64(call, 2, &first) || !eval_arg_i64(call, 3, &last)))
+    if (call->n_args > 2 && (!eval_arg_i64(call, 2, &first) || !eval_arg_i64(call, 3, &last)))
         return false;
     if (first < 0 && first > last) return true;
     if (!unit_read(call, 4, &unit)) return false;
@@ -146,8 +144,8 @@ void eval_bitpos(const struct command_call *call)
 enum operation { OP_AND = 0, OP_OR, OP_XOR, OP_NOT, OP_END };
 enum { FIRST_SOURCE = 3 };
 
-static void combine(enum operation op, uint8_t *restrict target,
-                    const uint8_t *restrict source, size_t len)
+static void combine(enum operation op, uint8_t *restrict target, const uint8_t *restrict source,
+                    size_t len)
 {
     for (size_t i = 0; i < len; i++)
         target[i] = op == OP_AND  ? target[i] & source[i]
@@ -155,8 +153,8 @@ static void combine(enum operation op, uint8_t *restrict target,
                                   : target[i] ^ source[i];
 }
 
-static void combine_key(const struct command_call *call, enum operation op,
-                        struct bytes key, uint8_t *target)
+static void combine_key(const struct command_call *call, enum operation op, struct bytes key,
+                        uint8_t *target)
 {
     struct buf window = scratch_new(call);
     struct item item;
@@ -165,8 +163,8 @@ static void combine_key(const struct command_call *call, enum operation op,
     const uint64_t len = eval_value_len(call, &item);
     for (uint64_t at = 0; at < len; at += WINDOW_BYTES) {
         window.len = 0;
-        eval_value_put(call, key, &item, at,
-                       len - at < WINDOW_BYTES ? len - at : WINDOW_BYTES, &window);
+        eval_value_put(call, key, &item, at, len - at < WINDOW_BYTES ? len - at : WINDOW_BYTES,
+                       &window);
         combine(op, target + at, window.at, window.len);
     }
     eval_spend(call, len / READS_PER_WRITE);

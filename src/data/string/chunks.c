@@ -30,8 +30,7 @@ uint64_t chunks_len(const struct tree *t)
     struct element last;
 
     tree_seek_rank(&w, t, t->count);
-    const uint64_t len = tree_before(&w, &last) ? chunks_offset(last.key) + last.value.len
-                                                : 0;
+    const uint64_t len = tree_before(&w, &last) ? chunks_offset(last.key) + last.value.len : 0;
     tree_walk_end(&w);
     return len;
 }
@@ -46,13 +45,11 @@ void chunks_read(const struct tree *t, uint64_t from, uint64_t len, struct buf *
     memset(target, 0, len);
     tree_seek(&w, t, chunks_key(room, from - from % CHUNK_BYTES));
     for (uint64_t end = 0; end < to && tree_next(&w, &chunk) && chunk.apart == 0;) {
-        const uint64_t start = chunks_offset(chunk.key),
-                       first = start > from ? start : from;
+        const uint64_t start = chunks_offset(chunk.key), first = start > from ? start : from;
 
         end = start + chunk.value.len < to ? start + chunk.value.len : to;
         if (first < end)
-            memcpy(target + (first - from), chunk.value.at + (first - start),
-                   end - first);
+            memcpy(target + (first - from), chunk.value.at + (first - start), end - first);
     }
     tree_walk_end(&w);
 }

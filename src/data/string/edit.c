@@ -22,8 +22,7 @@ static struct bytes find_page(void *ctx, uint64_t number)
     return r->view->chunk(r->view->ctx, r->c.id, number);
 }
 
-static void reader_open(struct reader *r, const struct command_call *call,
-                        const struct item *item)
+static void reader_open(struct reader *r, const struct command_call *call, const struct item *item)
 {
     r->view = call->view;
     r->pages = (struct tree_pages){.find = find_page, .ctx = r};
@@ -40,8 +39,8 @@ uint64_t edit_chunks_len(const struct command_call *call, const struct item *ite
     return len;
 }
 
-void edit_chunks_read(const struct command_call *call, const struct item *item,
-                      uint64_t from, uint64_t len, struct buf *out)
+void edit_chunks_read(const struct command_call *call, const struct item *item, uint64_t from,
+                      uint64_t len, struct buf *out)
 {
     struct reader r;
 
@@ -50,8 +49,8 @@ void edit_chunks_read(const struct command_call *call, const struct item *item,
     collection_close(&r.c);
 }
 
-void edit_read_item(const struct command_call *call, const struct item *item,
-                    uint64_t from, uint64_t len, struct buf *out)
+void edit_read_item(const struct command_call *call, const struct item *item, uint64_t from,
+                    uint64_t len, struct buf *out)
 {
     const uint64_t end = eval_value_len(call, item);
     const uint64_t rest = from < end ? end - from : 0, there = len < rest ? len : rest;
@@ -110,8 +109,7 @@ static void cut_into_chunks(struct edit *e)
     if (call->view->bugs.chunks_half_cut && value.len > CHUNK_BYTES)
         value.len -= value.len % CHUNK_BYTES;
     edit_write(e, 0, buf_bytes(&value));
-    if (e->old.deadline_ms != 0)
-        eval_key_deadline(call, call->args[1], e->old.deadline_ms);
+    if (e->old.deadline_ms != 0) eval_key_deadline(call, call->args[1], e->old.deadline_ms);
     buf_free(&value);
 }
 
@@ -128,11 +126,9 @@ bool edit_begin(struct edit *e, const struct command_call *call, const struct it
         eval_refuse(call, ERROR_STRING_LONG);
         return false;
     }
-    *e = (struct edit){
-        .call = call, .old = *old, .len = end > had ? end : had, .reached = had};
-    e->in_chunks = call->view->page != NULL && !call->many_write &&
-                   !call->view->in_paxos && e->len > EDIT_WHOLE_MAX && written < e->len &&
-                   cut <= EDIT_CUT_MAX;
+    *e = (struct edit){.call = call, .old = *old, .len = end > had ? end : had, .reached = had};
+    e->in_chunks = call->view->page != NULL && !call->many_write && !call->view->in_paxos &&
+                   e->len > EDIT_WHOLE_MAX && written < e->len && cut <= EDIT_CUT_MAX;
     if (!eval_room(call, e->in_chunks ? CUT_COPIES * cut : e->len)) return false;
     if (!e->in_chunks) {
         e->whole = eval_value_new(call, call->args[1], e->len, &e->begin);
@@ -146,8 +142,7 @@ bool edit_begin(struct edit *e, const struct command_call *call, const struct it
 void edit_end(struct edit *e)
 {
     if (!e->in_chunks)
-        eval_key_give(e->call, e->call->args[1], &e->old, &e->whole, e->begin,
-                      e->old.deadline_ms);
+        eval_key_give(e->call, e->call->args[1], &e->old, &e->whole, e->begin, e->old.deadline_ms);
     else if (e->reached < e->len)
         edit_write(e, e->len - 1, (struct bytes){&zero, 1});
 }

@@ -55,11 +55,11 @@ void edit_end(struct edit *e);
  * Bytes past the end read as zero. */
 void edit_read(const struct edit *e, uint64_t from, uint64_t len, struct buf *out);
 /* Works like edit_read() for the string `item` in args[1], when no edit has begun. */
-void edit_read_item(const struct command_call *call, const struct item *item,
-                    uint64_t from, uint64_t len, struct buf *out);
+void edit_read_item(const struct command_call *call, const struct item *item, uint64_t from,
+                    uint64_t len, struct buf *out);
 
 /* Returns the length of an ITEM_CHUNKS string. Used by eval_value_len(). */
 uint64_t edit_chunks_len(const struct command_call *call, const struct item *item);
 /* Appends a byte range of an ITEM_CHUNKS string to `out`. Used by eval_value_put(). */
-void edit_chunks_read(const struct command_call *call, const struct item *item,
-                      uint64_t from, uint64_t len, struct buf *out);
+void edit_chunks_read(const struct command_call *call, const struct item *item, uint64_t from,
+                      uint64_t len, struct buf *out);

@@ -66,8 +66,7 @@ static uint64_t murmur(struct bytes b)
 
 static uint8_t rank_of(uint64_t hash)
 {
-    return (uint8_t)(1 +
-                     __builtin_ctzll(hash >> HLL_INDEX_BITS | UINT64_C(1) << RANK_BITS));
+    return (uint8_t)(1 + __builtin_ctzll(hash >> HLL_INDEX_BITS | UINT64_C(1) << RANK_BITS));
 }
 
 static bool lift(struct hll *h, size_t index, uint8_t rank)
@@ -121,8 +120,7 @@ static bool merge_sparse(struct hll *h, struct cursor in)
 bool hll_merge(struct hll *h, struct bytes value)
 {
     if (!hll_is_dense(value))
-        return merge_sparse(h,
-                            (struct cursor){value.at + HLL_HEAD, value.at + value.len});
+        return merge_sparse(h, (struct cursor){value.at + HLL_HEAD, value.at + value.len});
     for (size_t i = 0; i < HLL_REGISTERS; i++)
         lift(h, i, dense_load(value.at, i));
     h->dense = true;

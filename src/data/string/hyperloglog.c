@@ -9,8 +9,8 @@ enum { KEYS_MAX = 4096 };
 
 /* Reads the sketch at `key` into `value`, which is left empty if the key does not exist.
  * Returns false after replying with an error. */
-static bool sketch_read(const struct command_call *call, struct bytes key,
-                        struct item *item, struct buf *value)
+static bool sketch_read(const struct command_call *call, struct bytes key, struct item *item,
+                        struct buf *value)
 {
     value->len = 0;
     if (!eval_key_find(call, key, item)) return true;
@@ -19,14 +19,12 @@ static bool sketch_read(const struct command_call *call, struct bytes key,
     /* Do not read all of an overlong value; one byte more than a sketch can have is
      * enough. */
     const uint64_t len = eval_value_len(call, item);
-    eval_value_put(call, key, item, 0, len <= HLL_BYTES_MAX ? len : HLL_BYTES_MAX + 1,
-                   value);
+    eval_value_put(call, key, item, 0, len <= HLL_BYTES_MAX ? len : HLL_BYTES_MAX + 1, value);
     eval_spend(call, value->len);
     return hll_is_sketch(buf_bytes(value)) || eval_refused(call, ERROR_HLL_TYPE);
 }
 
-static bool sketch_merge(const struct command_call *call, struct hll *h,
-                         struct bytes value)
+static bool sketch_merge(const struct command_call *call, struct hll *h, struct bytes value)
 {
     return value.len == 0 || hll_merge(h, value) || eval_refused(call, ERROR_HLL_CORRUPT);
 }
@@ -46,8 +44,7 @@ static void sketch_put(const struct command_call *call, const struct hll *h)
 static void write_changes(struct edit *e, const uint8_t *was, const uint8_t *now)
 {
     enum { BLOCK = 16 };
-    static_assert(HLL_DENSE_BYTES % BLOCK == 0,
-                  "the dense size must be a multiple of BLOCK");
+    static_assert(HLL_DENSE_BYTES % BLOCK == 0, "the dense size must be a multiple of BLOCK");
 
     for (size_t from = 0, to = 0; to <= HLL_DENSE_BYTES; to += BLOCK) {
         if (to < HLL_DENSE_BYTES && memcmp(was + to, now + to, BLOCK) != 0) continue;
@@ -56,8 +53,7 @@ static void write_changes(struct edit *e, const uint8_t *was, const uint8_t *now
     }
 }
 
-static void add_dense(const struct command_call *call, const struct item *old,
-                      const uint8_t *was)
+static void add_dense(const struct command_call *call, const struct item *old, const uint8_t *was)
 {
     uint8_t now[HLL_DENSE_BYTES];
     uint64_t grown = 0;

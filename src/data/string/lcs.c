@@ -47,8 +47,7 @@ static bool options_read(struct lcs *l)
     return !(l->only_len && l->indexes) || eval_refused(call, ERROR_LCS_BOTH);
 }
 
-static bool string_read(const struct command_call *call, struct bytes key,
-                        struct buf *out)
+static bool string_read(const struct command_call *call, struct bytes key, struct buf *out)
 {
     struct item item;
 
@@ -102,8 +101,7 @@ static struct bytes trace(const struct lcs *l, struct reply *matches, uint64_t *
         for (; i > 0 && j > 0 && l->a.at[i - 1] == l->b.at[j - 1]; i--, j--, run++)
             l->a.at[l->a.len - ++len] = l->b.at[j - 1];
         if (run == 0) {
-            const bool needed = (l->rows[i * l->words + (j - 1) / 64] >> (j - 1) % 64 &
-                                 1) == 0;
+            const bool needed = (l->rows[i * l->words + (j - 1) / 64] >> (j - 1) % 64 & 1) == 0;
             i -= needed;
             j -= !needed;
         } else if (l->indexes && (int64_t)run >= l->match_min) {
@@ -158,8 +156,8 @@ void eval_lcs(const struct command_call *call)
 {
     struct lcs l = {.call = call, .a = scratch_new(call), .b = scratch_new(call)};
 
-    if (string_read(call, call->args[1], &l.a) &&
-        string_read(call, call->args[2], &l.b) && options_read(&l))
+    if (string_read(call, call->args[1], &l.a) && string_read(call, call->args[2], &l.b) &&
+        options_read(&l))
         compare(&l);
     buf_free(&l.a);
     buf_free(&l.b);

@@ -135,8 +135,7 @@ void eval_get(const struct command_call *call)
     if (eval_is_string(call, &item)) reply_item(call, &item);
 }
 
-static bool equals(const struct command_call *call, const struct item *old,
-                   struct bytes other)
+static bool equals(const struct command_call *call, const struct item *old, struct bytes other)
 {
     if (eval_value_len(call, old) != other.len) return false;
     if (eval_text(old).at != NULL) return bytes_equal(old->value, other);
@@ -160,8 +159,7 @@ static bool condition_holds(const struct command_call *call, const struct option
     return false;
 }
 
-static void set_with(const struct command_call *call, const struct options *o,
-                     struct bytes value)
+static void set_with(const struct command_call *call, const struct options *o, struct bytes value)
 {
     const struct bytes key = call->args[1];
     int64_t deadline_ms = 0;
@@ -197,8 +195,7 @@ void eval_set(const struct command_call *call)
 void eval_setex(const struct command_call *call)
 {
     const bool seconds = call->command->id == COMMAND_SETEX;
-    const struct options o = {.expiry = seconds ? EXPIRY_EX : EXPIRY_PX,
-                              .time = call->args[2]};
+    const struct options o = {.expiry = seconds ? EXPIRY_EX : EXPIRY_PX, .time = call->args[2]};
 
     set_with(call, &o, call->args[3]);
 }
@@ -328,8 +325,8 @@ void eval_msetnx(const struct command_call *call)
 
 /* ---- Parts of values ---- */
 
-static void write_part(const struct command_call *call, const struct item *old,
-                       uint64_t from, struct bytes part)
+static void write_part(const struct command_call *call, const struct item *old, uint64_t from,
+                       struct bytes part)
 {
     struct edit e;
 
@@ -345,8 +342,7 @@ void eval_append(const struct command_call *call)
     struct item old;
 
     if (eval_key_find(call, key, &old)) {
-        if (eval_is_string(call, &old))
-            write_part(call, &old, eval_value_len(call, &old), more);
+        if (eval_is_string(call, &old)) write_part(call, &old, eval_value_len(call, &old), more);
     } else if (eval_room(call, more.len)) {
         eval_key_put(call, key, &old, more, 0);
         reply_int(call->reply, (int64_t)more.len);
@@ -358,8 +354,7 @@ void eval_strlen(const struct command_call *call)
     struct item item;
 
     eval_key_find(call, call->args[1], &item);
-    if (eval_is_string(call, &item))
-        reply_int(call->reply, (int64_t)eval_value_len(call, &item));
+    if (eval_is_string(call, &item)) reply_int(call->reply, (int64_t)eval_value_len(call, &item));
 }
 
 /* Converts a GETRANGE index to an offset. A negative index counts from the end of the
@@ -393,8 +388,7 @@ void eval_getrange(const struct command_call *call)
         return;
     }
     reply_bulk_begin(call->reply, n);
-    if (n > 0)
-        eval_value_put(call, call->args[1], &item, (uint64_t)start, n, call->reply->out);
+    if (n > 0) eval_value_put(call, call->args[1], &item, (uint64_t)start, n, call->reply->out);
     reply_bulk_end(call->reply);
 }
 
@@ -411,8 +405,7 @@ void eval_setrange(const struct command_call *call)
     }
     eval_key_find(call, key, &old);
     if (!eval_is_string(call, &old)) return;
-    eval_merge_by(call, MERGE_BITS,
-                  &(struct bit_range){(uint64_t)offset * 8, part.len * 8, false});
+    eval_merge_by(call, MERGE_BITS, &(struct bit_range){(uint64_t)offset * 8, part.len * 8, false});
     if (part.len == 0)
         reply_int(call->reply, (int64_t)eval_value_len(call, &old));
     else
@@ -477,8 +470,7 @@ void eval_incrbyfloat(const struct command_call *call)
     const bool found = eval_key_find(call, call->args[1], &old);
 
     if (!eval_is_string(call, &old)) return;
-    if ((found && !number_parse(eval_text(&old), &v)) ||
-        !number_parse(call->args[2], &delta)) {
+    if ((found && !number_parse(eval_text(&old), &v)) || !number_parse(call->args[2], &delta)) {
         eval_refuse(call, ERROR_NOT_FLOAT);
         return;
     }

@@ -37,8 +37,7 @@ static uint64_t number_in(const struct config *c, enum setting_id id)
 {
     const char *field = (const char *)c + fields[id];
 
-    if (settings[id].kind == SETTING_IS_WORD)
-        return *(const unsigned *)(const void *)field;
+    if (settings[id].kind == SETTING_IS_WORD) return *(const unsigned *)(const void *)field;
     if (settings[id].kind == SETTING_IS_SWITCH) return *(const bool *)field;
     return *(const uint64_t *)(const void *)field;
 }
@@ -87,8 +86,8 @@ void config_variable(enum setting_id id, char out[CONFIG_VARIABLE_MAX])
 void config_where(const struct config *c, enum setting_id id, char out[CONFIG_WHERE_MAX])
 {
     if (c->sources[id].origin == CONFIG_FROM_FILE)
-        snprintf(out, CONFIG_WHERE_MAX, "%.200s:%u: %s", c->config_file,
-                 c->sources[id].line, settings[id].name);
+        snprintf(out, CONFIG_WHERE_MAX, "%.200s:%u: %s", c->config_file, c->sources[id].line,
+                 settings[id].name);
     else if (c->sources[id].origin == CONFIG_FROM_VARIABLE)
         config_variable(id, out);
     else
@@ -106,8 +105,7 @@ static bool is_host_byte(uint8_t c, bool bracketed)
 {
     if (c >= '0' && c <= '9') return true;
     if (bracketed && (c == ':' || c == '%')) return true;
-    return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || c == '.' || c == '-' ||
-           c == '_';
+    return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || c == '.' || c == '-' || c == '_';
 }
 
 bool endpoint_parse(struct bytes text, struct endpoint *out)
@@ -119,8 +117,7 @@ bool endpoint_parse(struct bytes text, struct endpoint *out)
     while (colon > 0 && text.at[colon - 1] != ':')
         colon--;
     if (colon == 0) return false;
-    if (!parse_i64((struct bytes){text.at + colon, text.len - colon}, &port))
-        return false;
+    if (!parse_i64((struct bytes){text.at + colon, text.len - colon}, &port)) return false;
     if (port < 1 || port > UINT16_MAX) return false;
 
     struct bytes host = {text.at, colon - 1};
@@ -165,8 +162,7 @@ bool endpoint_is_loopback(const struct endpoint *e)
 {
     if (bytes_equal_nocase(bytes_of_str(e->host), "localhost")) return true;
     if (strcmp(e->host, "::1") == 0) return true;
-    return strncmp(e->host, "127.", 4) == 0 &&
-           strspn(e->host, "0123456789.") == strlen(e->host);
+    return strncmp(e->host, "127.", 4) == 0 && strspn(e->host, "0123456789.") == strlen(e->host);
 }
 
 bool endpoint_is_wildcard(const struct endpoint *e)
@@ -178,42 +174,37 @@ bool endpoint_is_wildcard(const struct endpoint *e)
 
 /* ---- values ---- */
 
-static bool set_name(const struct place *p, struct bytes v, char *out,
-                     struct config_error *why)
+static bool set_name(const struct place *p, struct bytes v, char *out, struct config_error *why)
 {
     bool good = v.len > 0 && v.len <= CONFIG_NAME_MAX;
 
     for (size_t i = 0; good && i < v.len; i++)
         good = is_host_byte(v.at[i], false);
     if (!good)
-        return config_refuse(
-            why, "%s must be 1 to %d letters, digits, '_', '.' or '-', not '%.*s'",
-            p->where, CONFIG_NAME_MAX, (int)(v.len < 200 ? v.len : 200),
-            (const char *)v.at);
+        return config_refuse(why, "%s must be 1 to %d letters, digits, '_', '.' or '-', not '%.*s'",
+                             p->where, CONFIG_NAME_MAX, (int)(v.len < 200 ? v.len : 200),
+                             (const char *)v.at);
     memcpy(out, v.at, v.len);
     out[v.len] = 0;
     return true;
 }
 
-static bool set_path(const struct place *p, struct bytes v, char *out,
-                     struct config_error *why)
+static bool set_path(const struct place *p, struct bytes v, char *out, struct config_error *why)
 {
     if (v.len == 0 && p->setting->may_be_empty) {
         out[0] = 0;
         return true;
     }
     if (v.len == 0 || v.len > CONFIG_PATH_MAX || memchr(v.at, 0, v.len) != NULL)
-        return config_refuse(why, "%s must be a path of 1 to %d bytes", p->where,
-                             CONFIG_PATH_MAX);
+        return config_refuse(why, "%s must be a path of 1 to %d bytes", p->where, CONFIG_PATH_MAX);
     /* Reject a path that starts with a quote. The user probably expected a shell to
      * remove the quotes, but no shell processes an argument list or an environment
      * file. */
     if (v.at[0] == '"' || v.at[0] == '\'')
-        return config_refuse(
-            why,
-            "%s begins with a quote; remove the quotes, or write ./%.*s if "
-            "they are part of the name",
-            p->where, (int)(v.len < 200 ? v.len : 200), (const char *)v.at);
+        return config_refuse(why,
+                             "%s begins with a quote; remove the quotes, or write ./%.*s if "
+                             "they are part of the name",
+                             p->where, (int)(v.len < 200 ? v.len : 200), (const char *)v.at);
     memcpy(out, v.at, v.len);
     out[v.len] = 0;
     return true;
@@ -261,21 +252,17 @@ static bool set_endpoints(const struct place *p, struct bytes v, char *out,
     for (size_t start = 0, end = 0; end <= v.len; end++) {
         struct endpoint e;
         if (end < v.len && v.at[end] != ',') continue;
-        const struct bytes one = v.len > 0 ? (struct bytes){v.at + start, end - start}
-                                           : v;
+        const struct bytes one = v.len > 0 ? (struct bytes){v.at + start, end - start} : v;
         if (!set_endpoint(p, one, &e, why)) return false;
         endpoint_text(&e, text);
-        if (list_has(list, text))
-            return config_refuse(why, "%s lists %s twice", p->where, text);
+        if (list_has(list, text)) return config_refuse(why, "%s lists %s twice", p->where, text);
         if (one.len < v.len && endpoint_is_wildcard(&e))
-            return config_refuse(why,
-                                 "%s lists %s, which is not the address of one server",
+            return config_refuse(why, "%s lists %s, which is not the address of one server",
                                  p->where, text);
         if (++n > SERVER_JOIN_MAX || len + 1 + strlen(text) >= sizeof list)
-            return config_refuse(why, "%s can have at most %d addresses and %d bytes",
-                                 p->where, SERVER_JOIN_MAX, CONFIG_PATH_MAX);
-        len += (size_t)snprintf(list + len, sizeof list - len, "%s%s", n > 1 ? "," : "",
-                                text);
+            return config_refuse(why, "%s can have at most %d addresses and %d bytes", p->where,
+                                 SERVER_JOIN_MAX, CONFIG_PATH_MAX);
+        len += (size_t)snprintf(list + len, sizeof list - len, "%s%s", n > 1 ? "," : "", text);
         while (end + 1 < v.len && v.at[end + 1] == ' ')
             end++;
         start = end + 1;
@@ -284,13 +271,12 @@ static bool set_endpoints(const struct place *p, struct bytes v, char *out,
     return true;
 }
 
-static bool set_output_limits(const struct place *p, struct bytes v,
-                              struct output_limits *out, struct config_error *why)
+static bool set_output_limits(const struct place *p, struct bytes v, struct output_limits *out,
+                              struct config_error *why)
 {
     uint8_t spaced[CONFIG_LINE_MAX];
 
-    if (v.len <= sizeof spaced &&
-        output_limits_read(plain_spaces(v, spaced), out) == NULL)
+    if (v.len <= sizeof spaced && output_limits_read(plain_spaces(v, spaced), out) == NULL)
         return true;
     return config_refuse(
         why,
@@ -301,16 +287,14 @@ static bool set_output_limits(const struct place *p, struct bytes v,
 
 static bool lacks_unit(struct bytes v)
 {
-    return v.len > 0 && v.at[v.len - 1] >= '0' && v.at[v.len - 1] <= '9' &&
-           v.at[0] != '0';
+    return v.len > 0 && v.at[v.len - 1] >= '0' && v.at[v.len - 1] <= '9' && v.at[0] != '0';
 }
 
 /* Returns whether a flag reads a number without a unit as seconds. These are the time
  * flags of version 0.1.0, whose command lines must keep their meaning. */
 static bool defaults_to_seconds(const struct setting *at)
 {
-    return at == &settings[SETTING_REQUEST_TIMEOUT] ||
-           at == &settings[SETTING_REPLACE_AFTER] ||
+    return at == &settings[SETTING_REQUEST_TIMEOUT] || at == &settings[SETTING_REPLACE_AFTER] ||
            at == &settings[SETTING_MAX_CLOCK_SKEW];
 }
 
@@ -353,12 +337,10 @@ static bool set_number(struct config *c, const struct place *p, struct bytes v,
         setting_wanted(at, wanted);
         /* The part after the semicolon names the unit that CONFIG SET assumes for a bare
          * number. Some flags assume another unit, so ask for an explicit one instead. */
-        return config_refuse(why, "%s must be %.*s, not '%.*s'%s", p->where,
-                             (int)strcspn(wanted, ";"), wanted,
-                             (int)(v.len < 200 ? v.len : 200), (const char *)v.at,
-                             at->kind == SETTING_IS_TIME
-                                 ? "; write a whole number and a unit: ms, s, m or h"
-                                 : "");
+        return config_refuse(
+            why, "%s must be %.*s, not '%.*s'%s", p->where, (int)strcspn(wanted, ";"), wanted,
+            (int)(v.len < 200 ? v.len : 200), (const char *)v.at,
+            at->kind == SETTING_IS_TIME ? "; write a whole number and a unit: ms, s, m or h" : "");
     }
     put_number(c, (enum setting_id)(at - settings), number);
     c->without_unit[at - settings] = at->kind == SETTING_IS_TIME && lacks_unit(v);
@@ -433,8 +415,7 @@ void config_value(const struct config *c, enum setting_id id, char *out, size_t 
     snprintf(out, out_bytes, "%s", text);
 }
 
-void config_value_with_unit(const struct config *c, enum setting_id id, char *out,
-                            size_t out_bytes)
+void config_value_with_unit(const struct config *c, enum setting_id id, char *out, size_t out_bytes)
 {
     const struct setting *at = &settings[id];
     char text[SETTING_TEXT_MAX] = "";
@@ -505,16 +486,14 @@ static void check_exposure(const struct config *c, struct config_problems *probl
 static void check_values(const struct config *c, struct config_problems *problems)
 {
     const bool same_host = strcmp(c->client.host, c->peer.host) == 0 ||
-                           endpoint_is_wildcard(&c->client) ||
-                           endpoint_is_wildcard(&c->peer);
+                           endpoint_is_wildcard(&c->client) || endpoint_is_wildcard(&c->peer);
     char where[CONFIG_WHERE_MAX];
 
     peer_where(c, where);
     if (same_host && c->client.port == c->peer.port)
-        config_fail(
-            problems,
-            "%s: clients and peers cannot share port %u; change --client or --peer",
-            where, (unsigned)c->client.port);
+        config_fail(problems,
+                    "%s: clients and peers cannot share port %u; change --client or --peer", where,
+                    (unsigned)c->client.port);
     config_where(c, SETTING_REPLACE_LOST, where);
     if (c->replace_lost && (c->name[0] == 0 || c->join[0] == 0))
         config_fail(problems,
@@ -526,8 +505,7 @@ static void check_values(const struct config *c, struct config_problems *problem
         config_fail(problems, "%s must be at least 64mb, or 0 for unlimited", where);
 }
 
-static void warn_about_missing_units(const struct config *c,
-                                     struct config_problems *problems)
+static void warn_about_missing_units(const struct config *c, struct config_problems *problems)
 {
     char where[CONFIG_WHERE_MAX], value[SETTING_TEXT_MAX];
 
@@ -560,8 +538,8 @@ static bool machine_has_name(const struct config *c)
 /* Sets the advertised address to the listening address, unless the operator gave one. A
  * wildcard address cannot be connected to, so it is replaced with the machine's host
  * name. That is only a guess, but usually right in a container. */
-static void derive_advertised(struct config *c, enum setting_id listen_id,
-                              enum setting_id id, struct config_problems *problems)
+static void derive_advertised(struct config *c, enum setting_id listen_id, enum setting_id id,
+                              struct config_problems *problems)
 {
     const struct endpoint *listened = (const void *)((const char *)c + fields[listen_id]);
     struct endpoint *advertised = (void *)((char *)c + fields[id]);
@@ -569,11 +547,10 @@ static void derive_advertised(struct config *c, enum setting_id listen_id,
 
     config_where(c, id, where);
     if (endpoint_is_wildcard(advertised))
-        config_fail(
-            problems,
-            "%s: others cannot connect to the wildcard address %s; use an address "
-            "or the host name of this machine",
-            where, advertised->host);
+        config_fail(problems,
+                    "%s: others cannot connect to the wildcard address %s; use an address "
+                    "or the host name of this machine",
+                    where, advertised->host);
     if (is_given(c, id)) return;
     *advertised = *listened;
     if (!endpoint_is_wildcard(listened)) return;

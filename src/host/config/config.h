@@ -137,9 +137,8 @@ bool endpoint_is_wildcard(const struct endpoint *e);
 void config_default(struct config *c);
 /* Parses `value` and stores it with its source. If the value is invalid, returns false
  * and writes an error that names the source to `why`. */
-MUST_USE bool config_set_value(struct config *c, enum setting_id id,
-                               struct config_source source, struct bytes value,
-                               struct config_error *why);
+MUST_USE bool config_set_value(struct config *c, enum setting_id id, struct config_source source,
+                               struct bytes value, struct config_error *why);
 /* Derives the peer address and the advertised addresses if they were not given, and
  * rejects settings that conflict. A server that listens on a wildcard address advertises
  * the machine's host name. */
@@ -154,8 +153,7 @@ void config_where(const struct config *c, enum setting_id id, char out[CONFIG_WH
 /* Writes a flag's value in the format of CONFIG GET, so a time is in milliseconds without
  * a unit. The text is empty if the flag was not given, and SETTING_HIDDEN for a
  * passphrase. */
-void config_value(const struct config *c, enum setting_id id, char *out,
-                  size_t out_bytes);
+void config_value(const struct config *c, enum setting_id id, char *out, size_t out_bytes);
 /* Writes a flag's value as people would, such as "5s". The text is empty if the flag has
  * no value. */
 void config_value_with_unit(const struct config *c, enum setting_id id, char *out,

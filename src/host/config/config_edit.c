@@ -23,16 +23,14 @@ static const char *line_ending(struct bytes text)
 {
     for (size_t i = 0; i < text.len; i++) {
         if (text.at[i] == '\n') break;
-        if (text.at[i] == '\r')
-            return i + 1 < text.len && text.at[i + 1] == '\n' ? "\r\n" : "\r";
+        if (text.at[i] == '\r') return i + 1 < text.len && text.at[i + 1] == '\n' ? "\r\n" : "\r";
     }
     return "\n";
 }
 
 /* Returns the last line that sets `setting`, or with `commented` the last such line that
  * is commented out. The result's pointer is NULL if there is no such line. */
-static struct bytes find_line(struct bytes text, const struct setting *setting,
-                              bool commented)
+static struct bytes find_line(struct bytes text, const struct setting *setting, bool commented)
 {
     struct bytes line, found = {NULL, 0};
     struct config_line parts;
@@ -95,16 +93,15 @@ static void replace_value(struct bytes text, const struct config_line *line,
 }
 
 /* Appends a line ending, the setting's new line, and the text from `rest` on. */
-static void insert_line(struct bytes text, const uint8_t *rest,
-                        const struct config_change *change, struct buf *out)
+static void insert_line(struct bytes text, const uint8_t *rest, const struct config_change *change,
+                        struct buf *out)
 {
     buf_putf(out, "%s%s = ", line_ending(text), settings[change->id].name);
     put_value(out, change->value);
     put_range(out, rest, end_of(text));
 }
 
-static void append_line(struct bytes text, const struct config_change *change,
-                        struct buf *out)
+static void append_line(struct bytes text, const struct config_change *change, struct buf *out)
 {
     const uint8_t last = text.len > 0 ? text.at[text.len - 1] : '\n';
 

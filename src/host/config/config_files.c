@@ -35,17 +35,15 @@ static void describe_denial(const char *path, int mode, char out[PERMISSIONS_MAX
     if (access(path, mode) == 0 || errno != EACCES) return;
     user_name(geteuid(), self);
     if (stat(path, &st) != 0) {
-        snprintf(out, PERMISSIONS_MAX, " (user %s may not enter one of its directories)",
-                 self);
+        snprintf(out, PERMISSIONS_MAX, " (user %s may not enter one of its directories)", self);
         return;
     }
     user_name(st.st_uid, owner);
-    snprintf(out, PERMISSIONS_MAX, " (owner %s, mode %04o; this process runs as user %s)",
-             owner, (unsigned)(st.st_mode & 07777), self);
+    snprintf(out, PERMISSIONS_MAX, " (owner %s, mode %04o; this process runs as user %s)", owner,
+             (unsigned)(st.st_mode & 07777), self);
 }
 
-static void warn_if_public(const char *where, const char *path,
-                           struct config_problems *problems)
+static void warn_if_public(const char *where, const char *path, struct config_problems *problems)
 {
     struct stat st;
 
@@ -63,8 +61,8 @@ static bool lacks_first(const struct config *c, enum setting_id id)
            (id == SETTING_SECOND_CLUSTER_SECRET_FILE && c->secret_file[0] == 0);
 }
 
-void config_files_load_secret(const struct config *c, enum setting_id id,
-                              struct secret *out, struct config_problems *problems)
+void config_files_load_secret(const struct config *c, enum setting_id id, struct secret *out,
+                              struct config_problems *problems)
 {
     char where[CONFIG_WHERE_MAX], details[PERMISSIONS_MAX], path[CONFIG_PATH_MAX + 1];
     struct config_error why;
@@ -74,8 +72,7 @@ void config_files_load_secret(const struct config *c, enum setting_id id,
     if (path[0] == 0) return;
     config_where(c, id, where);
     if (lacks_first(c, id)) {
-        config_fail(problems, "%s requires %s", where,
-                    settings[id].name + strlen("second-"));
+        config_fail(problems, "%s requires %s", where, settings[id].name + strlen("second-"));
         return;
     }
     if (!secret_load(path, out, &why)) {
@@ -112,8 +109,7 @@ static void check_verbatim_data(const struct config *c, struct config_problems *
 }
 
 /* Reports an error if the audit log would be appended to a file of another setting. */
-static void check_audit_file_is_distinct(const struct config *c,
-                                         struct config_problems *problems)
+static void check_audit_file_is_distinct(const struct config *c, struct config_problems *problems)
 {
     char where[CONFIG_WHERE_MAX], path[CONFIG_PATH_MAX + 1];
     struct stat audit, st;
@@ -123,10 +119,9 @@ static void check_audit_file_is_distinct(const struct config *c,
     for (enum setting_id id = 0; id < SETTINGS; id++) {
         if (settings[id].kind != SETTING_IS_PATH || id == SETTING_AUDIT_FILE) continue;
         config_value(c, id, path, sizeof path);
-        if (stat(path, &st) == 0 && st.st_dev == audit.st_dev &&
-            st.st_ino == audit.st_ino)
-            config_fail(problems, "%s: %s is also the file of %s; choose another file",
-                        where, c->audit_file, settings[id].name);
+        if (stat(path, &st) == 0 && st.st_dev == audit.st_dev && st.st_ino == audit.st_ino)
+            config_fail(problems, "%s: %s is also the file of %s; choose another file", where,
+                        c->audit_file, settings[id].name);
     }
     warn_if_public(where, c->audit_file, problems);
 }
@@ -135,12 +130,9 @@ void config_files_load(const struct config *c, struct config_secrets *out,
                        struct config_problems *problems)
 {
     config_files_load_secret(c, SETTING_PASSWORD_FILE, &out->password.first, problems);
-    config_files_load_secret(c, SETTING_SECOND_PASSWORD_FILE, &out->password.second,
-                             problems);
-    config_files_load_secret(c, SETTING_CLUSTER_SECRET_FILE, &out->cluster.first,
-                             problems);
-    config_files_load_secret(c, SETTING_SECOND_CLUSTER_SECRET_FILE, &out->cluster.second,
-                             problems);
+    config_files_load_secret(c, SETTING_SECOND_PASSWORD_FILE, &out->password.second, problems);
+    config_files_load_secret(c, SETTING_CLUSTER_SECRET_FILE, &out->cluster.first, problems);
+    config_files_load_secret(c, SETTING_SECOND_CLUSTER_SECRET_FILE, &out->cluster.second, problems);
     check_audit_file_is_distinct(c, problems);
     check_verbatim_data(c, problems);
 }
@@ -161,17 +153,15 @@ static void check_data_directory(const struct config *c, struct config_problems 
     memcpy(copy, c->data, sizeof copy);
     const char *directory = exists ? c->data : dirname(copy);
     if (!exists && (stat(directory, &st) == 0 ? !S_ISDIR(st.st_mode) : errno != EACCES)) {
-        config_fail(problems,
-                    "%s: the parent directory of %s does not exist; create it first",
+        config_fail(problems, "%s: the parent directory of %s does not exist; create it first",
                     where, c->data);
     } else if (access(directory, W_OK | X_OK) != 0) {
         const int error = errno;
         describe_denial(directory, W_OK | X_OK, details);
         /* The default is relative, and the check may run elsewhere than the server. */
         const bool is_default = c->sources[SETTING_DATA].origin == CONFIG_FROM_DEFAULT;
-        (is_default ? config_warn : config_fail)(problems, "%s: cannot write to %s: %s%s",
-                                                 where, directory, strerror(error),
-                                                 details);
+        (is_default ? config_warn : config_fail)(problems, "%s: cannot write to %s: %s%s", where,
+                                                 directory, strerror(error), details);
     }
 }
 
@@ -194,8 +184,8 @@ static void check_audit_file(const struct config *c, struct config_problems *pro
     } else if (!is_in_data && access(path, mode) != 0) {
         const int error = errno;
         describe_denial(path, mode, details);
-        config_fail(problems, "%s: cannot write to %s: %s%s", where, path,
-                    strerror(error), details);
+        config_fail(problems, "%s: cannot write to %s: %s%s", where, path, strerror(error),
+                    details);
     }
 }
 

@@ -21,8 +21,8 @@ void config_files_load(const struct config *c, struct config_secrets *out,
                        struct config_problems *problems);
 /* Reads the secret file that the setting `id` names, if any. Unlike the other functions,
  * this one may run on any thread. After a failure, *out is empty. */
-void config_files_load_secret(const struct config *c, enum setting_id id,
-                              struct secret *out, struct config_problems *problems);
+void config_files_load_secret(const struct config *c, enum setting_id id, struct secret *out,
+                              struct config_problems *problems);
 /* Predicts whether a server could open its data directory and its files. A starting
  * server does not need this, because it reports the real failure. */
 void config_files_check_access(const struct config *c, struct config_problems *problems);

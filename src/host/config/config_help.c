@@ -147,8 +147,7 @@ void config_sample(struct buf *out)
     for (enum setting_group group = 0; group < SETTING_GROUPS; group++) {
         buf_putf(out, "\n## %s\n", group_titles[group]);
         for (enum setting_id id = 0; id < SETTINGS; id++)
-            if (settings[id].is_flag && settings[id].group == group &&
-                id != SETTING_CONFIG)
+            if (settings[id].is_flag && settings[id].group == group && id != SETTING_CONFIG)
                 put_sample_setting(out, id);
     }
 }

@@ -67,30 +67,27 @@ static void note_verbatim(struct config *c, struct bytes raw)
 /* Reports a line that does not set a setting. Such a line often comes from redis.conf,
  * whose syntax is `name value`. The error quotes only the first word, because the rest
  * could be a password. */
-static void reject_line(struct bytes line, const char *where,
-                        struct config_problems *problems)
+static void reject_line(struct bytes line, const char *where, struct config_problems *problems)
 {
     struct bytes word = {line.at, 0};
 
     while (word.len < line.len && strchr(" \t=:", line.at[word.len]) == NULL)
         word.len++;
-    const struct bytes rest = plain_trim(
-        (struct bytes){line.at + word.len, line.len - word.len});
+    const struct bytes rest = plain_trim((struct bytes){line.at + word.len, line.len - word.len});
     const char *advice = config_redis_advice(word);
     const struct setting *near = config_nearest_setting(word);
 
     if (find_flag(word) != NULL)
-        config_fail(problems, "%s: a line must be `name = value`; write `%s = ...`",
-                    where, find_flag(word)->name);
+        config_fail(problems, "%s: a line must be `name = value`; write `%s = ...`", where,
+                    find_flag(word)->name);
     else if (advice != NULL)
-        config_fail(problems, "%s: '%.*s' is not a sennit setting: %s", where,
-                    SHORTENED(word), advice);
+        config_fail(problems, "%s: '%.*s' is not a sennit setting: %s", where, SHORTENED(word),
+                    advice);
     else if (near != NULL && rest.len > 0)
-        config_fail(problems, "%s: unknown name '%.*s' (did you mean %s?)", where,
-                    SHORTENED(word), near->name);
+        config_fail(problems, "%s: unknown name '%.*s' (did you mean %s?)", where, SHORTENED(word),
+                    near->name);
     else if (word.len > 0 && rest.len > 0 && rest.at[0] == '=')
-        config_fail(problems,
-                    "%s: unknown name '%.*s'; `sennit config sample` lists the settings",
+        config_fail(problems, "%s: unknown name '%.*s'; `sennit config sample` lists the settings",
                     where, SHORTENED(word));
     else
         config_fail(problems, "%s: a line must be `name = value`, or a # comment", where);
@@ -106,8 +103,7 @@ static void parse_line(struct config *c, struct bytes text, unsigned number,
 
     snprintf(where, sizeof where, "%.200s:%u", c->config_file, number);
     if (text.len > CONFIG_LINE_MAX) {
-        config_fail(problems, "%s: the line is too long: at most %d bytes", where,
-                    CONFIG_LINE_MAX);
+        config_fail(problems, "%s: the line is too long: at most %d bytes", where, CONFIG_LINE_MAX);
         return;
     }
     if (!config_split_line(text, &line) || line.setting == NULL) {
@@ -116,8 +112,7 @@ static void parse_line(struct config *c, struct bytes text, unsigned number,
     }
     const enum setting_id id = (enum setting_id)(line.setting - settings);
     if (id == SETTING_CONFIG) {
-        config_fail(problems, "%s: a config file cannot include another config file",
-                    where);
+        config_fail(problems, "%s: a config file cannot include another config file", where);
         return;
     }
     const char *wrong = plain_value(line.value, value, &len);
@@ -127,8 +122,8 @@ static void parse_line(struct config *c, struct bytes text, unsigned number,
     }
     /* As in Redis, each line of output limits may set a different client class. */
     if (c->sources[id].origin == CONFIG_FROM_FILE && id != SETTING_OUTPUT_LIMITS)
-        config_warn(problems, "%s: %s is also set on line %u; the later line applies",
-                    where, line.setting->name, c->sources[id].line);
+        config_warn(problems, "%s: %s is also set on line %u; the later line applies", where,
+                    line.setting->name, c->sources[id].line);
     apply(c, line.setting, (struct config_source){CONFIG_FROM_FILE, number},
           (struct bytes){value, len}, problems);
     c->file_hashes[id] = config_line_hash(&line);
@@ -150,25 +145,22 @@ static bool is_redis_file(struct bytes text)
         while (len < line.len && line.at[len] != ' ' && line.at[len] != '\t')
             len++;
         if (len == line.len) continue;
-        const struct bytes rest = plain_trim(
-            (struct bytes){line.at + len, line.len - len});
+        const struct bytes rest = plain_trim((struct bytes){line.at + len, line.len - len});
         has_directive |= rest.len > 0 && rest.at[0] != '=' &&
                          redis_directive_find((struct bytes){line.at, len}) != NULL;
     }
     return has_directive;
 }
 
-void config_parse_text(struct config *c, struct bytes text,
-                       struct config_problems *problems)
+void config_parse_text(struct config *c, struct bytes text, struct config_problems *problems)
 {
     struct bytes line;
 
     if (is_redis_file(text)) {
-        config_fail(
-            problems,
-            "%.300s is a Redis config file, but a sennit config file has `name = "
-            "value` lines; translate the file with `sennit config convert %.300s`",
-            c->config_file, c->config_file);
+        config_fail(problems,
+                    "%.300s is a Redis config file, but a sennit config file has `name = "
+                    "value` lines; translate the file with `sennit config convert %.300s`",
+                    c->config_file, c->config_file);
         return;
     }
     for (unsigned number = 1; plain_line(&text, &line); number++) {
@@ -183,8 +175,8 @@ void config_parse_text(struct config *c, struct bytes text,
  * "sennit", such as SENNIT_PORT=tcp://10.0.0.1:6379 or SENNIT_PEER_SERVICE_HOST. */
 static bool is_service_link(struct bytes name, const char *value)
 {
-    static const char *const patterns[] = {"*_SERVICE_HOST", "*_SERVICE_PORT",
-                                           "*_SERVICE_PORT_*", "*_PORT_[0-9]*"};
+    static const char *const patterns[] = {"*_SERVICE_HOST", "*_SERVICE_PORT", "*_SERVICE_PORT_*",
+                                           "*_PORT_[0-9]*"};
 
     for (size_t i = 0; i < sizeof patterns / sizeof patterns[0]; i++)
         if (glob_match(bytes_of_str(patterns[i]), name)) return true;
@@ -195,10 +187,9 @@ static bool is_service_link(struct bytes name, const char *value)
  * or other commands (cli/credentials.h) read. Servers often share that environment. */
 static bool is_for_tools(struct bytes name)
 {
-    static const char *const names[] = {"FUZZ_SECONDS", "JOBS",  "LEVEL_3",   "LONG",
-                                        "OLD",          "REDIS", "SIM_ABORT", "VERSION",
-                                        "WAIT_SERVER",  "USER",  "TLS",       "CACERT",
-                                        "CERT",         "KEY",   "SNI"};
+    static const char *const names[] = {
+        "FUZZ_SECONDS", "JOBS", "LEVEL_3", "LONG",   "OLD",  "REDIS", "SIM_ABORT", "VERSION",
+        "WAIT_SERVER",  "USER", "TLS",     "CACERT", "CERT", "KEY",   "SNI"};
 
     for (size_t i = 0; i < sizeof names / sizeof names[0]; i++)
         if (bytes_equal(name, bytes_of_str(names[i]))) return true;
@@ -211,8 +202,7 @@ static const struct setting *find_variable(struct bytes name)
 
     for (enum setting_id id = 0; id < SETTINGS; id++) {
         config_variable(id, variable);
-        if (settings[id].is_flag && bytes_equal(name, bytes_of_str(variable)))
-            return &settings[id];
+        if (settings[id].is_flag && bytes_equal(name, bytes_of_str(variable))) return &settings[id];
     }
     return NULL;
 }
@@ -229,12 +219,11 @@ static void warn_about_variable(struct bytes name, struct config_problems *probl
 
     if (is_for_tools(rest)) return;
     if (advice != NULL) {
-        config_warn(problems, "unknown variable %.*s ignored: %s", SHORTENED(name),
-                    advice);
+        config_warn(problems, "unknown variable %.*s ignored: %s", SHORTENED(name), advice);
     } else if (near != NULL) {
         config_variable((enum setting_id)(near - settings), variable);
-        config_warn(problems, "unknown variable %.*s ignored (did you mean %s?)",
-                    SHORTENED(name), variable);
+        config_warn(problems, "unknown variable %.*s ignored (did you mean %s?)", SHORTENED(name),
+                    variable);
     } else {
         config_warn(problems, "unknown variable %.*s ignored", SHORTENED(name));
     }
@@ -267,8 +256,7 @@ void config_parse_environment(struct config *c, const char *const *environment,
         const struct setting *at = find_variable(name);
         if (value.len == 0) continue;
         if (at != NULL)
-            apply(c, at, (struct config_source){CONFIG_FROM_VARIABLE, 0}, value,
-                  problems);
+            apply(c, at, (struct config_source){CONFIG_FROM_VARIABLE, 0}, value, problems);
         else if (!is_service_link(name, equals + 1))
             warn_about_variable(name, problems);
         else if (n_links++ == 0)

@@ -14,7 +14,7 @@
 /* A `name = value` line of a config file. */
 struct config_line {
     struct bytes name;
-    struct bytes value; /* The text after '=', including any quotes and comment. */
+    struct bytes value;            /* The text after '=', including any quotes and comment. */
     const struct setting *setting; /* The setting that `name` names, or NULL. */
 };
 
@@ -25,8 +25,7 @@ uint64_t config_line_hash(const struct config_line *line);
 
 /* Applies the lines of the config file c->config_file, whose decoded content is
  * `text`. */
-void config_parse_text(struct config *c, struct bytes text,
-                       struct config_problems *problems);
+void config_parse_text(struct config *c, struct bytes text, struct config_problems *problems);
 /* Applies the SENNIT_* variables in `environment`, a list of "NAME=value" strings that
  * ends with NULL. An empty variable counts as unset. An unknown variable causes a
  * warning. */

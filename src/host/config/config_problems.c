@@ -6,8 +6,7 @@
 #include <stdio.h>
 
 PRINTF_LIKE(3, 0)
-static void add(struct config_problems *p, bool is_error, const char *format,
-                va_list args)
+static void add(struct config_problems *p, bool is_error, const char *format, va_list args)
 {
     if (p->n_listed == CONFIG_PROBLEMS_MAX) return;
     struct config_problem *problem = &p->listed[p->n_listed++];

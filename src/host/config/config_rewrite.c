@@ -57,8 +57,7 @@ static const char *edit_all(struct run *run, struct bytes raw, struct buf *out)
         if (!e->is_unsaved) continue;
         struct buf edited = buf_new(out->mem);
         run->replaced_edit[id] = config_edit(
-            buf_bytes(&text), &(struct config_change){id, e->value, e->known_hash},
-            &edited);
+            buf_bytes(&text), &(struct config_change){id, e->value, e->known_hash}, &edited);
         buf_free(&text);
         text = edited;
     }
@@ -101,8 +100,7 @@ static void note_saved(struct config_rewrite *r, enum setting_id id)
     char where[CONFIG_WHERE_MAX];
 
     r->entries[id].known_hash = hash64(bytes_of_str(saved->value));
-    if (strcmp(r->entries[id].value, saved->value) == 0)
-        r->entries[id].is_unsaved = false;
+    if (strcmp(r->entries[id].value, saved->value) == 0) r->entries[id].is_unsaved = false;
     log_linef(r->log, r->run.replaced_edit[id] ? LOG_WARNING : LOG_INFO,
               "CONFIG REWRITE saved %s = %s in %s%s", settings[id].name,
               settings[id].kind == SETTING_IS_PASSPHRASE ? SETTING_HIDDEN : saved->value,
@@ -112,11 +110,10 @@ static void note_saved(struct config_rewrite *r, enum setting_id id)
                   : "");
     if (r->config->sources[id].origin <= CONFIG_FROM_FILE) return;
     config_where(r->config, id, where);
-    log_linef(
-        r->log, LOG_WARNING,
-        "saved setting overridden: %s takes precedence over the config file; remove "
-        "it before the next start",
-        where);
+    log_linef(r->log, LOG_WARNING,
+              "saved setting overridden: %s takes precedence over the config file; remove "
+              "it before the next start",
+              where);
     snprintf(r->reply + len, sizeof r->reply - len, "%s%s",
              strcmp(r->reply, "OK") == 0 ? " but at the next start the saved values are "
                                            "overridden by "
@@ -129,8 +126,7 @@ static void finish_run(struct config_rewrite *r)
     r->n_finished = r->n_started;
     if (r->run.error[0] != 0) {
         log_linef(r->log, LOG_WARNING, "CONFIG REWRITE failed: %s", r->run.error);
-        snprintf(r->reply, sizeof r->reply, "ERR Rewriting config file: %.900s",
-                 r->run.error);
+        snprintf(r->reply, sizeof r->reply, "ERR Rewriting config file: %.900s", r->run.error);
         return;
     }
     snprintf(r->reply, sizeof r->reply, "OK");
@@ -145,8 +141,8 @@ static bool memory_is_valid(const struct entry *e)
     uint64_t bytes;
 
     return !e->is_unsaved ||
-           !setting_read(&settings[SETTING_MEMORY], bytes_of_str(e->value), &bytes) ||
-           bytes == 0 || bytes >= CONFIG_MEMORY_LEAST;
+           !setting_read(&settings[SETTING_MEMORY], bytes_of_str(e->value), &bytes) || bytes == 0 ||
+           bytes >= CONFIG_MEMORY_LEAST;
 }
 
 static void start_run(struct config_rewrite *r)
@@ -159,8 +155,7 @@ static void start_run(struct config_rewrite *r)
     if (memory_is_valid(&run->entries[SETTING_MEMORY])) {
         const int error = pthread_create(&r->thread, NULL, run_thread, run);
         if (error == 0) return;
-        snprintf(run->error, sizeof run->error, "cannot start a thread: %s",
-                 strerror(error));
+        snprintf(run->error, sizeof run->error, "cannot start a thread: %s", strerror(error));
     } else {
         snprintf(run->error, sizeof run->error,
                  "a server cannot start with memory = %.32s; set at least 64mb, or 0 for "

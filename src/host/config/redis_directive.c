@@ -5,14 +5,13 @@
 #include <strings.h>
 
 static const struct redis_directive directives[] = {
-#define COPIED(list, name, u)                                                            \
-    {DIRECTIVE_COPIED,     list, "set `" name "`", "set `" name "`", .setting = (name),  \
+#define COPIED(list, name, u)                                                                      \
+    {DIRECTIVE_COPIED,     list, "set `" name "`", "set `" name "`", .setting = (name),            \
      .unit = DIRECTIVE_##u},
 #define DERIVED(list, how) {DIRECTIVE_DERIVED, list, .text = (how), .advice = (how)},
 #define COMMAND(list, how) {DIRECTIVE_COMMAND, list, how, .advice = "remove it; " how},
-#define UNNECESSARY(list, why)                                                           \
-    {DIRECTIVE_UNNECESSARY, list, why, .advice = "remove it; " why},
-#define UNSUPPORTED(list, value, how)                                                    \
+#define UNNECESSARY(list, why) {DIRECTIVE_UNNECESSARY, list, why, .advice = "remove it; " why},
+#define UNSUPPORTED(list, value, how)                                                              \
     {DIRECTIVE_UNSUPPORTED, list, how, "remove it; " how, .harmless = (value)},
 #include "host/config/redis_directive.def"
 };

@@ -60,8 +60,7 @@ static void *run_thread(void *ctx)
     for (enum reload_kind k = 0; k < RELOAD_KINDS; k++) {
         const struct reloader *by = &r->groups[k].reloader;
         struct part *part = &r->run.parts[k];
-        if (part->is_included)
-            part->loaded = by->load(by->ctx, &r->run.config, &part->why);
+        if (part->is_included) part->loaded = by->load(by->ctx, &r->run.config, &part->why);
     }
     atomic_store(&r->run.is_done, true);
     r->wake(r->wake_ctx);
@@ -76,8 +75,7 @@ static void install(struct reload *r, enum reload_kind kind)
     const bool changed = g->reloader.install(g->reloader.ctx, r->run.parts[kind].loaded);
 
     g->n_changes += changed;
-    if (changed || g->error[0] != 0)
-        log_linef(r->log, LOG_INFO, "reloaded %s", g->reloader.what);
+    if (changed || g->error[0] != 0) log_linef(r->log, LOG_INFO, "reloaded %s", g->reloader.what);
     g->error[0] = 0;
 }
 
@@ -91,8 +89,7 @@ static void note_failure(struct reload *r, enum reload_kind kind)
     text[utf8_escape(&why, text, sizeof text - 1)] = 0;
     g->n_failures++;
     if (strcmp(g->error, text) != 0)
-        log_linef(r->log, LOG_ERROR,
-                  "cannot reload %s: %s; the previous state stays in use",
+        log_linef(r->log, LOG_ERROR, "cannot reload %s: %s; the previous state stays in use",
                   g->reloader.what, text);
     memcpy(g->error, text, sizeof text);
     if (g->reloader.failed != NULL) g->reloader.failed(g->reloader.ctx, text);
@@ -111,14 +108,12 @@ static void finish_requested(struct reload *r)
 static void discard_all(struct reload *r)
 {
     for (enum reload_kind k = 0; k < RELOAD_KINDS; k++)
-        if (r->run.parts[k].loaded != NULL)
-            r->groups[k].reloader.discard(r->run.parts[k].loaded);
+        if (r->run.parts[k].loaded != NULL) r->groups[k].reloader.discard(r->run.parts[k].loaded);
 }
 
 static void refuse(struct reload *r, const char *why)
 {
-    snprintf(r->reply, sizeof r->reply, "ERR CONFIG SET failed: %s; nothing was changed",
-             why);
+    snprintf(r->reply, sizeof r->reply, "ERR CONFIG SET failed: %s; nothing was changed", why);
 }
 
 static void finish_for_client(struct reload *r)
@@ -206,8 +201,7 @@ static bool take_value(struct reload *r, const struct setting *at, struct bytes 
         return false;
     }
     r->run.parts[at->reloads].is_included = true;
-    return (at->kind == SETTING_IS_PASSPHRASE &&
-            bytes_equal(value, BYTES_OF(SETTING_HIDDEN))) ||
+    return (at->kind == SETTING_IS_PASSPHRASE && bytes_equal(value, BYTES_OF(SETTING_HIDDEN))) ||
            config_set_value(&r->run.config, id, source, value, why);
 }
 
@@ -242,8 +236,7 @@ void reload_request_all(struct reload *r)
     start_requested(r);
 }
 
-const char *reload_poll(struct reload *r, const struct bytes *pairs, uint32_t n,
-                        uint64_t *request)
+const char *reload_poll(struct reload *r, const struct bytes *pairs, uint32_t n, uint64_t *request)
 {
     if (*request == 0) {
         if (r->is_running || r->request != 0) return NULL;
@@ -274,13 +267,11 @@ void reload_finish(struct reload *r)
     start_requested(r);
 }
 
-static bool group_text(const struct group *g, const char *name, char *out,
-                       size_t out_bytes)
+static bool group_text(const struct group *g, const char *name, char *out, size_t out_bytes)
 {
     uint64_t number;
 
-    if (strcmp(name, "_reload_error") == 0)
-        return snprintf(out, out_bytes, "%s", g->error) > 0;
+    if (strcmp(name, "_reload_error") == 0) return snprintf(out, out_bytes, "%s", g->error) > 0;
     if (strcmp(name, "_reloads") == 0)
         number = g->n_changes;
     else if (strcmp(name, "_reload_failures") == 0)
@@ -308,15 +299,14 @@ const struct config *reload_config(const struct reload *r)
     return &r->config;
 }
 
-void reload_register(struct reload *r, enum reload_kind kind,
-                     const struct reloader *reloader)
+void reload_register(struct reload *r, enum reload_kind kind, const struct reloader *reloader)
 {
     check(kind != RELOAD_NONE && !r->is_running);
     r->groups[kind].reloader = *reloader;
 }
 
-struct reload *reload_new(const struct config *c, const struct log *log,
-                          void (*wake)(void *ctx), void *ctx)
+struct reload *reload_new(const struct config *c, const struct log *log, void (*wake)(void *ctx),
+                          void *ctx)
 {
     struct reload *r = calloc(1, sizeof *r);
 

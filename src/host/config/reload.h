@@ -35,11 +35,10 @@ struct reload;
 
 /* Returns the state for a server that has started with the configuration `c`. The thread
  * of a run calls wake(ctx) when reload_is_done() has become true. */
-struct reload *reload_new(const struct config *c, const struct log *log,
-                          void (*wake)(void *ctx), void *ctx);
+struct reload *reload_new(const struct config *c, const struct log *log, void (*wake)(void *ctx),
+                          void *ctx);
 /* Sets the reloader of a group. CONFIG SET fails for a group that has none. */
-void reload_register(struct reload *r, enum reload_kind kind,
-                     const struct reloader *reloader);
+void reload_register(struct reload *r, enum reload_kind kind, const struct reloader *reloader);
 /* Returns the configuration with the current values of the settings that reload files. */
 const struct config *reload_config(const struct reload *r);
 
@@ -48,8 +47,7 @@ void reload_request(struct reload *r, enum reload_kind kind);
 /* Schedules reloading every group. */
 void reload_request_all(struct reload *r);
 /* Implements server_config.config_reload. The reply is valid until the next call. */
-const char *reload_poll(struct reload *r, const struct bytes *pairs, uint32_t n,
-                        uint64_t *request);
+const char *reload_poll(struct reload *r, const struct bytes *pairs, uint32_t n, uint64_t *request);
 
 /* Returns whether a run has ended and awaits reload_finish(). */
 bool reload_is_done(const struct reload *r);

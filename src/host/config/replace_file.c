@@ -39,8 +39,8 @@ static bool fail(struct replace_file *f, const char *action, const char *path)
 {
     const int error = errno;
 
-    snprintf(f->error, sizeof f->error, "cannot %s %.400s: %s; %s", action, path,
-             strerror(error), remedy(error));
+    snprintf(f->error, sizeof f->error, "cannot %s %.400s: %s; %s", action, path, strerror(error),
+             remedy(error));
     return false;
 }
 
@@ -60,8 +60,7 @@ static bool lock_directory(struct replace_file *f)
     f->directory_fd = open(f->directory, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (f->directory_fd < 0) return fail(f, "open the directory", f->directory);
     for (int waited_ms = 0; waited_ms < LOCK_WAIT_MS; waited_ms += LOCK_RETRY_MS) {
-        if (flock(f->directory_fd, LOCK_EX | LOCK_NB) == 0 || errno != EWOULDBLOCK)
-            return true;
+        if (flock(f->directory_fd, LOCK_EX | LOCK_NB) == 0 || errno != EWOULDBLOCK) return true;
         usleep(LOCK_RETRY_MS * 1000);
     }
     return refuse(f, "is in a directory that another process has locked; try again");
@@ -111,8 +110,7 @@ static bool write_temporary(struct replace_file *f, int fd, struct bytes content
         fchown(fd, f->before.st_uid, f->before.st_gid) != 0)
         return fail(f, "keep the owner and group of", f->path);
     copy_attributes(f->fd, fd);
-    if (fchmod(fd, f->before.st_mode & 07777) != 0)
-        return fail(f, "keep the mode of", f->path);
+    if (fchmod(fd, f->before.st_mode & 07777) != 0) return fail(f, "keep the mode of", f->path);
     for (size_t done = 0; done < content.len;) {
         const ssize_t n = write(fd, content.at + done, content.len - done);
         if (n < 0 && errno != EINTR) return fail(f, "write", f->path);
@@ -126,8 +124,7 @@ static bool check_unchanged(struct replace_file *f)
     struct stat now;
 
     if (stat(f->path, &now) == 0 && now.st_ino == f->before.st_ino &&
-        now.st_size == f->before.st_size &&
-        now.st_ctim.tv_sec == f->before.st_ctim.tv_sec &&
+        now.st_size == f->before.st_size && now.st_ctim.tv_sec == f->before.st_ctim.tv_sec &&
         now.st_ctim.tv_nsec == f->before.st_ctim.tv_nsec)
         return true;
     return refuse(f, "was changed by another program during the rewrite; try again");

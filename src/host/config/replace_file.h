@@ -27,8 +27,8 @@ struct replace_file {
 };
 
 /* Appends the content of the file at `path`, at most `bytes_max` bytes, to `content`. */
-MUST_USE bool replace_file_begin(struct replace_file *f, const char *path,
-                                 size_t bytes_max, struct buf *content);
+MUST_USE bool replace_file_begin(struct replace_file *f, const char *path, size_t bytes_max,
+                                 struct buf *content);
 /* Replaces the file's content. */
 MUST_USE bool replace_file_commit(struct replace_file *f, struct bytes content);
 /* Closes the file and unlocks its directory. */

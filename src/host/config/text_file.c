@@ -119,8 +119,7 @@ static bool is_utf8(struct bytes b)
 bool plain_is_text(struct bytes b)
 {
     for (size_t i = 0; i < b.len; i++)
-        if (b.at[i] < ' ' && b.at[i] != '\t' && b.at[i] != '\n' && b.at[i] != '\r')
-            return false;
+        if (b.at[i] < ' ' && b.at[i] != '\t' && b.at[i] != '\n' && b.at[i] != '\r') return false;
     return is_utf8(b);
 }
 
@@ -204,8 +203,7 @@ static const char *quoted(struct bytes in, uint8_t quote, uint8_t *out, size_t *
     if (in.len == 0) return "the value begins with a quote, but has no closing quote";
     skip(&in, 1);
     in = plain_trim(in);
-    if (in.len > 0 && in.at[0] != '#')
-        return "only a # comment may follow the closing quote";
+    if (in.len > 0 && in.at[0] != '#') return "only a # comment may follow the closing quote";
     *len = n;
     return NULL;
 }

@@ -43,11 +43,9 @@ static bool make_dir(const char *path, struct data_dir_error *why)
 
     if (mkdir(path, 0700) == 0) return true;
     if (errno != EEXIST)
-        return data_dir_refuse(why, 1, "cannot create directory %s: %s", path,
-                               strerror(errno));
+        return data_dir_refuse(why, 1, "cannot create directory %s: %s", path, strerror(errno));
     if (stat(path, &st) == 0 && S_ISDIR(st.st_mode)) return true;
-    return data_dir_refuse(
-        why, 2, "%s is not a directory; choose another path with --data", path);
+    return data_dir_refuse(why, 2, "%s is not a directory; choose another path with --data", path);
 }
 
 static bool make_top(const char *path, struct data_dir_error *why)
@@ -65,12 +63,10 @@ static bool make_top(const char *path, struct data_dir_error *why)
         slash[slash == parent] = 0;
     if (access(parent, F_OK) != 0 && (errno == ENOENT || errno == ENOTDIR))
         return data_dir_refuse(
-            why, 2, "--data %s: the parent directory does not exist; create it first",
-            path);
+            why, 2, "--data %s: the parent directory does not exist; create it first", path);
     if (!make_dir(path, why)) return false;
     if (access(path, R_OK | W_OK | X_OK) == 0) return true;
-    return data_dir_refuse(why, 1,
-                           "--data %s: %s; this user must be able to read and write it",
+    return data_dir_refuse(why, 1, "--data %s: %s; this user must be able to read and write it",
                            path, strerror(errno));
 }
 
@@ -80,19 +76,17 @@ static bool lock(struct data_dir *d, const char *path, struct data_dir_error *wh
 
     snprintf(name, sizeof name, "%s/LOCK", path);
     d->lock_fd = open(name, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
-    if (d->lock_fd < 0)
-        return data_dir_refuse(why, 1, "cannot open %s: %s", name, strerror(errno));
+    if (d->lock_fd < 0) return data_dir_refuse(why, 1, "cannot open %s: %s", name, strerror(errno));
     if (flock(d->lock_fd, LOCK_EX | LOCK_NB) != 0) {
         const int error = errno;
         const ssize_t got = pread(d->lock_fd, pid, sizeof pid - 1, 0);
         pid[got > 0 ? strcspn(pid, "\n") : 0] = 0;
         if (error != EWOULDBLOCK)
             return data_dir_refuse(why, 1, "cannot lock %s: %s", name, strerror(error));
-        return data_dir_refuse(
-            why, 1,
-            "--data %s is in use by another sennit server (process %s); stop "
-            "that server, or choose another directory",
-            path, pid[0] != 0 ? pid : "unknown");
+        return data_dir_refuse(why, 1,
+                               "--data %s is in use by another sennit server (process %s); stop "
+                               "that server, or choose another directory",
+                               path, pid[0] != 0 ? pid : "unknown");
     }
     const int len = snprintf(pid, sizeof pid, "%ld\n", (long)getpid());
     /* Write the process id to the LOCK file, where the id is only informational. Write
@@ -152,8 +146,7 @@ static bool is_fresh(DIR *dir)
 
     for (struct dirent *e; fresh && (e = readdir(dir)) != NULL;)
         fresh = e->d_name[0] == '.' || strcmp(e->d_name, "LOCK") == 0 ||
-                strcmp(e->d_name, "FORMAT.new") == 0 ||
-                strcmp(e->d_name, "admin.sock") == 0 ||
+                strcmp(e->d_name, "FORMAT.new") == 0 || strcmp(e->d_name, "admin.sock") == 0 ||
                 strcmp(e->d_name, "lost+found") == 0;
     return fresh;
 }
@@ -178,30 +171,25 @@ static bool check_format(struct data_dir *d, const char *path, struct data_dir_e
             return error == 0 ||
                    data_dir_refuse(why, 1, "cannot write %s: %s", name, strerror(error));
         }
-        return data_dir_refuse(
-            why, 2,
-            "--data %s is not a sennit data directory: it has files but no "
-            "FORMAT file; choose an empty or new directory",
-            path);
+        return data_dir_refuse(why, 2,
+                               "--data %s is not a sennit data directory: it has files but no "
+                               "FORMAT file; choose an empty or new directory",
+                               path);
     }
-    if (fd < 0)
-        return data_dir_refuse(why, 1, "cannot open %s: %s", name, strerror(errno));
+    if (fd < 0) return data_dir_refuse(why, 1, "cannot open %s: %s", name, strerror(errno));
     const ssize_t got = read(fd, text, sizeof text - 1);
     close(fd);
-    if (got < 0)
-        return data_dir_refuse(why, 1, "cannot read %s: %s", name, strerror(errno));
+    if (got < 0) return data_dir_refuse(why, 1, "cannot read %s: %s", name, strerror(errno));
     if (sscanf(text, "sennit %9u%c", &version, &rest) != 2 || rest != '\n')
-        return data_dir_refuse(
-            why, 2,
-            "%s does not contain \"sennit <version>\": the file is corrupt, or "
-            "this is not a sennit data directory",
-            name);
+        return data_dir_refuse(why, 2,
+                               "%s does not contain \"sennit <version>\": the file is corrupt, or "
+                               "this is not a sennit data directory",
+                               name);
     if (version > DATA_DIR_FORMAT)
-        return data_dir_refuse(
-            why, 2,
-            "--data %s has format %u, but this version supports at most format "
-            "%d; run the newer sennit that wrote the directory",
-            path, version, DATA_DIR_FORMAT);
+        return data_dir_refuse(why, 2,
+                               "--data %s has format %u, but this version supports at most format "
+                               "%d; run the newer sennit that wrote the directory",
+                               path, version, DATA_DIR_FORMAT);
     d->format = version;
     return true;
 }
@@ -219,8 +207,7 @@ static bool wal_name(const char *name, uint32_t *file)
 static bool list_wal(struct data_dir *d, struct data_dir_error *why)
 {
     DIR *dir = opendir(d->wal);
-    if (dir == NULL)
-        return data_dir_refuse(why, 1, "cannot list %s: %s", d->wal, strerror(errno));
+    if (dir == NULL) return data_dir_refuse(why, 1, "cannot list %s: %s", d->wal, strerror(errno));
 
     bool good = true;
     uint32_t cap = 0;
@@ -257,16 +244,14 @@ bool data_dir_open(struct data_dir *d, const char *path, struct data_dir_error *
 
     if (make_top(path, why) && lock(d, path, why) && check_format(d, path, why) &&
         make_dir(d->wal, why) && make_dir(d->store, why) && list_wal(d, why)) {
-        if (realpath(path, d->path) == NULL)
-            snprintf(d->path, sizeof d->path, "%s", path);
+        if (realpath(path, d->path) == NULL) snprintf(d->path, sizeof d->path, "%s", path);
         return true;
     }
     data_dir_close(d);
     return false;
 }
 
-bool data_dir_open_existing(struct data_dir *d, const char *path,
-                            struct data_dir_error *why)
+bool data_dir_open_existing(struct data_dir *d, const char *path, struct data_dir_error *why)
 {
     char format[DATA_DIR_PATH_MAX + 16];
 
@@ -303,8 +288,7 @@ bool data_dir_sync(const struct data_dir *d, struct data_dir_error *why)
     if (error == 0) error = sync_path(d->path);
     if (error == 0 && d->n_wal_files == 0) error = sync_above(d->path);
     if (error == 0) return true;
-    return data_dir_refuse(why, 1, "cannot sync directory %s: %s", d->path,
-                           strerror(error));
+    return data_dir_refuse(why, 1, "cannot sync directory %s: %s", d->path, strerror(error));
 }
 
 void data_dir_close(struct data_dir *d)

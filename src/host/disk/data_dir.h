@@ -40,8 +40,7 @@ struct data_dir_error {
 
 /* Creates the directory if necessary, locks it, checks its format and lists the WAL
  * segments. On failure, returns false and fills in `why`. */
-MUST_USE bool data_dir_open(struct data_dir *d, const char *path,
-                            struct data_dir_error *why);
+MUST_USE bool data_dir_open(struct data_dir *d, const char *path, struct data_dir_error *why);
 /* Like data_dir_open(), but fails if `path` is not a data directory yet. */
 MUST_USE bool data_dir_open_existing(struct data_dir *d, const char *path,
                                      struct data_dir_error *why);

@@ -80,8 +80,7 @@ static void free_all(struct job_thread *t)
     free(t);
 }
 
-struct job_thread *job_thread_start(struct job_engine engine, void (*notify)(void *ctx),
-                                    void *ctx)
+struct job_thread *job_thread_start(struct job_engine engine, void (*notify)(void *ctx), void *ctx)
 {
     struct job_thread *t = calloc(1, sizeof *t);
 

@@ -35,9 +35,8 @@ void wal_dir_init(struct wal_dir *d, const char *path)
     d->zeros = calloc(1, WAL_ZEROS_BYTES);
     exit_unless_allocated(d->zeros);
     struct statfs fs;
-    d->copies = statfs(path, &fs) == 0 &&
-                (fs.f_type == BTRFS_SUPER_MAGIC || fs.f_type == ZFS_MAGIC ||
-                 fs.f_type == BCACHEFS_MAGIC);
+    d->copies = statfs(path, &fs) == 0 && (fs.f_type == BTRFS_SUPER_MAGIC ||
+                                           fs.f_type == ZFS_MAGIC || fs.f_type == BCACHEFS_MAGIC);
 }
 
 void wal_dir_free(struct wal_dir *d)
@@ -170,8 +169,8 @@ static void write_in_place(int fd)
  * delay the syncs of the current segment. Returns 0 or an errno. */
 static int write_back(int fd, uint64_t upto)
 {
-    if (sync_file_range(fd, 0, (off_t)upto,
-                        SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE) == 0)
+    if (sync_file_range(fd, 0, (off_t)upto, SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE) ==
+        0)
         return 0;
     /* A write error is reported only once, so it must not be ignored. */
     return errno == ENOSYS || errno == EINVAL || errno == EPERM ? 0 : errno;
@@ -192,10 +191,8 @@ static int fill(struct wal_dir *d, int fd, const struct wal_op *op)
         error = 0; /* The file system does not support fallocate(). */
     for (uint64_t at = 0; error == 0 && at < op->length; at += WAL_ZEROS_BYTES) {
         const uint64_t left = op->length - at;
-        error = write_all(fd, d->zeros, left < WAL_ZEROS_BYTES ? left : WAL_ZEROS_BYTES,
-                          at);
-        if (error == 0 && at > 0 && at % WRITE_BACK_BYTES == 0)
-            error = write_back(fd, at);
+        error = write_all(fd, d->zeros, left < WAL_ZEROS_BYTES ? left : WAL_ZEROS_BYTES, at);
+        if (error == 0 && at > 0 && at % WRITE_BACK_BYTES == 0) error = write_back(fd, at);
     }
     return error;
 }
@@ -212,8 +209,7 @@ static int reserve_make(struct wal_dir *d)
     char name[NAME_MAX_BYTES];
     struct stat st;
 
-    if (!d->copies ||
-        (stat(reserve_name(d, name), &st) == 0 && st.st_size == RESERVE_BYTES))
+    if (!d->copies || (stat(reserve_name(d, name), &st) == 0 && st.st_size == RESERVE_BYTES))
         return 0;
     const int fd = open(name, O_RDWR | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
     if (fd < 0) return errno;
@@ -287,9 +283,8 @@ int wal_dir_perform(struct wal_dir *d, const struct wal_op *op, uint64_t *got)
     case WAL_OP_READ: return read_all(fd, op->into, op->length, op->offset, got);
     case WAL_OP_WRITE: {
         const int error = write_all(fd, op->data.at, op->data.len, op->offset);
-        return reserve_used(d, error)
-                   ? write_all(fd, op->data.at, op->data.len, op->offset)
-                   : error;
+        return reserve_used(d, error) ? write_all(fd, op->data.at, op->data.len, op->offset)
+                                      : error;
     }
     /* A failed sync is never retried, because a later success would not prove that the
      * data is on disk. */

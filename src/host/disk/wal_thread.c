@@ -112,8 +112,8 @@ static void perform_batch(struct wal_thread *t)
         const struct wal_op *op = &t->batch.at[i];
         const struct wal_op *next = i + 1 < t->batch.len ? op + 1 : NULL;
         const struct wal_thread_done done = perform(t, op);
-        const bool sync_follows = op->kind == WAL_OP_WRITE && done.error == 0 &&
-                                  next != NULL && next->kind == WAL_OP_SYNC;
+        const bool sync_follows = op->kind == WAL_OP_WRITE && done.error == 0 && next != NULL &&
+                                  next->kind == WAL_OP_SYNC;
         dones_put(&t->ready, &done, 1);
         if (!sync_follows) report(t, next == NULL);
     }
@@ -154,8 +154,8 @@ static void free_all(struct wal_thread *t)
     free(t);
 }
 
-struct wal_thread *wal_thread_start(const char *dir, bool can_wait,
-                                    void (*notify)(void *ctx), void *ctx)
+struct wal_thread *wal_thread_start(const char *dir, bool can_wait, void (*notify)(void *ctx),
+                                    void *ctx)
 {
     struct wal_thread *t = calloc(1, sizeof *t);
 
@@ -226,8 +226,7 @@ static bool was_only_preempted(const struct rusage *before)
     return now.ru_nivcsw != before->ru_nivcsw && now.ru_nvcsw == before->ru_nvcsw;
 }
 
-static struct wal_thread_done perform_on_loop(struct wal_thread *t,
-                                              const struct wal_op *op)
+static struct wal_thread_done perform_on_loop(struct wal_thread *t, const struct wal_op *op)
 {
     const bool watches = clock_monotonic_ns() < t->watch_until_ns;
     const struct rusage before = watches ? thread_usage() : (struct rusage){0};

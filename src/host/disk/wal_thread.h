@@ -36,8 +36,8 @@ struct wal_thread_done {
 /* Starts a thread for the WAL directory `dir`. The thread calls `notify` when results are
  * ready. If `can_wait` is set, the thread runs at a lower priority than the loop. Returns
  * NULL and sets errno if the thread cannot be created. */
-struct wal_thread *wal_thread_start(const char *dir, bool can_wait,
-                                    void (*notify)(void *ctx), void *ctx);
+struct wal_thread *wal_thread_start(const char *dir, bool can_wait, void (*notify)(void *ctx),
+                                    void *ctx);
 /* Adds a copy of an operation to the pending batch. The thread does not see the operation
  * until wal_thread_kick(). */
 void wal_thread_push(struct wal_thread *t, const struct wal_op *op);

@@ -30,8 +30,7 @@ struct result {
 };
 
 struct result_slot {
-    _Atomic uint64_t
-        hash; /* A hint: the hash of the result's key, or 0 if the slot is free. */
+    _Atomic uint64_t hash; /* A hint: the hash of the result's key, or 0 if the slot is free. */
     _Atomic(struct result *) result;
 };
 
@@ -112,16 +111,14 @@ bool fetch_results_take(struct fetch_results *f, uint64_t serial, struct bytes k
                           bytes_equal((struct bytes){r->bytes, r->key_len}, key);
 
     if (is_valid)
-        (void)held_records_add(held, key,
-                               (struct bytes){r->bytes + key.len, r->stored_len});
+        (void)held_records_add(held, key, (struct bytes){r->bytes + key.len, r->stored_len});
     free(r);
     return is_valid;
 }
 
 bool fetch_results_expect_hit(struct fetch_results *f, struct bytes key)
 {
-    return f->n_misses < MISSES_MAX || was_fetched(f, key) ||
-           ++f->n_misses % SAMPLE_PART == 0;
+    return f->n_misses < MISSES_MAX || was_fetched(f, key) || ++f->n_misses % SAMPLE_PART == 0;
 }
 
 void fetch_results_note_search(struct fetch_results *f, struct bytes key, bool is_hit)

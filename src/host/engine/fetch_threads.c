@@ -102,8 +102,7 @@ static void fetch_next(struct fetch_threads *t)
     check(pthread_mutex_lock(&t->lock) == 0);
     t->slowness = is_slow ? SLOW_READS : t->slowness - (t->slowness > 0);
     buf_put_u64(&t->done, tag);
-    if (t->is_notified ||
-        (t->slowness == 0 && t->n_queued > 0 && t->done.len < BATCH * sizeof tag))
+    if (t->is_notified || (t->slowness == 0 && t->n_queued > 0 && t->done.len < BATCH * sizeof tag))
         return;
     t->is_notified = true;
     check(pthread_mutex_unlock(&t->lock) == 0);
@@ -152,8 +151,7 @@ void fetch_threads_push(struct fetch_threads *t, struct bytes fetches)
     struct bytes key;
     uint64_t tag, n = 0;
 
-    for (struct cursor in = cursor_of(fetches);
-         get_u64(&in, &tag) && get_blob(&in, &key);)
+    for (struct cursor in = cursor_of(fetches); get_u64(&in, &tag) && get_blob(&in, &key);)
         n++;
     check(pthread_mutex_lock(&t->lock) == 0);
     /* No fetch has started since the last push, so the running ones may hang. */

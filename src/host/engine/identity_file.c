@@ -29,8 +29,7 @@ struct identity_file identity_file_read(const char *path)
     const bool is_whole = read(fd, sector, sizeof sector) == sizeof sector;
     close(fd);
     struct cursor in = cursor_of((struct bytes){sector, SUM_AT});
-    if (!is_whole ||
-        load_u64le(sector + SUM_AT) != hash64((struct bytes){sector, SUM_AT}) ||
+    if (!is_whole || load_u64le(sector + SUM_AT) != hash64((struct bytes){sector, SUM_AT}) ||
         !get_u64(&in, &f.commit) || !get_u8(&in, &flags) || !get_blob(&in, &record) ||
         record.len > sizeof f.record)
         return (struct identity_file){0};
@@ -48,8 +47,7 @@ int identity_file_write(int fd, const struct identity_file *f)
     struct buf out = buf_new(&mem);
 
     buf_put_u64(&out, f->commit);
-    buf_put_u8(&out, (f->has_peers ? HAS_PEERS : 0) |
-                         (f->has_checksums ? HAS_CHECKSUMS : 0) |
+    buf_put_u8(&out, (f->has_peers ? HAS_PEERS : 0) | (f->has_checksums ? HAS_CHECKSUMS : 0) |
                          (f->has_corrupt_file ? HAS_CORRUPT_FILE : 0));
     buf_put_blob(&out, (struct bytes){f->record, f->record_len});
     const size_t padding = SUM_AT - out.len;

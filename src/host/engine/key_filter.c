@@ -32,8 +32,7 @@ struct key_filter *key_filter_new(uint64_t records, uint64_t bytes_max)
 
     if (n > WORDS_MAX) n = WORDS_MAX;
     if (n > bytes_max / sizeof(uint64_t)) n = bytes_max / sizeof(uint64_t);
-    struct key_filter *f = n < needed ? NULL
-                                      : calloc(1, sizeof *f + n * sizeof(uint64_t));
+    struct key_filter *f = n < needed ? NULL : calloc(1, sizeof *f + n * sizeof(uint64_t));
     if (f == NULL) return NULL;
     f->refs = 1;
     f->n_words = n;

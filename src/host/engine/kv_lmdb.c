@@ -143,8 +143,7 @@ static int txn_put(struct kv_txn *txn, struct bytes key, struct bytes value)
 {
     MDB_val k = lmdb_val(key), v = lmdb_val(value);
 
-    if (!txn->l->has_checksums)
-        return errno_of(mdb_put(txn->txn, txn->l->dbi, &k, &v, 0));
+    if (!txn->l->has_checksums) return errno_of(mdb_put(txn->txn, txn->l->dbi, &k, &v, 0));
     v.mv_size = checksum_stored_bytes(key, value.len);
     const int rc = mdb_put(txn->txn, txn->l->dbi, &k, &v, MDB_RESERVE);
     if (rc == 0) checksum_encode(key, value, v.mv_data);
@@ -197,9 +196,8 @@ struct kv_lmdb *kv_lmdb_open(const char *path, uint64_t create_bytes, const char
     /* LMDB enlarges a map that is smaller than the file's data. */
     if (rc == 0) rc = mdb_env_set_mapsize(l->env, create_bytes + (1 << 20));
     if (rc == 0)
-        rc = mdb_env_open(
-            l->env, path,
-            MDB_NOSUBDIR | MDB_NOLOCK | (create_bytes == 0 ? MDB_RDONLY : 0), 0600);
+        rc = mdb_env_open(l->env, path,
+                          MDB_NOSUBDIR | MDB_NOLOCK | (create_bytes == 0 ? MDB_RDONLY : 0), 0600);
     if (rc == 0) rc = mdb_txn_begin(l->env, NULL, MDB_RDONLY, &txn);
     if (rc == 0) {
         rc = mdb_dbi_open(txn, NULL, 0, &l->dbi);

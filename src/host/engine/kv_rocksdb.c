@@ -100,8 +100,7 @@ static int errno_of(const char *text)
     for (int error = 1; error <= ERRNO_MAX; error++) {
         const char *end = strerror(error);
         if (len < strlen(end) || strcmp(text + len - strlen(end), end) != 0) continue;
-        const bool is_read = strstr(text, "While pread") != NULL ||
-                             strstr(text, "reading") != NULL;
+        const bool is_read = strstr(text, "While pread") != NULL || strstr(text, "reading") != NULL;
         const bool is_lost = error == EIO || error == EBADMSG || error == EUCLEAN ||
                              error == EINVAL;
         return error == ENOENT || (is_read && is_lost) ? EILSEQ : error;
@@ -141,8 +140,7 @@ int rocks_save_identity(struct kv_rocksdb *e, uint64_t commit, const struct byte
         f->has_corrupt_file = has_corrupt_file;
         if (record != NULL) {
             struct bytes value;
-            f->has_checksums = checksum_decode(BYTES_OF("I"), *record, &value) !=
-                               KV_UNCHECKED;
+            f->has_checksums = checksum_decode(BYTES_OF("I"), *record, &value) != KV_UNCHECKED;
             f->record_len = value.len <= sizeof f->record ? value.len : 0;
             if (f->record_len > 0) memcpy(f->record, value.at, value.len);
         }
@@ -154,8 +152,7 @@ int rocks_save_identity(struct kv_rocksdb *e, uint64_t commit, const struct byte
 
 void rocks_note_corruption(struct kv_rocksdb *e)
 {
-    if (!atomic_exchange(&e->has_corrupt_file, true))
-        (void)rocks_save_identity(e, 0, NULL);
+    if (!atomic_exchange(&e->has_corrupt_file, true)) (void)rocks_save_identity(e, 0, NULL);
 }
 
 static int open_identity_file(struct kv_rocksdb *e, const char *path)
@@ -192,8 +189,7 @@ static void set_table_options(struct kv_rocksdb *e, uint64_t memory_bytes)
         t, rocksdb_filterpolicy_create_bloom_full(FILTER_BITS_PER_KEY));
     rocksdb_block_based_options_set_index_type(
         t, rocksdb_block_based_table_index_type_two_level_index_search);
-    rocksdb_block_based_options_set_index_block_restart_interval(t,
-                                                                 INDEX_RESTART_INTERVAL);
+    rocksdb_block_based_options_set_index_block_restart_interval(t, INDEX_RESTART_INTERVAL);
     rocksdb_block_based_options_set_partition_filters(t, true);
     rocksdb_block_based_options_set_cache_index_and_filter_blocks(t, true);
     rocksdb_block_based_options_set_pin_top_level_index_and_filter(t, true);
@@ -221,15 +217,13 @@ static void set_options(struct kv_rocksdb *e, const struct kv_rocksdb_config *c)
     e->filter_bytes_max = memory_bytes / KEY_FILTER_PART;
     set_table_options(e, memory_bytes);
     rocksdb_options_set_uint64add_merge_operator(o);
-    rocksdb_options_set_write_buffer_size(o, clamp(memory_bytes / WRITE_BUFFER_PART,
-                                                   WRITE_BUFFER_BYTES_MIN,
-                                                   WRITE_BUFFER_BYTES_MAX));
-    rocksdb_options_set_max_open_files(
-        o, (int)clamp(c->files_max, KV_ROCKSDB_FILES_MIN, INT32_MAX));
+    rocksdb_options_set_write_buffer_size(
+        o, clamp(memory_bytes / WRITE_BUFFER_PART, WRITE_BUFFER_BYTES_MIN, WRITE_BUFFER_BYTES_MAX));
+    rocksdb_options_set_max_open_files(o,
+                                       (int)clamp(c->files_max, KV_ROCKSDB_FILES_MIN, INT32_MAX));
     rocksdb_options_set_max_background_flushes(o, 1);
     rocksdb_options_set_max_background_compactions(o, n_compactions());
-    rocksdb_options_set_create_if_missing(o, c->mode == ROCKSDB_CREATE ||
-                                                 c->mode == ROCKSDB_FILL);
+    rocksdb_options_set_create_if_missing(o, c->mode == ROCKSDB_CREATE || c->mode == ROCKSDB_FILL);
     rocksdb_options_set_paranoid_checks(o, !is_source);
     rocksdb_options_set_disable_auto_compactions(o, is_source);
 }
@@ -283,8 +277,7 @@ static int check_space_to_open(const struct kv_rocksdb *e)
     return error;
 }
 
-static bool read_numbers(struct kv_rocksdb *e, struct bytes key, uint64_t *first,
-                         uint64_t *second)
+static bool read_numbers(struct kv_rocksdb *e, struct bytes key, uint64_t *first, uint64_t *second)
 {
     bool is_corrupt = false;
     rocksdb_pinnableslice_t *slice = rocks_get(e, e->latest, key, &is_corrupt);
@@ -305,8 +298,7 @@ static void load_state(struct kv_rocksdb *e)
     if (!read_numbers(e, LAST_COMMIT_KEY, &e->commit, &e->garbage_bytes) ||
         !read_numbers(e, COMMIT_COUNT_KEY, &count, NULL) || count != e->commit)
         e->commit = 0;
-    rocksdb_pinnableslice_t *identity = rocks_get(e, e->latest, BYTES_OF("I"),
-                                                  &is_corrupt);
+    rocksdb_pinnableslice_t *identity = rocks_get(e, e->latest, BYTES_OF("I"), &is_corrupt);
     if (identity == NULL) return;
     const struct bytes record = rocks_bytes(identity);
     e->has_checksums = checksum_decode(BYTES_OF("I"), record, &value) != KV_UNCHECKED;
@@ -322,18 +314,17 @@ static char *open_database(struct kv_rocksdb *e)
     char *text = NULL;
 
     if (e->mode == ROCKSDB_INSPECT)
-        e->db = rocksdb_open_for_read_only_column_families(
-            e->options, e->dir, 1, names, options, &e->family, false, &text);
+        e->db = rocksdb_open_for_read_only_column_families(e->options, e->dir, 1, names, options,
+                                                           &e->family, false, &text);
     else
-        e->db = rocksdb_open_column_families(e->options, e->dir, 1, names, options,
-                                             &e->family, &text);
+        e->db = rocksdb_open_column_families(e->options, e->dir, 1, names, options, &e->family,
+                                             &text);
     return text;
 }
 
 static void *fail(struct kv_rocksdb *e, int code, struct kv_rocksdb_error *error)
 {
-    if (error->text[0] == 0)
-        snprintf(error->text, sizeof error->text, "%s", strerror(code));
+    if (error->text[0] == 0) snprintf(error->text, sizeof error->text, "%s", strerror(code));
     error->code = code;
     kv_rocksdb_close(e);
     return NULL;
@@ -357,8 +348,7 @@ struct kv_rocksdb *kv_rocksdb_open(const struct kv_rocksdb_config *config,
     if (config->reserve_path != NULL)
         snprintf(e->reserve_path, sizeof e->reserve_path, "%s", config->reserve_path);
     if (config->corrupt_prefix != NULL)
-        snprintf(e->corrupt_prefix, sizeof e->corrupt_prefix, "%s",
-                 config->corrupt_prefix);
+        snprintf(e->corrupt_prefix, sizeof e->corrupt_prefix, "%s", config->corrupt_prefix);
     check(pthread_mutex_init(&e->lock, NULL) == 0);
     check(pthread_mutex_init(&e->identity_lock, NULL) == 0);
     check(pthread_cond_init(&e->wake, NULL) == 0);
@@ -366,10 +356,9 @@ struct kv_rocksdb *kv_rocksdb_open(const struct kv_rocksdb_config *config,
     e->fetched = fetch_results_new();
     set_options(e, config);
     if (!can_start_threads() || pthread_create(&starter, NULL, start_pools, NULL) != 0) {
-        snprintf(
-            error->text, sizeof error->text,
-            "cannot start a thread within the limits of processes (ulimit -u) and of "
-            "the address space (ulimit -v)");
+        snprintf(error->text, sizeof error->text,
+                 "cannot start a thread within the limits of processes (ulimit -u) and of "
+                 "the address space (ulimit -v)");
         return fail(e, ENOMEM, error);
     }
     check(pthread_join(starter, NULL) == 0);
@@ -441,14 +430,14 @@ static struct kv_status status(void *engine)
     struct kv_rocksdb *e = engine;
     const struct kv_rocksdb_stats stats = kv_rocksdb_stats(e);
 
-    return (struct kv_status){
-        .has_corrupt_file = e->has_corrupt_file,
-        .must_reopen = e->must_reopen,
-        .is_low_on_space = e->is_low_on_space,
-        .memtable_bytes_max = MEMTABLE_BYTES_MIN + stats.free_bytes / MEMTABLE_SPACE_PART,
-        .records = stats.records,
-        .file_bytes = stats.file_bytes,
-        .memory_bytes = stats.memory_bytes};
+    return (struct kv_status){.has_corrupt_file = e->has_corrupt_file,
+                              .must_reopen = e->must_reopen,
+                              .is_low_on_space = e->is_low_on_space,
+                              .memtable_bytes_max = MEMTABLE_BYTES_MIN +
+                                                    stats.free_bytes / MEMTABLE_SPACE_PART,
+                              .records = stats.records,
+                              .file_bytes = stats.file_bytes,
+                              .memory_bytes = stats.memory_bytes};
 }
 
 static void set_has_peers(void *engine, bool has_peers)

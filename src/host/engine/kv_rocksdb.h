@@ -26,12 +26,10 @@ enum kv_rocksdb_mode {
 struct kv_rocksdb_config {
     const char *dir;
     enum kv_rocksdb_mode mode;
-    uint64_t
-        memory_bytes; /* The server's memory limit, which determines the caches' sizes. */
-    uint32_t files_max; /* Open files. A value below KV_ROCKSDB_FILES_MIN is raised. */
+    uint64_t memory_bytes;     /* The server's memory limit, which determines the caches' sizes. */
+    uint32_t files_max;        /* Open files. A value below KV_ROCKSDB_FILES_MIN is raised. */
     const char *identity_path; /* The identity_file.h to maintain, or NULL. */
-    const char
-        *reserve_path; /* A file that reserves disk space for a full disk, or NULL. */
+    const char *reserve_path;  /* A file that reserves disk space for a full disk, or NULL. */
     /* The start of the paths that kv_ops.discard_corrupt_files() deletes, or NULL. */
     const char *corrupt_prefix;
 };

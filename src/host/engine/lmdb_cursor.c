@@ -67,8 +67,8 @@ enum search { EXACT, MISSED, MISLED };
 /* Searches for `key`. Sets *any, and *at to the first record that LMDB considers >= `key`.
  * Unless the result is EXACT, the cursor is left on the record before that one, or on the
  * first record if *has_before is false. */
-static enum search search(struct lmdb_cursor *c, struct bytes key, struct raw *at,
-                          bool *any, bool *has_before)
+static enum search search(struct lmdb_cursor *c, struct bytes key, struct raw *at, bool *any,
+                          bool *has_before)
 {
     struct raw before = {0};
 
@@ -76,8 +76,7 @@ static enum search search(struct lmdb_cursor *c, struct bytes key, struct raw *a
     *any = move(c, MDB_SET_RANGE, at);
     if (*any && bytes_equal(at->key, key)) return EXACT;
     *has_before = move(c, *any ? MDB_PREV : MDB_LAST, &before);
-    return (*any && has_changed(*at)) || (*has_before && has_changed(before)) ? MISLED
-                                                                              : MISSED;
+    return (*any && has_changed(*at)) || (*has_before && has_changed(before)) ? MISLED : MISSED;
 }
 
 /* Finds the first key >= `from` record by record, starting near the cursor. */
@@ -91,8 +90,7 @@ static NOT_INLINED bool seek_slowly(struct lmdb_cursor *c, struct bytes from)
         show(c, r);
         if (c->check != KV_KEY_LOST && bytes_compare(c->key, from) < 0) break;
     }
-    for (any = move(c, any ? MDB_NEXT : MDB_FIRST, &r); any;
-         any = move(c, MDB_NEXT, &r)) {
+    for (any = move(c, any ? MDB_NEXT : MDB_FIRST, &r); any; any = move(c, MDB_NEXT, &r)) {
         show(c, r);
         if (c->check != KV_KEY_LOST && bytes_compare(c->key, from) >= 0) break;
         lost = c->check == KV_KEY_LOST ? lost + 1 : 0;
@@ -111,8 +109,7 @@ bool lmdb_cursor_seek(struct lmdb_cursor *c, struct bytes from)
 
     const enum search result = search(c, from, &at, &any, &has_before);
     if (result == MISLED) return seek_slowly(c, from);
-    if (result == MISSED && !(any && move(c, has_before ? MDB_NEXT : MDB_FIRST, &at)))
-        return false;
+    if (result == MISSED && !(any && move(c, has_before ? MDB_NEXT : MDB_FIRST, &at))) return false;
     c->key = at.key;
     verify(c, at);
     return true;

@@ -60,14 +60,13 @@ struct maintenance {
 bool rocks_make_space(struct kv_rocksdb *e, uint64_t bytes)
 {
     if (directory_free_bytes(e->dir) >= bytes + SPARE_BYTES) return true;
-    return unlink(e->reserve_path) == 0 &&
-           directory_free_bytes(e->dir) >= bytes + SPARE_BYTES;
+    return unlink(e->reserve_path) == 0 && directory_free_bytes(e->dir) >= bytes + SPARE_BYTES;
 }
 
 static void restore_reserve(const struct kv_rocksdb *e)
 {
-    if (e->reserve_path[0] == 0 || access(e->reserve_path, F_OK) == 0 ||
-        e->is_low_on_space || directory_free_bytes(e->dir) < 4 * (uint64_t)RESERVE_BYTES)
+    if (e->reserve_path[0] == 0 || access(e->reserve_path, F_OK) == 0 || e->is_low_on_space ||
+        directory_free_bytes(e->dir) < 4 * (uint64_t)RESERVE_BYTES)
         return;
     const int fd = open(e->reserve_path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
     if (fd < 0) return;
@@ -78,8 +77,8 @@ static void restore_reserve(const struct kv_rocksdb *e)
 static uint64_t last_level_bytes(const struct kv_rocksdb *e)
 {
     rocksdb_column_family_metadata_t *all = rocksdb_get_column_family_metadata(e->db);
-    rocksdb_level_metadata_t *level = rocksdb_column_family_metadata_get_level_metadata(
-        all, LEVELS - 1);
+    rocksdb_level_metadata_t *level = rocksdb_column_family_metadata_get_level_metadata(all,
+                                                                                        LEVELS - 1);
     const uint64_t bytes = rocksdb_level_metadata_get_size(level);
 
     rocksdb_level_metadata_destroy(level);
@@ -110,9 +109,8 @@ void rocks_measure(struct kv_rocksdb *e)
                         rocks_property(e, "rocksdb.cur-size-all-mem-tables"),
     };
     const uint64_t free_bytes = directory_free_bytes(e->dir);
-    const uint64_t reserve_bytes = stats.file_bytes < COMPACTION_BYTES_MAX
-                                       ? stats.file_bytes
-                                       : COMPACTION_BYTES_MAX;
+    const uint64_t reserve_bytes = stats.file_bytes < COMPACTION_BYTES_MAX ? stats.file_bytes
+                                                                           : COMPACTION_BYTES_MAX;
 
     stats.free_bytes = free_bytes > reserve_bytes ? free_bytes - reserve_bytes : 0;
     for (unsigned level = 0; level < LEVELS; level++)
@@ -203,9 +201,7 @@ static void reclaim_space(struct maintenance *m)
     const uint32_t n_removed = is_needed ? 0 : e->n_removed;
     memcpy(removed, e->removed, sizeof removed);
     e->n_removed -= n_removed;
-    m->quiet_ticks = e->written_bytes - m->written_bytes < QUIET_BYTES
-                         ? m->quiet_ticks + 1
-                         : 0;
+    m->quiet_ticks = e->written_bytes - m->written_bytes < QUIET_BYTES ? m->quiet_ticks + 1 : 0;
     m->written_bytes = e->written_bytes;
     check(pthread_mutex_unlock(&e->lock) == 0);
 
@@ -217,15 +213,13 @@ static void reclaim_space(struct maintenance *m)
     if (m->quiet_ticks == 2) (void)malloc_trim(0);
     if (m->rest_ticks > 0) m->rest_ticks--;
     if (is_needed || m->rest_ticks > 0) return;
-    if ((garbage_bytes < COMPACTION_BYTES_MIN ||
-         garbage_bytes < file_bytes / GARBAGE_PART) &&
+    if ((garbage_bytes < COMPACTION_BYTES_MIN || garbage_bytes < file_bytes / GARBAGE_PART) &&
         (m->quiet_ticks != QUIET_TICKS || !has_large_upper_levels(e, file_bytes)))
         return;
     m->rest_ticks = TICKS_BETWEEN_COMPACTIONS;
     if (!flush(e)) return;
     if (!compact_all(e)) {
-        if (would_fit_after_reopening(m, garbage_bytes, file_bytes))
-            e->must_reopen = true;
+        if (would_fit_after_reopening(m, garbage_bytes, file_bytes)) e->must_reopen = true;
         return;
     }
     m->garbage_bytes_at_open = 0;
@@ -259,8 +253,8 @@ static bool disk_accepts_writes(const struct kv_rocksdb *e)
     snprintf(path, sizeof path, "%s/probe", e->dir);
     const int fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
     if (fd < 0) return false;
-    const bool accepts = posix_fallocate(fd, 0, RESERVE_BYTES) == 0 &&
-                         write(fd, "", 1) == 1 && fdatasync(fd) == 0;
+    const bool accepts = posix_fallocate(fd, 0, RESERVE_BYTES) == 0 && write(fd, "", 1) == 1 &&
+                         fdatasync(fd) == 0;
     close(fd);
     (void)unlink(path);
     return accepts;
@@ -275,9 +269,8 @@ static void check_for_failure(struct maintenance *m)
     if (error == EILSEQ) rocks_note_corruption(e);
     if (error == ENOSPC) (void)unlink(e->reserve_path);
     if (error == 0) restore_reserve(e);
-    m->stuck_ticks = file_error_is_transient(error) && disk_accepts_writes(e)
-                         ? m->stuck_ticks + 1
-                         : 0;
+    m->stuck_ticks = file_error_is_transient(error) && disk_accepts_writes(e) ? m->stuck_ticks + 1
+                                                                              : 0;
     if (m->stuck_ticks > (error == ENOSPC ? RECOVERY_TICKS : 0)) e->must_reopen = true;
 }
 
@@ -290,8 +283,7 @@ static bool wait_for_tick(struct kv_rocksdb *e)
     check(clock_gettime(CLOCK_MONOTONIC, &until) == 0);
     until.tv_sec++;
     check(pthread_mutex_lock(&e->lock) == 0);
-    if (!e->is_closing)
-        (void)pthread_cond_clockwait(&e->wake, &e->lock, CLOCK_MONOTONIC, &until);
+    if (!e->is_closing) (void)pthread_cond_clockwait(&e->wake, &e->lock, CLOCK_MONOTONIC, &until);
     const bool goes_on = !e->is_closing;
     check(pthread_mutex_unlock(&e->lock) == 0);
     return goes_on;

@@ -107,8 +107,8 @@ static bool has_failed(struct kv_rocksdb *e, char *text)
     if (LIKELY(text == NULL)) return false;
     const int error = rocks_take_error(text);
     if (error != EILSEQ) {
-        fprintf(stderr, "fatal: the store cannot be read: %s; %s\n",
-                file_error_text(error), file_error_remedy(error));
+        fprintf(stderr, "fatal: the store cannot be read: %s; %s\n", file_error_text(error),
+                file_error_remedy(error));
         _exit(1);
     }
     rocks_note_corruption(e);
@@ -122,16 +122,15 @@ static struct bytes mirror_of(struct bytes key, uint8_t out[KV_KEY_MAX + 1])
     return (struct bytes){out, key.len + 1};
 }
 
-rocksdb_pinnableslice_t *rocks_get(struct kv_rocksdb *e,
-                                   const rocksdb_readoptions_t *options, struct bytes key,
-                                   bool *is_corrupt)
+rocksdb_pinnableslice_t *rocks_get(struct kv_rocksdb *e, const rocksdb_readoptions_t *options,
+                                   struct bytes key, bool *is_corrupt)
 {
     uint8_t mirror[KV_KEY_MAX + 1];
 
     for (bool has_mirror = kv_is_control_key(key);; has_mirror = false) {
         char *text = NULL;
-        rocksdb_pinnableslice_t *slice = rocksdb_get_pinned(e->db, options, chars(key),
-                                                            key.len, &text);
+        rocksdb_pinnableslice_t *slice = rocksdb_get_pinned(e->db, options, chars(key), key.len,
+                                                            &text);
         *is_corrupt = has_failed(e, text);
         if (!*is_corrupt || !has_mirror) return slice;
         key = mirror_of(key, mirror);
@@ -152,20 +151,18 @@ static bool is_known_absent(const struct kv_reader *r, struct bytes key)
            (r->absent != NULL && bytes_equal(ekey_bytes(r->absent), key));
 }
 
-static bool get(struct kv_reader *r, struct bytes key, struct bytes *value,
-                bool is_transient)
+static bool get(struct kv_reader *r, struct bytes key, struct bytes *value, bool is_transient)
 {
     const struct held_record *held = held_records_find(&r->held, key);
     bool is_corrupt;
 
     if (held == NULL) {
         if (is_known_absent(r, key)) return false;
-        rocksdb_pinnableslice_t *slice = rocks_get(r->e, r->snapshot->blocking, key,
-                                                   &is_corrupt);
+        rocksdb_pinnableslice_t *slice = rocks_get(r->e, r->snapshot->blocking, key, &is_corrupt);
         *value = KV_CORRUPT_VALUE;
         if (slice == NULL) return is_corrupt;
-        held = (is_transient ? held_records_add_transient
-                             : held_records_add)(&r->held, key, rocks_bytes(slice));
+        held = (is_transient ? held_records_add_transient : held_records_add)(&r->held, key,
+                                                                              rocks_bytes(slice));
         rocksdb_pinnableslice_destroy(slice);
     }
     *value = held->value;
@@ -177,8 +174,7 @@ static bool reader_get(struct kv_reader *r, struct bytes key, struct bytes *valu
     return get(r, key, value, false);
 }
 
-static bool reader_get_transient(struct kv_reader *r, struct bytes key,
-                                 struct bytes *value)
+static bool reader_get_transient(struct kv_reader *r, struct bytes key, struct bytes *value)
 {
     return get(r, key, value, true);
 }
@@ -188,8 +184,8 @@ static bool reader_get_transient(struct kv_reader *r, struct bytes key,
 static bool search_cache(struct kv_reader *r, struct bytes key)
 {
     char *text = NULL;
-    rocksdb_pinnableslice_t *slice = rocksdb_get_pinned(
-        r->e->db, r->snapshot->cached_only, chars(key), key.len, &text);
+    rocksdb_pinnableslice_t *slice = rocksdb_get_pinned(r->e->db, r->snapshot->cached_only,
+                                                        chars(key), key.len, &text);
 
     if (text != NULL) {
         rocksdb_free(text);
@@ -261,15 +257,13 @@ static struct iteration *iteration_for(struct kv_reader *r, struct bytes prefix)
                                              : (struct prefix){{OWN_BYTE}, 1};
     struct iteration *i = r->iteration;
 
-    if (i != NULL && i->end.len == end.len && memcmp(i->end.at, end.at, end.len) == 0)
-        return i;
+    if (i != NULL && i->end.len == end.len && memcmp(i->end.at, end.at, end.len) == 0) return i;
     iteration_end(r);
     i = r->iteration = mem_zero(&r->mem, sizeof *i);
     i->end = end;
     i->options = rocksdb_readoptions_create();
     rocksdb_readoptions_set_snapshot(i->options, r->snapshot->handle);
-    rocksdb_readoptions_set_iterate_upper_bound(i->options, (const char *)i->end.at,
-                                                end.len);
+    rocksdb_readoptions_set_iterate_upper_bound(i->options, (const char *)i->end.at, end.len);
     rocksdb_readoptions_set_fill_cache(i->options, prefix.len > 0);
     i->it = rocksdb_create_iterator(r->e->db, i->options);
     return i;
@@ -316,8 +310,7 @@ static bool return_record(struct kv_reader *r, enum step step, struct bytes *key
     const struct held_record *held;
     struct bytes stored;
 
-    if (step == STEP_FAILED && r->iteration->end.len == 1 &&
-        r->iteration->end.at[0] != OWN_BYTE &&
+    if (step == STEP_FAILED && r->iteration->end.len == 1 && r->iteration->end.at[0] != OWN_BYTE &&
         kv_is_control_key(ekey_bytes(&r->iteration->from)))
         step = seek_mirror(r);
     if (step == STEP_END) return false;
@@ -356,8 +349,7 @@ static bool reader_seek_in(struct kv_reader *r, struct bytes from, uint32_t pref
     if (i->is_valid && bytes_compare(ekey_bytes(&i->from), from) <= 0) {
         const enum step step = bytes_compare(current_key(i), from) >= 0 ? STEP_RECORD
                                                                         : step_forward(r);
-        if (step == STEP_END ||
-            (step == STEP_RECORD && bytes_compare(current_key(i), from) >= 0))
+        if (step == STEP_END || (step == STEP_RECORD && bytes_compare(current_key(i), from) >= 0))
             return return_record(r, step, key, value);
         if (step == STEP_FAILED) iteration_end(r);
         i = iteration_for(r, (struct bytes){from.at, prefix_len});
@@ -436,8 +428,7 @@ bool rocks_fill_filter(struct kv_rocksdb *e, struct ekey *next)
     uint64_t bytes = 0;
     const bool is_incomplete = f != NULL && f->first_serial == 0;
     bool more = is_incomplete &&
-                reader_seek(r, next->len > 0 ? ekey_bytes(next) : BYTES_OF("D"), &key,
-                            &value);
+                reader_seek(r, next->len > 0 ? ekey_bytes(next) : BYTES_OF("D"), &key, &value);
 
     for (; more && key.at[0] == 'D' && bytes < FILTER_STEP_BYTES;
          more = reader_next(r, &key, &value)) {
@@ -447,8 +438,7 @@ bool rocks_fill_filter(struct kv_rocksdb *e, struct ekey *next)
     }
     more = more && key.at[0] == 'D';
     ekey_set(next, more ? key : BYTES_OF(""));
-    if (is_incomplete && !more && !e->has_corrupt_file)
-        f->first_serial = r->snapshot->serial;
+    if (is_incomplete && !more && !e->has_corrupt_file) f->first_serial = r->snapshot->serial;
     reader_close(e, r);
     return more;
 }

@@ -58,11 +58,10 @@ struct kv_rocksdb {
     uint64_t misses; /* The lookups of absent keys that no filter has saved. */
 
     atomic_bool has_corrupt_file, must_reopen, is_low_on_space, has_peers, may_discard;
-    bool has_failed_write; /* Belongs to the thread that commits. See may_ingest(). */
+    bool has_failed_write;             /* Belongs to the thread that commits. See may_ingest(). */
     _Atomic(struct snapshot *) newest; /* Changes only under `lock`. */
 
-    pthread_mutex_t
-        lock; /* Protects the snapshots and the next fields. Never held for I/O. */
+    pthread_mutex_t lock; /* Protects the snapshots and the next fields. Never held for I/O. */
     pthread_cond_t wake;
     struct snapshot *oldest;
     struct kv_rocksdb_stats stats;
@@ -97,8 +96,7 @@ uint64_t rocks_property(const struct kv_rocksdb *e, const char *name);
 void rocks_note_corruption(struct kv_rocksdb *e);
 /* Updates the identity file. `commit` is 0 and `record` NULL if they have not changed. Returns
  * 0 or an errno. */
-int rocks_save_identity(struct kv_rocksdb *e, uint64_t commit,
-                        const struct bytes *record);
+int rocks_save_identity(struct kv_rocksdb *e, uint64_t commit, const struct bytes *record);
 
 /* ---- rocksdb_read.c ---- */
 /* Sets the functions for readers. */
@@ -112,9 +110,8 @@ bool rocks_fill_filter(struct kv_rocksdb *e, struct ekey *next);
 void rocks_free_snapshots(struct kv_rocksdb *e);
 /* Looks up `key`, or its mirror if `key` is unreadable. Returns NULL if the key does not exist,
  * and also sets *is_corrupt if both are unreadable. The caller must destroy the result. */
-rocksdb_pinnableslice_t *rocks_get(struct kv_rocksdb *e,
-                                   const rocksdb_readoptions_t *options, struct bytes key,
-                                   bool *is_corrupt);
+rocksdb_pinnableslice_t *rocks_get(struct kv_rocksdb *e, const rocksdb_readoptions_t *options,
+                                   struct bytes key, bool *is_corrupt);
 /* Returns the bytes of a result of rocks_get(). */
 struct bytes rocks_bytes(const rocksdb_pinnableslice_t *slice);
 /* Returns the first key after all keys that start with `prefix`. */

@@ -22,8 +22,7 @@ enum {
     CHUNK_BYTES = 4 << 20,
     FIRST_CHUNK_BYTES = 16 << 10,
     INGEST_BYTES_MIN = 2 << 20,
-    BORROWED_BYTES_MIN =
-        64, /* A smaller value is copied, which saves a cache miss later. */
+    BORROWED_BYTES_MIN = 64, /* A smaller value is copied, which saves a cache miss later. */
     /* While compactions lag this far behind, each large commit is delayed. The server's write
      * throttle passes the delay on to the clients. */
     UNMERGED_FILES_MAX = 24,
@@ -85,9 +84,8 @@ static struct bytes stored_value(struct kv_txn *txn, const struct write *w)
     if (!w->is_borrowed) return (struct bytes){w->bytes + w->key_len, w->value_len};
     const struct bytes value = borrowed_value(w);
     txn->encoded.len = 0;
-    checksum_encode(
-        key_of(w), value,
-        buf_extend(&txn->encoded, checksum_stored_bytes(key_of(w), value.len)));
+    checksum_encode(key_of(w), value,
+                    buf_extend(&txn->encoded, checksum_stored_bytes(key_of(w), value.len)));
     return buf_bytes(&txn->encoded);
 }
 
@@ -103,10 +101,8 @@ static void *allocate(struct kv_txn *txn, size_t size)
 {
     size = (size + sizeof(void *) - 1) / sizeof(void *) * sizeof(void *);
     if (txn->chunk == NULL || txn->chunk->size - txn->chunk_used < size) {
-        const size_t usual = txn->bytes < FIRST_CHUNK_BYTES ? FIRST_CHUNK_BYTES
-                                                            : CHUNK_BYTES;
-        const size_t chunk_bytes = sizeof(struct chunk) +
-                                   (size > usual / 8 ? size : usual);
+        const size_t usual = txn->bytes < FIRST_CHUNK_BYTES ? FIRST_CHUNK_BYTES : CHUNK_BYTES;
+        const size_t chunk_bytes = sizeof(struct chunk) + (size > usual / 8 ? size : usual);
         struct chunk *chunk = mem_alloc(&txn->mem, chunk_bytes);
         *chunk = (struct chunk){txn->chunk, chunk_bytes};
         txn->chunk = chunk;
@@ -156,12 +152,11 @@ static void add_mirror(struct kv_txn *txn, enum write_kind kind, struct bytes ke
 
     if (!kv_is_control_key(key)) return;
     memcpy(mirror + 1, key.at, key.len);
-    memcpy(add_write(txn, kind, (struct bytes){mirror, key.len + 1}, stored.len),
-           stored.at, stored.len);
+    memcpy(add_write(txn, kind, (struct bytes){mirror, key.len + 1}, stored.len), stored.at,
+           stored.len);
 }
 
-static void add_raw(struct kv_txn *txn, enum write_kind kind, struct bytes key,
-                    struct bytes stored)
+static void add_raw(struct kv_txn *txn, enum write_kind kind, struct bytes key, struct bytes stored)
 {
     uint8_t *copy = add_write(txn, kind, key, stored.len);
 
@@ -186,8 +181,7 @@ static int txn_put(struct kv_txn *txn, struct bytes key, struct bytes value)
 
 static int txn_put_borrowed(struct kv_txn *txn, struct bytes key, struct bytes value)
 {
-    if (value.len < BORROWED_BYTES_MIN || kv_is_control_key(key) ||
-        !txn->e->has_checksums)
+    if (value.len < BORROWED_BYTES_MIN || kv_is_control_key(key) || !txn->e->has_checksums)
         return txn_put(txn, key, value);
     check(key.len <= KV_KEY_MAX);
 
@@ -222,8 +216,8 @@ static bool txn_get(struct kv_txn *txn, struct bytes key, struct bytes *value)
     return txn->found != NULL;
 }
 
-static bool seek_in(struct kv_txn *txn, struct bytes from, uint32_t prefix_len,
-                    struct bytes *key, struct bytes *value)
+static bool seek_in(struct kv_txn *txn, struct bytes from, uint32_t prefix_len, struct bytes *key,
+                    struct bytes *value)
 {
     const struct kv_ops *ops = kv_rocksdb_kv(txn->e).ops;
 
@@ -233,8 +227,7 @@ static bool seek_in(struct kv_txn *txn, struct bytes from, uint32_t prefix_len,
            ops->last_check(txn->reader) != KV_KEY_LOST;
 }
 
-static bool txn_seek(struct kv_txn *txn, struct bytes from, struct bytes *key,
-                     struct bytes *value)
+static bool txn_seek(struct kv_txn *txn, struct bytes from, struct bytes *key, struct bytes *value)
 {
     return seek_in(txn, from, 0, key, value);
 }
@@ -279,8 +272,8 @@ static int touch_write_buffer(struct kv_rocksdb *e)
     char *text = NULL;
 
     rocksdb_writeoptions_disable_WAL(options, true);
-    rocksdb_merge(e->db, options, chars(COMMIT_COUNT_KEY), COMMIT_COUNT_KEY.len, zero,
-                  sizeof zero, &text);
+    rocksdb_merge(e->db, options, chars(COMMIT_COUNT_KEY), COMMIT_COUNT_KEY.len, zero, sizeof zero,
+                  &text);
     rocksdb_writeoptions_destroy(options);
     return rocks_take_error(text);
 }
@@ -300,8 +293,8 @@ static int commit_batch(struct kv_txn *txn)
     for (size_t i = 0; i < txn->prefixes.len / sizeof *prefixes; i++) {
         const struct bytes from = {prefixes[i].at, prefixes[i].len};
         const struct prefix end = rocks_prefix_end(from);
-        rocksdb_writebatch_delete_range(batch, chars(from), from.len,
-                                        (const char *)end.at, end.len);
+        rocksdb_writebatch_delete_range(batch, chars(from), from.len, (const char *)end.at,
+                                        end.len);
     }
     for (struct write **w = writes_of(txn, &n); n > 0; n--, w++) {
         const struct bytes key = key_of(*w), value = stored_value(txn, *w);
@@ -324,8 +317,7 @@ static int commit_batch(struct kv_txn *txn)
 
 static int compare_writes(const void *a, const void *b)
 {
-    return bytes_compare(key_of(*(struct write *const *)a),
-                         key_of(*(struct write *const *)b));
+    return bytes_compare(key_of(*(struct write *const *)a), key_of(*(struct write *const *)b));
 }
 
 static bool is_sorted(struct write *const *writes, size_t n)
@@ -351,8 +343,8 @@ static void sort_writes(struct kv_txn *txn)
         sorted[next[writes[i]->bytes[0]]++] = writes[i];
     for (size_t byte = 0; byte <= UINT8_MAX; byte++)
         if (!is_sorted(sorted + starts[byte], starts[byte + 1] - starts[byte]))
-            qsort(sorted + starts[byte], starts[byte + 1] - starts[byte],
-                  sizeof(struct write *), compare_writes);
+            qsort(sorted + starts[byte], starts[byte + 1] - starts[byte], sizeof(struct write *),
+                  compare_writes);
     memcpy(writes, sorted, txn->writes.len);
     mem_free(&txn->mem, sorted, txn->writes.len);
 }
@@ -369,11 +361,9 @@ static int write_table(struct kv_txn *txn, const char *path)
     for (struct write **w = writes_of(txn, &n); n > 0 && text == NULL; n--, w++) {
         const struct bytes key = key_of(*w), value = stored_value(txn, *w);
         if ((*w)->kind == WRITE_PUT)
-            rocksdb_sstfilewriter_put(file, chars(key), key.len, chars(value), value.len,
-                                      &text);
+            rocksdb_sstfilewriter_put(file, chars(key), key.len, chars(value), value.len, &text);
         else if ((*w)->kind == WRITE_MERGE)
-            rocksdb_sstfilewriter_merge(file, chars(key), key.len, chars(value),
-                                        value.len, &text);
+            rocksdb_sstfilewriter_merge(file, chars(key), key.len, chars(value), value.len, &text);
         else if ((*w)->kind == WRITE_DELETE)
             rocksdb_sstfilewriter_delete(file, chars(key), key.len, &text);
     }
@@ -418,8 +408,7 @@ static int commit_table(struct kv_txn *txn)
     if (error == 0 && !rocks_make_space(e, 0)) error = ENOSPC;
     if (error == 0 && !may_ingest(e)) error = EAGAIN;
     if (error == 0) {
-        rocksdb_ingestexternalfileoptions_t *options =
-            rocksdb_ingestexternalfileoptions_create();
+        rocksdb_ingestexternalfileoptions_t *options = rocksdb_ingestexternalfileoptions_create();
         rocksdb_ingestexternalfileoptions_set_move_files(options, true);
         rocksdb_ingest_external_file(e->db, &(const char *){path}, 1, options, &text);
         rocksdb_ingestexternalfileoptions_destroy(options);
@@ -441,14 +430,12 @@ static uint64_t measure_prefixes(struct kv_txn *txn, bool filters)
     size_t kept = 0;
 
     for (size_t i = 0; i < txn->prefixes.len / sizeof *prefixes; i++) {
-        const struct prefix end = rocks_prefix_end(
-            (struct bytes){prefixes[i].at, prefixes[i].len});
+        const struct prefix end = rocks_prefix_end((struct bytes){prefixes[i].at, prefixes[i].len});
         char *text = NULL;
         uint64_t bytes = 0;
-        rocksdb_approximate_sizes(txn->e->db, 1,
-                                  &(const char *){(const char *)prefixes[i].at},
-                                  &prefixes[i].len, &(const char *){(const char *)end.at},
-                                  &end.len, &bytes, &text);
+        rocksdb_approximate_sizes(txn->e->db, 1, &(const char *){(const char *)prefixes[i].at},
+                                  &prefixes[i].len, &(const char *){(const char *)end.at}, &end.len,
+                                  &bytes, &text);
         rocksdb_free(text);
         sum += bytes;
         if (!filters || bytes >= REMOVED_PREFIX_BYTES_MIN) prefixes[kept++] = prefixes[i];
@@ -458,8 +445,8 @@ static uint64_t measure_prefixes(struct kv_txn *txn, bool filters)
 }
 
 /* Adds the records that number the commit (rocksdb_state.h). */
-static void add_commit_records(struct kv_txn *txn, enum write_kind count_kind,
-                               uint64_t count, uint64_t commit, uint64_t freed_bytes)
+static void add_commit_records(struct kv_txn *txn, enum write_kind count_kind, uint64_t count,
+                               uint64_t commit, uint64_t freed_bytes)
 {
     struct kv_rocksdb *e = txn->e;
     uint8_t value[2 * sizeof(uint64_t)];
@@ -484,8 +471,7 @@ static void note_garbage(struct kv_txn *txn, uint64_t freed_bytes)
     e->garbage_bytes += freed_bytes;
     if (freed_bytes > 0) e->garbage_serial = e->newest->serial;
     for (size_t i = 0;
-         i < txn->prefixes.len / sizeof *prefixes && e->n_removed < REMOVED_PREFIXES_MAX;
-         i++)
+         i < txn->prefixes.len / sizeof *prefixes && e->n_removed < REMOVED_PREFIXES_MAX; i++)
         e->removed[e->n_removed++] = prefixes[i];
     check(pthread_mutex_unlock(&e->lock) == 0);
 }
@@ -498,8 +484,7 @@ static void update_filter(struct kv_txn *txn)
     size_t n;
 
     if (e->filter != NULL && e->filter->first_serial == 0) e->misses = 0;
-    if (e->misses > key_filter_scan_cost(stats.records, stats.file_bytes) &&
-        e->has_maintenance) {
+    if (e->misses > key_filter_scan_cost(stats.records, stats.file_bytes) && e->has_maintenance) {
         key_filter_unref(e->filter);
         e->filter = key_filter_new(stats.records, e->filter_bytes_max);
         e->misses = 0;
@@ -511,8 +496,8 @@ static void update_filter(struct kv_txn *txn)
 static int commit(struct kv_txn *txn, const struct kv_job *job)
 {
     struct kv_rocksdb *e = txn->e;
-    const struct write *identity = find_in(
-        hmap_find(&txn->by_hash, hash64(BYTES_OF("I"))), BYTES_OF("I"));
+    const struct write *identity = find_in(hmap_find(&txn->by_hash, hash64(BYTES_OF("I"))),
+                                           BYTES_OF("I"));
     const uint64_t freed_bytes = (job->freed_bytes > 0 ? (uint64_t)job->freed_bytes : 0) +
                                  measure_prefixes(txn, false);
     const bool is_numbered = e->mode != ROCKSDB_FILL;
@@ -521,8 +506,7 @@ static int commit(struct kv_txn *txn, const struct kv_job *job)
     /* These records also make each table file overlap the write buffer. RocksDB then flushes
      * that buffer first. Otherwise versions before 7.10 can misorder the files of level 0. */
     if (is_numbered) add_commit_records(txn, WRITE_MERGE, 1, e->commit + 1, freed_bytes);
-    const int error = txn->bytes >= INGEST_BYTES_MIN && txn->prefixes.len == 0 &&
-                              may_ingest(e)
+    const int error = txn->bytes >= INGEST_BYTES_MIN && txn->prefixes.len == 0 && may_ingest(e)
                           ? commit_table(txn)
                           : commit_batch(txn);
     if (error == EILSEQ) rocks_note_corruption(e);
@@ -530,8 +514,7 @@ static int commit(struct kv_txn *txn, const struct kv_job *job)
     e->commit += is_numbered;
     rocks_publish_snapshot(e);
     note_garbage(txn, freed_bytes);
-    const struct bytes record = identity != NULL ? stored_value(txn, identity)
-                                                 : BYTES_OF("");
+    const struct bytes record = identity != NULL ? stored_value(txn, identity) : BYTES_OF("");
     (void)rocks_save_identity(e, e->commit, identity != NULL ? &record : NULL);
     if (txn->bytes >= FIRST_CHUNK_BYTES) rocks_measure(e);
     return 0;
@@ -579,8 +562,7 @@ static int flush_copy(struct kv_rocksdb *e)
 {
     char *text = NULL;
 
-    if (!rocks_make_space(e, rocks_property(e, "rocksdb.cur-size-all-mem-tables")))
-        return ENOSPC;
+    if (!rocks_make_space(e, rocks_property(e, "rocksdb.cur-size-all-mem-tables"))) return ENOSPC;
     rocksdb_flushoptions_t *options = rocksdb_flushoptions_create();
     rocksdb_flush(e->db, options, &text);
     rocksdb_flushoptions_destroy(options);
@@ -589,8 +571,7 @@ static int flush_copy(struct kv_rocksdb *e)
 
 int kv_rocksdb_seal(struct kv_rocksdb *e, uint64_t commit)
 {
-    const uint64_t first = (commit / KV_ROCKSDB_COPY_COMMITS + 1) *
-                           KV_ROCKSDB_COPY_COMMITS;
+    const uint64_t first = (commit / KV_ROCKSDB_COPY_COMMITS + 1) * KV_ROCKSDB_COPY_COMMITS;
     struct kv_txn txn;
 
     txn_begin(&txn, e);

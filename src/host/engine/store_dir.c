@@ -38,8 +38,7 @@ struct store_dir {
     char db[KV_ROCKSDB_PATH_MAX], new[KV_ROCKSDB_PATH_MAX], corrupt[KV_ROCKSDB_PATH_MAX];
     char lmdb[KV_ROCKSDB_PATH_MAX], reserve[KV_ROCKSDB_PATH_MAX];
     char identity_path[KV_ROCKSDB_PATH_MAX];
-    char drained
-        [KV_ROCKSDB_PATH_MAX]; /* Marks a db/ from which a copy has deleted files. */
+    char drained[KV_ROCKSDB_PATH_MAX]; /* Marks a db/ from which a copy has deleted files. */
     struct identity_file identity;
     struct kv_rocksdb *source; /* The engine that the running copy drains, or NULL. */
     uint64_t logged_ns;
@@ -78,8 +77,7 @@ static uint64_t data_bytes(const char *path)
 
     if (dir == NULL) return 0;
     for (const struct dirent *e; (e = readdir(dir)) != NULL;)
-        if (e->d_name[0] >= '0' && e->d_name[0] <= '9' &&
-            strstr(e->d_name, ".dbtmp") == NULL &&
+        if (e->d_name[0] >= '0' && e->d_name[0] <= '9' && strstr(e->d_name, ".dbtmp") == NULL &&
             fstatat(dirfd(dir), e->d_name, &file, 0) == 0)
             bytes += (uint64_t)file.st_size;
     closedir(dir);
@@ -98,8 +96,7 @@ static int note(struct store_dir *s, int code)
 {
     s->error.code = code;
     snprintf(s->error.text, sizeof s->error.text, "%s",
-             code == EBADMSG ? "the copy differs from the original"
-                             : file_error_text(code));
+             code == EBADMSG ? "the copy differs from the original" : file_error_text(code));
     return code;
 }
 
@@ -117,14 +114,14 @@ static struct kv_rocksdb *open_engine(struct store_dir *s, const char *dir,
                                       enum kv_rocksdb_mode mode)
 {
     return kv_rocksdb_open(
-        &(struct kv_rocksdb_config){
-            .dir = dir,
-            .mode = mode,
-            .memory_bytes = s->config->memory_bytes,
-            .files_max = s->config->files_max,
-            .identity_path = mode <= ROCKSDB_CREATE ? s->identity_path : NULL,
-            .reserve_path = mode == ROCKSDB_INSPECT ? NULL : s->reserve,
-            .corrupt_prefix = s->corrupt},
+        &(struct kv_rocksdb_config){.dir = dir,
+                                    .mode = mode,
+                                    .memory_bytes = s->config->memory_bytes,
+                                    .files_max = s->config->files_max,
+                                    .identity_path = mode <= ROCKSDB_CREATE ? s->identity_path
+                                                                            : NULL,
+                                    .reserve_path = mode == ROCKSDB_INSPECT ? NULL : s->reserve,
+                                    .corrupt_prefix = s->corrupt},
         &s->error);
 }
 
@@ -175,8 +172,7 @@ static int fill_new(struct store_dir *s, struct kv from, uint64_t commit)
 
     if (to == NULL) return s->error.code;
     struct engine_copy copy = copy_of(s, from, kv_rocksdb_kv(to), kv_rocksdb_run);
-    const bool is_complete = !engine_copy_is_unfinished(copy.to) &&
-                             read_identity(copy.to, &unused);
+    const bool is_complete = !engine_copy_is_unfinished(copy.to) && read_identity(copy.to, &unused);
     int rc = is_complete ? 0 : engine_copy_run(&copy);
     if (rc == 0) rc = kv_rocksdb_seal(to, commit);
     kv_rocksdb_close(to);
@@ -197,8 +193,8 @@ static int convert(struct store_dir *s)
 
     (void)stat(s->lmdb, &file);
     log_linef(s->config->log, LOG_WARNING,
-              "converting %s (%llu MB) to the new storage engine; this happens once",
-              s->lmdb, (unsigned long long)file.st_size >> 20);
+              "converting %s (%llu MB) to the new storage engine; this happens once", s->lmdb,
+              (unsigned long long)file.st_size >> 20);
     struct kv_lmdb *old = kv_lmdb_open(s->lmdb, 0, &why);
     if (old == NULL) {
         snprintf(s->error.text, sizeof s->error.text, "%s", why);
@@ -235,15 +231,13 @@ static int write_lmdb(struct store_dir *s, struct kv_rocksdb *from, const char *
         snprintf(s->error.text, sizeof s->error.text, "%s", why);
         return s->error.code = EIO;
     }
-    struct engine_copy copy = copy_of(s, kv_rocksdb_kv(from), kv_lmdb_kv(to),
-                                      kv_lmdb_run);
+    struct engine_copy copy = copy_of(s, kv_rocksdb_kv(from), kv_lmdb_kv(to), kv_lmdb_run);
     const int rc = engine_copy_run(&copy);
     kv_lmdb_close(to);
     return note(s, rc == 0 && copy.n_lost_ranges > 0 ? EILSEQ : rc);
 }
 
-bool store_dir_downgrade(const struct store_dir_config *config,
-                         struct data_dir_error *why)
+bool store_dir_downgrade(const struct store_dir_config *config, struct data_dir_error *why)
 {
     char partial[KV_ROCKSDB_PATH_MAX];
     bool allows = true;
@@ -262,10 +256,9 @@ bool store_dir_downgrade(const struct store_dir_config *config,
                      : write_lmdb(&s, e, partial);
         kv_rocksdb_close(e);
         if (!allows)
-            return data_dir_refuse(
-                why, 1,
-                "the cluster has reached feature level 5, which earlier "
-                "releases cannot run; to go back, restore a backup");
+            return data_dir_refuse(why, 1,
+                                   "the cluster has reached feature level 5, which earlier "
+                                   "releases cannot run; to go back, restore a backup");
         if (rc == 0 && unlink(s.identity_path) != 0) rc = note(&s, errno);
         if (rc == 0) rc = sync_dirs(&s);
         if (rc == 0) rc = move(&s, partial, s.lmdb);
@@ -274,8 +267,8 @@ bool store_dir_downgrade(const struct store_dir_config *config,
     if (rc == 0) rc = note(&s, data_dir_set_format(config->dir, DATA_DIR_FORMAT_LMDB));
     if (rc == 0) rc = sync_dirs(&s);
     if (rc != 0)
-        return data_dir_refuse(why, 1, "cannot convert the store in %s: %s; %s",
-                               config->dir->store, s.error.text, file_error_remedy(rc));
+        return data_dir_refuse(why, 1, "cannot convert the store in %s: %s; %s", config->dir->store,
+                               s.error.text, file_error_remedy(rc));
     directory_remove(s.db);
     (void)unlink(s.reserve);
     return true;
@@ -302,16 +295,14 @@ static int replace(struct store_dir *s)
     const struct identity_file *f = &s->identity;
 
     if (f->record_len == 0 || !f->has_peers) return s->error.code = EILSEQ;
-    log_linef(
-        s->config->log, LOG_ERROR,
-        "corrupt store: %s; setting it aside as %s; other servers will rebuild this "
-        "server's replicas; check the disk",
-        s->error.text, s->corrupt);
+    log_linef(s->config->log, LOG_ERROR,
+              "corrupt store: %s; setting it aside as %s; other servers will rebuild this "
+              "server's replicas; check the disk",
+              s->error.text, s->corrupt);
     directory_remove(s->new);
     struct kv_rocksdb *to = open_engine(s, s->new, ROCKSDB_FILL);
     if (to == NULL) return s->error.code;
-    struct engine_copy copy = copy_of(s, (struct kv){0}, kv_rocksdb_kv(to),
-                                      kv_rocksdb_run);
+    struct engine_copy copy = copy_of(s, (struct kv){0}, kv_rocksdb_kv(to), kv_rocksdb_run);
     int rc = engine_copy_identity(&copy, (struct bytes){f->record, f->record_len},
                                   f->has_checksums);
     if (rc == 0) rc = kv_rocksdb_seal(to, f->commit);
@@ -345,15 +336,13 @@ static int salvage(struct store_dir *s, struct kv_rocksdb *e)
         kv_rocksdb_close(e);
         return note(s, ENODATA);
     }
-    log_linef(
-        s->config->log, LOG_ERROR,
-        "corrupt file in %s: copying the readable records (%llu MB); check the disk",
-        s->db, (unsigned long long)bytes >> 20);
+    log_linef(s->config->log, LOG_ERROR,
+              "corrupt file in %s: copying the readable records (%llu MB); check the disk", s->db,
+              (unsigned long long)bytes >> 20);
     if (bytes > 4 * (uint64_t)STEP_BYTES && free_bytes(s) < 2 * bytes + bytes / 4) {
         kv_rocksdb_close(e);
         if (mkdir(s->new, 0700) != 0 && errno != EEXIST) return note(s, errno);
-        if (mknod(s->drained, S_IFREG | 0600, 0) != 0 && errno != EEXIST)
-            return note(s, errno);
+        if (mknod(s->drained, S_IFREG | 0600, 0) != 0 && errno != EEXIST) return note(s, errno);
         e = s->source = open_engine(s, s->db, ROCKSDB_DRAIN);
         if (e == NULL) return s->error.code;
     }
@@ -372,9 +361,8 @@ static bool has_corrupt_control_file(struct kv kv)
     struct bytes key, value;
 
     for (uint8_t kind = 'A'; kind <= (uint8_t)'Z'; kind++)
-        for (bool more =
-                 kv_is_control_key((struct bytes){&kind, 1}) &&
-                 kv.ops->seek_in(reader, (struct bytes){&kind, 1}, 1, &key, &value);
+        for (bool more = kv_is_control_key((struct bytes){&kind, 1}) &&
+                         kv.ops->seek_in(reader, (struct bytes){&kind, 1}, 1, &key, &value);
              more; more = kv.ops->next(reader, &key, &value))
             kv.ops->release(reader, NULL, 0);
     kv.ops->reader_close(kv.engine, reader);
@@ -411,8 +399,7 @@ static struct kv_rocksdb *try_open(struct store_dir *s)
     if (exists(s->lmdb) && convert(s) != 0) return NULL;
     if (note(s, data_dir_set_format(s->config->dir, DATA_DIR_FORMAT)) != 0) return NULL;
     /* A crash has interrupted switch_to_new(). */
-    if (!exists(s->db) && exists(s->new) && exists(s->corrupt) &&
-        move(s, s->new, s->db) != 0)
+    if (!exists(s->db) && exists(s->new) && exists(s->corrupt) && move(s, s->new, s->db) != 0)
         return NULL;
     if (s->identity.record_len == 0 && data_bytes(s->db) == 0)
         return open_engine(s, s->db, ROCKSDB_CREATE);
@@ -440,28 +427,25 @@ static void wait_for_space(const struct store_dir *s)
         sleep(1);
 }
 
-struct kv_rocksdb *store_dir_open(const struct store_dir_config *config,
-                                  struct data_dir_error *why)
+struct kv_rocksdb *store_dir_open(const struct store_dir_config *config, struct data_dir_error *why)
 {
     struct kv_rocksdb *e;
     struct store_dir s;
 
     store_init(&s, config, why);
     if (access(s.lmdb, F_OK) == 0 && s.identity.record_len > 0) {
-        (void)data_dir_refuse(
-            why, 1,
-            "%s was not there when this server last ran; remove it, or restore "
-            "the whole data directory",
-            s.lmdb);
+        (void)data_dir_refuse(why, 1,
+                              "%s was not there when this server last ran; remove it, or restore "
+                              "the whole data directory",
+                              s.lmdb);
         return NULL;
     }
     while ((e = try_open(&s)) == NULL && config->waits_for_space &&
            (s.error.code == ENOSPC || s.error.code == EDQUOT))
         wait_for_space(&s);
     if (e == NULL) {
-        (void)data_dir_refuse(why, 1, "the store cannot be read in %s: %s; %s",
-                              config->dir->store, s.error.text,
-                              file_error_remedy(s.error.code));
+        (void)data_dir_refuse(why, 1, "the store cannot be read in %s: %s; %s", config->dir->store,
+                              s.error.text, file_error_remedy(s.error.code));
         return NULL;
     }
     if (data_dir_sync(config->dir, why)) return e;

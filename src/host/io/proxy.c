@@ -59,8 +59,7 @@ struct io_proxy {
 static void request(struct client *c, enum io_request kind, struct bytes payload)
 {
     io_queue_put(c->thread->requests,
-                 (struct io_message){.conn = c->id, .kind = kind, .credit = c->credit},
-                 payload);
+                 (struct io_message){.conn = c->id, .kind = kind, .credit = c->credit}, payload);
     c->credit = 0;
 }
 
@@ -72,8 +71,7 @@ static void end_handshake(struct io_proxy *p, const struct client *c)
     p->n_handshakes--;
 }
 
-static void open_client(struct io_proxy *p, struct client *c, bool uses_tls,
-                        struct bytes user)
+static void open_client(struct io_proxy *p, struct client *c, bool uses_tls, struct bytes user)
 {
     struct loop *loop = p->loop;
 
@@ -95,8 +93,7 @@ void io_proxy_add(struct io_proxy *p, struct conn_id id, int fd, const char *add
     exit_unless_allocated(c);
     for (uint32_t i = 1; i < p->n_threads; i++)
         if (p->threads[i].n_sockets < t->n_sockets) t = &p->threads[i];
-    *c = (struct client){
-        .id = id, .thread = t, .has_socket = true, .held = buf_new(&p->mem)};
+    *c = (struct client){.id = id, .thread = t, .has_socket = true, .held = buf_new(&p->mem)};
     snprintf(c->address, sizeof c->address, "%s", address);
     check(hmap_put(&p->clients, id.v, c) == NULL);
     t->n_sockets++;
@@ -116,8 +113,7 @@ void io_proxy_end_handshake(struct io_proxy *p)
 
     for (uint32_t i = 1; i < p->n_threads; i++)
         if (p->threads[i].n_handshakes > t->n_handshakes) t = &p->threads[i];
-    io_queue_put(t->requests, (struct io_message){.kind = IO_END_HANDSHAKE},
-                 (struct bytes){0});
+    io_queue_put(t->requests, (struct io_message){.kind = IO_END_HANDSHAKE}, (struct bytes){0});
 }
 
 static void free_client(struct io_proxy *p, struct client *c)
@@ -227,8 +223,7 @@ void io_proxy_pause(struct io_proxy *p, struct conn_id id, bool is_paused)
     if (c == NULL || c->is_closed) return;
     c->is_paused = is_paused;
     request(c, is_paused ? IO_PAUSE : IO_RESUME, (struct bytes){0});
-    if (!is_paused && (c->held.len > 0 || c->has_input_ended))
-        chain_add(&p->due, &c->in_due);
+    if (!is_paused && (c->held.len > 0 || c->has_input_ended)) chain_add(&p->due, &c->in_due);
 }
 
 static void deliver(struct io_proxy *p, struct client *c, struct bytes in)
@@ -317,8 +312,7 @@ static void on_closed(struct io_proxy *p, struct client *c)
         free_client(p, c);
 }
 
-static void on_tls_failed(struct io_proxy *p, const struct client *c,
-                          struct bytes payload)
+static void on_tls_failed(struct io_proxy *p, const struct client *c, struct bytes payload)
 {
     struct tls_error error;
 
@@ -363,11 +357,9 @@ static void handle_some(struct io_proxy *p, struct bytes *batch)
     struct bytes payloads[SOCKET_BATCH_MAX], runs[SOCKET_BATCH_MAX];
     uint32_t n = 0, n_runs = 0;
 
-    for (; n < SOCKET_BATCH_MAX && io_message_next(batch, &messages[n], &payloads[n]);
-         n++)
+    for (; n < SOCKET_BATCH_MAX && io_message_next(batch, &messages[n], &payloads[n]); n++)
         if (messages[n].kind == IO_DATA) runs[n_runs++] = payloads[n];
-    if (n_runs > 1 && !p->loop->exiting)
-        server_clients_prefetch(p->loop->server, runs, n_runs);
+    if (n_runs > 1 && !p->loop->exiting) server_clients_prefetch(p->loop->server, runs, n_runs);
     for (uint32_t i = 0; i < n; i++)
         handle(p, &messages[i], payloads[i]);
 }
@@ -425,9 +417,8 @@ struct io_proxy *io_proxy_new(struct loop *loop, const struct config *config,
             errno = error;
             return NULL;
         }
-        p->threads[p->n_threads++] = (struct io_thread){.worker = w,
-                                                        .requests = io_worker_requests(w),
-                                                        .events = io_worker_events(w)};
+        p->threads[p->n_threads++] = (struct io_thread){
+            .worker = w, .requests = io_worker_requests(w), .events = io_worker_events(w)};
     }
     if (credentials != NULL) io_proxy_set_credentials(p, credentials);
     return p;
@@ -469,8 +460,7 @@ void io_proxy_free(struct io_proxy *p)
     for (uint32_t i = 0; i < p->n_threads; i++) {
         const struct io_thread *t = &p->threads[i];
 
-        io_queue_put(t->requests, (struct io_message){.kind = IO_STOP},
-                     (struct bytes){0});
+        io_queue_put(t->requests, (struct io_message){.kind = IO_STOP}, (struct bytes){0});
         io_queue_publish(t->requests);
         if (t->is_started) {
             check(pthread_join(t->thread, NULL) == 0);

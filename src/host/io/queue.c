@@ -53,8 +53,7 @@ static void wake(int fd)
 
 void io_queue_init(struct io_queue *q, int sender_fd, int receiver_fd)
 {
-    *q = (struct io_queue){
-        .shared = {.sender_fd = sender_fd, .receiver_fd = receiver_fd}};
+    *q = (struct io_queue){.shared = {.sender_fd = sender_fd, .receiver_fd = receiver_fd}};
     check(pthread_mutex_init(&q->shared.lock, NULL) == 0);
 }
 

@@ -49,8 +49,7 @@ static struct io_worker *worker_of(const struct host_conn *c)
 }
 
 /* Returns the header of an event, which carries the connection's credit. */
-static struct io_message header(const struct host_conn *c, enum io_event kind,
-                                size_t value)
+static struct io_message header(const struct host_conn *c, enum io_event kind, size_t value)
 {
     struct client *client = c->owner_state;
     struct io_message m = {.conn = c->id, .kind = kind, .value = (uint32_t)value};
@@ -73,8 +72,7 @@ static size_t shared_part(uint32_t bytes)
     return bytes > IO_INPUT_MIN_BYTES ? bytes - IO_INPUT_MIN_BYTES : 0;
 }
 
-static void set_unconfirmed_input(struct io_worker *w, struct client *client,
-                                  uint32_t bytes)
+static void set_unconfirmed_input(struct io_worker *w, struct client *client, uint32_t bytes)
 {
     w->shared_input += shared_part(bytes) - shared_part(client->unconfirmed_input);
     client->unconfirmed_input = bytes;
@@ -253,8 +251,7 @@ static void give_up(struct io_worker *w, struct host_conn *c)
     const struct client *client = c->owner_state;
 
     if (client != NULL && client->sending != SEND_NONE) settle_sends(w);
-    if (client != NULL && client->backlog.len > 0 &&
-        w->mutant != IO_MUTANT_CLOSE_OVERTAKES_OUTPUT)
+    if (client != NULL && client->backlog.len > 0 && w->mutant != IO_MUTANT_CLOSE_OVERTAKES_OUTPUT)
         c->unsent = buf_bytes(&client->backlog);
     conn_give_up(c);
 }
@@ -285,16 +282,15 @@ static const struct net_events worker_events = {
 /* ---- requests ---- */
 
 /* Executes a request for an open connection. */
-static void execute_open(struct io_worker *w, struct host_conn *c,
-                         const struct io_message *m, struct bytes payload)
+static void execute_open(struct io_worker *w, struct host_conn *c, const struct io_message *m,
+                         struct bytes payload)
 {
     struct client *client = c->owner_state;
     struct bytes lent;
 
     check(m->credit <= client->unconfirmed_input);
     set_unconfirmed_input(w, client, client->unconfirmed_input - m->credit);
-    if (m->kind == IO_PAUSE || m->kind == IO_RESUME)
-        client->is_paused = m->kind == IO_PAUSE;
+    if (m->kind == IO_PAUSE || m->kind == IO_RESUME) client->is_paused = m->kind == IO_PAUSE;
     adjust_reading(c);
     if (m->kind == IO_COPY) {
         start_send(c, SEND_COPY, payload);
@@ -338,8 +334,7 @@ struct io_wait io_worker_prepare(struct io_worker *w)
     struct io_wait wait = {is_full ? w->control_fd : w->ready_fd, 0};
 
     if (w->net.tls.is_due) return wait;
-    if (!io_queue_await_messages(&w->requests) && w->mutant != IO_MUTANT_LOST_WAKEUP)
-        return wait;
+    if (!io_queue_await_messages(&w->requests) && w->mutant != IO_MUTANT_LOST_WAKEUP) return wait;
     uv_update_time(&w->uv);
     wait.timeout_ms = uv_backend_timeout(&w->uv);
     return wait;
@@ -369,8 +364,7 @@ bool io_worker_run(struct io_worker *w, struct io_wait wait)
         execute(w, &m, payload);
     finish_sends(w);
     uv_update_time(&w->uv);
-    if (has_uv_event || uv_backend_timeout(&w->uv) == 0)
-        (void)uv_run(&w->uv, UV_RUN_NOWAIT);
+    if (has_uv_event || uv_backend_timeout(&w->uv) == 0) (void)uv_run(&w->uv, UV_RUN_NOWAIT);
     io_queue_publish(&w->events);
     if (w->net.tls.is_due) {
         tls_handshakes_run(&w->net);
@@ -409,8 +403,7 @@ static int open_descriptors(struct io_worker *w)
     return w->control_fd < 0 ? errno : -uv_async_init(&w->uv, &w->keep_alive, NULL);
 }
 
-struct io_worker *io_worker_new(const struct config *config, int loop_fd,
-                                enum io_mutant mutant)
+struct io_worker *io_worker_new(const struct config *config, int loop_fd, enum io_mutant mutant)
 {
     struct io_worker *w = aligned_alloc(alignof(struct io_worker), sizeof *w);
 

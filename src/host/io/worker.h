@@ -22,8 +22,7 @@ struct io_wait {
 /* Creates a worker that wakes the event loop through the eventfd `loop_fd`. A worker with
  * TLS needs an IO_TLS_CONTEXT before its first connection. Returns NULL with errno set if
  * descriptors are short. */
-struct io_worker *io_worker_new(const struct config *config, int loop_fd,
-                                enum io_mutant mutant);
+struct io_worker *io_worker_new(const struct config *config, int loop_fd, enum io_mutant mutant);
 /* Closes the remaining connections and frees the worker. Its thread must have ended. */
 void io_worker_free(struct io_worker *w);
 /* These functions return the queue to the worker and the queue to the event loop. */

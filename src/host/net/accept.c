@@ -20,11 +20,9 @@ static void log_accept_error(struct loop *loop, int status)
 
     if (*logged_ns != 0 && now_ns - *logged_ns < 60 * SEC_NS) return;
     *logged_ns = now_ns;
-    log_linef(loop->log, LOG_WARNING, "cannot accept a connection: %s%s",
-              uv_strerror(status),
-              no_descriptors
-                  ? "; raise the limit of open files (ulimit -n) or lower --maxclients"
-                  : "");
+    log_linef(loop->log, LOG_WARNING, "cannot accept a connection: %s%s", uv_strerror(status),
+              no_descriptors ? "; raise the limit of open files (ulimit -n) or lower --maxclients"
+                             : "");
 }
 
 /* Returns the number of client sockets of all threads. */
@@ -95,8 +93,7 @@ static bool pass_to_thread(struct loop *loop, struct host_conn *c)
     int fd = -1;
 
     if (count_clients(loop) > clients_most(loop)) {
-        if (io_proxy_handshakes(loop->io) >= FDS_HANDSHAKES)
-            io_proxy_end_handshake(loop->io);
+        if (io_proxy_handshakes(loop->io) >= FDS_HANDSHAKES) io_proxy_end_handshake(loop->io);
         return false;
     }
     /* libuv cannot release a descriptor without closing it. */

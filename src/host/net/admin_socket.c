@@ -36,8 +36,7 @@ static void remove_stale(const char *path)
 {
     struct stat st;
 
-    if (lstat(path, &st) == 0 &&
-        (S_ISSOCK(st.st_mode) || (S_ISREG(st.st_mode) && st.st_size == 0)))
+    if (lstat(path, &st) == 0 && (S_ISSOCK(st.st_mode) || (S_ISREG(st.st_mode) && st.st_size == 0)))
         (void)unlink(path);
 }
 

@@ -100,8 +100,7 @@ static void send_notice(const struct target *to)
 /* Waits until `until_ns`. Returns false if the thread must stop. */
 static bool wait_until(struct busy_thread *t, uint64_t until_ns)
 {
-    const struct timespec until = {(time_t)(until_ns / SEC_NS),
-                                   (long)(until_ns % SEC_NS)};
+    const struct timespec until = {(time_t)(until_ns / SEC_NS), (long)(until_ns % SEC_NS)};
     int error = 0;
 
     while (!t->stopping && error == 0)
@@ -120,8 +119,7 @@ static void *work(void *arg)
     while (wait_until(t, last.at_ns + BUSY_NOTICE_MS * MS_NS)) {
         const struct sample now = take_sample(t);
         const bool is_busy = now.phase % 2 == 1 && now.phase == last.phase &&
-                             now.cpu_ns > last.cpu_ns &&
-                             now.at_ns - last.at_ns < gap_max_ns;
+                             now.cpu_ns > last.cpu_ns && now.at_ns - last.at_ns < gap_max_ns;
         if (is_busy) atomic_fetch_add(&t->busy_ns, now.at_ns - last.at_ns);
         for (size_t i = 0; is_busy && t->may_send && i < t->n_targets; i++)
             if (t->targets[i].is_lent) send_notice(&t->targets[i]);

@@ -243,8 +243,7 @@ static void take_slice(struct host_conn *c, const struct socket_batch_part *part
 
 /* Limits the number of connections that the next iteration reads, so that the data of one
  * iteration stays in the CPU caches. */
-static void limit_next_iteration(struct net *net, const struct socket_batch_part *parts,
-                                 uint32_t n)
+static void limit_next_iteration(struct net *net, const struct socket_batch_part *parts, uint32_t n)
 {
     size_t bytes = 0;
 
@@ -264,8 +263,7 @@ void net_receive(struct net *net, struct host_conn *const *ready, uint32_t n)
     if (n <= 1 || net->is_stopped) return;
     for (uint32_t i = 0; i < n; i++)
         parts[i] = (struct socket_batch_part){.fd = ready[i]->fd,
-                                              .at = net->slices +
-                                                    (size_t)i * NET_SLICE_BYTES,
+                                              .at = net->slices + (size_t)i * NET_SLICE_BYTES,
                                               .len = NET_SLICE_BYTES};
     socket_batch_receive(net->batch, parts, n);
     limit_next_iteration(net, parts, n);
@@ -282,8 +280,7 @@ void conn_read(struct host_conn *c, bool on)
 
     if (c->state != CONN_OPEN || c->reading == on) return;
     c->reading = on;
-    check(epoll_ctl(c->net->ready_fd, on ? EPOLL_CTL_ADD : EPOLL_CTL_DEL, c->fd, &want) ==
-          0);
+    check(epoll_ctl(c->net->ready_fd, on ? EPOLL_CTL_ADD : EPOLL_CTL_DEL, c->fd, &want) == 0);
 }
 
 /* ---- writing ---- */
@@ -472,8 +469,7 @@ static void write_tail(struct host_conn *c, struct bytes bytes)
     tail->conn = c;
     tail->write.data = tail;
     tail->at = (uint8_t *)buf.base;
-    c->has_tail = uv_write(&tail->write, (uv_stream_t *)&c->tcp, &buf, 1,
-                           on_tail_written) == 0;
+    c->has_tail = uv_write(&tail->write, (uv_stream_t *)&c->tcp, &buf, 1, on_tail_written) == 0;
     if (c->has_tail) return;
     free(tail->at);
     free(tail);
@@ -564,8 +560,7 @@ void conn_connected(struct host_conn *c)
 
 /* ---- the net ---- */
 
-void net_init(struct net *net, const struct net_events *events, uv_loop_t *uv,
-              int ready_fd)
+void net_init(struct net *net, const struct net_events *events, uv_loop_t *uv, int ready_fd)
 {
     net->events = events;
     net->uv = uv;

@@ -107,14 +107,12 @@ static bool on_data(struct host_conn *c, size_t len)
     return true;
 }
 
-static void prefetch_requests(struct net *net, const struct socket_batch_part *parts,
-                              uint32_t n)
+static void prefetch_requests(struct net *net, const struct socket_batch_part *parts, uint32_t n)
 {
     struct bytes runs[SOCKET_BATCH_MAX];
 
     for (uint32_t i = 0; i < n; i++)
-        runs[i] = (struct bytes){parts[i].at,
-                                 parts[i].done > 0 ? (size_t)parts[i].done : 0};
+        runs[i] = (struct bytes){parts[i].at, parts[i].done > 0 ? (size_t)parts[i].done : 0};
     server_clients_prefetch(loop_of(net)->server, runs, n);
 }
 
@@ -129,8 +127,7 @@ static void on_reads(struct host_conn *c)
 {
     struct loop *loop = loop_of(c->net);
 
-    if (loop_event(loop, "client reads", c->id.v, 0))
-        server_client_reads(loop->server, c->id);
+    if (loop_event(loop, "client reads", c->id.v, 0)) server_client_reads(loop->server, c->id);
 }
 
 /* ---- closing ---- */

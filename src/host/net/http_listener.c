@@ -102,8 +102,8 @@ static void offer_port(struct loop *loop, uint16_t port)
 
 static bool endpoints_overlap(const struct endpoint *a, const struct endpoint *b)
 {
-    return a->port == b->port && (strcmp(a->host, b->host) == 0 ||
-                                  endpoint_is_wildcard(a) || endpoint_is_wildcard(b));
+    return a->port == b->port &&
+           (strcmp(a->host, b->host) == 0 || endpoint_is_wildcard(a) || endpoint_is_wildcard(b));
 }
 
 /* Returns the flag of this server that already uses the address, or NULL. */
@@ -140,8 +140,7 @@ static bool listen_on(struct loop *loop, const struct config *c, bool is_default
     }
     l->is_optional = is_default;
     if (is_default) offer_port(loop, at.port);
-    return listeners_bind(l, loop, &at, "--http", text) &&
-           listeners_open(l, on_connection, text);
+    return listeners_bind(l, loop, &at, "--http", text) && listeners_open(l, on_connection, text);
 }
 
 /* Uses the advertised client host, unless HTTP listens on a specific host of its own. */
@@ -157,8 +156,7 @@ static void advertise(struct http_listener *h, const struct config *c)
              c->tls_clients == TLS_OFF ? "" : "https://", text);
 }
 
-bool http_listener_open(struct loop *loop, const struct config *c,
-                        char why[LOOP_ERROR_MAX])
+bool http_listener_open(struct loop *loop, const struct config *c, char why[LOOP_ERROR_MAX])
 {
     struct http_listener *h = &loop->http;
     const bool is_default = c->http.host[0] == 0;
@@ -169,8 +167,7 @@ bool http_listener_open(struct loop *loop, const struct config *c,
     h->trusts_network = c->insecure;
     if (listen_on(loop, c, is_default, why)) {
         advertise(h, c);
-        log_linef(loop->log, LOG_INFO,
-                  "listening for %s (metrics, health checks, dashboard) on %s",
+        log_linef(loop->log, LOG_INFO, "listening for %s (metrics, health checks, dashboard) on %s",
                   c->tls_clients == TLS_OFF ? "HTTP" : "HTTPS", why);
         return true;
     }

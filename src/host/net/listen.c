@@ -50,8 +50,7 @@ static int bind_one(struct listeners *l, struct loop *loop, const struct addrinf
 
 /* Binds every address of `host` that belongs to this machine, and adds their number to
  * *bound. Returns 0 or a libuv error. */
-static int bind_host(struct listeners *l, struct loop *loop, const char *host,
-                     uint32_t *bound)
+static int bind_host(struct listeners *l, struct loop *loop, const char *host, uint32_t *bound)
 {
     const struct addrinfo hints = {.ai_family = AF_UNSPEC,
                                    .ai_socktype = SOCK_STREAM,
@@ -114,13 +113,11 @@ static bool say_why(const struct listeners *l, int error, char why[LOOP_ERROR_MA
  * default HTTP port. */
 static bool port_was_released(const struct listeners *l, int error)
 {
-    return error == UV_EADDRINUSE && !l->is_optional &&
-           port_offer_request(l->endpoint.port);
+    return error == UV_EADDRINUSE && !l->is_optional && port_offer_request(l->endpoint.port);
 }
 
-bool listeners_bind(struct listeners *l, struct loop *loop,
-                    const struct endpoint *endpoint, const char *flag,
-                    char why[LOOP_ERROR_MAX])
+bool listeners_bind(struct listeners *l, struct loop *loop, const struct endpoint *endpoint,
+                    const char *flag, char why[LOOP_ERROR_MAX])
 {
     l->endpoint = *endpoint;
     l->flag = flag;
@@ -145,14 +142,13 @@ static void tell_where(const struct listeners *l, char text[LOOP_ERROR_MAX])
         if (uv_tcp_getsockname(&l->at[i], (struct sockaddr *)&at, &at_len) != 0) continue;
         if (uv_ip_name((struct sockaddr *)&at, name, sizeof name) != 0) continue;
         if (strcmp(name, l->endpoint.host) == 0) return;
-        len += (size_t)snprintf(text + len, LOOP_ERROR_MAX - len, "%s%s",
-                                told++ == 0 ? " (" : ", ", name);
+        len += (size_t)snprintf(text + len, LOOP_ERROR_MAX - len, "%s%s", told++ == 0 ? " (" : ", ",
+                                name);
     }
     snprintf(text + len, LOOP_ERROR_MAX - len, ")");
 }
 
-bool listeners_open(struct listeners *l, uv_connection_cb on_connection,
-                    char text[LOOP_ERROR_MAX])
+bool listeners_open(struct listeners *l, uv_connection_cb on_connection, char text[LOOP_ERROR_MAX])
 {
     for (uint32_t i = 0; i < l->n; i++) {
         if (uv_is_closing((const uv_handle_t *)&l->at[i])) continue;
@@ -169,6 +165,5 @@ bool listeners_open(struct listeners *l, uv_connection_cb on_connection,
 void listeners_close(struct listeners *l)
 {
     for (uint32_t i = 0; i < l->n; i++)
-        if (!uv_is_closing((uv_handle_t *)&l->at[i]))
-            uv_close((uv_handle_t *)&l->at[i], NULL);
+        if (!uv_is_closing((uv_handle_t *)&l->at[i])) uv_close((uv_handle_t *)&l->at[i], NULL);
 }

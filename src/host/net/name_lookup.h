@@ -11,8 +11,7 @@
 struct name_lookup;
 
 /* Receives the addresses, which the callee frees with freeaddrinfo(), or NULL and an error. */
-typedef void name_lookup_done_fn(void *ctx, struct addrinfo *addresses,
-                                 const char *error);
+typedef void name_lookup_done_fn(void *ctx, struct addrinfo *addresses, const char *error);
 
 /* Starts a lookup. A later iteration of `uv` calls `done`, and then frees the lookup. */
 struct name_lookup *name_lookup_start(uv_loop_t *uv, const char *host, uint16_t port,

@@ -163,8 +163,7 @@ struct net {
 
 /* ---- net/conn.c ---- */
 /* Initializes a zeroed net without TLS. tls_handshakes_init() must follow. */
-void net_init(struct net *net, const struct net_events *events, uv_loop_t *uv,
-              int ready_fd);
+void net_init(struct net *net, const struct net_events *events, uv_loop_t *uv, int ready_fd);
 /* Closes all connections immediately. */
 void net_close_all(struct net *net);
 /* Closes all handles of the net's libuv loop, and that loop. Then frees the net. */

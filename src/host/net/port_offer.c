@@ -16,10 +16,9 @@ static int offer_socket(uint16_t port, bool is_holder)
 {
     struct sockaddr_un name = {.sun_family = AF_UNIX};
     /* The leading zero byte makes the name abstract. */
-    const int len = snprintf(name.sun_path + 1, sizeof name.sun_path - 1,
-                             "sennit-default-http-%u", (unsigned)port);
-    const socklen_t size = (socklen_t)offsetof(struct sockaddr_un, sun_path) + 1 +
-                           (socklen_t)len;
+    const int len = snprintf(name.sun_path + 1, sizeof name.sun_path - 1, "sennit-default-http-%u",
+                             (unsigned)port);
+    const socklen_t size = (socklen_t)offsetof(struct sockaddr_un, sun_path) + 1 + (socklen_t)len;
     const struct sockaddr *at = (const struct sockaddr *)&name;
     const int fd = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
 

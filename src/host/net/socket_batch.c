@@ -25,8 +25,7 @@ struct socket_batch *socket_batch_new(void)
     struct socket_batch *b = calloc(1, sizeof *b);
 
     exit_unless_allocated(b);
-    b->has_ring = uring_probe() &&
-                  io_uring_queue_init(SOCKET_BATCH_MAX, &b->ring, 0) == 0;
+    b->has_ring = uring_probe() && io_uring_queue_init(SOCKET_BATCH_MAX, &b->ring, 0) == 0;
     return b;
 }
 
@@ -93,14 +92,12 @@ static void perform(struct socket_batch *b, struct socket_batch_part *parts, uin
         one_by_one(parts, n, receive);
 }
 
-void socket_batch_receive(struct socket_batch *b, struct socket_batch_part *parts,
-                          uint32_t n)
+void socket_batch_receive(struct socket_batch *b, struct socket_batch_part *parts, uint32_t n)
 {
     perform(b, parts, n, true);
 }
 
-void socket_batch_send(struct socket_batch *b, struct socket_batch_part *parts,
-                       uint32_t n)
+void socket_batch_send(struct socket_batch *b, struct socket_batch_part *parts, uint32_t n)
 {
     perform(b, parts, n, false);
 }

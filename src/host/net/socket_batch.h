@@ -34,9 +34,7 @@ bool socket_batch_uses_io_uring(const struct socket_batch *b);
 void socket_batch_free(struct socket_batch *b);
 /* Reads from `n` sockets. Each element of `parts` gives a socket and a buffer, and gets
  * the result in its `done` field. */
-void socket_batch_receive(struct socket_batch *b, struct socket_batch_part *parts,
-                          uint32_t n);
+void socket_batch_receive(struct socket_batch *b, struct socket_batch_part *parts, uint32_t n);
 /* Writes to `n` sockets. Each element of `parts` gives a socket and the bytes to send,
  * and gets the result in its `done` field. */
-void socket_batch_send(struct socket_batch *b, struct socket_batch_part *parts,
-                       uint32_t n);
+void socket_batch_send(struct socket_batch *b, struct socket_batch_part *parts, uint32_t n);

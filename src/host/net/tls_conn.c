@@ -79,8 +79,7 @@ bool tls_conn_receive(struct host_conn *c, struct bytes in)
     if (result == TLS_FAILED) {
         c->net->events->tls_failed(c, &io.error);
         end_connection(c, io.error.text);
-    } else if (result == TLS_CLOSED &&
-               (!has_delivered || shutdown(c->fd, SHUT_RD) != 0)) {
+    } else if (result == TLS_CLOSED && (!has_delivered || shutdown(c->fd, SHUT_RD) != 0)) {
         /* After shutdown(), the next iteration finds the end of the input. So the core
          * first gets to work on the last commands, as it does for plain text. */
         tls_conn_end_of_input(c);
@@ -163,8 +162,7 @@ void tls_conn_send(struct host_conn *c, struct bytes plain)
 
     *send = (struct tls_send){.conn = c, .plain = plain};
     encrypt_chunk(send, &t->out);
-    if (t->n_sends == SOCKET_BATCH_MAX || t->out.len >= BATCH_BYTES)
-        tls_conns_flush(c->net);
+    if (t->n_sends == SOCKET_BATCH_MAX || t->out.len >= BATCH_BYTES) tls_conns_flush(c->net);
 }
 
 struct tls_output tls_conn_last_output(struct host_conn *c, struct bytes plain)

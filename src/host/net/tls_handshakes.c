@@ -90,9 +90,8 @@ static void set_phase(struct handshake *h, enum phase phase)
 static void enqueue(struct handshake *h)
 {
     set_phase(h, QUEUED);
-    h->queue = h->started_ns != 0 && h->n_steps < PRIORITY_STEPS_MAX
-                   ? &group_of(h)->urgent
-                   : &group_of(h)->ordinary;
+    h->queue = h->started_ns != 0 && h->n_steps < PRIORITY_STEPS_MAX ? &group_of(h)->urgent
+                                                                     : &group_of(h)->ordinary;
     chain_add(h->queue, &h->in_queue);
     h->conn->net->tls.is_due = true;
 }
@@ -176,14 +175,12 @@ static void give_up(struct handshake *h, enum tls_cause cause, const char *text)
 
 static void give_up_closed(struct handshake *h)
 {
-    give_up(h, TLS_CAUSE_UNFINISHED,
-            "the other side closed the connection during the handshake");
+    give_up(h, TLS_CAUSE_UNFINISHED, "the other side closed the connection during the handshake");
 }
 
 static void give_up_overloaded(struct handshake *h)
 {
-    give_up(h, TLS_CAUSE_OVERLOAD,
-            "too many unfinished handshakes, so the oldest one was closed");
+    give_up(h, TLS_CAUSE_OVERLOAD, "too many unfinished handshakes, so the oldest one was closed");
 }
 
 /* Sends `bytes`, or queues them in libuv. Returns false if the connection is broken. */
@@ -200,8 +197,7 @@ static bool transmit(struct host_conn *c, struct bytes bytes)
 
 /* Sends the reason for a failure. An accepted connection then discards its input for a
  * moment, because closing would reset the connection before the reason is read. */
-static void refuse(struct handshake *h, const struct tls_error *error,
-                   struct bytes reason)
+static void refuse(struct handshake *h, const struct tls_error *error, struct bytes reason)
 {
     struct host_conn *c = h->conn;
 
@@ -300,8 +296,7 @@ static bool take_first_byte(struct handshake *h)
  * unused connection in a pool. So in mode allow, a SILENT connection is not closed. */
 static bool may_be_idle_plain_text(const struct handshake *h)
 {
-    return h->phase == SILENT && mode_of(h->conn) == TLS_ALLOW &&
-           peek(h->conn) != FIRST_TLS;
+    return h->phase == SILENT && mode_of(h->conn) == TLS_ALLOW && peek(h->conn) != FIRST_TLS;
 }
 
 static void on_readable(uv_stream_t *stream, ssize_t status, const uv_buf_t *buffer)
@@ -373,8 +368,7 @@ static bool is_plain_text_peer(const struct handshake *h, struct bytes in)
     size_t used, want;
 
     return h->role == TLS_DIAL_PEER && h->n_steps == 1 &&
-           frame_decode(in, &used, &want, &frame) == FRAME_OK &&
-           frame.kind == FRAME_REFUSED;
+           frame_decode(in, &used, &want, &frame) == FRAME_OK && frame.kind == FRAME_REFUSED;
 }
 
 /* This is the only case that falls back to plain text. A fallback after an invalid
@@ -473,8 +467,7 @@ static bool step_next(struct net *net, enum tls_role role)
         step(next);
         return true;
     }
-    struct handshake *oldest = OWNER_OF(group->started.first, struct handshake,
-                                        in_started);
+    struct handshake *oldest = OWNER_OF(group->started.first, struct handshake, in_started);
     const uint64_t age_ns = clock_monotonic_ns() - oldest->started_ns;
     if (age_ns < STALLED_MS * MS_NS) {
         run_after(net, STALLED_MS * MS_NS - age_ns);
@@ -486,8 +479,8 @@ static bool step_next(struct net *net, enum tls_role role)
 
 void tls_handshakes_run(struct net *net)
 {
-    static const enum tls_role order[TLS_ROLES] = {TLS_DIAL_PEER, TLS_ACCEPT_PEER,
-                                                   TLS_ACCEPT_HTTP, TLS_ACCEPT_CLIENT};
+    static const enum tls_role order[TLS_ROLES] = {TLS_DIAL_PEER, TLS_ACCEPT_PEER, TLS_ACCEPT_HTTP,
+                                                   TLS_ACCEPT_CLIENT};
     struct net_tls *t = &net->tls;
     const uint64_t start_ns = clock_monotonic_ns();
     uint64_t now_ns = start_ns;
@@ -547,8 +540,7 @@ static enum tls_role role_of(const struct host_conn *c)
 
 bool tls_handshake_begin(struct host_conn *c)
 {
-    if (c->kind == CONN_ADMIN || mode_of(c) == TLS_OFF || c->has_fallen_back)
-        return false;
+    if (c->kind == CONN_ADMIN || mode_of(c) == TLS_OFF || c->has_fallen_back) return false;
     struct handshake *h = calloc(1, sizeof *h);
 
     exit_unless_allocated(h);
@@ -593,8 +585,7 @@ static uint32_t peer_handshakes_max(const struct config *config)
 void tls_handshakes_init(struct net *net, const struct config *config,
                          struct tls_credentials *credentials)
 {
-    const uint32_t n_shares = config->io_threads > 1 ? (uint32_t)config->io_threads - 1
-                                                     : 1;
+    const uint32_t n_shares = config->io_threads > 1 ? (uint32_t)config->io_threads - 1 : 1;
     struct net_tls *t = &net->tls;
 
     t->credentials = credentials;

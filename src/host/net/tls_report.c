@@ -34,8 +34,8 @@ void tls_report_fallback(struct host_conn *c)
     struct loop *loop = OWNER_OF(c->net, struct loop, net);
 
     if (!loop_event(loop, "tls fallback", c->id.v, 0)) return;
-    notice_event(loop->server, NOTICE_REFUSED,
-                 subject_of(c->kind, true, c->address, "fallback"), LOG_INFO,
+    notice_event(loop->server, NOTICE_REFUSED, subject_of(c->kind, true, c->address, "fallback"),
+                 LOG_INFO,
                  "connecting to %s in plain text: that server does not use TLS, and "
                  "tls-peers is allow",
                  c->address);
@@ -80,7 +80,6 @@ bool loop_tls_text(const struct loop *loop, const char *name, char *out, size_t 
     };
     for (size_t i = 0; i < sizeof values / sizeof values[0]; i++)
         if (strcmp(name, values[i].name) == 0)
-            return snprintf(out, out_bytes, "%llu", (unsigned long long)values[i].value) >
-                   0;
+            return snprintf(out, out_bytes, "%llu", (unsigned long long)values[i].value) > 0;
     return false;
 }

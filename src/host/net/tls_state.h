@@ -78,8 +78,7 @@ void tls_handshake_end(struct host_conn *c);
 
 /* ---- net/tls_conn.c ---- */
 /* Returns the user that a client's certificate names, in `buffer`. May be empty. */
-struct bytes tls_conn_user(const struct host_conn *c,
-                           uint8_t buffer[TLS_USER_NAME_BYTES]);
+struct bytes tls_conn_user(const struct host_conn *c, uint8_t buffer[TLS_USER_NAME_BYTES]);
 /* Decrypts all of `in`, and passes the plain text to the owner. Returns false if the
  * input has ended or the server has exited. */
 bool tls_conn_receive(struct host_conn *c, struct bytes in);

@@ -22,8 +22,7 @@ bool unix_socket_address(const char *path, struct sockaddr_un *out, int *dir_fd)
         snprintf(dir, sizeof dir, "%.*s", (int)(slash - path) + 1, path);
         const int fd = open(dir, O_PATH | O_DIRECTORY | O_CLOEXEC);
         if (fd < 0) return false;
-        if (snprintf(out->sun_path, sizeof out->sun_path, "/proc/self/fd/%d%s", fd,
-                     slash) < size) {
+        if (snprintf(out->sun_path, sizeof out->sun_path, "/proc/self/fd/%d%s", fd, slash) < size) {
             *dir_fd = fd;
             return true;
         }

@@ -36,8 +36,7 @@ static bool probe_in_this_process(void)
     int pair[2];
     bool works = false;
 
-    if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0, pair) != 0)
-        return false;
+    if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0, pair) != 0) return false;
     if (io_uring_queue_init(1, &ring, 0) == 0) {
         works = transfer(&ring, pair[0], false, 1) && transfer(&ring, pair[1], true, 1) &&
                 transfer(&ring, pair[1], true, -EAGAIN);

@@ -118,16 +118,15 @@ static void close_file(struct audit_file *f)
  * or an errno. After an error, the previous file stays open. */
 static int open_file(struct audit_file *f)
 {
-    const int fd = open(
-        f->path, O_WRONLY | O_APPEND | O_CREAT | O_NONBLOCK | O_NOCTTY | O_CLOEXEC, 0600);
+    const int fd = open(f->path, O_WRONLY | O_APPEND | O_CREAT | O_NONBLOCK | O_NOCTTY | O_CLOEXEC,
+                        0600);
     struct stat st, old;
 
     if (fd < 0) return errno;
     int error = fstat(fd, &st) == 0 ? 0 : errno;
     const bool is_same = error == 0 && f->fd >= 0 && fstat(f->fd, &old) == 0 &&
                          st.st_dev == old.st_dev && st.st_ino == old.st_ino;
-    if (error == 0 && !is_same && ends_inside_line(f->path, &st) &&
-        write(fd, "\n", 1) < 0)
+    if (error == 0 && !is_same && ends_inside_line(f->path, &st) && write(fd, "\n", 1) < 0)
         error = errno;
     if (error != 0 || is_same) {
         close(fd);
@@ -162,16 +161,15 @@ static void reopen_if_asked(struct audit_file *f)
 
     if (error != 0 && f->fd >= 0)
         log_linef(&f->log, LOG_ERROR,
-                  "cannot reopen the audit log %s: %s; the previous file stays in use",
-                  f->path, error_text(error));
+                  "cannot reopen the audit log %s: %s; the previous file stays in use", f->path,
+                  error_text(error));
 }
 
 /* Writes some of `lines`, which starts with the file's incomplete line, if any. Removes
  * the completed lines from `lines`. Returns 0 or an errno. */
 static int write_some(struct audit_file *f, struct bytes *lines)
 {
-    const ssize_t n = write(f->fd, lines->at + f->partial_bytes,
-                            lines->len - f->partial_bytes);
+    const ssize_t n = write(f->fd, lines->at + f->partial_bytes, lines->len - f->partial_bytes);
 
     if (n < 0 && errno == EAGAIN) {
         (void)poll(&(struct pollfd){.fd = f->fd, .events = POLLOUT}, 1, RETRY_MS);
@@ -355,11 +353,10 @@ void audit_file_close(struct audit_file *f)
     const uint64_t unwritten = f->n_queued - f->n_written + f->queue->n_lost;
     pthread_mutex_unlock(&f->mutex);
     if (unwritten > 0)
-        log_linef(
-            &f->log, LOG_ERROR,
-            "lost %llu lines of the audit log, because %s did not accept them before "
-            "the server stopped",
-            (unsigned long long)unwritten, f->path);
+        log_linef(&f->log, LOG_ERROR,
+                  "lost %llu lines of the audit log, because %s did not accept them before "
+                  "the server stopped",
+                  (unsigned long long)unwritten, f->path);
     /* A thread that hangs in a write still uses `f`, until the process exits. */
     if (has_ended) free_file(f);
 }

@@ -34,8 +34,7 @@ uint64_t clock_run_time_ns(void)
     if (gap_ns == 0) return total_ns;
     check(clock_gettime(CLOCK_THREAD_CPUTIME_ID, &t) == 0);
     const uint64_t cpu_ns = (uint64_t)t.tv_sec * SEC_NS + (uint64_t)t.tv_nsec;
-    const uint64_t least_ns =
-        (gap_ns < GAP_MAX_MS * MS_NS ? gap_ns : GAP_MAX_MS * MS_NS) * 2 / 3;
+    const uint64_t least_ns = (gap_ns < GAP_MAX_MS * MS_NS ? gap_ns : GAP_MAX_MS * MS_NS) * 2 / 3;
     total_ns += cpu_ns - last_cpu_ns > least_ns ? cpu_ns - last_cpu_ns : least_ns;
     last_ns = now_ns;
     last_cpu_ns = cpu_ns;

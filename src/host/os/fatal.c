@@ -31,8 +31,7 @@ _Noreturn void check_failed(const char *what, const char *file, int line)
             fprintf(stderr, "  %s %" PRIu64 " %" PRIu64 "\n", n->what, n->a, n->b);
         }
     }
-    fprintf(stderr,
-            "this is a bug in sennit; please report it and include these lines\n");
+    fprintf(stderr, "this is a bug in sennit; please report it and include these lines\n");
     fflush(stderr);
     abort();
 }

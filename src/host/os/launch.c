@@ -125,9 +125,8 @@ static void add_command_line(struct lines *l)
     const ssize_t program_len = readlink("/proc/self/exe", program, sizeof program - 1);
 
     /* env(1) would take a path with '=' for a variable. */
-    l->failed = first >= len || strcmp(text + first, "server") != 0 ||
-                len == PROC_TEXT_MAX - 1 || program_len <= 0 ||
-                memchr(program, '=', (size_t)program_len) != NULL ||
+    l->failed = first >= len || strcmp(text + first, "server") != 0 || len == PROC_TEXT_MAX - 1 ||
+                program_len <= 0 || memchr(program, '=', (size_t)program_len) != NULL ||
                 getcwd(directory, sizeof directory) == NULL || has_passphrase(text, len);
     if (l->failed) return;
     add_string(l, "command");

@@ -14,10 +14,8 @@
 
 const char *log_level_name(enum server_log_level level)
 {
-    static const char *const names[] = {[LOG_DEBUG] = "debug",
-                                        [LOG_INFO] = "info",
-                                        [LOG_WARNING] = "warn",
-                                        [LOG_ERROR] = "error"};
+    static const char *const names[] = {
+        [LOG_DEBUG] = "debug", [LOG_INFO] = "info", [LOG_WARNING] = "warn", [LOG_ERROR] = "error"};
 
     return names[level];
 }
@@ -29,16 +27,14 @@ size_t log_format_time(char text[LOG_TIME_MAX], struct wall at)
 
     check(gmtime_r(&seconds, &tm) != NULL);
     const size_t len = strftime(text, LOG_TIME_MAX, "%Y-%m-%dT%H:%M:%S", &tm);
-    return len + (size_t)snprintf(text + len, LOG_TIME_MAX - len, ".%03dZ",
-                                  (int)(at.ms % 1000));
+    return len + (size_t)snprintf(text + len, LOG_TIME_MAX - len, ".%03dZ", (int)(at.ms % 1000));
 }
 
 size_t log_format(char line[LOG_LINE_MAX], struct wall at, enum server_log_level level,
                   const char *text)
 {
     size_t len = log_format_time(line, at);
-    const int more = snprintf(line + len, LOG_LINE_MAX - len, " %-5s ",
-                              log_level_name(level));
+    const int more = snprintf(line + len, LOG_LINE_MAX - len, " %-5s ", log_level_name(level));
 
     check(more > 0);
     len += (size_t)more;
@@ -60,8 +56,7 @@ void log_line(const struct log *log, enum server_log_level level, const char *te
         continue;
 }
 
-void log_linef(const struct log *log, enum server_log_level level, const char *format,
-               ...)
+void log_linef(const struct log *log, enum server_log_level level, const char *format, ...)
 {
     char text[LOG_LINE_MAX];
     va_list args;

@@ -26,8 +26,8 @@ const char *log_level_name(enum server_log_level level);
 /* Writes one line, unless `level` is below the log's level. */
 void log_line(const struct log *log, enum server_log_level level, const char *text);
 /* Formats a line like printf(), and writes it like log_line(). */
-void log_linef(const struct log *log, enum server_log_level level, const char *format,
-               ...) PRINTF_LIKE(3, 4);
+void log_linef(const struct log *log, enum server_log_level level, const char *format, ...)
+    PRINTF_LIKE(3, 4);
 /* Writes a time such as "2026-01-02T03:04:05.678Z", and returns its length. */
 size_t log_format_time(char text[LOG_TIME_MAX], struct wall at);
 /* Formats a log line, with a newline but no terminating zero, and returns its length.

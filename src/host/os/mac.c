@@ -14,7 +14,6 @@ void mac_sha256(struct bytes secret, struct bytes message, uint8_t out[MAC_BYTES
     /* An empty HMAC key still needs a non-NULL pointer, because OpenSSL takes NULL to
      * mean "reuse the key of the previous call". */
     const void *key = secret.len > 0 ? secret.at : none;
-    check(HMAC(EVP_sha256(), key, (int)secret.len, message.at, message.len, out, &len) !=
-          NULL);
+    check(HMAC(EVP_sha256(), key, (int)secret.len, message.at, message.len, out, &len) != NULL);
     check(len == MAC_BYTES);
 }

@@ -99,8 +99,7 @@ static void *page_take(void)
     pages.begun = true;
     check(pthread_cond_signal(&pages.taken) == 0);
     check(pthread_mutex_unlock(&pages.lock) == 0);
-    if (first && pthread_create(&thread, NULL, pages_prepare, NULL) == 0)
-        pthread_detach(thread);
+    if (first && pthread_create(&thread, NULL, pages_prepare, NULL) == 0) pthread_detach(thread);
     return page != NULL ? page : page_new();
 }
 
@@ -183,8 +182,7 @@ static void part_put(uint8_t *part)
     check(pthread_mutex_lock(&parts.lock) == 0);
     if (page->free == 0) parted_add(page);
     page->free |= UINT32_C(1) << (at - PARTS_AT) / MEM_PART;
-    const bool goes = page->free == UINT32_MAX &&
-                      (page->next != NULL || page->prev != NULL);
+    const bool goes = page->free == UINT32_MAX && (page->next != NULL || page->prev != NULL);
     if (goes) parted_remove(page);
     check(pthread_mutex_unlock(&parts.lock) == 0);
     if (goes && !page_put(page)) free(page);
@@ -298,8 +296,7 @@ static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
     (void)ctx;
     if (size_old == 0 && size_new <= SMALL_BYTES && small_of(size_new)->n > 0)
         return small_take(size_new);
-    if (size_new > 0 || size_old > SMALL_BYTES)
-        return resize_any(old, size_old, size_new);
+    if (size_new > 0 || size_old > SMALL_BYTES) return resize_any(old, size_old, size_new);
     small_put(old, size_old);
     return NULL;
 }

@@ -43,8 +43,7 @@ uint64_t memory_size_of_machine(void)
 
 /* Opens DIRECTORY/NAME for reading and writes that path to `path`. Returns NULL on
  * failure. */
-static FILE *open_in(const char *directory, const char *name,
-                     char path[MEMORY_SIZE_PATH_MAX])
+static FILE *open_in(const char *directory, const char *name, char path[MEMORY_SIZE_PATH_MAX])
 {
     const int len = snprintf(path, MEMORY_SIZE_PATH_MAX, "%s/%s", directory, name);
 
@@ -61,8 +60,7 @@ static bool list_contains(char *list, const char *word)
 
 /* Writes the path of this process' cgroup in hierarchy `h` to `out`. Returns false if the
  * process is not in that hierarchy. */
-static bool find_cgroup(const char *proc, const struct hierarchy *h,
-                        char out[MEMORY_SIZE_PATH_MAX])
+static bool find_cgroup(const char *proc, const struct hierarchy *h, char out[MEMORY_SIZE_PATH_MAX])
 {
     char line[MEMORY_SIZE_PATH_MAX];
     FILE *f = open_in(proc, "cgroup", line);
@@ -126,8 +124,7 @@ static void apply_mount(const struct hierarchy *h, const char *cgroup, const cha
     if (strncmp(cgroup, root, root_len) != 0) return;
     const char *below = strcmp(cgroup, "/") == 0 ? "" : cgroup + root_len;
     if (below[0] != 0 && below[0] != '/') return;
-    if (snprintf(directory, sizeof directory, "%s%s", mount_point, below) >=
-        (int)sizeof directory)
+    if (snprintf(directory, sizeof directory, "%s%s", mount_point, below) >= (int)sizeof directory)
         return;
     for (;;) {
         for (size_t i = 0; i < 2; i++)

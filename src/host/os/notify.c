@@ -22,8 +22,7 @@ struct notify notify_new(const struct log *log)
 {
     const char *name = getenv("NOTIFY_SOCKET");
 
-    return (struct notify){.socket_name = name != NULL && name[0] != 0 ? name : NULL,
-                           .log = log};
+    return (struct notify){.socket_name = name != NULL && name[0] != 0 ? name : NULL, .log = log};
 }
 
 /* Sends one datagram, and returns 0 or an errno. A name that starts with '@' is in the
@@ -39,9 +38,9 @@ static int send_datagram(const char *name, const char *message)
     if (name[0] == '@') to.sun_path[0] = 0;
     const int fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
     if (fd < 0) return errno;
-    const ssize_t sent = sendto(
-        fd, message, strlen(message), MSG_NOSIGNAL, (const struct sockaddr *)&to,
-        (socklen_t)(offsetof(struct sockaddr_un, sun_path) + len));
+    const ssize_t sent = sendto(fd, message, strlen(message), MSG_NOSIGNAL,
+                                (const struct sockaddr *)&to,
+                                (socklen_t)(offsetof(struct sockaddr_un, sun_path) + len));
     const int error = sent < 0 ? errno : 0;
     close(fd);
     return error;

@@ -18,10 +18,8 @@ void stall_log_add(struct stall_log *l, struct stall iteration)
 bool stall_log_take(struct stall_log *l, uint64_t now_ns, bool flush, struct stall *out)
 {
     if (l->worst.count == 0) return false;
-    if (!flush && now_ns < l->quiet_until_ns && l->worst.took_ns < 2 * l->logged_ns)
-        return false;
+    if (!flush && now_ns < l->quiet_until_ns && l->worst.took_ns < 2 * l->logged_ns) return false;
     *out = l->worst;
-    *l = (struct stall_log){.quiet_until_ns = now_ns + QUIET_S * SEC_NS,
-                            .logged_ns = out->took_ns};
+    *l = (struct stall_log){.quiet_until_ns = now_ns + QUIET_S * SEC_NS, .logged_ns = out->took_ns};
     return true;
 }

@@ -80,8 +80,7 @@ static int64_t store_bytes(void)
     rewinddir(store_dir);
     for (const struct dirent *e; (e = readdir(store_dir)) != NULL;) {
         if (e->d_name[0] == '.') continue;
-        const int fd = openat(dirfd(store_dir), e->d_name,
-                              O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+        const int fd = openat(dirfd(store_dir), e->d_name, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
         if (fd < 0 && errno != ENOTDIR && errno != ENOENT) return -1;
         DIR *inner = fd < 0 ? NULL : fdopendir(fd);
         if (inner == NULL) continue;

@@ -69,8 +69,7 @@ static void put_alternative_name(BIO *out, const GENERAL_NAME *name)
     if (type != GEN_IPADD)
         BIO_write(out, bytes, len);
     else if (len == 4 || len == 16)
-        BIO_puts(out, inet_ntop(len == 4 ? AF_INET : AF_INET6, bytes, address,
-                                sizeof address));
+        BIO_puts(out, inet_ntop(len == 4 ? AF_INET : AF_INET6, bytes, address, sizeof address));
 }
 
 struct certificate_text certificate_names(const X509 *c)
@@ -119,16 +118,14 @@ bool certificate_is_current(const X509 *c, const char *path, struct config_error
     const int64_t now = time(NULL);
 
     if (certificate_expiry(c) <= now)
-        return config_refuse(why, "%.400s: the certificate %s expired on %s; replace it",
-                             path, certificate_subject(c).at,
-                             certificate_time(certificate_expiry(c)).at);
+        return config_refuse(why, "%.400s: the certificate %s expired on %s; replace it", path,
+                             certificate_subject(c).at, certificate_time(certificate_expiry(c)).at);
     if (certificate_start(c) > now)
         return config_refuse(why,
                              "%.400s: the certificate %s is not valid before %s; check "
                              "this machine's clock, which shows %s",
                              path, certificate_subject(c).at,
-                             certificate_time(certificate_start(c)).at,
-                             certificate_time(now).at);
+                             certificate_time(certificate_start(c)).at, certificate_time(now).at);
     return true;
 }
 

@@ -16,7 +16,7 @@ enum {
 };
 
 /* Only subject alternative names identify a server. A common name may be a user's name. */
-#define CERTIFICATE_HOST_FLAGS                                                           \
+#define CERTIFICATE_HOST_FLAGS                                                                     \
     (X509_CHECK_FLAG_NEVER_CHECK_SUBJECT | X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS)
 
 /* A struct, so that a result can be used as an argument: certificate_subject(c).at. */
@@ -40,7 +40,6 @@ int64_t certificate_start(const X509 *c);
 int64_t certificate_expiry(const X509 *c);
 /* Returns whether the certificate is valid now. If not, writes an error that names `path`,
  * the certificate's file, to `why`. */
-MUST_USE bool certificate_is_current(const X509 *c, const char *path,
-                                     struct config_error *why);
+MUST_USE bool certificate_is_current(const X509 *c, const char *path, struct config_error *why);
 /* Returns whether a subject alternative name matches a host name or an address. */
 bool certificate_covers(X509 *c, const char *host);

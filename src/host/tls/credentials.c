@@ -26,8 +26,7 @@ static const char *key_file_of(const struct config *c)
 /* ---- settings ---- */
 
 /* Reports that setting `id` has no effect without `requirement`, if `is_used`. */
-static void require(struct load *l, bool is_used, enum setting_id id,
-                    const char *requirement)
+static void require(struct load *l, bool is_used, enum setting_id id, const char *requirement)
 {
     char where[CONFIG_WHERE_MAX];
 
@@ -105,8 +104,7 @@ static bool check_chain(struct load *l, int purpose)
     if (error == X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY ||
         error == X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT ||
         error == X509_V_ERR_DEPTH_ZERO_SELF_SIGNED_CERT ||
-        error == X509_V_ERR_SELF_SIGNED_CERT_IN_CHAIN ||
-        error == X509_V_ERR_CERT_SIGNATURE_FAILURE)
+        error == X509_V_ERR_SELF_SIGNED_CERT_IN_CHAIN || error == X509_V_ERR_CERT_SIGNATURE_FAILURE)
         config_fail(l->problems,
                     "%.250s was not issued by an authority in %.250s, so other servers "
                     "would refuse it; its issuer is %s; add that authority, or append "
@@ -114,9 +112,8 @@ static bool check_chain(struct load *l, int purpose)
                     l->c->tls_cert_file, l->c->tls_ca_cert_file,
                     certificate_issuer(certificate).at);
     else if (error != X509_V_OK)
-        config_fail(l->problems, "%.400s cannot be verified with %.400s: %s",
-                    l->c->tls_cert_file, l->c->tls_ca_cert_file,
-                    X509_verify_cert_error_string(error));
+        config_fail(l->problems, "%.400s cannot be verified with %.400s: %s", l->c->tls_cert_file,
+                    l->c->tls_ca_cert_file, X509_verify_cert_error_string(error));
     return error == X509_V_OK;
 }
 
@@ -153,8 +150,7 @@ static void check_certificate(struct load *l)
                     "serverAuth; use `sennit cert server`",
                     c->tls_cert_file);
     if (c->tls_peers != TLS_OFF) check_for_peers(l);
-    if (c->tls_clients != TLS_OFF && host[0] != 0 &&
-        !certificate_covers(certificate, host))
+    if (c->tls_clients != TLS_OFF && host[0] != 0 && !certificate_covers(certificate, host))
         config_warn(l->problems,
                     "%.300s does not cover %s, the client address that this server "
                     "advertises, so clients that use this address will refuse it; it "
@@ -167,8 +163,8 @@ static void check_certificate(struct load *l)
 static void warn_about_expiry(struct load *l, const char *file, int64_t expiry_s)
 {
     if (expiry_s - time(NULL) < (int64_t)CERTIFICATE_WARNING_DAYS * DAY_S)
-        config_warn(l->problems, "%.400s has a certificate that expires on %s; renew it",
-                    file, certificate_time(expiry_s).at);
+        config_warn(l->problems, "%.400s has a certificate that expires on %s; renew it", file,
+                    certificate_time(expiry_s).at);
 }
 
 static void warn_if_public(struct load *l, const char *file, const char *secret)
@@ -216,13 +212,11 @@ static int verify_mode(const struct config *c, enum tls_role role)
     if (role == TLS_ACCEPT_PEER) return required;
     if (c->tls_auth_clients == TLS_AUTH_YES)
         return role == TLS_ACCEPT_HTTP ? SSL_VERIFY_PEER : required;
-    if (c->tls_auth_clients == TLS_AUTH_NO || role == TLS_ACCEPT_HTTP)
-        return SSL_VERIFY_NONE;
+    if (c->tls_auth_clients == TLS_AUTH_NO || role == TLS_ACCEPT_HTTP) return SSL_VERIFY_NONE;
     return c->tls_ca_cert_file[0] != 0 ? SSL_VERIFY_PEER : SSL_VERIFY_NONE;
 }
 
-static SSL_CTX *context_new(const struct load *l, enum tls_role role,
-                            struct config_error *why)
+static SSL_CTX *context_new(const struct load *l, enum tls_role role, struct config_error *why)
 {
     const struct config *c = l->c;
     SSL_CTX *ctx = tls_context_new(role == TLS_DIAL_PEER ? TLS_client_method()
@@ -230,10 +224,8 @@ static SSL_CTX *context_new(const struct load *l, enum tls_role role,
                                    &l->identity, &l->authorities, c->tls_cert_file, why);
 
     if (ctx == NULL) return NULL;
-    const long oldest = c->tls_protocols == TLS_1_3_ONLY ? TLS1_3_VERSION
-                                                         : TLS1_2_VERSION;
-    const long newest = c->tls_protocols == TLS_1_2_ONLY ? TLS1_2_VERSION
-                                                         : TLS1_3_VERSION;
+    const long oldest = c->tls_protocols == TLS_1_3_ONLY ? TLS1_3_VERSION : TLS1_2_VERSION;
+    const long newest = c->tls_protocols == TLS_1_2_ONLY ? TLS1_2_VERSION : TLS1_3_VERSION;
     if (!tls_context_limit_versions(ctx, oldest, newest)) {
         SSL_CTX_free(ctx);
         config_refuse(why,
@@ -312,8 +304,8 @@ static void load_files(struct load *l)
         tls_authorities_free(&l->authorities);
         l->authorities = (struct tls_authorities){0};
     }
-    if (tls_identity_load(&l->identity, c->tls_cert_file, key_file_of(c),
-                          c->tls_key_file_pass, &why))
+    if (tls_identity_load(&l->identity, c->tls_cert_file, key_file_of(c), c->tls_key_file_pass,
+                          &why))
         check_certificate(l);
     else
         config_fail(l->problems, "%s", why.text);
@@ -332,8 +324,7 @@ struct tls_credentials *tls_credentials_load(const struct config *c,
     check_settings(&l);
     if (c->tls_clients == TLS_OFF && c->tls_peers == TLS_OFF) return NULL;
     load_files(&l);
-    struct tls_credentials *out = problems->errors == errors_before ? credentials_new(&l)
-                                                                    : NULL;
+    struct tls_credentials *out = problems->errors == errors_before ? credentials_new(&l) : NULL;
     tls_identity_free(&l.identity);
     tls_authorities_free(&l.authorities);
     return out;
@@ -344,8 +335,8 @@ SSL_CTX *tls_credentials_context(struct tls_credentials *credentials, enum tls_r
     return credentials->contexts[role];
 }
 
-bool tls_credentials_text(const struct tls_credentials *credentials, const char *name,
-                          char *out, size_t out_bytes)
+bool tls_credentials_text(const struct tls_credentials *credentials, const char *name, char *out,
+                          size_t out_bytes)
 {
     int64_t number;
 

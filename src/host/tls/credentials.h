@@ -44,7 +44,7 @@ struct tls_credentials *tls_credentials_load(const struct config *c,
 SSL_CTX *tls_credentials_context(struct tls_credentials *credentials, enum tls_role role);
 /* Writes the INFO value `name`, such as tls_certificate_serial. Returns false if there is
  * no such value, or if `credentials` is NULL. */
-bool tls_credentials_text(const struct tls_credentials *credentials, const char *name,
-                          char *out, size_t out_bytes);
+bool tls_credentials_text(const struct tls_credentials *credentials, const char *name, char *out,
+                          size_t out_bytes);
 /* Frees credentials, which may be NULL. */
 void tls_credentials_free(struct tls_credentials *credentials);

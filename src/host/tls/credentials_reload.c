@@ -114,8 +114,7 @@ static bool install(void *ctx, void *loaded)
     struct tls_reload *r = ctx;
     struct loaded *l = loaded;
     const struct tls_credentials old = *r->credentials;
-    const bool changed = memcmp(old.digest, l->credentials->digest, sizeof old.digest) !=
-                         0;
+    const bool changed = memcmp(old.digest, l->credentials->digest, sizeof old.digest) != 0;
 
     if (changed) {
         *r->credentials = *l->credentials;

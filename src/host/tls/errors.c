@@ -18,8 +18,7 @@ static const struct {
     long result;
     const char *text;
 } verify_texts[] = {
-    {X509_V_ERR_CERT_HAS_EXPIRED,
-     "the other side's certificate or its authority has expired"},
+    {X509_V_ERR_CERT_HAS_EXPIRED, "the other side's certificate or its authority has expired"},
     {X509_V_ERR_CERT_NOT_YET_VALID, "the other side's certificate or its authority is "
                                     "not valid yet; check the clocks"},
     {X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT, untrusted},
@@ -98,8 +97,7 @@ static void describe_certificate(SSL *ssl, struct tls_error *out)
     out->cause = TLS_CAUSE_CERTIFICATE;
     snprintf(out->text, sizeof out->text, "the other side's certificate is invalid: %s",
              X509_verify_cert_error_string(result));
-    if (result == X509_V_ERR_HOSTNAME_MISMATCH ||
-        result == X509_V_ERR_IP_ADDRESS_MISMATCH)
+    if (result == X509_V_ERR_HOSTNAME_MISMATCH || result == X509_V_ERR_IP_ADDRESS_MISMATCH)
         describe_wrong_name(ssl, out);
     for (size_t i = 0; i < sizeof verify_texts / sizeof verify_texts[0]; i++)
         if (verify_texts[i].result == result)
@@ -130,8 +128,7 @@ void tls_error_describe(SSL *ssl, struct tls_error *out)
     out->cause = TLS_CAUSE_PROTOCOL;
     snprintf(out->text, sizeof out->text, "the other side sent invalid TLS data (%s)",
              reason != NULL ? reason : "no details");
-    if (code == 0)
-        tls_error_set(out, TLS_CAUSE_UNFINISHED, "the other side closed the connection");
+    if (code == 0) tls_error_set(out, TLS_CAUSE_UNFINISHED, "the other side closed the connection");
     /* The queue starts with the errors of lower layers, such as a signature check. */
     while (code != 0 && !describe_code(ssl, code, out))
         code = ERR_get_error();

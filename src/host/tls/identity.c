@@ -29,9 +29,8 @@ static X509 *take_certificate_of(STACK_OF(X509) * all, const EVP_PKEY *key)
     return NULL;
 }
 
-bool tls_identity_load(struct tls_identity *out, const char *cert_file,
-                       const char *key_file, const char *passphrase,
-                       struct config_error *why)
+bool tls_identity_load(struct tls_identity *out, const char *cert_file, const char *key_file,
+                       const char *passphrase, struct config_error *why)
 {
     out->intermediates = pem_certificates_read(cert_file, why);
     if (out->intermediates == NULL) return false;
@@ -42,8 +41,7 @@ bool tls_identity_load(struct tls_identity *out, const char *cert_file,
         return config_refuse(why,
                              "the key in %.300s does not match the certificate %s in "
                              "%.300s; replace the certificate and its key together",
-                             key_file,
-                             certificate_subject(sk_X509_value(out->intermediates, 0)).at,
+                             key_file, certificate_subject(sk_X509_value(out->intermediates, 0)).at,
                              cert_file);
     if (!certificate_is_current(out->certificate, cert_file, why)) return false;
     out->expiry_s = certificate_expiry(out->certificate);
@@ -65,8 +63,7 @@ void tls_identity_free(struct tls_identity *identity)
 /* ---- authorities ---- */
 
 /* Adds a certificate to the store. A self-signed certificate is its own authority. */
-static bool trust(struct tls_authorities *out, X509 *c, const char *file,
-                  struct config_error *why)
+static bool trust(struct tls_authorities *out, X509 *c, const char *file, struct config_error *why)
 {
     if (X509_check_ca(c) == 0 && X509_self_signed(c, 0) != 1)
         return config_refuse(why,
@@ -78,8 +75,7 @@ static bool trust(struct tls_authorities *out, X509 *c, const char *file,
     return true;
 }
 
-bool tls_authorities_load(struct tls_authorities *out, const char *file,
-                          struct config_error *why)
+bool tls_authorities_load(struct tls_authorities *out, const char *file, struct config_error *why)
 {
     bool any_is_current = false;
 
@@ -114,8 +110,7 @@ void tls_authorities_free(struct tls_authorities *authorities)
 
 bool tls_context_limit_versions(SSL_CTX *ctx, long oldest, long newest)
 {
-    const long min = SSL_CTX_get_min_proto_version(ctx),
-               max = SSL_CTX_get_max_proto_version(ctx);
+    const long min = SSL_CTX_get_min_proto_version(ctx), max = SSL_CTX_get_max_proto_version(ctx);
 
     if (min > oldest) oldest = min;
     if (max != 0 && max < newest) newest = max;
@@ -151,27 +146,26 @@ static bool limit_ciphers(SSL_CTX *ctx)
  * so a certificate could outlive its expiry time or the removal of its authority. */
 static bool set_options(SSL_CTX *ctx)
 {
-    SSL_CTX_set_options(ctx, SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_TICKET |
-                                 SSL_OP_NO_COMPRESSION);
+    SSL_CTX_set_options(ctx, SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_TICKET | SSL_OP_NO_COMPRESSION);
     SSL_CTX_set_session_cache_mode(ctx, SSL_SESS_CACHE_OFF);
     SSL_CTX_set_mode(ctx, SSL_MODE_NO_AUTO_CHAIN);
     if (SSL_CTX_get_security_level(ctx) < SECURITY_LEVEL)
         SSL_CTX_set_security_level(ctx, SECURITY_LEVEL);
     return SSL_CTX_set_num_tickets(ctx, 0) == 1 &&
-           tls_context_limit_versions(
-               ctx, limit_ciphers(ctx) ? TLS1_2_VERSION : TLS1_3_VERSION, TLS1_3_VERSION);
+           tls_context_limit_versions(ctx, limit_ciphers(ctx) ? TLS1_2_VERSION : TLS1_3_VERSION,
+                                      TLS1_3_VERSION);
 }
 
 static bool present(SSL_CTX *ctx, const struct tls_identity *identity)
 {
-    if (SSL_CTX_use_cert_and_key(ctx, identity->certificate, identity->key,
-                                 identity->intermediates, 1) != 1)
+    if (SSL_CTX_use_cert_and_key(ctx, identity->certificate, identity->key, identity->intermediates,
+                                 1) != 1)
         return false;
     /* Intermediate certificates may also be in the file of authorities. Look for them
      * once here. Without SSL_MODE_NO_AUTO_CHAIN, every handshake would do that. */
     if (sk_X509_num(identity->intermediates) == 0)
-        SSL_CTX_build_cert_chain(ctx, SSL_BUILD_CHAIN_FLAG_NO_ROOT |
-                                          SSL_BUILD_CHAIN_FLAG_IGNORE_ERROR);
+        SSL_CTX_build_cert_chain(ctx,
+                                 SSL_BUILD_CHAIN_FLAG_NO_ROOT | SSL_BUILD_CHAIN_FLAG_IGNORE_ERROR);
     return true;
 }
 
@@ -183,23 +177,20 @@ SSL_CTX *tls_context_new(const SSL_METHOD *method, const struct tls_identity *id
     SSL_CTX *ctx = SSL_CTX_new(method);
     const bool has_options = ctx != NULL && set_options(ctx);
 
-    if (has_options && authorities->store != NULL)
-        SSL_CTX_set1_cert_store(ctx, authorities->store);
+    if (has_options && authorities->store != NULL) SSL_CTX_set1_cert_store(ctx, authorities->store);
     const bool ok = has_options && (identity->key == NULL || present(ctx, identity));
     const char *reason = ERR_reason_error_string(ERR_get_error());
     ERR_clear_error();
     if (ok) return ctx;
     SSL_CTX_free(ctx);
     if (reason == NULL)
-        reason = has_options ? "unknown error"
-                             : "no allowed version and cipher is secure enough";
+        reason = has_options ? "unknown error" : "no allowed version and cipher is secure enough";
     if (has_options)
         config_refuse(why,
                       "%.400s cannot be used: %s; use an ECDSA key or an RSA key of at "
                       "least 2048 bits, signed with SHA-256 or stronger",
                       cert_file, reason);
     else
-        config_refuse(why, "cannot set up TLS: %s; check OpenSSL's configuration",
-                      reason);
+        config_refuse(why, "cannot set up TLS: %s; check OpenSSL's configuration", reason);
     return NULL;
 }

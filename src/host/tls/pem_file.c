@@ -52,9 +52,8 @@ static bool fail_errno(struct reader *r, int error)
 
     if (error == EACCES && stat(r->path, &st) == 0)
         snprintf(cause + len, sizeof cause - (size_t)len,
-                 " (owner id %u, mode %04o; this process has user id %u)",
-                 (unsigned)st.st_uid, (unsigned)(st.st_mode & 07777),
-                 (unsigned)geteuid());
+                 " (owner id %u, mode %04o; this process has user id %u)", (unsigned)st.st_uid,
+                 (unsigned)(st.st_mode & 07777), (unsigned)geteuid());
     return fail(r, cause);
 }
 
@@ -81,8 +80,7 @@ static bool decode(struct reader *r, struct bytes raw)
 
     if (raw.len > 1 && raw.at[0] == 0x30 && raw.at[1] >= 0x77 && raw.at[1] <= 0x83 &&
         !plain_is_text(raw))
-        return fail(r,
-                    "is in a binary format such as DER or PKCS #12; convert it to PEM");
+        return fail(r, "is in a binary format such as DER or PKCS #12; convert it to PEM");
     r->text_bytes = PLAIN_ROOM(raw.len) + 1;
     r->rest = r->text = OPENSSL_zalloc(r->text_bytes);
     exit_unless_allocated(r->text);
@@ -111,8 +109,8 @@ static bool fail_block(struct reader *r, const char *fault)
 {
     char cause[128];
 
-    snprintf(cause, sizeof cause, "is half-written or corrupt: PEM block %u %s",
-             r->n_blocks, fault);
+    snprintf(cause, sizeof cause, "is half-written or corrupt: PEM block %u %s", r->n_blocks,
+             fault);
     return fail(r, cause);
 }
 
@@ -123,8 +121,7 @@ static bool ends_in_marker(const char *text)
 
     while (plain_line(&rest, &line))
         if (plain_trim(line).len > 0) last = plain_trim(line);
-    return last.len > 0 && last.len <= strlen(BEGIN) &&
-           memcmp(last.at, BEGIN, last.len) == 0;
+    return last.len > 0 && last.len <= strlen(BEGIN) && memcmp(last.at, BEGIN, last.len) == 0;
 }
 
 /* Advances to the next block. Returns false at the end of the file and after an error. */
@@ -135,8 +132,7 @@ static bool reader_next(struct reader *r)
     if (r->failed) return false;
     const char *begin = strstr(r->rest, BEGIN), *end = strstr(r->rest, END);
     r->n_blocks++;
-    if (end != NULL && (begin == NULL || end < begin))
-        return fail_block(r, "has no BEGIN line");
+    if (end != NULL && (begin == NULL || end < begin)) return fail_block(r, "has no BEGIN line");
     if (begin == NULL) return ends_in_marker(r->rest) && fail_block(r, "is incomplete");
 
     const char *label = begin + strlen(BEGIN);

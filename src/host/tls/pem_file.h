@@ -23,5 +23,4 @@ STACK_OF(X509) * pem_certificates_read(const char *path, struct config_error *wh
 void pem_certificates_free(STACK_OF(X509) * certificates);
 /* Returns the file's first private key. `passphrase` is empty if the operator gave none,
  * and NULL if the caller has no way to accept one. */
-EVP_PKEY *pem_key_read(const char *path, const char *passphrase,
-                       struct config_error *why);
+EVP_PKEY *pem_key_read(const char *path, const char *passphrase, struct config_error *why);

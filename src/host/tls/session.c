@@ -215,8 +215,8 @@ static void release_deferred(struct tls_session *s, struct tls_output *out)
     s->deferred = (struct tls_output){0};
 }
 
-enum tls_result tls_session_read(struct tls_session *s, struct tls_io *io, uint8_t *at,
-                                 size_t room, size_t *len)
+enum tls_result tls_session_read(struct tls_session *s, struct tls_io *io, uint8_t *at, size_t room,
+                                 size_t *len)
 {
     *len = 0;
     begin_call(s, &io->in, &s->deferred);
@@ -228,11 +228,10 @@ enum tls_result tls_session_read(struct tls_session *s, struct tls_io *io, uint8
         const bool is_renegotiation = SSL_version(s->ssl) < TLS1_3_VERSION;
 
         if (!is_renegotiation && s->deferred.len <= DEFERRED_BYTES_MAX) return result;
-        tls_error_set(
-            &io->error, TLS_CAUSE_PROTOCOL,
-            is_renegotiation
-                ? "the other side requested a renegotiation, which is not supported"
-                : "the other side requested too many key updates");
+        tls_error_set(&io->error, TLS_CAUSE_PROTOCOL,
+                      is_renegotiation
+                          ? "the other side requested a renegotiation, which is not supported"
+                          : "the other side requested too many key updates");
         s->has_ended = true;
         result = TLS_FAILED;
     }
@@ -262,27 +261,23 @@ void tls_session_close(struct tls_session *s, struct tls_output *out)
 
 /* ---- identities ---- */
 
-bool tls_session_channel_binding(const struct tls_session *s,
-                                 uint8_t out[TLS_BINDING_BYTES])
+bool tls_session_channel_binding(const struct tls_session *s, uint8_t out[TLS_BINDING_BYTES])
 {
     static const char label[] = "EXPORTER-Channel-Binding";
 
-    if (SSL_version(s->ssl) < TLS1_3_VERSION && SSL_get_extms_support(s->ssl) != 1)
-        return false;
-    return SSL_export_keying_material(s->ssl, out, TLS_BINDING_BYTES, label,
-                                      sizeof label - 1, (const uint8_t *)"", 0, 1) == 1;
+    if (SSL_version(s->ssl) < TLS1_3_VERSION && SSL_get_extms_support(s->ssl) != 1) return false;
+    return SSL_export_keying_material(s->ssl, out, TLS_BINDING_BYTES, label, sizeof label - 1,
+                                      (const uint8_t *)"", 0, 1) == 1;
 }
 
 static const X509 *verified_certificate(const struct tls_session *s)
 {
-    return SSL_get_verify_result(s->ssl) == X509_V_OK ? SSL_get0_peer_certificate(s->ssl)
-                                                      : NULL;
+    return SSL_get_verify_result(s->ssl) == X509_V_OK ? SSL_get0_peer_certificate(s->ssl) : NULL;
 }
 
 bool tls_session_lacks_certificate(const struct tls_session *s)
 {
-    return (SSL_get_verify_mode(s->ssl) & SSL_VERIFY_PEER) != 0 &&
-           verified_certificate(s) == NULL;
+    return (SSL_get_verify_mode(s->ssl) & SSL_VERIFY_PEER) != 0 && verified_certificate(s) == NULL;
 }
 
 static size_t copy_name(const ASN1_STRING *name, uint8_t *out, size_t cap)
@@ -305,8 +300,7 @@ size_t tls_session_common_name(const struct tls_session *s, uint8_t *out, size_t
     const X509_NAME *subject = X509_get_subject_name(certificate);
     const int at = X509_NAME_get_index_by_NID(subject, NID_commonName, -1);
     if (at < 0 || X509_NAME_get_index_by_NID(subject, NID_commonName, at) >= 0) return 0;
-    return copy_name(X509_NAME_ENTRY_get_data(X509_NAME_get_entry(subject, at)), out,
-                     cap);
+    return copy_name(X509_NAME_ENTRY_get_data(X509_NAME_get_entry(subject, at)), out, cap);
 }
 
 size_t tls_session_uri(const struct tls_session *s, uint8_t *out, size_t cap)
@@ -316,8 +310,7 @@ size_t tls_session_uri(const struct tls_session *s, uint8_t *out, size_t cap)
     int n_uris = 0;
 
     if (certificate == NULL) return 0;
-    GENERAL_NAMES *names = X509_get_ext_d2i(certificate, NID_subject_alt_name, NULL,
-                                            NULL);
+    GENERAL_NAMES *names = X509_get_ext_d2i(certificate, NID_subject_alt_name, NULL, NULL);
     for (int i = 0; i < sk_GENERAL_NAME_num(names); i++) {
         const GENERAL_NAME *name = sk_GENERAL_NAME_value(names, i);
         if (name->type != GEN_URI) continue;

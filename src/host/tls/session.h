@@ -59,12 +59,11 @@ MUST_USE enum tls_result tls_session_handshake(struct tls_session *s, struct tls
 /* Decrypts at most `room` bytes into `at`, and stores their number in `*len`, whatever
  * the result is. After TLS_OK more plain text may be available, so call again before
  * waiting for input. Produces output only with TLS_FAILED. */
-MUST_USE enum tls_result tls_session_read(struct tls_session *s, struct tls_io *io,
-                                          uint8_t *at, size_t room, size_t *len);
+MUST_USE enum tls_result tls_session_read(struct tls_session *s, struct tls_io *io, uint8_t *at,
+                                          size_t room, size_t *len);
 /* Encrypts all of `plain`. The caller must send all of the output or close the
  * connection. Returns false if the session has failed or was closed. */
-MUST_USE bool tls_session_write(struct tls_session *s, struct bytes plain,
-                                struct tls_output *out);
+MUST_USE bool tls_session_write(struct tls_session *s, struct bytes plain, struct tls_output *out);
 /* Appends the record that ends the stream (close_notify), unless the session has failed
  * or its handshake is unfinished. */
 void tls_session_close(struct tls_session *s, struct tls_output *out);

@@ -58,13 +58,12 @@ static uint64_t summary_interval_ns(const struct causal *c)
     return causal_beat_ns(c) / 2;
 }
 
-uint64_t causal_acknowledgement_delay_ns(const struct causal *c,
-                                         const struct causal_peer *p, struct dot dot)
+uint64_t causal_acknowledgement_delay_ns(const struct causal *c, const struct causal_peer *p,
+                                         struct dot dot)
 {
     const bool is_own = causal_server_of(dot.writer).v == c->config.self.v;
 
-    return c->uses_relays && p->is_distant && !is_own ? summary_interval_ns(c) + c->rtt_ns
-                                                      : 0;
+    return c->uses_relays && p->is_distant && !is_own ? summary_interval_ns(c) + c->rtt_ns : 0;
 }
 
 static void acknowledge_distant(struct causal *c)

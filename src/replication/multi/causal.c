@@ -105,12 +105,8 @@ static struct causal_peer take_over(struct causal *c, struct server_id id)
 {
     const struct vector none = vector_new(c->mem);
     struct causal_peer *old = causal_peer_find(c, id);
-    const struct causal_peer empty = {.id = id,
-                                      .vector = none,
-                                      .more = none,
-                                      .offers = none,
-                                      .wants = none,
-                                      .untold = none};
+    const struct causal_peer empty = {
+        .id = id, .vector = none, .more = none, .offers = none, .wants = none, .untold = none};
 
     if (old == NULL) return empty;
     const struct causal_peer p = *old;
@@ -147,8 +143,8 @@ static void discard_removed(struct causal *c, const struct server_id *ids, uint3
     }
 }
 
-void causal_members(struct causal *c, uint64_t version, const struct server_id *ids,
-                    uint32_t n, bool ready)
+void causal_members(struct causal *c, uint64_t version, const struct server_id *ids, uint32_t n,
+                    bool ready)
 {
     if (version < c->members || (version == c->members && ready == c->ready)) return;
     if (version > c->members) {
@@ -265,8 +261,7 @@ void causal_logged(struct causal *c, struct log_index index, const struct stamp 
     const struct dot last = stamp_last(s);
 
     check(index.v > c->last.v);
-    check(vector_next(&c->vector, s->dot) || c->config.bug_no_holes ||
-          c->config.bug_new_writer);
+    check(vector_next(&c->vector, s->dot) || c->config.bug_no_holes || c->config.bug_new_writer);
     c->last = index;
     c->stamped.n = 0;
     if (s->time > c->time) c->time = s->time;
@@ -328,8 +323,7 @@ bool causal_due(struct causal *c, uint64_t at_ns)
 void causal_post(struct causal *c, struct causal_peer *p, size_t at, size_t len,
                  const struct far *far)
 {
-    c->msgs = rows_open(c->mem, c->msgs, &c->n_msgs, &c->msgs_cap, c->n_msgs,
-                        sizeof *c->msgs);
+    c->msgs = rows_open(c->mem, c->msgs, &c->n_msgs, &c->msgs_cap, c->n_msgs, sizeof *c->msgs);
     c->msgs[c->n_msgs - 1] = (struct causal_msg){
         .to = p->id,
         .body = {(const uint8_t *)at, len},
@@ -341,8 +335,8 @@ void causal_post(struct causal *c, struct causal_peer *p, size_t at, size_t len,
  * `lag` tracks one write that the version vector `has` includes and the version vector
  * `lacks` does not. Once `lacks` includes that write, a missing write of the next writer
  * id is tracked. */
-static void watch(struct causal_lag *lag, const struct vector *has,
-                  const struct vector *lacks, struct instant now)
+static void watch(struct causal_lag *lag, const struct vector *has, const struct vector *lacks,
+                  struct instant now)
 {
     const struct dot old = lag->dot;
     struct dot next = {0};
@@ -350,8 +344,7 @@ static void watch(struct causal_lag *lag, const struct vector *has,
     if (old.n > 0 && vector_sees(has, old) && !vector_sees(lacks, old)) return;
     for (uint32_t i = 0; i < has->n; i++) {
         const uint64_t writer = has->at[i].writer, n = vector_of(lacks, writer);
-        if (n < has->at[i].n &&
-            (next.n == 0 || (next.writer <= old.writer && writer > old.writer)))
+        if (n < has->at[i].n && (next.n == 0 || (next.writer <= old.writer && writer > old.writer)))
             next = (struct dot){writer, n + 1};
     }
     *lag = (struct causal_lag){next, now};
@@ -390,8 +383,8 @@ static void give(struct causal *c, struct causal_out *out)
     c->early.v = 0;
 }
 
-void causal_end_iteration(struct causal *c, struct instant now, struct wall wall,
-                          bool forgets, struct causal_out *out)
+void causal_end_iteration(struct causal *c, struct instant now, struct wall wall, bool forgets,
+                          struct causal_out *out)
 {
     *out = (struct causal_out){0};
     c->now = now;
@@ -402,8 +395,7 @@ void causal_end_iteration(struct causal *c, struct instant now, struct wall wall
     for (uint32_t i = 0; i < c->n_peers; i++) {
         struct causal_peer *p = &c->peers[i];
         watch(&p->lacks, &c->on_disk, &p->vector, now);
-        watch(&p->brings, &p->vector, c->config.bug_asks_buffered ? &c->vector : &c->read,
-              now);
+        watch(&p->brings, &p->vector, c->config.bug_asks_buffered ? &c->vector : &c->read, now);
         causal_age_update(&p->age, &p->vector, &c->vector, now);
     }
     out->joined = causal_has_joined(c);

@@ -143,8 +143,7 @@ struct causal_config {
     /* Looks up the durable entry at `index` in the local log, and sets out->payload and
      * out->block if the entry is in memory. The callback need not set out->stamp, the
      * decoded header, because the payload contains that header. */
-    enum causal_at (*entry_at)(void *ctx, struct log_index index,
-                               struct causal_entry *out);
+    enum causal_at (*entry_at)(void *ctx, struct log_index index, struct causal_entry *out);
     /* Returns false while the connection to `peer` has too much unsent data to take more
      * entries. May be NULL. */
     bool (*may_send)(void *ctx, struct server_id peer);
@@ -152,10 +151,10 @@ struct causal_config {
 
     /* Mutants: each flag deliberately breaks one rule, so that the simulator can be shown
      * to detect the bug. All are false in production. */
-    bool bug_new_writer, bug_no_holes, bug_causal_order, bug_later_time,
-        bug_settled_there, bug_settled_here, bug_settled_clocks, bug_same_members,
-        bug_same_start, bug_removed, bug_before_durable, bug_window, bug_asks_buffered,
-        bug_relay_nothing, bug_relay_unused, bug_relay_dead, bug_relay_stalled;
+    bool bug_new_writer, bug_no_holes, bug_causal_order, bug_later_time, bug_settled_there,
+        bug_settled_here, bug_settled_clocks, bug_same_members, bug_same_start, bug_removed,
+        bug_before_durable, bug_window, bug_asks_buffered, bug_relay_nothing, bug_relay_unused,
+        bug_relay_dead, bug_relay_stalled;
 };
 
 struct causal;
@@ -172,8 +171,7 @@ struct causal *causal_new(const struct causal_config *config, struct bytes saved
  * checkpoint into its own data (a state transfer). `a` is the core of the local
  * checkpoint and `b` that of the other one. `base` is the index of the merged checkpoint
  * in the local log. */
-struct causal *causal_joined(const struct causal *a, const struct causal *b,
-                             struct log_index base);
+struct causal *causal_joined(const struct causal *a, const struct causal *b, struct log_index base);
 /* Ends recovery. From now on, a logged entry is durable only after causal_durable(). */
 void causal_begin(struct causal *c, struct instant now);
 /* Frees the replication state `c` and all memory that it owns. */
@@ -196,8 +194,8 @@ struct writers *causal_writers(struct causal *c);
  * replica's checkpoint, but takes no part in deciding when tombstones can be removed. The
  * caller passes true once causal_out.joined has reported the end of the catch-up and a
  * checkpoint has been written. */
-void causal_members(struct causal *c, uint64_t version, const struct server_id *ids,
-                    uint32_t n, bool ready);
+void causal_members(struct causal *c, uint64_t version, const struct server_id *ids, uint32_t n,
+                    bool ready);
 
 /* ---- entries ---- */
 
@@ -298,8 +296,8 @@ struct causal_out {
  * `forgets` must be true while tombstones or expired data are waiting for removal. Only
  * then does the core exchange the extra status messages (BEAT) that advance
  * causal_settled(), the point up to which removal is safe. */
-void causal_end_iteration(struct causal *c, struct instant now, struct wall wall,
-                          bool forgets, struct causal_out *out);
+void causal_end_iteration(struct causal *c, struct instant now, struct wall wall, bool forgets,
+                          struct causal_out *out);
 
 /* ---- status ---- */
 
@@ -333,8 +331,7 @@ struct log_index causal_own_durable(const struct causal *c);
  * id `own`, a write that this replica made. */
 uint32_t causal_copies(const struct causal *c, struct dot own);
 /* Adds to `out` the version vectors that the other replicas have reported as durable. */
-void causal_join_peer_vectors(const struct causal *c, bool only_connected,
-                              struct vector *out);
+void causal_join_peer_vectors(const struct causal *c, bool only_connected, struct vector *out);
 /* Returns the version vector that the `i`th other replica has reported as durable. */
 const struct vector *causal_peer_vector(const struct causal *c, uint32_t i);
 
@@ -366,13 +363,12 @@ struct causal_site {
 };
 /* Fills `out` with the status of the `i`th other replica (site), counting from 0. Returns
  * false if there is no such replica. */
-bool causal_site(const struct causal *c, uint32_t i, struct instant now,
-                 struct causal_site *out);
+bool causal_site(const struct causal *c, uint32_t i, struct instant now, struct causal_site *out);
 /* Sets `from` to the `i`th other replica, and `ns` to how long this replica has been missing
  * a change that the other replica has, or to 0. Returns false if there is no such
  * replica. */
-bool causal_missing(const struct causal *c, uint32_t i, struct instant now,
-                    struct server_id *from, uint64_t *ns);
+bool causal_missing(const struct causal *c, uint32_t i, struct instant now, struct server_id *from,
+                    uint64_t *ns);
 /* Returns whether this replica has a change that is neither in its log any more nor on any
  * other replica. Only a state transfer can send such a change. Returns false unless there
  * are other replicas, and all of them are connected and have reported their status. */

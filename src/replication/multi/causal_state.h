@@ -68,7 +68,7 @@ struct causal_lag {
  * causal_lag cannot, because it tracks the next missing write, which arrives soon even if
  * the backlog is hours long. This struct tracks the newest missing write instead. */
 struct causal_age {
-    struct dot target; /* The write to wait for; target.n is 0 if nothing is missing. */
+    struct dot target;        /* The write to wait for; target.n is 0 if nothing is missing. */
     struct instant target_at; /* When the peer was seen to have `target`. */
     /* This replica has the writes that the peer had at this time. */
     struct instant current_at;
@@ -161,7 +161,7 @@ struct causal_peer {
     struct vector offers, wants;
 
     /* The next fields belong to acknowledge.c, and are used only for a distant peer. */
-    struct vector untold; /* Durable entries whose acknowledgement the peer waits for. */
+    struct vector untold;   /* Durable entries whose acknowledgement the peer waits for. */
     struct instant seen_at; /* The earliest time to send that acknowledgement. */
     /* Until this time, the peer counts as sending us other sites' entries too. */
     struct instant relays_until;
@@ -279,7 +279,7 @@ struct causal {
      * sent an entry that a third replica wrote. */
     bool helps;
     struct server_id failed_source; /* The source of the last failed state transfer. */
-    struct instant ask_at; /* The earliest time to ask for missing entries again. */
+    struct instant ask_at;          /* The earliest time to ask for missing entries again. */
     uint64_t ask_wait_ns;
     bool progressed;
     struct server_id early;
@@ -366,8 +366,7 @@ void causal_post(struct causal *c, struct causal_peer *p, size_t at, size_t len,
 /* ---- stamp.c ---- */
 /* Decodes the header (struct stamp) at the start of the log entry `payload`, like
  * stamp_decode(). Returns false if the header is missing or malformed. */
-MUST_USE bool causal_read_stamp(struct bytes payload, struct vector *grew,
-                                struct stamp *out);
+MUST_USE bool causal_read_stamp(struct bytes payload, struct vector *grew, struct stamp *out);
 /* Returns the id (writer id, sequence number) of an entry from the local log. The entry
  * must have a valid header. */
 struct dot causal_dot_of(struct bytes payload);
@@ -382,8 +381,7 @@ struct causal_span *causal_span_new(struct causal *c, struct log_index from);
 void causal_reach_grows(struct causal *c, struct log_index index, struct dot dot);
 /* Returns true if the version vector `v` includes a change that peer `p` is missing and
  * that this replica should send. */
-bool causal_lacks(const struct causal *c, const struct causal_peer *p,
-                  const struct vector *v);
+bool causal_lacks(const struct causal *c, const struct causal_peer *p, const struct vector *v);
 /* Returns the first log index, at or after `from`, that may hold an entry to send to peer
  * `p`. Returns durable + 1 if there is none. */
 struct log_index causal_first_for(const struct causal *c, const struct causal_peer *p,
@@ -425,8 +423,7 @@ struct server_id causal_source(const struct causal_peer *writer);
 void causal_relay_put(struct causal *c, const struct causal_peer *to);
 /* Reads and applies the rest of a BEAT from peer `p`. Returns false and changes nothing if
  * that rest is malformed. The BEAT's durable version vector must be in c->read. */
-MUST_USE bool causal_relay_get(struct causal *c, struct causal_peer *p,
-                               struct cursor *in);
+MUST_USE bool causal_relay_get(struct causal *c, struct causal_peer *p, struct cursor *in);
 /* Returns true if entries with the writer id `writer` should be sent to peer `p`. A peer
  * gets this server's entries unless it has a relay for them, and the entries for which it
  * has chosen this site as the relay. A peer that has recently requested missing entries
@@ -438,8 +435,8 @@ bool causal_is_for(const struct causal *c, const struct causal_peer *p, uint64_t
 void causal_acknowledge(struct causal *c);
 /* Returns how long after receiving the write `dot` peer `p` may report that in a summary, or
  * 0 if the peer acknowledges the write promptly. */
-uint64_t causal_acknowledgement_delay_ns(const struct causal *c,
-                                         const struct causal_peer *p, struct dot dot);
+uint64_t causal_acknowledgement_delay_ns(const struct causal *c, const struct causal_peer *p,
+                                         struct dot dot);
 
 /* ---- message.c ---- */
 /* Returns the sum of the random process ids (causal_config.start) of all replicas, as far
@@ -472,8 +469,8 @@ bool causal_has_joined(struct causal *c);
 
 /* ---- status.c ---- */
 /* Updates `age` from the version vectors of the peer and of this replica. */
-void causal_age_update(struct causal_age *age, const struct vector *peer,
-                       const struct vector *own, struct instant now);
+void causal_age_update(struct causal_age *age, const struct vector *peer, const struct vector *own,
+                       struct instant now);
 /* Returns how long ago this replica is last known to have had the peer's writes, or 0 if
  * no write is missing. For a steady backlog, the result is one to two times its age. */
 uint64_t causal_age_ns(const struct causal_age *age, struct instant now);

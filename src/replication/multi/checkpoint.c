@@ -43,8 +43,7 @@ static bool load_spans(struct causal *c, struct cursor *in, struct log_index bas
 
     if (!get_varint(in, &n)) return false;
     for (; n > 0; n--, before = from) {
-        if (!get_varint(in, &from.v) || from.v <= before.v || from.v > base.v)
-            return false;
+        if (!get_varint(in, &from.v) || from.v <= before.v || from.v > base.v) return false;
         struct vector *grew = &causal_span_new(c, from)->grew;
         if (!vector_decode(in, grew)) return false;
         vector_join(&c->vector, grew);
@@ -74,8 +73,7 @@ bool causal_load(struct causal *c, struct bytes saved, struct log_index base)
 
     if (!get_u64(&in, &time) || !get_u64(&in, &clock) || !get_u64(&in, &c->last_writer))
         return false;
-    if (!load_writers(c, &in) || !load_spans(c, &in, base) || cursor_left(&in) > 0)
-        return false;
+    if (!load_writers(c, &in) || !load_spans(c, &in, base) || cursor_left(&in) > 0) return false;
     c->time = (int64_t)time;
     c->clock = (int64_t)clock;
     /* The table of writer ids and the version vector must list the same ids (N2 in
@@ -89,8 +87,7 @@ bool causal_load(struct causal *c, struct bytes saved, struct log_index base)
  * checkpoint into its own. The result treats its log as starting after `base` and never
  * sends earlier entries to peers, because the local log does not contain the entries that
  * came with the other replica's checkpoint. */
-struct causal *causal_joined(const struct causal *a, const struct causal *b,
-                             struct log_index base)
+struct causal *causal_joined(const struct causal *a, const struct causal *b, struct log_index base)
 {
     struct causal *c = causal_new(&a->config, (struct bytes){NULL, 0}, base);
 

@@ -135,9 +135,9 @@ struct beat {
 static bool get_beat(struct causal *c, struct cursor *in, struct beat *out)
 {
     return get_u8(in, &out->asks) && out->asks <= 1 && get_u64(in, &out->start) &&
-           out->start != 0 && get_u64(in, &out->starts) &&
-           get_varint(in, &out->members) && get_u64(in, &out->clock) &&
-           vector_decode(in, &c->read) && vector_decode(in, &c->read_too);
+           out->start != 0 && get_u64(in, &out->starts) && get_varint(in, &out->members) &&
+           get_u64(in, &out->clock) && vector_decode(in, &c->read) &&
+           vector_decode(in, &c->read_too);
 }
 
 /* Handles a restart of peer `p`, whose new process has the id `start`. The peer may have
@@ -186,8 +186,7 @@ static bool on_vector(struct causal *c, struct causal_peer *p)
     return true;
 }
 
-static bool on_beat(struct causal *c, struct causal_peer *p, struct cursor *in,
-                    struct wall wall)
+static bool on_beat(struct causal *c, struct causal_peer *p, struct cursor *in, struct wall wall)
 {
     struct beat b;
 
@@ -254,8 +253,7 @@ static struct causal_peer *find_nearby_helper(struct causal *c)
 {
     for (uint32_t i = 0; i < c->n_peers; i++) {
         struct causal_peer *p = &c->peers[i];
-        if (!p->is_distant && !p->cut && p->asked_at.ns <= p->brings.since.ns &&
-            may_ask(c, p))
+        if (!p->is_distant && !p->cut && p->asked_at.ns <= p->brings.since.ns && may_ask(c, p))
             return p;
     }
     return NULL;
@@ -283,8 +281,7 @@ static struct causal_peer *find_helper(struct causal *c, struct server_id *cut)
     bool lacks = false;
     int best_rank = 0;
 
-    if (c->helps && c->now.ns >= c->ask_at.ns && c->peers[c->asked].up)
-        return &c->peers[c->asked];
+    if (c->helps && c->now.ns >= c->ask_at.ns && c->peers[c->asked].up) return &c->peers[c->asked];
     struct causal_peer *nearby = c->uses_relays ? find_nearby_helper(c) : NULL;
     if (nearby != NULL) return nearby;
     for (uint32_t i = 1; i <= c->n_peers; i++) {
@@ -347,8 +344,8 @@ static bool on_cut(struct causal *c, struct causal_peer *p)
     return true;
 }
 
-bool causal_receive(struct causal *c, struct server_id from, struct bytes body,
-                    struct block *block, struct instant now, struct wall wall)
+bool causal_receive(struct causal *c, struct server_id from, struct bytes body, struct block *block,
+                    struct instant now, struct wall wall)
 {
     struct cursor in = cursor_of(body);
     struct causal_peer *p = causal_peer_find(c, from);
@@ -356,8 +353,7 @@ bool causal_receive(struct causal *c, struct server_id from, struct bytes body,
 
     c->now = now;
     c->stamped.n = 0;
-    if (!get_u8(&in, &kind) || kind < CAUSAL_ENTRIES || kind > CAUSAL_WINDOW)
-        return false;
+    if (!get_u8(&in, &kind) || kind < CAUSAL_ENTRIES || kind > CAUSAL_WINDOW) return false;
     /* If the sender is not a member, ignore its message. Its entries could be older than
      * tombstones that have already been removed, and would then bring back deleted keys
      * (M13 in tests/model/README.md). */
@@ -369,8 +365,7 @@ bool causal_receive(struct causal *c, struct server_id from, struct bytes body,
     case CAUSAL_ENTRIES: return causal_take(c, p, &in, block, wall);
     case CAUSAL_BEAT: return on_beat(c, p, &in, wall);
     case CAUSAL_SEEN: return get_vector(c, &in) && on_vector(c, p);
-    case CAUSAL_ASK:
-        return get_vector(c, &in) && on_vector(c, p) && causal_send_all(c, p);
+    case CAUSAL_ASK: return get_vector(c, &in) && on_vector(c, p) && causal_send_all(c, p);
     case CAUSAL_CUT: return cursor_left(&in) == 0 && on_cut(c, p);
     case CAUSAL_WINDOW: return on_window(p, &in);
     }

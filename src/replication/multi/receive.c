@@ -79,8 +79,7 @@ static bool is_full(const struct causal *c, const struct causal_peer *p)
     return p->aside_bytes >= CAUSAL_ASIDE_WINDOWS * c->window;
 }
 
-static void put_aside(struct causal *c, struct causal_peer *p,
-                      const struct causal_entry *e)
+static void put_aside(struct causal *c, struct causal_peer *p, const struct causal_entry *e)
 {
     const uint64_t key = key_of(e->stamp.dot);
 
@@ -179,8 +178,7 @@ void causal_arrived(const struct causal *c, struct vector *out)
  * replicas' entries to us. The peer relays for only a few seconds per request, so this
  * function schedules the next request before that period ends. `p` is the peer that was
  * asked, and `server` wrote the entry. */
-static void on_help(struct causal *c, const struct causal_peer *p,
-                    struct server_id server)
+static void on_help(struct causal *c, const struct causal_peer *p, struct server_id server)
 {
     const uint64_t again = c->now.ns + causal_resend_ns(c);
     const struct causal_peer *writer = causal_peer_find(c, server);
@@ -203,8 +201,8 @@ static void on_repeat(struct causal *c, const struct causal_peer *p, struct dot 
     if (p != NULL) note_source(c, p->id, dot);
 }
 
-static void on_entry(struct causal *c, struct causal_peer *p,
-                     const struct causal_entry *e, struct wall wall)
+static void on_entry(struct causal *c, struct causal_peer *p, const struct causal_entry *e,
+                     struct wall wall)
 {
     const struct dot dot = e->stamp.dot;
     const uint32_t server = (uint32_t)(dot.writer >> 32);
@@ -212,13 +210,11 @@ static void on_entry(struct causal *c, struct causal_peer *p,
     /* The sender has this entry, and therefore all earlier entries with the same writer
      * id. */
     if (p != NULL) vector_raise(&p->vector, stamp_last(&e->stamp));
-    if (p != NULL && server != p->id.v)
-        p->relays_until.ns = c->now.ns + causal_resend_ns(c);
+    if (p != NULL && server != p->id.v) p->relays_until.ns = c->now.ns + causal_resend_ns(c);
     if (vector_sees(&c->vector, dot)) {
         /* The entry is a duplicate. Acknowledge the entry again, because the sender may
          * have missed the first acknowledgement. */
-        vector_raise(&c->untold,
-                     (struct dot){dot.writer, vector_of(&c->on_disk, dot.writer)});
+        vector_raise(&c->untold, (struct dot){dot.writer, vector_of(&c->on_disk, dot.writer)});
         on_repeat(c, p, dot);
         return;
     }
@@ -236,8 +232,7 @@ static void on_entry(struct causal *c, struct causal_peer *p,
     }
     const bool taken = take(c, e);
     if (p == NULL) return;
-    if (p == &c->peers[c->asked] && server != p->id.v)
-        on_help(c, p, (struct server_id){server});
+    if (p == &c->peers[c->asked] && server != p->id.v) on_help(c, p, (struct server_id){server});
     if (taken) {
         note_source(c, p->id, dot);
         return;
@@ -248,14 +243,13 @@ static void on_entry(struct causal *c, struct causal_peer *p,
         vector_raise(&p->vector, e->stamp.grew[i]);
 }
 
-bool causal_take(struct causal *c, struct causal_peer *p, struct cursor *in,
-                 struct block *block, struct wall wall)
+bool causal_take(struct causal *c, struct causal_peer *p, struct cursor *in, struct block *block,
+                 struct wall wall)
 {
     struct causal_entry e;
 
     while (cursor_left(in) > 0) {
-        if (!get_blob(in, &e.payload) ||
-            !causal_read_stamp(e.payload, &c->read, &e.stamp))
+        if (!get_blob(in, &e.payload) || !causal_read_stamp(e.payload, &c->read, &e.stamp))
             return false;
         e.block = e.payload.len >= BLOCK_BYTES_MIN ? block : NULL;
         on_entry(c, p, &e, wall);

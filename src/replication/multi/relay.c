@@ -61,8 +61,7 @@ static bool has_waited(struct causal *c, bool is_waiting, struct instant *since)
 static bool is_stalled(struct causal *c)
 {
     const bool by_disk = has_waited(c, c->n_fresh > 0, &c->unsynced_since);
-    const bool by_caller = has_waited(c, c->has_declined && c->aside.count > 0,
-                                      &c->declined_since);
+    const bool by_caller = has_waited(c, c->has_declined && c->aside.count > 0, &c->declined_since);
 
     return (by_disk || by_caller) && !c->config.bug_relay_stalled;
 }
@@ -85,17 +84,14 @@ static bool has_caught_up(const struct causal *c)
 static bool lacks_distant_write(const struct causal *c, const struct vector *other)
 {
     for (uint32_t i = 0; i < other->n; i++) {
-        const struct causal_peer *p = causal_peer_find(
-            c, causal_server_of(other->at[i].writer));
-        if (p != NULL && p->is_distant && !vector_sees(&c->vector, other->at[i]))
-            return true;
+        const struct causal_peer *p = causal_peer_find(c, causal_server_of(other->at[i].writer));
+        if (p != NULL && p->is_distant && !vector_sees(&c->vector, other->at[i])) return true;
     }
     return false;
 }
 
 /* Returns the relay for the writes of `writer`, or 0 if they should come directly. */
-static struct server_id choose_relay(const struct causal *c,
-                                     const struct causal_peer *writer)
+static struct server_id choose_relay(const struct causal *c, const struct causal_peer *writer)
 {
     struct server_id best = {0};
 
@@ -117,8 +113,7 @@ void causal_relay_choose(struct causal *c)
         is_on = is_on || c->peers[i].is_distant;
     if (!is_on && !c->uses_relays) return;
     c->uses_relays = is_on;
-    c->can_relay = is_on && !is_stalled(c) && c->ready &&
-                   (c->can_relay || has_caught_up(c));
+    c->can_relay = is_on && !is_stalled(c) && c->ready && (c->can_relay || has_caught_up(c));
     for (uint32_t i = 0; i < c->n_peers; i++) {
         struct causal_peer *p = &c->peers[i];
         const bool was_offered = p->is_offered;
@@ -176,14 +171,12 @@ bool causal_relay_get(struct causal *c, struct causal_peer *p, struct cursor *in
     struct vector offers = vector_new(c->mem), wants = vector_new(c->mem);
     uint8_t has_relay = 0;
     const bool is_valid = cursor_left(in) == 0 ||
-                          (get_u8(in, &has_relay) && has_relay <= 1 &&
-                           get_servers(in, &offers) && get_servers(in, &wants) &&
-                           cursor_left(in) == 0);
+                          (get_u8(in, &has_relay) && has_relay <= 1 && get_servers(in, &offers) &&
+                           get_servers(in, &wants) && cursor_left(in) == 0);
 
     if (is_valid) {
         /* The cursor has passed entries that the peer did not want until now. */
-        const bool wants_more = (p->has_relay && !has_relay) ||
-                                !vector_covers(&p->wants, &wants);
+        const bool wants_more = (p->has_relay && !has_relay) || !vector_covers(&p->wants, &wants);
         if (wants_more && p->cursor != CAUSAL_WAITS) p->cursor = CAUSAL_LOST;
         /* A nearby peer that connects later than the others may be ahead of them. */
         if (p->cursor == CAUSAL_WAITS && !p->is_distant && c->can_relay)
@@ -205,6 +198,5 @@ bool causal_is_for(const struct causal *c, const struct causal_peer *p, uint64_t
 
     if (c->now.ns < p->asked_until.ns) return true;
     if (server.v == c->config.self.v) return !p->has_relay;
-    return p->wants.n > 0 && has_server(&p->wants, server) &&
-           !c->config.bug_relay_nothing;
+    return p->wants.n > 0 && has_server(&p->wants, server) && !c->config.bug_relay_nothing;
 }

@@ -68,19 +68,16 @@ static uint64_t window_left(const struct causal *c, const struct causal_peer *p)
 
 static void wait_for_it(const struct causal *c, struct causal_peer *p)
 {
-    p->lost_at.ns = c->now.ns +
-                    rtt_timeout_ns(in_flight(p) * LOST_NS_PER_BYTE, 2, c->rtt_ns);
+    p->lost_at.ns = c->now.ns + rtt_timeout_ns(in_flight(p) * LOST_NS_PER_BYTE, 2, c->rtt_ns);
 }
 
 /* Counts `parcel` as in flight. The oldest batch never grows, because its acknowledgement
  * could otherwise be postponed indefinitely. */
-static void fly(const struct causal *c, struct causal_peer *p,
-                const struct parcel *parcel)
+static void fly(const struct causal *c, struct causal_peer *p, const struct parcel *parcel)
 {
     const uint32_t n = p->n_flights;
 
-    if (n < 2 || (n < CAUSAL_FLIGHTS &&
-                  p->flight[n - 1].bytes >= window_of(c, p) / CAUSAL_FLIGHTS))
+    if (n < 2 || (n < CAUSAL_FLIGHTS && p->flight[n - 1].bytes >= window_of(c, p) / CAUSAL_FLIGHTS))
         p->flight[p->n_flights++].bytes = 0;
     struct causal_flight *f = &p->flight[p->n_flights - 1];
     f->last = parcel->last;
@@ -225,8 +222,7 @@ static bool gets_nothing(const struct causal *c, const struct causal_peer *p)
     return c->now.ns >= p->asked_until.ns && p->has_relay && p->wants.n == 0;
 }
 
-static bool suits(const struct causal *c, const struct causal_peer *p,
-                  const struct parcel *parcel)
+static bool suits(const struct causal *c, const struct causal_peer *p, const struct parcel *parcel)
 {
     return parcel->is_plain && parcel->from.v == p->next.v && gets_own_only(c, p) &&
            parcel->cost <= window_left(c, p) &&
@@ -257,8 +253,7 @@ static void send_to(struct causal *c, struct causal_peer *p, struct parcel *parc
  * count as lost meanwhile. The server runs causal_send() again once they have been sent. */
 static bool is_congested(struct causal *c, struct causal_peer *p)
 {
-    if (c->config.may_send == NULL || c->config.may_send(c->config.ctx, p->id))
-        return false;
+    if (c->config.may_send == NULL || c->config.may_send(c->config.ctx, p->id)) return false;
     wait_for_it(c, p);
     causal_due(c, c->now.ns + CONGESTED_NS);
     return true;

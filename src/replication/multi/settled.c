@@ -41,8 +41,7 @@ static void join(struct causal *c)
 static bool awaits_first_beat(struct causal *c)
 {
     for (uint32_t i = 0; i < c->n_peers; i++)
-        if (c->peers[i].up && c->peers[i].start == 0)
-            return !causal_due(c, c->mark_at.ns);
+        if (c->peers[i].up && c->peers[i].start == 0) return !causal_due(c, c->mark_at.ns);
     return false;
 }
 
@@ -67,8 +66,7 @@ void causal_settle_heard(struct causal *c, struct causal_peer *p, int64_t clock)
     if (p->members != c->members && !bug->bug_same_members) return;
     if (!c->ready)
         join(c);
-    else if (p->starts == causal_starts(c) &&
-             (clock > m->clock || bug->bug_settled_clocks) &&
+    else if (p->starts == causal_starts(c) && (clock > m->clock || bug->bug_settled_clocks) &&
              (vector_covers(&c->read, &m->vector) || bug->bug_settled_there))
         p->passed = true;
 }
@@ -125,8 +123,7 @@ bool causal_settle(struct causal *c, struct wall wall, bool forgets)
     if (!m->is_set) set_mark(c, wall);
     m->is_kept = m->is_kept || have_passed(c);
     if (!m->is_kept) return false;
-    if (!vector_covers(&c->on_disk, &m->vector) && !c->config.bug_settled_here)
-        return false;
+    if (!vector_covers(&c->on_disk, &m->vector) && !c->config.bug_settled_here) return false;
     c->settled = (struct settled){m->clock / 1000, m->index};
     m->is_set = false;
     c->mark_at.ns = c->now.ns + causal_beat_ns(c);

@@ -49,8 +49,7 @@ static void thin_out(struct causal *c)
     for (uint32_t i = 0; i + 2 < c->n_spans;) {
         struct causal_span *s = &c->spans[i];
         const uint64_t after = c->durable.v - s[2].from.v;
-        if (is_border(c, s->from, s[1].from) ||
-            (s[2].from.v - s->from.v) * SPAN_PART > after) {
+        if (is_border(c, s->from, s[1].from) || (s[2].from.v - s->from.v) * SPAN_PART > after) {
             i++;
             continue;
         }
@@ -97,12 +96,10 @@ void causal_log_begins(struct causal *c, struct log_index first)
     }
 }
 
-bool causal_lacks(const struct causal *c, const struct causal_peer *p,
-                  const struct vector *v)
+bool causal_lacks(const struct causal *c, const struct causal_peer *p, const struct vector *v)
 {
     for (uint32_t i = 0; i < v->n; i++)
-        if (causal_is_for(c, p, v->at[i].writer) && !vector_sees(&p->vector, v->at[i]))
-            return true;
+        if (causal_is_for(c, p, v->at[i].writer) && !vector_sees(&p->vector, v->at[i])) return true;
     return false;
 }
 

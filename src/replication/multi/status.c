@@ -42,8 +42,7 @@ uint32_t causal_copies(const struct causal *c, struct dot own)
     return copies;
 }
 
-void causal_join_peer_vectors(const struct causal *c, bool only_connected,
-                              struct vector *out)
+void causal_join_peer_vectors(const struct causal *c, bool only_connected, struct vector *out)
 {
     for (uint32_t i = 0; i < c->n_peers; i++)
         if (c->peers[i].up || !only_connected) vector_join(out, &c->peers[i].vector);
@@ -56,8 +55,7 @@ const struct vector *causal_peer_vector(const struct causal *c, uint32_t i)
 
 /* Returns how long peer `p` has been missing a write, beyond the delay that is normal for
  * the acknowledgement of that write. */
-static uint64_t lag_ns(const struct causal *c, const struct causal_peer *p,
-                       struct instant now)
+static uint64_t lag_ns(const struct causal *c, const struct causal_peer *p, struct instant now)
 {
     if (p->lacks.dot.n == 0) return 0;
     const uint64_t ns = now.ns - p->lacks.since.ns;
@@ -99,14 +97,12 @@ static uint64_t count_to_come(const struct causal *c, const struct causal_peer *
 static bool lacks_received(const struct causal *c, const struct causal_peer *p)
 {
     for (uint32_t i = 0; i < c->vector.n; i++)
-        if (c->vector.at[i].writer != c->writer &&
-            !vector_sees(&p->vector, c->vector.at[i]))
+        if (c->vector.at[i].writer != c->writer && !vector_sees(&p->vector, c->vector.at[i]))
             return true;
     return false;
 }
 
-bool causal_site(const struct causal *c, uint32_t i, struct instant now,
-                 struct causal_site *out)
+bool causal_site(const struct causal *c, uint32_t i, struct instant now, struct causal_site *out)
 {
     if (i >= c->n_peers) return false;
 
@@ -126,15 +122,14 @@ bool causal_site(const struct causal *c, uint32_t i, struct instant now,
     return true;
 }
 
-void causal_age_update(struct causal_age *age, const struct vector *peer,
-                       const struct vector *own, struct instant now)
+void causal_age_update(struct causal_age *age, const struct vector *peer, const struct vector *own,
+                       struct instant now)
 {
     const struct dot old = age->target;
     uint64_t largest_gap = 0;
 
     if (old.n > 0 && vector_sees(peer, old) && !vector_sees(own, old)) return;
-    *age = (struct causal_age){.target_at = now,
-                               .current_at = old.n > 0 ? age->target_at : now};
+    *age = (struct causal_age){.target_at = now, .current_at = old.n > 0 ? age->target_at : now};
     for (uint32_t i = 0; i < peer->n; i++) {
         const uint64_t n = vector_of(own, peer->at[i].writer);
         if (peer->at[i].n <= n + largest_gap) continue;
@@ -148,8 +143,8 @@ uint64_t causal_age_ns(const struct causal_age *age, struct instant now)
     return age->target.n > 0 ? now.ns - age->current_at.ns : 0;
 }
 
-bool causal_missing(const struct causal *c, uint32_t i, struct instant now,
-                    struct server_id *from, uint64_t *ns)
+bool causal_missing(const struct causal *c, uint32_t i, struct instant now, struct server_id *from,
+                    uint64_t *ns)
 {
     if (i >= c->n_peers) return false;
 
@@ -184,8 +179,7 @@ struct server_id causal_waits_for(const struct causal *c)
 {
     for (uint32_t i = 0; i < c->n_peers; i++) {
         const struct causal_peer *p = &c->peers[i];
-        if (causal_settle_waits(c, p) ||
-            (c->mark.is_set && c->mark.is_kept && p->brings.dot.n > 0))
+        if (causal_settle_waits(c, p) || (c->mark.is_set && c->mark.is_kept && p->brings.dot.n > 0))
             return p->id;
     }
     return (struct server_id){0};
@@ -195,8 +189,7 @@ struct server_id causal_waits_for(const struct causal *c)
 
 static void verify_log(const struct causal *c)
 {
-    struct vector all = vector_copy(c->mem, &c->on_disk),
-                  spans = vector_copy(c->mem, &c->before);
+    struct vector all = vector_copy(c->mem, &c->on_disk), spans = vector_copy(c->mem, &c->before);
 
     /* The version vector of all logged entries equals that of the durable entries plus
      * the entries not yet synced (N1 in causal_state.h). */

@@ -8,10 +8,8 @@
 static void refuse(struct paxos *p, const struct paxos_heard *m, uint64_t round,
                    const struct paxos_bucket *b)
 {
-    const struct paxos_heard no = {.kind = SAY_REFUSED,
-                                   .bucket = m->bucket,
-                                   .round = round,
-                                   .promised = b->now.promised};
+    const struct paxos_heard no = {
+        .kind = SAY_REFUSED, .bucket = m->bucket, .round = round, .promised = b->now.promised};
 
     paxos_say(p, m->from, &no);
 }
@@ -24,8 +22,7 @@ static bool refuses(struct paxos *p, const struct paxos_heard *m, uint64_t round
 {
     const bool is_old = m->epoch < p->epoch && paxos_keeps(p, RULE_OLDER_EPOCH);
 
-    if (!is_old && (round >= b->now.promised || !paxos_keeps(p, RULE_PROMISE)))
-        return false;
+    if (!is_old && (round >= b->now.promised || !paxos_keeps(p, RULE_PROMISE))) return false;
     refuse(p, m, round, b);
     return true;
 }
@@ -38,8 +35,7 @@ static bool is_absurd(const struct paxos_bucket *b, uint64_t round)
 {
     const uint64_t ahead_max = UINT64_C(1) << 32;
 
-    return round >> ROUND_SERVER_BITS >
-           (b->now.promised >> ROUND_SERVER_BITS) + ahead_max;
+    return round >> ROUND_SERVER_BITS > (b->now.promised >> ROUND_SERVER_BITS) + ahead_max;
 }
 
 static void hold(struct paxos *p, const struct paxos_heard *m, struct log_index after,
@@ -48,8 +44,7 @@ static void hold(struct paxos *p, const struct paxos_heard *m, struct log_index 
     paxos_hold(p, &(struct paxos_held){after, p->members[m->from].id, *says});
 }
 
-static void on_prepare(struct paxos *p, const struct paxos_heard *m,
-                       struct paxos_bucket *b)
+static void on_prepare(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b)
 {
     const struct paxos_stamp s = {.kind = PAXOS_PROMISE,
                                   .epoch = p->epoch,
@@ -60,13 +55,10 @@ static void on_prepare(struct paxos *p, const struct paxos_heard *m,
     if (refuses(p, m, m->round, b)) return;
     paxos_lose(p, b, m->round);
     paxos_say_rivals(p, m, b);
-    if (m->round > b->now.promised &&
-        p->config.log->promise(p->config.ctx, &s) != PAXOS_TOOK)
+    if (m->round > b->now.promised && p->config.log->promise(p->config.ctx, &s) != PAXOS_TOOK)
         return;
-    const struct paxos_heard yes = {.kind = SAY_PROMISE,
-                                    .bucket = m->bucket,
-                                    .round = m->round,
-                                    .ballot = b->now.accepted};
+    const struct paxos_heard yes = {
+        .kind = SAY_PROMISE, .bucket = m->bucket, .round = m->round, .ballot = b->now.accepted};
     hold(p, m, b->index, &yes);
 }
 
@@ -94,10 +86,8 @@ static void behind(struct paxos *p, const struct paxos_heard *m, struct ballot b
 {
     p->scratch.len = 0;
     p->config.log->known(p->config.ctx, m->bucket, &p->scratch);
-    const struct paxos_heard no = {.kind = SAY_BEHIND,
-                                   .bucket = m->bucket,
-                                   .ballot = ballot,
-                                   .body = buf_bytes(&p->scratch)};
+    const struct paxos_heard no = {
+        .kind = SAY_BEHIND, .bucket = m->bucket, .ballot = ballot, .body = buf_bytes(&p->scratch)};
     paxos_say(p, m->from, &no);
 }
 
@@ -106,15 +96,13 @@ static void behind(struct paxos *p, const struct paxos_heard *m, struct ballot b
  * includes all earlier writes of its round. */
 static bool contains(const struct paxos_bucket *b, struct ballot ballot)
 {
-    return b->now.accepted.round == ballot.round &&
-           b->now.accepted.number >= ballot.number;
+    return b->now.accepted.round == ballot.round && b->now.accepted.number >= ballot.number;
 }
 
 static void accepted(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b,
                      struct ballot ballot)
 {
-    const struct paxos_heard yes = {
-        .kind = SAY_ACCEPTED, .bucket = m->bucket, .ballot = ballot};
+    const struct paxos_heard yes = {.kind = SAY_ACCEPTED, .bucket = m->bucket, .ballot = ballot};
 
     hold(p, m, b->index, &yes);
 }
@@ -135,8 +123,7 @@ static bool took(struct paxos *p, const struct paxos_heard *m, struct paxos_buck
  * state of the hash slot that the proposer had before the write. An acceptor with another
  * state replies BEHIND to request the whole state. Returns false if the message is
  * malformed. */
-static bool on_accept(struct paxos *p, const struct paxos_heard *m,
-                      struct paxos_bucket *b)
+static bool on_accept(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b)
 {
     struct paxos_stamp s;
     struct bytes meta;
@@ -161,8 +148,7 @@ static bool on_accept(struct paxos *p, const struct paxos_heard *m,
         if (!paxos_postpones(p, m)) behind(p, m, s.ballot);
         return true;
     }
-    return took(p, m, b, s.ballot,
-                p->config.log->write(p->config.ctx, &s, m->body, m->block));
+    return took(p, m, b, s.ballot, p->config.log->write(p->config.ctx, &s, m->body, m->block));
 }
 
 static bool on_fill(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b)
@@ -188,8 +174,7 @@ static bool on_fill(struct paxos *p, const struct paxos_heard *m, struct paxos_b
  * the same proposal number (round) as the reader's. Equal versions in different rounds
  * are not enough: a third acceptor could have a state without these versions in a round
  * between the two, and a later Phase 1 could choose that state. */
-static void on_read(struct paxos *p, const struct paxos_heard *m,
-                    const struct paxos_bucket *b)
+static void on_read(struct paxos *p, const struct paxos_heard *m, const struct paxos_bucket *b)
 {
     struct paxos_heard says = {.kind = SAY_SEEN, .bucket = m->bucket, .round = m->round};
 

@@ -61,8 +61,8 @@ static void remove_first(struct paxos *p, struct paxos_backlog *b)
 
 void paxos_backlog_resume(struct paxos *p)
 {
-    while (paxos_has_backlog(p) && (p->states.bytes > STATE_BYTES_MAX ||
-                                    !p->config.log->is_busy(p->config.ctx))) {
+    while (paxos_has_backlog(p) &&
+           (p->states.bytes > STATE_BYTES_MAX || !p->config.log->is_busy(p->config.ctx))) {
         struct paxos_backlog *b = p->states.first != NULL ? &p->states : &p->requests;
         struct paxos_heard *m = &b->first->message;
         /* The member list may have changed since the message arrived. */

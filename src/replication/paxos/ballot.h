@@ -46,9 +46,7 @@ static inline uint64_t round_after(uint64_t round, struct server_id self)
     const uint64_t counter = (round >> ROUND_SERVER_BITS) + 1;
 
     check(self.v >> ROUND_SERVER_BITS == 0);
-    return counter >> (64 - ROUND_SERVER_BITS) != 0
-               ? 0
-               : counter << ROUND_SERVER_BITS | self.v;
+    return counter >> (64 - ROUND_SERVER_BITS) != 0 ? 0 : counter << ROUND_SERVER_BITS | self.v;
 }
 
 /* Appends a ballot as two varints: round, then number. */

@@ -51,8 +51,7 @@ struct paxos_doubt {
     uint64_t acked[PAXOS_MEMBERS_MAX]; /* As paxos_told.acked. */
 };
 
-static void settle_first(struct paxos *p, struct paxos_doubt *d,
-                         enum paxos_outcome outcome)
+static void settle_first(struct paxos *p, struct paxos_doubt *d, enum paxos_outcome outcome)
 {
     struct paxos_ticket *t = d->writes;
 
@@ -64,8 +63,7 @@ void paxos_doubt_begin(struct paxos *p, struct paxos_bucket *b)
 {
     struct paxos_owner *o = b->owner;
 
-    if (o == NULL || o->writes == NULL || b->doubt != NULL ||
-        !paxos_keeps(p, RULE_IN_DOUBT))
+    if (o == NULL || o->writes == NULL || b->doubt != NULL || !paxos_keeps(p, RULE_IN_DOUBT))
         return;
     struct paxos_doubt *d = b->doubt = mem_zero(p->mem, sizeof *d);
     d->bucket = b;
@@ -109,8 +107,7 @@ void paxos_doubt_note_base(struct paxos *p, const struct paxos_bucket *b, uint64
 {
     struct paxos_doubt *d = b->doubt;
 
-    if (d == NULL || round <= d->round || base.round >= round || d->n_bases == BASES_MAX)
-        return;
+    if (d == NULL || round <= d->round || base.round >= round || d->n_bases == BASES_MAX) return;
     if (d->n_bases == d->bases_cap) {
         const uint32_t cap = d->bases_cap == 0 ? 4 : 2 * d->bases_cap;
         d->bases = mem_resize(p->mem, d->bases, d->bases_cap * sizeof *d->bases,
@@ -172,11 +169,9 @@ static bool step(struct paxos *p, struct paxos_doubt *d)
                p->members[sender].up_at.ns < d->began.ns;
     }
     while (d->writes != NULL) {
-        const bool included = ancestor.round == d->round &&
-                              ancestor.number >= d->writes->number;
+        const bool included = ancestor.round == d->round && ancestor.number >= d->writes->number;
         settle_first(p, d,
-                     included || !paxos_keeps(p, RULE_ANCESTRY) ? PAXOS_AGREED
-                                                                : PAXOS_DISCARDED);
+                     included || !paxos_keeps(p, RULE_ANCESTRY) ? PAXOS_AGREED : PAXOS_DISCARDED);
     }
     return false;
 }

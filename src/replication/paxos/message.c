@@ -139,8 +139,7 @@ static void post(struct paxos *p, uint32_t to, struct far far)
 
     if (p->n_msgs == p->msgs_cap) {
         const uint32_t cap = p->msgs_cap == 0 ? 8 : 2 * p->msgs_cap;
-        p->msgs = mem_resize(p->mem, p->msgs, p->msgs_cap * sizeof *p->msgs,
-                             cap * sizeof *p->msgs);
+        p->msgs = mem_resize(p->mem, p->msgs, p->msgs_cap * sizeof *p->msgs, cap * sizeof *p->msgs);
         p->msgs_cap = cap;
     }
     far.at = m->text.len - m->posted;
@@ -157,8 +156,8 @@ static void post(struct paxos *p, uint32_t to, struct far far)
 /* Queues an ACCEPT message that carries the log entry `payload`. A large payload is sent
  * by reference instead of being copied. The transport can attach such a payload only at
  * the end of a batch of messages, so the current batch ends with this message. */
-void paxos_say_payload(struct paxos *p, uint32_t to, uint32_t bucket,
-                       struct bytes payload, struct block *block)
+void paxos_say_payload(struct paxos *p, uint32_t to, uint32_t bucket, struct bytes payload,
+                       struct block *block)
 {
     struct paxos_heard m = {.kind = SAY_ACCEPT, .bucket = bucket, .body = payload};
 
@@ -182,8 +181,7 @@ void paxos_hold(struct paxos *p, const struct paxos_held *h)
 {
     if (p->n_held == p->held_cap) {
         const uint32_t cap = p->held_cap == 0 ? 16 : 2 * p->held_cap;
-        p->held = mem_resize(p->mem, p->held, p->held_cap * sizeof *p->held,
-                             cap * sizeof *p->held);
+        p->held = mem_resize(p->mem, p->held, p->held_cap * sizeof *p->held, cap * sizeof *p->held);
         p->held_cap = cap;
     }
     p->held[p->n_held++] = *h;
@@ -247,8 +245,8 @@ static bool read_one(struct cursor *in, struct paxos_heard *m)
 static bool is_answer(enum paxos_kind kind)
 {
     return kind == SAY_PROMISE || kind == SAY_REFUSED || kind == SAY_FETCHED ||
-           kind == SAY_ACCEPTED || kind == SAY_BEHIND || kind == SAY_SEEN ||
-           kind == SAY_LEFT || kind == SAY_QUEUED || kind == SAY_RIVALS;
+           kind == SAY_ACCEPTED || kind == SAY_BEHIND || kind == SAY_SEEN || kind == SAY_LEFT ||
+           kind == SAY_QUEUED || kind == SAY_RIVALS;
 }
 
 bool paxos_dispatch(struct paxos *p, const struct paxos_heard *m)
@@ -258,8 +256,8 @@ bool paxos_dispatch(struct paxos *p, const struct paxos_heard *m)
     return is_answer(m->kind) ? paxos_hear(p, m) : paxos_answer(p, m);
 }
 
-bool paxos_receive(struct paxos *p, struct server_id from, struct bytes body,
-                   struct block *block, struct instant now)
+bool paxos_receive(struct paxos *p, struct server_id from, struct bytes body, struct block *block,
+                   struct instant now)
 {
     struct cursor in = cursor_of(body);
     const uint32_t place = paxos_place(p, from);

@@ -21,8 +21,7 @@ bool paxos_load(struct paxos *p, uint32_t bucket, struct bytes saved)
     uint64_t epoch;
 
     if (!get_varint(&in, &epoch) || !get_varint(&in, &k.promised) ||
-        !ballot_get(&in, &k.accepted) || !ballot_get(&in, &k.deleted) ||
-        bucket >= PAXOS_BUCKETS)
+        !ballot_get(&in, &k.accepted) || !ballot_get(&in, &k.deleted) || bucket >= PAXOS_BUCKETS)
         return false;
     struct paxos_bucket *b = paxos_bucket(p, bucket);
     b->now = b->disk = k;
@@ -178,17 +177,15 @@ static uint32_t add(struct paxos *p, const struct server_id *ids, uint32_t n)
         const uint32_t at = paxos_place(p, ids[i]);
         check(at < PAXOS_MEMBERS_MAX);
         if (at == p->n_members)
-            p->members[p->n_members++] = (struct paxos_member){.id = ids[i],
-                                                               .up = ids[i].v ==
-                                                                     p->config.self.v,
-                                                               .text = buf_new(p->mem)};
+            p->members[p->n_members++] = (struct paxos_member){
+                .id = ids[i], .up = ids[i].v == p->config.self.v, .text = buf_new(p->mem)};
         set |= UINT32_C(1) << at;
     }
     return set;
 }
 
-void paxos_members(struct paxos *p, uint64_t epoch, const struct server_id *ids,
-                   uint32_t n, const struct server_id *old, uint32_t n_old)
+void paxos_members(struct paxos *p, uint64_t epoch, const struct server_id *ids, uint32_t n,
+                   const struct server_id *old, uint32_t n_old)
 {
     struct server_id up[PAXOS_MEMBERS_MAX];
     uint32_t n_up = 0;
@@ -278,11 +275,10 @@ static void fresh_add(struct paxos *p, const struct paxos_fresh *f)
 /* Updates the acceptor state `k` for the log entry with header `s`. `deletes` is true if
  * the entry deletes a key. Accepting a write also counts as a promise for the write's
  * proposal number (round), because the acceptor may have missed the PREPARE. */
-static void change(const struct paxos *p, struct paxos_kept *k,
-                   const struct paxos_stamp *s, bool deletes)
+static void change(const struct paxos *p, struct paxos_kept *k, const struct paxos_stamp *s,
+                   bool deletes)
 {
-    const bool promises = s->kind == PAXOS_PROMISE ||
-                          paxos_keeps(p, RULE_ACCEPT_PROMISES);
+    const bool promises = s->kind == PAXOS_PROMISE || paxos_keeps(p, RULE_ACCEPT_PROMISES);
 
     if (promises && s->ballot.round > k->promised) k->promised = s->ballot.round;
     if (s->kind == PAXOS_PROMISE) return;
@@ -402,8 +398,7 @@ void paxos_drop(struct paxos *p, uint64_t ticket)
 
 /* ---- event loop iterations, and status ---- */
 
-void paxos_begin_iteration(struct paxos *p, const struct paxos_network *network,
-                           struct instant now)
+void paxos_begin_iteration(struct paxos *p, const struct paxos_network *network, struct instant now)
 {
     const uint64_t rtt_ns = paxos_keeps(p, RULE_FOLLOWS_RTT) ? network->rtt_ns : 0;
     const uint64_t window = rtt_window(WINDOW_MIN, WINDOW_PER_SECOND, rtt_ns);
@@ -455,8 +450,7 @@ bool paxos_has(const struct paxos *p, uint32_t bucket)
 {
     const struct paxos_bucket *b = hmap_find(&p->buckets, bucket);
 
-    return b != NULL && b->owner != NULL && b->owner->phase == PHASE_OWNS &&
-           b->doubt == NULL;
+    return b != NULL && b->owner != NULL && b->owner->phase == PHASE_OWNS && b->doubt == NULL;
 }
 
 bool paxos_is_empty(const struct paxos *p, uint32_t bucket)
@@ -506,8 +500,7 @@ struct paxos_info paxos_info(const struct paxos *p, struct instant now)
 {
     struct paxos_info info = p->info;
 
-    info.ballot_conflicts_recent = minute_lately(p->ballot_conflicts,
-                                                 (int64_t)(now.ns / MS_NS));
+    info.ballot_conflicts_recent = minute_lately(p->ballot_conflicts, (int64_t)(now.ns / MS_NS));
     return info;
 }
 
@@ -527,8 +520,7 @@ void paxos_verify(const struct paxos *p)
          * that it has promised, so no other proposer can have changed the slot here (P2
          * in paxos_state.h). */
         check(o->phase != PHASE_OWNS || o->round == b->now.promised);
-        for (const struct paxos_ticket *t = o->writes; t != NULL && t->next != NULL;
-             t = t->next)
+        for (const struct paxos_ticket *t = o->writes; t != NULL && t->next != NULL; t = t->next)
             /* Pending writes are listed in increasing order of their ballot numbers (P4
              * in paxos_state.h). */
             check(t->number < t->next->number);

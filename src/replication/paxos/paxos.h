@@ -152,7 +152,7 @@ enum paxos_rule {
     RULE_SURVEY_RECENT,
     RULE_SURVEY_CHOSEN,
     RULE_CENSUS_EMPTY,
-    RULE_ANCESTRY, /* An in-doubt write succeeds only if the slot's state includes it. */
+    RULE_ANCESTRY,        /* An in-doubt write succeeds only if the slot's state includes it. */
     RULE_ANCESTRY_CHOSEN, /* That state must have been accepted by a majority. */
     RULE_REFUSED_WRITE,   /* An acceptor that has refused a write confirms no reads. */
     /* The next rules make replies definite, fair and fast. */
@@ -161,7 +161,7 @@ enum paxos_rule {
     RULE_ROUND_ROBIN,  /* Waiting servers own a hash slot in turn. */
     RULE_FOLLOWS_RTT,  /* The timers grow with the round-trip time. */
     RULE_READ_REPAIRS, /* A failed read of an idle hash slot fetches the slot. */
-    RULE_SWEEP_WAITS, /* A sweep waits longer than a client before it preempts an owner. */
+    RULE_SWEEP_WAITS,  /* A sweep waits longer than a client before it preempts an owner. */
     /* The code for the remaining rules is in src/shard/paxos. */
     RULE_SWEEP,
     RULE_SWEEP_WRITES,
@@ -211,8 +211,8 @@ void paxos_save(const struct paxos *p, uint32_t bucket, struct buf *out);
  * both lists. The call is ignored if the epoch is older than one already seen. A new list
  * makes this server give up all hash slots that it owns, and fails its pending
  * requests. */
-void paxos_members(struct paxos *p, uint64_t epoch, const struct server_id *ids,
-                   uint32_t n, const struct server_id *old, uint32_t n_old);
+void paxos_members(struct paxos *p, uint64_t epoch, const struct server_id *ids, uint32_t n,
+                   const struct server_id *old, uint32_t n_old);
 /* Makes paxos_owns() return false until paxos_members() is called with the list `epoch`.
  * `has_old` is set if that list belongs to a membership change. Returns false and does nothing
  * if a pause would protect no write, because the list is already in use or is the first. */
@@ -260,8 +260,7 @@ uint64_t paxos_wrote(struct paxos *p, const struct paxos_stamp *s, struct bytes 
 /* Starts to confirm a local read with a majority, and returns a handle (ticket) for
  * paxos_outcome(). `looks` lists the keys that were read, with their versions. Each other
  * member passes the list to its agrees() callback. */
-uint64_t paxos_read(struct paxos *p, uint32_t bucket, struct bytes looks,
-                    struct instant now);
+uint64_t paxos_read(struct paxos *p, uint32_t bucket, struct bytes looks, struct instant now);
 
 /* A read of all keys in the hash slots `first` to `last`, which was just evaluated
  * locally. */
@@ -280,8 +279,7 @@ struct paxos_range_read {
 bool paxos_may_survey(const struct paxos *p);
 /* Starts to confirm a read of a range of hash slots with a majority (survey.c). Returns a
  * handle (ticket) for paxos_outcome(). */
-uint64_t paxos_survey(struct paxos *p, const struct paxos_range_read *read,
-                      struct instant now);
+uint64_t paxos_survey(struct paxos *p, const struct paxos_range_read *read, struct instant now);
 /* Starts a census, which finds the hash slots from `first` to `last` that a membership
  * change must copy. The conditions are those of paxos_survey(). This server must first
  * make a write in the current epoch, so that the members log that epoch. If the outcome
@@ -369,8 +367,7 @@ struct ballot paxos_on_disk(const struct paxos *p, uint32_t bucket);
 uint64_t paxos_epoch(const struct paxos *p);
 /* Copies the member ids to `ids` and returns their number. Returns 0 while a membership
  * change is in progress. */
-uint32_t paxos_members_now(const struct paxos *p,
-                           struct server_id ids[PAXOS_MEMBERS_MAX]);
+uint32_t paxos_members_now(const struct paxos *p, struct server_id ids[PAXOS_MEMBERS_MAX]);
 /* Returns the ballot of the last write that deleted a key in the hash slot. This ballot
  * serves as the version of every absent key, so no tombstones are needed. */
 struct ballot paxos_deleted(const struct paxos *p, uint32_t bucket);

@@ -255,7 +255,7 @@ struct paxos {
     uint32_t window; /* See paxos_window(). */
     bool has_turns;  /* See struct paxos_network. */
 
-    uint64_t epoch; /* The highest member list version seen in a message or log entry. */
+    uint64_t epoch;        /* The highest member list version seen in a message or log entry. */
     uint64_t epoch_logged; /* The highest member list version in this server's log. */
     uint64_t epoch_known;  /* The version of the member list in `members`. */
     bool is_paused;        /* See paxos_pause(). */
@@ -328,8 +328,7 @@ static inline uint32_t member_bit(uint32_t member)
  * therefore see the writes of that connection out of order. */
 static inline bool paxos_may_confirm(const struct paxos *p, const struct paxos_bucket *b)
 {
-    return ballot_compare(b->now.accepted, b->refused) >= 0 ||
-           !paxos_keeps(p, RULE_REFUSED_WRITE);
+    return ballot_compare(b->now.accepted, b->refused) >= 0 || !paxos_keeps(p, RULE_REFUSED_WRITE);
 }
 
 /* Sets the timer of `o` to expire after `ns`. */
@@ -362,8 +361,8 @@ void paxos_settle(struct paxos *p, struct paxos_ticket *t, enum paxos_outcome ou
 /* Queues a message to the member at position `to`, unless that member is disconnected. */
 void paxos_say(struct paxos *p, uint32_t to, const struct paxos_heard *m);
 /* Queues an ACCEPT that carries the log entry `payload`. */
-void paxos_say_payload(struct paxos *p, uint32_t to, uint32_t bucket,
-                       struct bytes payload, struct block *block);
+void paxos_say_payload(struct paxos *p, uint32_t to, uint32_t bucket, struct bytes payload,
+                       struct block *block);
 /* Queues an acceptor's reply, to be sent once the log is durable up to h->after. The
  * state that the reply reports is then on disk (P5 at the top of this file). */
 void paxos_hold(struct paxos *p, const struct paxos_held *h);
@@ -457,11 +456,9 @@ void paxos_turns_peer_lost(struct paxos *p, uint32_t member);
 uint32_t paxos_rivals_here(const struct paxos *p, const struct paxos_bucket *b);
 /* Replies RIVALS to the PREPARE `m`, unless the PROMISE will say the same. Call this
  * before logging the promise. */
-void paxos_say_rivals(struct paxos *p, const struct paxos_heard *m,
-                      const struct paxos_bucket *b);
+void paxos_say_rivals(struct paxos *p, const struct paxos_heard *m, const struct paxos_bucket *b);
 /* Records the rivals that a PROMISE or RIVALS names, and that its sender has stopped. */
-void paxos_note_rivals(const struct paxos *p, struct paxos_owner *o,
-                       const struct paxos_heard *m);
+void paxos_note_rivals(const struct paxos *p, struct paxos_owner *o, const struct paxos_heard *m);
 /* Returns true if Phase 1 must still wait for a rival. */
 bool paxos_awaits_rivals(struct paxos *p, const struct paxos_owner *o);
 

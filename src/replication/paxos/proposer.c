@@ -148,11 +148,10 @@ void paxos_start_phase1(struct paxos *p, struct paxos_bucket *b)
     const uint64_t promised = paxos_keeps(p, RULE_ROUND_ONCE) ? b->now.promised
                                                               : b->now.accepted.round;
     const uint64_t above = b->heard > promised ? b->heard : promised;
-    const struct paxos_stamp s = {
-        .kind = PAXOS_PROMISE,
-        .epoch = p->epoch,
-        .bucket = b->number,
-        .ballot = {.round = round_after(above, p->config.self)}};
+    const struct paxos_stamp s = {.kind = PAXOS_PROMISE,
+                                  .epoch = p->epoch,
+                                  .bucket = b->number,
+                                  .ballot = {.round = round_after(above, p->config.self)}};
 
     if (o->phase == PHASE_ASKS) o->tries = 0;
     o->phase = PHASE_TAKES;
@@ -162,8 +161,7 @@ void paxos_start_phase1(struct paxos *p, struct paxos_bucket *b)
     o->sent_at = p->now;
     b->holder = p->config.self;
     paxos_due_in(p, o, p->resend_ns);
-    if (s.ballot.round == 0 || p->config.log->promise(p->config.ctx, &s) != PAXOS_TOOK)
-        return;
+    if (s.ballot.round == 0 || p->config.log->promise(p->config.ctx, &s) != PAXOS_TOOK) return;
     o->round = s.ballot.round;
     o->best = b->now.accepted;
     o->best_from = p->self;
@@ -197,9 +195,8 @@ bool paxos_owns(struct paxos *p, uint32_t bucket, struct instant now)
     struct paxos_bucket *b = paxos_bucket(p, bucket);
 
     p->now = now;
-    return !p->is_paused && paxos_acquire(p, b, NEED_NOW) &&
-           b->owner->phase == PHASE_OWNS && b->doubt == NULL &&
-           !paxos_turn_is_over(p, b->owner);
+    return !p->is_paused && paxos_acquire(p, b, NEED_NOW) && b->owner->phase == PHASE_OWNS &&
+           b->doubt == NULL && !paxos_turn_is_over(p, b->owner);
 }
 
 bool paxos_owns_for_sweep(struct paxos *p, uint32_t bucket, struct instant now)
@@ -208,8 +205,7 @@ bool paxos_owns_for_sweep(struct paxos *p, uint32_t bucket, struct instant now)
     const bool is_for_sweep = b->owner == NULL || b->owner->is_for_sweep;
     const bool owns = paxos_owns(p, bucket, now);
 
-    if (b->owner != NULL && paxos_keeps(p, RULE_SWEEP_WAITS))
-        b->owner->is_for_sweep = is_for_sweep;
+    if (b->owner != NULL && paxos_keeps(p, RULE_SWEEP_WAITS)) b->owner->is_for_sweep = is_for_sweep;
     return owns;
 }
 
@@ -271,8 +267,7 @@ static void look_at_promises(struct paxos *p, struct paxos_owner *o)
 /* Handles PROMISE and RIVALS. The ballot in RIVALS may not be durable. Continuing from it
  * is still safe, because its proposer continued from every chosen write of a lower
  * round. */
-static void on_promise(struct paxos *p, const struct paxos_heard *m,
-                       struct paxos_owner *o)
+static void on_promise(struct paxos *p, const struct paxos_heard *m, struct paxos_owner *o)
 {
     if (o->phase != PHASE_TAKES || o->round == 0 || m->round != o->round) return;
     if (m->kind == SAY_PROMISE) o->promised |= member_bit(m->from);
@@ -321,14 +316,11 @@ static struct bytes empty_payload(struct paxos *p, const struct paxos_stamp *s)
 /* Sends an ACCEPT that changes no key and only moves the hash slot from the ballot `base`
  * to `ballot`. An acceptor that has either ballot replies ACCEPTED. Any other acceptor
  * replies BEHIND and then receives the hash slot's whole state. */
-static void say_ballot(struct paxos *p, uint32_t to, uint32_t bucket,
-                       struct ballot ballot, struct ballot base)
+static void say_ballot(struct paxos *p, uint32_t to, uint32_t bucket, struct ballot ballot,
+                       struct ballot base)
 {
-    const struct paxos_stamp s = {.kind = PAXOS_WRITE,
-                                  .epoch = p->epoch,
-                                  .bucket = bucket,
-                                  .ballot = ballot,
-                                  .base = base};
+    const struct paxos_stamp s = {
+        .kind = PAXOS_WRITE, .epoch = p->epoch, .bucket = bucket, .ballot = ballot, .base = base};
 
     paxos_say_payload(p, to, bucket, empty_payload(p, &s), NULL);
 }
@@ -338,19 +330,17 @@ static void say_ballot(struct paxos *p, uint32_t to, uint32_t bucket,
  * proposal number (round). The state must not be logged under its original ballot.
  * Another acceptor may hold a write with a higher ballot that was never chosen, and a
  * later Phase 1 would then prefer that write. */
-static void on_fetched(struct paxos *p, const struct paxos_heard *m,
-                       struct paxos_owner *o)
+static void on_fetched(struct paxos *p, const struct paxos_heard *m, struct paxos_owner *o)
 {
     const struct ballot first = {o->round, 1};
     const struct paxos_stamp s = {.kind = PAXOS_STATE,
                                   .epoch = p->epoch,
                                   .bucket = m->bucket,
-                                  .ballot = paxos_keeps(p, RULE_NEW_BALLOT) ? first
-                                                                            : o->best,
+                                  .ballot = paxos_keeps(p, RULE_NEW_BALLOT) ? first : o->best,
                                   .deleted = m->deleted};
 
-    if (o->phase != PHASE_FETCHES || m->round != o->round ||
-        !ballot_is(m->ballot, o->best) || paxos_postpones(p, m))
+    if (o->phase != PHASE_FETCHES || m->round != o->round || !ballot_is(m->ballot, o->best) ||
+        paxos_postpones(p, m))
         return;
     switch (p->config.log->state(p->config.ctx, &s, m->body)) {
     case PAXOS_TOOK: break;
@@ -426,8 +416,7 @@ static bool any_lacks(const struct paxos *p, const struct paxos_owner *o)
     return i < p->n_members;
 }
 
-static void acked(struct paxos *p, struct paxos_owner *o, uint32_t member,
-                  uint64_t number)
+static void acked(struct paxos *p, struct paxos_owner *o, uint32_t member, uint64_t number)
 {
     if (number <= o->at[member].acked) return;
     o->at[member].acked = number;
@@ -437,8 +426,7 @@ static void acked(struct paxos *p, struct paxos_owner *o, uint32_t member,
     paxos_schedule_release(p, o);
 }
 
-static void on_accepted(struct paxos *p, const struct paxos_heard *m,
-                        struct paxos_bucket *b)
+static void on_accepted(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b)
 {
     paxos_doubt_acked(p, b, m->from, m->ballot);
     if (b->owner != NULL && m->ballot.round == b->owner->round)
@@ -484,8 +472,7 @@ static void on_behind(struct paxos *p, const struct paxos_heard *m, struct paxos
     paxos_say(p, m->from, &fill);
 }
 
-static void on_refused(struct paxos *p, const struct paxos_heard *m,
-                       struct paxos_bucket *b)
+static void on_refused(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b)
 {
     if (m->round == ROUND_OF_READ) {
         /* The round may be old, so the slot still counts as idle. */
@@ -497,8 +484,7 @@ static void on_refused(struct paxos *p, const struct paxos_heard *m,
      * frees b->owner, so the next line checks b->owner for NULL. */
     paxos_hear_epoch(p, m->epoch);
     const struct paxos_owner *o = b->owner;
-    if (o != NULL && o->round == m->round && o->phase != PHASE_RESTS &&
-        o->phase != PHASE_ASKS)
+    if (o != NULL && o->round == m->round && o->phase != PHASE_RESTS && o->phase != PHASE_ASKS)
         give_way(p, b);
 }
 
@@ -530,8 +516,7 @@ enum paxos_outcome paxos_look(struct paxos *p, struct paxos_ticket *t)
     return outcome;
 }
 
-uint64_t paxos_read(struct paxos *p, uint32_t bucket, struct bytes looks,
-                    struct instant now)
+uint64_t paxos_read(struct paxos *p, uint32_t bucket, struct bytes looks, struct instant now)
 {
     const struct paxos_bucket *b = paxos_bucket(p, bucket);
     struct paxos_ticket *t = paxos_ticket(p);

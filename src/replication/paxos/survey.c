@@ -105,16 +105,15 @@ static bool has_majority(const struct paxos *p)
 
 bool paxos_may_survey(const struct paxos *p)
 {
-    return has_majority(p) && p->n_surveys < PAXOS_SURVEYS_MAX &&
-           p->n_surveyed < SURVEYED_MAX;
+    return has_majority(p) && p->n_surveys < PAXOS_SURVEYS_MAX && p->n_surveyed < SURVEYED_MAX;
 }
 
 static bool has_caught_up(const struct paxos *p, const struct paxos_range_read *read)
 {
     for (uint32_t i = 0; i < PAXOS_SURVEYS_MAX; i++) {
         const struct paxos_catch_up *c = &p->catch_ups[i];
-        if (c->epoch == p->epoch && c->started.ns >= read->arrived.ns &&
-            c->first <= read->first && c->last >= read->last)
+        if (c->epoch == p->epoch && c->started.ns >= read->arrived.ns && c->first <= read->first &&
+            c->last >= read->last)
             return true;
     }
     return false;
@@ -151,8 +150,7 @@ static struct paxos_survey *survey_new(struct paxos *p, struct paxos_ticket *t,
     return v;
 }
 
-uint64_t paxos_survey(struct paxos *p, const struct paxos_range_read *read,
-                      struct instant now)
+uint64_t paxos_survey(struct paxos *p, const struct paxos_range_read *read, struct instant now)
 {
     struct paxos_ticket *t = paxos_ticket(p);
 
@@ -183,8 +181,8 @@ uint64_t paxos_census(struct paxos *p, uint32_t first, uint32_t last,
     p->now = now;
     t->surveys = true;
     t->saw = p->last;
-    struct paxos_survey *v = survey_new(
-        p, t, &(struct paxos_range_read){.first = first, .last = last});
+    struct paxos_survey *v = survey_new(p, t,
+                                        &(struct paxos_range_read){.first = first, .last = last});
     v->occupied = occupied;
     v->phase = SURVEY_ASKS;
     ask_members(p, v);
@@ -239,9 +237,8 @@ bool paxos_on_ballots(struct paxos *p, const struct paxos_heard *m)
         return true;
     if (v->occupied != NULL && !m->agrees) return true;
     while (cursor_left(&in) > 0) {
-        if (!get_varint(&in, &bucket) || bucket < v->range.first ||
-            bucket > v->range.last || !ballot_get(&in, &accepted) ||
-            !ballot_get(&in, &previous))
+        if (!get_varint(&in, &bucket) || bucket < v->range.first || bucket > v->range.last ||
+            !ballot_get(&in, &accepted) || !ballot_get(&in, &previous))
             return false;
         struct surveyed *b = &v->buckets[bucket - v->range.first];
         if (contains(accepted, b->read) || contains(previous, b->read))
@@ -255,8 +252,7 @@ bool paxos_on_ballots(struct paxos *p, const struct paxos_heard *m)
 
 /* ---- comparing ---- */
 
-static bool is_chosen(const struct paxos *p, const struct paxos_survey *v,
-                      const struct surveyed *b)
+static bool is_chosen(const struct paxos *p, const struct paxos_survey *v, const struct surveyed *b)
 {
     return b->read.round == 0 || !paxos_keeps(p, RULE_SURVEY_CHOSEN) ||
            paxos_majority(p, b->holders | (v->judged & member_bit(p->self)));
@@ -284,8 +280,7 @@ static bool compare_ballots(struct paxos *p, struct paxos_survey *v)
     if (chosen && (recent || !v->must_be_recent)) return true;
     const bool awaits_rest = !chosen && (paxos_members_up(p) & ~v->replied) != 0;
     if (awaits_rest && v->phase == SURVEY_AWAITS_REST && !overdue) return false;
-    v->phase = awaits_rest && v->phase == SURVEY_ASKS ? SURVEY_AWAITS_REST
-                                                      : SURVEY_AWAITS_WRITES;
+    v->phase = awaits_rest && v->phase == SURVEY_ASKS ? SURVEY_AWAITS_REST : SURVEY_AWAITS_WRITES;
     v->due.ns = p->now.ns + p->resend_ns;
     return false;
 }
@@ -313,8 +308,7 @@ static enum paxos_outcome census_step(struct paxos *p, struct paxos_survey *v)
 
 /* ---- catching up ---- */
 
-static bool needs_repair(const struct paxos *p, const struct paxos_survey *v,
-                         uint32_t bucket)
+static bool needs_repair(const struct paxos *p, const struct paxos_survey *v, uint32_t bucket)
 {
     const struct surveyed *b = &v->buckets[bucket - v->range.first];
     const struct ballot now = paxos_accepted(p, bucket);
@@ -370,8 +364,7 @@ static bool catch_up(struct paxos *p, struct paxos_survey *v)
 
 static enum paxos_outcome survey_step(struct paxos *p, struct paxos_survey *v)
 {
-    if (v->ticket->dropped || v->range.epoch != p->epoch || !has_majority(p))
-        return PAXOS_LOST;
+    if (v->ticket->dropped || v->range.epoch != p->epoch || !has_majority(p)) return PAXOS_LOST;
     if (v->occupied != NULL) return census_step(p, v);
     if (v->phase <= SURVEY_AWAITS_REST && compare_ballots(p, v)) return PAXOS_AGREED;
     if (v->phase <= SURVEY_AWAITS_REST || !catch_up(p, v)) return PAXOS_WAITS;
@@ -379,8 +372,7 @@ static enum paxos_outcome survey_step(struct paxos *p, struct paxos_survey *v)
     return PAXOS_LOST;
 }
 
-static void survey_end(struct paxos *p, struct paxos_survey **link,
-                       enum paxos_outcome outcome)
+static void survey_end(struct paxos *p, struct paxos_survey **link, enum paxos_outcome outcome)
 {
     struct paxos_survey *v = *link;
 

@@ -43,8 +43,7 @@ static uint32_t reachable(const struct paxos *p)
     uint32_t set = 0;
 
     for (uint32_t i = 0; i < p->n_members; i++)
-        if (i != p->self && p->members[i].up && !p->members[i].silent)
-            set |= member_bit(i);
+        if (i != p->self && p->members[i].up && !p->members[i].silent) set |= member_bit(i);
     return set;
 }
 
@@ -164,8 +163,7 @@ static void pass_on(struct paxos *p, struct paxos_bucket *b)
     b->waiting &= ~member_bit(next);
     note_activity(p, b);
     say_to(p, waiting,
-           &(struct paxos_heard){
-               .kind = SAY_LEFT, .bucket = b->number, .round = b->holder.v});
+           &(struct paxos_heard){.kind = SAY_LEFT, .bucket = b->number, .round = b->holder.v});
 }
 
 /* Returns true if this server has a higher id than every waiting member. Two pipelines
@@ -174,8 +172,7 @@ static void pass_on(struct paxos *p, struct paxos_bucket *b)
 static bool outranks_waiting(const struct paxos *p, const struct paxos_bucket *b)
 {
     for (uint32_t i = 0; i < p->n_members; i++)
-        if ((b->waiting & member_bit(i)) && p->members[i].id.v > p->config.self.v)
-            return false;
+        if ((b->waiting & member_bit(i)) && p->members[i].id.v > p->config.self.v) return false;
     return true;
 }
 
@@ -251,8 +248,7 @@ static bool is_proposing(const struct paxos_owner *o)
 
 void paxos_on_ask(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b)
 {
-    struct paxos_heard reply = {
-        .kind = SAY_LEFT, .bucket = b->number, .round = holder_of(b).v};
+    struct paxos_heard reply = {.kind = SAY_LEFT, .bucket = b->number, .round = holder_of(b).v};
 
     b->waiting |= member_bit(m->from);
     if (is_proposing(b->owner)) {
@@ -311,8 +307,7 @@ uint32_t paxos_rivals_here(const struct paxos *p, const struct paxos_bucket *b)
            set_of(p, round_server(b->now.accepted.round));
 }
 
-void paxos_say_rivals(struct paxos *p, const struct paxos_heard *m,
-                      const struct paxos_bucket *b)
+void paxos_say_rivals(struct paxos *p, const struct paxos_heard *m, const struct paxos_bucket *b)
 {
     const uint32_t rivals = paxos_rivals_here(p, b) & ~member_bit(m->from);
     const struct server_id writer = round_server(b->now.accepted.round);
@@ -332,8 +327,7 @@ void paxos_say_rivals(struct paxos *p, const struct paxos_heard *m,
                                     .body = buf_bytes(&p->scratch)});
 }
 
-void paxos_note_rivals(const struct paxos *p, struct paxos_owner *o,
-                       const struct paxos_heard *m)
+void paxos_note_rivals(const struct paxos *p, struct paxos_owner *o, const struct paxos_heard *m)
 {
     struct cursor in = cursor_of(m->body);
     uint64_t id;

@@ -31,8 +31,7 @@ void raft_elect_reset_timer(struct raft *raft)
 
 bool raft_elect_begun(const struct raft *raft)
 {
-    return term_epoch(log_term_at(&raft->log, raft->log.last)) ==
-           term_epoch(raft->state.term);
+    return term_epoch(log_term_at(&raft->log, raft->log.last)) == term_epoch(raft->state.term);
 }
 
 bool raft_elect_may_campaign(const struct raft *raft)
@@ -53,8 +52,7 @@ bool raft_elect_may_campaign(const struct raft *raft)
 
 bool raft_elect_is_unfit(const struct raft *raft, struct server_id id)
 {
-    return raft->settings.is_unfit != NULL &&
-           raft->settings.is_unfit(raft->settings.unfit_ctx, id);
+    return raft->settings.is_unfit != NULL && raft->settings.is_unfit(raft->settings.unfit_ctx, id);
 }
 
 static void enter_term(struct raft *raft, struct term term)
@@ -124,8 +122,7 @@ void raft_elect_leader_heard(struct raft *raft, const struct raft_msg *msg)
     raft->leader_heard = raft->now;
     raft->leader_lost = raft->campaign_skipped = false;
     raft_elect_reset_timer(raft);
-    if (msg->flags & RAFT_LEASE)
-        raft->promised_until = raft->now.ns + raft->settings.election_ns;
+    if (msg->flags & RAFT_LEASE) raft->promised_until = raft->now.ns + raft->settings.election_ns;
 }
 
 /* Returns true if a leader other than `requester` is active or may hold a lease. */
@@ -158,8 +155,7 @@ static bool candidate_is_up_to_date(const struct raft *raft, const struct raft_m
 {
     const struct term ours = log_term_at(&raft->log, raft->log.last);
 
-    if (term_epoch(msg->log_term) != term_epoch(msg->term) &&
-        !raft->settings.bug_epoch_elects)
+    if (term_epoch(msg->log_term) != term_epoch(msg->term) && !raft->settings.bug_epoch_elects)
         return false;
     if (raft->settings.bug_vote_shorter_log) return true;
     if (raft->settings.bug_vote_bare_index) return msg->index.v >= raft->log.last.v;
@@ -189,8 +185,7 @@ static bool can_vote(const struct raft *raft)
 void raft_elect_on_prevote(struct raft *raft, const struct raft_msg *msg)
 {
     const bool granted = can_vote(raft) && msg->term.v > raft->state.term.v &&
-                         !raft_elect_refuses(raft, msg) &&
-                         candidate_is_up_to_date(raft, msg);
+                         !raft_elect_refuses(raft, msg) && candidate_is_up_to_date(raft, msg);
 
     reply(raft, msg, RAFT_PREVOTE_REPLY, granted ? msg->term : raft->state.term, granted);
     /* We are a pre-candidate and the sender's log is behind ours. The sender cannot get
@@ -273,9 +268,8 @@ bool raft_may_begin(const struct raft *raft, uint32_t epoch)
 void raft_elect_on_decree(struct raft *raft, const struct raft_event *event)
 {
     const uint32_t epoch = term_epoch(event->term);
-    const struct raft_members decreed = event->config == NULL
-                                            ? (struct raft_members){0}
-                                            : raft_config_members(event->config);
+    const struct raft_members decreed = event->config == NULL ? (struct raft_members){0}
+                                                              : raft_config_members(event->config);
 
     if (event->config == NULL || !raft_may_begin(raft, epoch) ||
         !raft_members_has_voter(&decreed, raft->settings.self)) {
@@ -387,8 +381,7 @@ void raft_elect_on_leader_lost(struct raft *raft)
     const uint64_t beat_ns = raft_voters_timeout_ns(raft, raft->settings.heartbeat_ns, 1);
     const uint64_t wait_ns = campaign_position(raft) * beat_ns +
                              prng_below(&raft->prng, beat_ns / 2 + 1);
-    uint64_t at_ns = raft->now.ns > raft->promised_until ? raft->now.ns
-                                                         : raft->promised_until;
+    uint64_t at_ns = raft->now.ns > raft->promised_until ? raft->now.ns : raft->promised_until;
 
     raft->leader_lost = true;
     at_ns += wait_ns;
@@ -404,8 +397,7 @@ void raft_elect_on_peer_up(struct raft *raft)
 
 static void on_timeout(struct raft *raft)
 {
-    const bool skips = !raft->campaign_skipped &&
-                       raft_elect_is_unfit(raft, raft->settings.self);
+    const bool skips = !raft->campaign_skipped && raft_elect_is_unfit(raft, raft->settings.self);
 
     raft->campaign_skipped |= skips;
     /* The election timer has expired, but this replica may not campaign (a learner, for

@@ -36,8 +36,7 @@ static void excuse_at_follower(struct raft *raft, struct server_id busy, uint64_
     move(&raft->read_since, ns, raft->now.ns);
 }
 
-void raft_excuse(struct raft *raft, struct server_id busy, uint64_t ns,
-                 struct instant now)
+void raft_excuse(struct raft *raft, struct server_id busy, uint64_t ns, struct instant now)
 {
     if (raft->quiet) return;
     if (now.ns > raft->now.ns) raft->now = now;

@@ -29,8 +29,7 @@ static bool is_sound(const struct raft_msg *msg)
         if (e->index.v != msg->index.v + 1 + i) return false;
         if (e->term.v < before.v || e->term.v > msg->term.v) return false;
         if (e->kind < RAFT_NOOP || e->kind > RAFT_CONFIG) return false;
-        if (e->kind == RAFT_CONFIG && !raft_config_decode(e->payload, &config))
-            return false;
+        if (e->kind == RAFT_CONFIG && !raft_config_decode(e->payload, &config)) return false;
         before = e->term;
     }
     return true;
@@ -129,8 +128,8 @@ static void refuse_for_now(struct raft *raft, const struct raft_msg *msg)
 /* Adds the leader's entries to the log [RAFT 5.3]. Entries that are already present are
  * skipped, and the first conflicting entry truncates the log. Returns false, without
  * truncating, if the conflict is at or below the commit index. */
-static bool merge(struct raft *raft, struct log_index prev,
-                  const struct raft_entry *entries, uint32_t n)
+static bool merge(struct raft *raft, struct log_index prev, const struct raft_entry *entries,
+                  uint32_t n)
 {
     for (uint32_t i = 0; i < n; i++) {
         const struct log_index at = {prev.v + 1 + i};
@@ -140,8 +139,7 @@ static bool merge(struct raft *raft, struct log_index prev,
             if (at.v <= raft->commit.v) return false;
             raft_truncate(raft, (struct log_index){at.v - 1});
         }
-        raft_append(raft, entries[i].kind, entries[i].term, entries[i].payload,
-                    entries[i].block);
+        raft_append(raft, entries[i].kind, entries[i].term, entries[i].payload, entries[i].block);
     }
     return true;
 }
@@ -154,20 +152,17 @@ static void accepted(struct raft *raft, const struct raft_msg *msg, struct log_i
     /* Commit only up to `verified`, the index up to which our log is known to match the
      * leader's log. After a forced failover, `verified` restarts at 0 and can be below
      * our commit index. */
-    const uint64_t known = msg->commit.v < raft->verified.v ? msg->commit.v
-                                                            : raft->verified.v;
+    const uint64_t known = msg->commit.v < raft->verified.v ? msg->commit.v : raft->verified.v;
     if (known > raft->commit.v) raft->commit.v = known;
     /* `once` is an upper bound on the index that this replica applied before its last
      * restart. A leader that has committed an entry of its own term knows the true commit
      * index, and only committed entries were applied. So the bound can be lowered to the
      * leader's commit index. */
-    if (msg->commit.v < raft->once.v &&
-        log_term_at(&raft->log, msg->commit).v == msg->term.v)
+    if (msg->commit.v < raft->once.v && log_term_at(&raft->log, msg->commit).v == msg->term.v)
         raft->once = msg->commit;
     raft->ack.due = true;
     raft->ack.large |= msg->n_entries > 0 && msg->entries[0].block != NULL;
-    if (raft->ack.reject && raft->ack.prev.v <= raft->verified.v)
-        raft->ack.reject = false;
+    if (raft->ack.reject && raft->ack.prev.v <= raft->verified.v) raft->ack.reject = false;
     if (msg->flags & RAFT_CLEARED) raft_trust_move(raft, RAFT_TRUST_ON_CLEARED);
 }
 
@@ -218,8 +213,7 @@ void raft_follow_applied(struct raft *raft)
  * New entries are then rejected, and the leader resends them. */
 static bool has_room(const struct raft *raft)
 {
-    return raft->log.bytes <= raft->settings.log_bytes_max ||
-           raft->applied.v == raft->commit.v;
+    return raft->log.bytes <= raft->settings.log_bytes_max || raft->applied.v == raft->commit.v;
 }
 
 /* Returns true if the leader's log is known to contain the entries that this replica has
@@ -260,8 +254,7 @@ void raft_follow_on_append(struct raft *raft, const struct raft_msg *msg)
         entries += skip;
         n -= (uint32_t)skip;
         prev = raft->log.base;
-    } else if (prev.v > raft->log.last.v ||
-               log_term_at(&raft->log, prev).v != msg->log_term.v) {
+    } else if (prev.v > raft->log.last.v || log_term_at(&raft->log, prev).v != msg->log_term.v) {
         if (prev.v > raft->commit.v)
             refuse(raft, msg);
         else if (prev.v > raft->log.base.v && !raft_elect_begun(raft))
@@ -336,8 +329,7 @@ void raft_follow_on_installed(struct raft *raft, const struct raft_event *event)
      * snapshot may differ from the new leader's log, and must not be acknowledged. */
     raft->has_leader_snapshot = raft->offered.index.v == event->index.v &&
                                 raft->offered.term.v == event->term.v;
-    if (leader_has_base(raft) && raft->verified.v < event->index.v)
-        raft->verified = event->index;
+    if (leader_has_base(raft) && raft->verified.v < event->index.v) raft->verified = event->index;
     if (raft->durable.v < event->index.v) raft->durable = event->index;
     if (raft->unwritten.v > 0 && raft->unwritten.v <= event->index.v)
         raft->unwritten.v = event->index.v < raft->log.last.v ? event->index.v + 1 : 0;
@@ -392,8 +384,7 @@ static bool may_wait(const struct raft *raft)
 {
     if (raft->ack.at_once || raft->ack.reject || raft->ack.large) return false;
     return raft->now.ns < raft->ack_sent.ns + RAFT_UNHURRIED_NS &&
-           raft->verified.v < raft->ack_of.v + RAFT_UNHURRIED_ENTRIES &&
-           raft_answers_at_once(raft);
+           raft->verified.v < raft->ack_of.v + RAFT_UNHURRIED_ENTRIES && raft_answers_at_once(raft);
 }
 
 /* Returns the latest time at which this follower must send an AppendEntries reply that it
@@ -403,8 +394,7 @@ static bool may_wait(const struct raft *raft)
  * saves. */
 struct instant raft_follow_wake(const struct raft *raft)
 {
-    return (struct instant){raft->ack.due ? raft->ack_sent.ns + 3 * RAFT_UNHURRIED_NS
-                                          : UINT64_MAX};
+    return (struct instant){raft->ack.due ? raft->ack_sent.ns + 3 * RAFT_UNHURRIED_NS : UINT64_MAX};
 }
 
 /* This function must run after give_writes(), which assigns a sequence number (mark) to
@@ -426,7 +416,6 @@ void raft_follow_send(struct raft *raft)
             emit_ack(raft, raft->verified, mark);
         }
     }
-    if (raft->role == RAFT_FOLLOWER && raft->leader.v != 0 && ack->reject)
-        emit_refusal(raft);
+    if (raft->role == RAFT_FOLLOWER && raft->leader.v != 0 && ack->reject) emit_refusal(raft);
     raft->ack = (struct raft_ack){0};
 }

@@ -74,8 +74,8 @@ void raft_idle_on_iteration(struct raft *raft)
 static bool is_duplicate_idle_append(const struct raft *raft, const struct raft_msg *msg)
 {
     return msg->kind == RAFT_APPEND && msg->from.v == raft->leader.v &&
-           (msg->flags & (RAFT_IDLE | RAFT_NEEDS_REPAIR)) == RAFT_IDLE &&
-           msg->n_entries == 0 && msg->index.v == raft->log.last.v &&
+           (msg->flags & (RAFT_IDLE | RAFT_NEEDS_REPAIR)) == RAFT_IDLE && msg->n_entries == 0 &&
+           msg->index.v == raft->log.last.v &&
            msg->log_term.v == log_term_at(&raft->log, msg->index).v;
 }
 
@@ -87,8 +87,7 @@ static bool is_late_answer(struct raft *raft, const struct raft_msg *msg)
     const struct raft_progress *peer = raft_member_find(raft, msg->from);
 
     return raft->role == RAFT_LEADER && msg->kind == RAFT_APPEND_REPLY &&
-           !(msg->flags & (RAFT_REJECT | RAFT_NEEDS_REPAIR)) &&
-           (peer == NULL || !peer->gone);
+           !(msg->flags & (RAFT_REJECT | RAFT_NEEDS_REPAIR)) && (peer == NULL || !peer->gone);
 }
 
 void raft_idle_on_message(struct raft *raft, const struct raft_msg *msg)
@@ -97,8 +96,7 @@ void raft_idle_on_message(struct raft *raft, const struct raft_msg *msg)
 
     if (!raft->quiet) return;
     if (current && is_late_answer(raft, msg)) return;
-    if (current && raft->role == RAFT_FOLLOWER && is_duplicate_idle_append(raft, msg))
-        return;
+    if (current && raft->role == RAFT_FOLLOWER && is_duplicate_idle_append(raft, msg)) return;
     raft_idle_wake(raft);
 }
 
@@ -107,8 +105,7 @@ void raft_idle_on_message(struct raft *raft, const struct raft_msg *msg)
 static bool is_settled(const struct raft *raft)
 {
     return raft->commit.v == raft->log.last.v && raft->durable.v == raft->log.last.v &&
-           raft->n_writes == 0 && !raft->state_dirty &&
-           raft_trust_counts(raft->state.trust);
+           raft->n_writes == 0 && !raft->state_dirty && raft_trust_counts(raft->state.trust);
 }
 
 static bool is_unreachable(const struct raft *raft, const struct raft_progress *peer)
@@ -128,8 +125,7 @@ static bool may_ignore(const struct raft *raft, const struct raft_progress *peer
 static bool has_all(const struct raft *raft, const struct raft_progress *peer)
 {
     return peer->flow == RAFT_FLOW_PIPELINE && peer->match.v == raft->log.last.v &&
-           peer->n_reads == 0 && peer->doubt == RAFT_REPAIR_NONE &&
-           raft_peer_responds(raft, peer);
+           peer->n_reads == 0 && peer->doubt == RAFT_REPAIR_NONE && raft_peer_responds(raft, peer);
 }
 
 static uint64_t quiet_at(const struct raft *raft)
@@ -143,15 +139,12 @@ static uint64_t quiet_at(const struct raft *raft)
 bool raft_idle_is_due(const struct raft *raft)
 {
     if (raft->quiet || raft->settings.idle_after_ns == 0) return false;
-    if (raft->now.ns < quiet_at(raft) || !raft_is_ready(raft) || !is_settled(raft))
-        return false;
+    if (raft->now.ns < quiet_at(raft) || !raft_is_ready(raft) || !is_settled(raft)) return false;
     if (raft->applied.v != raft->commit.v || raft_member_is_joint(raft)) return false;
-    if (raft->transfer_to.v != 0 || raft->load_out || raft->n_snapshotting > 0)
-        return false;
+    if (raft->transfer_to.v != 0 || raft->load_out || raft->n_snapshotting > 0) return false;
     if (raft->round_wanted || raft->confirmed != raft->round) return false;
     for (uint32_t i = 0; i < raft->n_peers; i++)
-        if (!may_ignore(raft, &raft->peers[i]) && !has_all(raft, &raft->peers[i]))
-            return false;
+        if (!may_ignore(raft, &raft->peers[i]) && !has_all(raft, &raft->peers[i])) return false;
     return true;
 }
 
@@ -223,8 +216,7 @@ void raft_idle_verify(const struct raft *raft)
     /* An idle replica is the leader or knows the leader. Its whole log is committed and
      * durable, it has no pending disk write or leadership transfer, and it is not
      * awaiting repair after a data loss (I11 in raft_state.h). */
-    check(raft->role == RAFT_LEADER ||
-          (raft->role == RAFT_FOLLOWER && raft->leader.v != 0));
+    check(raft->role == RAFT_LEADER || (raft->role == RAFT_FOLLOWER && raft->leader.v != 0));
     check(raft->commit.v == raft->log.last.v);
     check(raft->durable.v == raft->log.last.v);
     check(raft->n_writes == 0 && !raft->state_dirty);

@@ -20,8 +20,7 @@ static uint64_t count_in_memory(const struct log *log)
     return log->last.v + 1 - log->mem_first.v;
 }
 
-void log_init(struct log *log, struct mem *mem, struct log_index base,
-              struct term base_term)
+void log_init(struct log *log, struct mem *mem, struct log_index base, struct term base_term)
 {
     *log = (struct log){
         .mem = mem,
@@ -117,8 +116,7 @@ static size_t chunk_bytes_next(const struct log *log)
 {
     if (log->spare != NULL) return LOG_CHUNK_BYTES;
     if (log->newest == NULL || log->newest->cap < CHUNK_BYTES_MIN) return CHUNK_BYTES_MIN;
-    return log->newest->cap < LOG_CHUNK_BYTES / 2 ? 2 * log->newest->cap
-                                                  : LOG_CHUNK_BYTES;
+    return log->newest->cap < LOG_CHUNK_BYTES / 2 ? 2 * log->newest->cap : LOG_CHUNK_BYTES;
 }
 
 /* Reserves `len` bytes for the payload of entry `index` and returns their address. Starts
@@ -141,8 +139,7 @@ static uint8_t *payload_place(struct log *log, struct log_index index, size_t le
 
 static struct raft_entry *entry_in(const struct log *log, uint64_t at)
 {
-    return log->pieces_cap == 0 ? &log->piece[at]
-                                : &log->pieces[at / LOG_PIECE][at % LOG_PIECE];
+    return log->pieces_cap == 0 ? &log->piece[at] : &log->pieces[at / LOG_PIECE][at % LOG_PIECE];
 }
 
 static void piece_free(struct log *log, struct raft_entry *piece)
@@ -167,8 +164,7 @@ static void pieces_free(struct log *log)
 static void piece_grow(struct log *log)
 {
     if (log->head > 0 && log->head >= log->entries_cap / 2) {
-        memmove(log->piece, log->piece + log->head,
-                count_in_memory(log) * sizeof *log->piece);
+        memmove(log->piece, log->piece + log->head, count_in_memory(log) * sizeof *log->piece);
         log->head = 0;
         return;
     }
@@ -241,12 +237,10 @@ static void pieces_fit(struct log *log)
 
 static void run_add(struct log *log, struct log_index from, struct term term)
 {
-    if (log->n_runs > 0 && log->runs[log->runs_head + log->n_runs - 1].term.v == term.v)
-        return;
+    if (log->n_runs > 0 && log->runs[log->runs_head + log->n_runs - 1].term.v == term.v) return;
     if (log->runs_head + log->n_runs == log->runs_cap) {
         if (log->runs_head > 0) {
-            memmove(log->runs, log->runs + log->runs_head,
-                    log->n_runs * sizeof *log->runs);
+            memmove(log->runs, log->runs + log->runs_head, log->n_runs * sizeof *log->runs);
             log->runs_head = 0;
         } else {
             const uint32_t cap = log->runs_cap > 0 ? 2 * log->runs_cap : RUNS_CAP_MIN;
@@ -304,8 +298,7 @@ void log_reach_back(struct log *log, struct log *before)
 
     check(before->last.v == log->base.v);
     for (uint32_t i = 0; i < log->n_runs; i++)
-        run_add(before, log->runs[log->runs_head + i].from,
-                log->runs[log->runs_head + i].term);
+        run_add(before, log->runs[log->runs_head + i].from, log->runs[log->runs_head + i].term);
     log->base = before->base;
     log->base_term = before->base_term;
     log->runs = before->runs;
@@ -385,8 +378,7 @@ void log_evict(struct log *log, struct log_index upto, uint64_t bytes_max)
 {
     if (log->bytes <= bytes_max || log->mem_first.v > upto.v) return;
 
-    while (log->bytes > bytes_max && log->mem_first.v <= upto.v &&
-           log->mem_first.v <= log->last.v)
+    while (log->bytes > bytes_max && log->mem_first.v <= upto.v && log->mem_first.v <= log->last.v)
         drop_front(log);
     drop_behind(log);
 }
@@ -500,8 +492,7 @@ struct term log_term_at(const struct log *log, struct log_index index)
     return log->runs[log->runs_head + run_of(log, index)].term;
 }
 
-struct log_index log_find_term(const struct log *log, struct log_index index,
-                               struct term term)
+struct log_index log_find_term(const struct log *log, struct log_index index, struct term term)
 {
     if (index.v > log->last.v) index = log->last;
     if (index.v <= log->base.v) return log->base;
@@ -520,16 +511,14 @@ const struct raft_entry *log_at(const struct log *log, struct log_index index)
     return entry_in(log, log->head + (index.v - log->mem_first.v));
 }
 
-const struct raft_entry *log_slice(const struct log *log, struct log_index index,
-                                   uint64_t *n)
+const struct raft_entry *log_slice(const struct log *log, struct log_index index, uint64_t *n)
 {
     const struct raft_entry *entry = log_at(log, index);
 
     *n = 0;
     if (entry == NULL) return NULL;
     const uint64_t left = log->last.v + 1 - index.v;
-    const uint64_t in_piece = LOG_PIECE -
-                              (log->head + (index.v - log->mem_first.v)) % LOG_PIECE;
+    const uint64_t in_piece = LOG_PIECE - (log->head + (index.v - log->mem_first.v)) % LOG_PIECE;
     *n = left < in_piece ? left : in_piece;
     return entry;
 }
@@ -544,8 +533,7 @@ void log_verify(const struct log *log)
     check((log->oldest == NULL) == (log->newest == NULL));
     check(log->mem_first.v > log->last.v || log->oldest->first.v <= log->mem_first.v);
     check(log->head + count_in_memory(log) <= log->entries_cap);
-    check(log->pieces_cap > 0 ? log->entries_cap % LOG_PIECE == 0
-                              : log->entries_cap <= LOG_PIECE);
+    check(log->pieces_cap > 0 ? log->entries_cap % LOG_PIECE == 0 : log->entries_cap <= LOG_PIECE);
     check(log->bytes >= count_in_memory(log) * sizeof(struct raft_entry));
     check(log->mem_first.v <= log->last.v || log->bytes == 0);
 }

@@ -85,8 +85,7 @@ struct log {
 };
 
 /* Initializes an empty log whose first entry will be base + 1. */
-void log_init(struct log *log, struct mem *mem, struct log_index base,
-              struct term base_term);
+void log_init(struct log *log, struct mem *mem, struct log_index base, struct term base_term);
 /* Frees the log's memory and leaves the log empty. */
 void log_free(struct log *log);
 
@@ -124,15 +123,13 @@ struct term log_term_at(const struct log *log, struct log_index index);
 /* Returns the highest index, at most `index`, whose entry has a term of at most `term`.
  * If there is no such entry, returns log->base, the index just before the log's first
  * entry. */
-struct log_index log_find_term(const struct log *log, struct log_index index,
-                               struct term term);
+struct log_index log_find_term(const struct log *log, struct log_index index, struct term term);
 /* Returns the entry at `index`, or NULL if the entry is not in memory. */
 const struct raft_entry *log_at(const struct log *log, struct log_index index);
 /* Returns the entry at `index` like log_at(), and sets *n to the number of entries that
  * are contiguous in memory from there. The log is stored in several arrays, so more
  * entries may follow after those *n. */
-const struct raft_entry *log_slice(const struct log *log, struct log_index index,
-                                   uint64_t *n);
+const struct raft_entry *log_slice(const struct log *log, struct log_index index, uint64_t *n);
 /* Returns the number of bytes that an entry with this payload counts towards memory
  * limits: the payload's length plus the size of struct raft_entry. */
 uint64_t log_cost(struct bytes payload);

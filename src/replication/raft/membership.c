@@ -46,8 +46,7 @@ bool raft_member_reads_alone(const struct raft *raft)
 {
     const struct raft_rules *rules = raft_member_rules(raft);
 
-    return raft_member_is_alone(raft) &&
-           (!rules->early || rules->ack == 0 || raft->n_peers == 0);
+    return raft_member_is_alone(raft) && (!rules->early || rules->ack == 0 || raft->n_peers == 0);
 }
 
 struct raft_progress *raft_member_find(const struct raft *raft, struct server_id id)
@@ -78,13 +77,11 @@ static struct set old_of(const struct raft_members *c)
 
 /* Returns the size of the commit quorum of `set`. The same size applies to read rounds,
  * leases and CheckQuorum, because they too must intersect every election quorum. */
-static uint32_t needed(const struct raft *raft, enum raft_count what,
-                       const struct set *set)
+static uint32_t needed(const struct raft *raft, enum raft_count what, const struct set *set)
 {
     uint32_t copies = set->rules->copies > 0 ? set->rules->copies : set->n / 2 + 1;
 
-    if (what == RAFT_COUNT_MATCH && raft->settings.bug_commit_quorum_one_short &&
-        copies > 1)
+    if (what == RAFT_COUNT_MATCH && raft->settings.bug_commit_quorum_one_short && copies > 1)
         copies--;
     return copies;
 }
@@ -93,16 +90,14 @@ static uint32_t needed(const struct raft *raft, enum raft_count what,
  * quorum. */
 static uint32_t needed_votes(const struct raft *raft, const struct set *set)
 {
-    if (set->rules->copies == 0 || raft->settings.bug_elect_majority)
-        return set->n / 2 + 1;
+    if (set->rules->copies == 0 || raft->settings.bug_elect_majority) return set->n / 2 + 1;
     return set->n - set->rules->copies + 1;
 }
 
 /* Returns the value that `what` selects (the match index, for example) for member `id`.
  * Returns 0 for a peer that needs repair after losing data, so that the peer counts in no
  * quorum. */
-static uint64_t value_of(const struct raft *raft, enum raft_count what,
-                         struct server_id id)
+static uint64_t value_of(const struct raft *raft, enum raft_count what, struct server_id id)
 {
     if (id.v == raft->settings.self.v) {
         switch (what) {
@@ -133,8 +128,7 @@ static void sort_in(uint64_t *sorted, uint32_t n, uint64_t v)
 
 /* Returns the highest value that a quorum of `set` has reached. `what` selects the value
  * to compare, such as the match index. */
-static uint64_t reached(const struct raft *raft, enum raft_count what,
-                        const struct set *set)
+static uint64_t reached(const struct raft *raft, enum raft_count what, const struct set *set)
 {
     uint64_t sorted[RAFT_VOTERS_MAX];
 
@@ -270,8 +264,7 @@ bool raft_member_can_ack(const struct raft *raft)
     if (!c->rules.early || c->rules.ack == 0) return true;
     for (uint32_t i = 0; i < raft->n_peers; i++) {
         const struct raft_progress *peer = &raft->peers[i];
-        if (!peer->voter && (!alone || !is_waited_for(raft, &c->rules, peer->id)))
-            continue;
+        if (!peer->voter && (!alone || !is_waited_for(raft, &c->rules, peer->id))) continue;
         all++;
         heard += peer->doubt == RAFT_REPAIR_NONE &&
                  ((raft->quiet && !peer->gone) || raft_peer_responds(raft, peer));
@@ -305,8 +298,7 @@ static enum raft_tally tally(const struct raft *raft, const struct set *set, boo
     }
     *unsure = *unsure || sure < need;
     if (sure >= need || granted == set->n) return RAFT_TALLY_WON;
-    return sure + open >= need || granted + open == set->n ? RAFT_TALLY_OPEN
-                                                           : RAFT_TALLY_LOST;
+    return sure + open >= need || granted + open == set->n ? RAFT_TALLY_OPEN : RAFT_TALLY_LOST;
 }
 
 static enum raft_tally tally_all(const struct raft *raft, bool *unsure)
@@ -401,8 +393,7 @@ static void rebuild_peers(struct raft *raft)
 
 /* ---- the list of configurations ---- */
 
-static struct server_id *put_ids(struct server_id *at, const struct server_id *ids,
-                                 uint16_t n)
+static struct server_id *put_ids(struct server_id *at, const struct server_id *ids, uint16_t n)
 {
     if (n == 0) return at;
     check(at != NULL);
@@ -427,8 +418,7 @@ static struct raft_config_at config_new(struct raft *raft, struct log_index inde
     at.config.voters = at.ids;
     at.config.old = put_ids(at.ids, config->voters, config->n_voters);
     at.config.learners = put_ids(at.ids + config->n_voters, config->old, config->n_old);
-    put_ids(at.ids + config->n_voters + config->n_old, config->learners,
-            config->n_learners);
+    put_ids(at.ids + config->n_voters + config->n_old, config->learners, config->n_learners);
     return at;
 }
 
@@ -437,8 +427,7 @@ static void config_free(struct raft *raft, struct raft_config_at *at)
     mem_free(raft->mem, at->ids, ids_of(&at->config) * sizeof *at->ids);
 }
 
-static void push(struct raft *raft, struct log_index index,
-                 const struct raft_config *config)
+static void push(struct raft *raft, struct log_index index, const struct raft_config *config)
 {
     if (raft->n_configs == raft->configs_cap) {
         /* Grow the array by one element, because it rarely holds more than two
@@ -484,8 +473,7 @@ void raft_member_truncated(struct raft *raft)
 {
     const uint32_t before = raft->n_configs;
 
-    while (raft->n_configs > 1 &&
-           raft->configs[raft->n_configs - 1].index.v > raft->log.last.v)
+    while (raft->n_configs > 1 && raft->configs[raft->n_configs - 1].index.v > raft->log.last.v)
         config_free(raft, &raft->configs[--raft->n_configs]);
     if (raft->n_configs != before) rebuild_peers(raft);
 }
@@ -496,8 +484,7 @@ void raft_member_compacted(struct raft *raft)
      * index becomes the first in the list. */
     uint32_t keep = 0;
 
-    while (keep + 1 < raft->n_configs &&
-           raft->configs[keep + 1].index.v <= raft->log.base.v)
+    while (keep + 1 < raft->n_configs && raft->configs[keep + 1].index.v <= raft->log.base.v)
         config_free(raft, &raft->configs[keep++]);
     raft->n_configs -= keep;
     memmove(raft->configs, raft->configs + keep, raft->n_configs * sizeof *raft->configs);
@@ -525,8 +512,7 @@ void raft_member_installed(struct raft *raft, const struct raft_config *config)
     rebuild_peers(raft);
 }
 
-bool raft_config_at(const struct raft *raft, struct log_index index,
-                    struct raft_config *out)
+bool raft_config_at(const struct raft *raft, struct log_index index, struct raft_config *out)
 {
     uint32_t i = raft->n_configs;
 
@@ -546,8 +532,7 @@ struct log_index raft_placed_at(const struct raft *raft)
     while (i > 1 && raft->configs[i - 1].index.v > raft->commit.v)
         i--;
     const struct raft_config_at *at = &raft->configs[i - 1];
-    return raft_members_has(&at->config, raft->settings.self) ? at->index
-                                                              : (struct log_index){0};
+    return raft_members_has(&at->config, raft->settings.self) ? at->index : (struct log_index){0};
 }
 
 /* ---- membership changes ---- */
@@ -612,8 +597,7 @@ void raft_member_on_change(struct raft *raft, const struct raft_config *config)
                               config->rules.copies == current->rules.copies;
     if (same_quorums && config->version == current->version &&
         raft_rules_equal(&config->rules, &current->rules) &&
-        same_ids(config->learners, config->n_learners, current->learners,
-                 current->n_learners))
+        same_ids(config->learners, config->n_learners, current->learners, current->n_learners))
         return;
     struct raft_config next = *config;
     if (!same_quorums) {

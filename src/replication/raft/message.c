@@ -36,8 +36,7 @@ static void put_head(struct buf *out, const struct raft_msg *m)
     buf_put_varint(out, m->n_entries);
 }
 
-static void put_entry_head(struct buf *out, const struct raft_msg *m,
-                           const struct raft_entry *e)
+static void put_entry_head(struct buf *out, const struct raft_msg *m, const struct raft_entry *e)
 {
     buf_put_varint(out, m->term.v - e->term.v);
     buf_put_u8(out, (uint8_t)e->kind);
@@ -92,15 +91,13 @@ bool raft_msg_decode(struct bytes in, struct raft_msg *out, struct raft_entry *e
     uint8_t kind;
     uint64_t n;
 
-    if (!get_u8(&c, &kind) || kind < RAFT_APPEND || kind >= RAFT_MSG_KIND_END)
-        return false;
+    if (!get_u8(&c, &kind) || kind < RAFT_APPEND || kind >= RAFT_MSG_KIND_END) return false;
     if (!get_u8(&c, &m.flags) || m.flags > FLAGS_KNOWN) return false;
     if (!get_server(&c, &m.from) || !get_server(&c, &m.to)) return false;
     if (!get_varint(&c, &m.term.v) || !get_varint(&c, &m.index.v) ||
         !get_varint(&c, &m.log_term.v) || !get_varint(&c, &m.commit.v) ||
-        !get_varint(&c, &m.round) || !get_varint(&c, &m.offset) ||
-        !get_varint(&c, &m.sent_ns) || !get_varint(&c, &m.stamp_ns) ||
-        !get_varint(&c, &m.last.v) || !get_varint(&c, &n))
+        !get_varint(&c, &m.round) || !get_varint(&c, &m.offset) || !get_varint(&c, &m.sent_ns) ||
+        !get_varint(&c, &m.stamp_ns) || !get_varint(&c, &m.last.v) || !get_varint(&c, &n))
         return false;
 
     if (n > max || (n > 0 && kind != RAFT_APPEND)) return false;
@@ -175,8 +172,7 @@ void raft_members_config(const struct raft_members *m, struct raft_config *out)
     };
     if (m->n_voters > 0) memcpy(out->voters, m->voters, m->n_voters * sizeof *m->voters);
     if (m->n_old > 0) memcpy(out->old, m->old, m->n_old * sizeof *m->old);
-    if (m->n_learners > 0)
-        memcpy(out->learners, m->learners, m->n_learners * sizeof *m->learners);
+    if (m->n_learners > 0) memcpy(out->learners, m->learners, m->n_learners * sizeof *m->learners);
 }
 
 bool raft_members_has_voter(const struct raft_members *m, struct server_id id)

@@ -70,8 +70,8 @@ static void on_durable(struct raft *raft, uint64_t mark)
 
 /* ---- appending to the log ---- */
 
-struct log_index raft_append(struct raft *raft, enum raft_entry_kind kind,
-                             struct term term, struct bytes payload, struct block *block)
+struct log_index raft_append(struct raft *raft, enum raft_entry_kind kind, struct term term,
+                             struct bytes payload, struct block *block)
 {
     struct block *made = NULL;
 
@@ -176,8 +176,7 @@ void raft_take_discarded(struct raft *raft, struct raft_out *out)
         at += e.payload.len;
         /* Do not report an entry as discarded if it is in the log again. Another leader
          * may have resent the entry after the truncation. */
-        if (raft->apart || log_term_at(&raft->log, e.index).v != e.term.v)
-            raft->discarded[n++] = e;
+        if (raft->apart || log_term_at(&raft->log, e.index).v != e.term.v) raft->discarded[n++] = e;
     }
     raft->n_discarded = n;
     raft->discarded_given = true;
@@ -203,8 +202,7 @@ void raft_truncate(struct raft *raft, struct log_index last)
     /* Report the removed entries if a client may have seen them acknowledged. That is
      * possible in MODE primary, which replies before commit, and after a forced failover,
      * which can drop committed entries. */
-    if (raft_answers_early(raft) || !raft_elect_begun(raft))
-        raft_note_discarded(raft, last);
+    if (raft_answers_early(raft) || !raft_elect_begun(raft)) raft_note_discarded(raft, last);
     log_truncate(&raft->log, last);
     clamp(raft, last);
     raft_member_truncated(raft);
@@ -238,8 +236,7 @@ struct raft_msg *raft_emit(struct raft *raft)
 {
     if (raft->n_msgs == raft->msgs_cap) {
         const uint32_t cap = raft->msgs_cap > 0 ? 2 * raft->msgs_cap : 4;
-        raft->msgs = mem_resize(raft->mem, raft->msgs,
-                                raft->msgs_cap * sizeof *raft->msgs,
+        raft->msgs = mem_resize(raft->mem, raft->msgs, raft->msgs_cap * sizeof *raft->msgs,
                                 cap * sizeof *raft->msgs);
         raft->msgs_cap = cap;
     }
@@ -256,8 +253,7 @@ void raft_enqueue(struct raft *raft, const struct raft_msg *msg)
     }
     if (raft->n_queue == raft->queue_cap) {
         const uint32_t cap = raft->queue_cap > 0 ? 2 * raft->queue_cap : 4;
-        raft->queue = mem_resize(raft->mem, raft->queue,
-                                 raft->queue_cap * sizeof *raft->queue,
+        raft->queue = mem_resize(raft->mem, raft->queue, raft->queue_cap * sizeof *raft->queue,
                                  cap * sizeof *raft->queue);
         raft->queue_cap = cap;
     }
@@ -270,8 +266,7 @@ static bool is_plausible(const struct raft *raft, const struct raft_msg *msg)
     const uint64_t low = msg->term.v & ((UINT64_C(1) << TERM_EPOCH_SHIFT) - 1);
 
     if (msg->kind < RAFT_APPEND || msg->kind >= RAFT_MSG_KIND_END) return false;
-    if (msg->to.v != raft->settings.self.v || msg->from.v == raft->settings.self.v)
-        return false;
+    if (msg->to.v != raft->settings.self.v || msg->from.v == raft->settings.self.v) return false;
     if (msg->from.v == 0 || msg->index.v > UINT64_MAX / 2) return false;
     /* The high bits of a term are the epoch, which only a forced failover may change. The
      * low bits count elections. Reject a term whose low bits are in the upper half of
@@ -320,8 +315,7 @@ static void on_old_term(struct raft *raft, const struct raft_msg *msg)
 static bool check_term(struct raft *raft, const struct raft_msg *msg)
 {
     const bool hypothetical = msg->kind == RAFT_PREVOTE ||
-                              (msg->kind == RAFT_PREVOTE_REPLY &&
-                               !(msg->flags & RAFT_REJECT));
+                              (msg->kind == RAFT_PREVOTE_REPLY && !(msg->flags & RAFT_REJECT));
 
     if (hypothetical) return true;
     if (raft->settings.bug_old_epoch_accepted &&
@@ -342,8 +336,7 @@ static bool check_term(struct raft *raft, const struct raft_msg *msg)
  * one leader, so a message from a second one indicates a bug and is ignored. */
 static bool from_our_leader(struct raft *raft, const struct raft_msg *msg)
 {
-    if (raft->role != RAFT_LEADER &&
-        (raft->leader.v == 0 || raft->leader.v == msg->from.v))
+    if (raft->role != RAFT_LEADER && (raft->leader.v == 0 || raft->leader.v == msg->from.v))
         return true;
     raft->refused++;
     return false;
@@ -396,8 +389,7 @@ static bool is_active(const struct raft *raft, const struct raft_progress *peer)
 static uint64_t needed_from(const struct raft *raft, const struct raft_progress *peer)
 {
     if (peer->snapshot_ready) return peer->snapshot_index.v;
-    if (peer->snapshotting || peer->match.v == 0 || !is_active(raft, peer))
-        return UINT64_MAX;
+    if (peer->snapshotting || peer->match.v == 0 || !is_active(raft, peer)) return UINT64_MAX;
     return peer->match.v;
 }
 
@@ -493,10 +485,8 @@ void raft_step(struct raft *raft, const struct raft_event *event)
 enum raft_propose_result raft_may_propose(const struct raft *raft)
 {
     if (raft->role != RAFT_LEADER) return RAFT_NOT_LEADER;
-    if (raft->transfer_to.v != 0 || raft_member_is_leaving(raft))
-        return RAFT_TRANSFERRING;
-    if (raft->uncommitted_bytes - raft->uncommitted_blocks >=
-        raft->settings.uncommitted_bytes_max)
+    if (raft->transfer_to.v != 0 || raft_member_is_leaving(raft)) return RAFT_TRANSFERRING;
+    if (raft->uncommitted_bytes - raft->uncommitted_blocks >= raft->settings.uncommitted_bytes_max)
         return RAFT_FULL;
     return raft_member_can_ack(raft) ? RAFT_PROPOSED : RAFT_LONELY;
 }
@@ -509,11 +499,9 @@ uint64_t raft_uncommitted_bytes(const struct raft *raft)
 /* This function does not enforce uncommitted_bytes_max. The caller checks that limit
  * beforehand with raft_may_propose(), so that a batch which started below the limit can
  * always be completed. */
-struct log_index raft_propose(struct raft *raft, struct bytes payload,
-                              struct block *block)
+struct log_index raft_propose(struct raft *raft, struct bytes payload, struct block *block)
 {
-    if (raft->role != RAFT_LEADER || raft->transfer_to.v != 0 ||
-        raft_member_is_leaving(raft))
+    if (raft->role != RAFT_LEADER || raft->transfer_to.v != 0 || raft_member_is_leaving(raft))
         return (struct log_index){0};
     return raft_append(raft, RAFT_COMMAND, raft->state.term, payload, block);
 }
@@ -613,16 +601,14 @@ static void give_writes(struct raft *raft, struct raft_out *out)
  * wait; README.md explains why. */
 static void seal_messages(struct raft *raft)
 {
-    const uint64_t state_after = raft->state_mark > raft->mark_durable ? raft->state_mark
-                                                                       : 0;
+    const uint64_t state_after = raft->state_mark > raft->mark_durable ? raft->state_mark : 0;
     const bool hasty = raft->settings.bug_vote_before_durable;
     const enum raft_trust trust = raft->state.trust;
 
     for (uint32_t i = 0; i < raft->n_msgs; i++) {
         struct raft_msg *msg = &raft->msgs[i];
         const bool is_vote = msg->kind == RAFT_VOTE || msg->kind == RAFT_VOTE_REPLY;
-        const bool is_reply = msg->kind == RAFT_APPEND_REPLY ||
-                              msg->kind == RAFT_VOTE_REPLY ||
+        const bool is_reply = msg->kind == RAFT_APPEND_REPLY || msg->kind == RAFT_VOTE_REPLY ||
                               msg->kind == RAFT_PREVOTE_REPLY;
         msg->from = raft->settings.self;
         if (is_reply && !raft_trust_counts(trust)) msg->flags |= RAFT_NEEDS_REPAIR;
@@ -666,8 +652,7 @@ static struct instant next_wake(const struct raft *raft)
 
 static void tell_role(struct raft *raft, struct raft_out *out)
 {
-    out->role_changed = raft->role != raft->told_role ||
-                        raft->leader.v != raft->told_leader.v ||
+    out->role_changed = raft->role != raft->told_role || raft->leader.v != raft->told_leader.v ||
                         raft->state.term.v != raft->told_term.v;
     raft->told_role = raft->role;
     raft->told_leader = raft->leader;
@@ -699,8 +684,7 @@ void raft_end_iteration(struct raft *raft, struct instant now, struct raft_out *
      * index that the previous iteration reported. */
     raft->answered = raft->acked;
     if (raft->role == RAFT_LEADER) lead(raft);
-    log_evict(&raft->log,
-              raft->applied.v < raft->durable.v ? raft->applied : raft->durable,
+    log_evict(&raft->log, raft->applied.v < raft->durable.v ? raft->applied : raft->durable,
               log_bytes_max(raft));
     raft_read_send(raft);
     give_writes(raft, out);
@@ -731,8 +715,7 @@ void raft_end_iteration(struct raft *raft, struct instant now, struct raft_out *
 
 /* ---- creation and destruction ---- */
 
-struct raft *raft_new(const struct raft_settings *settings,
-                      const struct raft_start *start)
+struct raft *raft_new(const struct raft_settings *settings, const struct raft_start *start)
 {
     struct raft *raft = mem_zero(settings->mem, sizeof *raft);
 
@@ -885,8 +868,7 @@ bool raft_peer_of(const struct raft *raft, struct server_id id, struct raft_peer
     return false;
 }
 
-bool raft_entry_at(const struct raft *raft, struct log_index index,
-                   struct raft_entry *out)
+bool raft_entry_at(const struct raft *raft, struct log_index index, struct raft_entry *out)
 {
     const struct raft_entry *entry = log_at(&raft->log, index);
 

@@ -136,8 +136,7 @@ enum { RAFT_ACK_ALL = 255 };
 struct raft_config {
     uint64_t version;
     uint16_t n_voters, n_old, n_learners;
-    struct server_id voters[RAFT_VOTERS_MAX], old[RAFT_VOTERS_MAX],
-        learners[RAFT_PEERS_MAX];
+    struct server_id voters[RAFT_VOTERS_MAX], old[RAFT_VOTERS_MAX], learners[RAFT_PEERS_MAX];
     struct raft_rules rules, old_rules;
 };
 /* Returns true if the two sets of quorum rules are identical. */
@@ -268,8 +267,8 @@ const struct raft_entry *raft_msg_encode_around(struct buf *out, const struct ra
                                                 size_t *at);
 /* Decodes a message and stores its entries in `entries`. Payloads and `data` point into
  * `in`. Returns false if the message is malformed or has more than `max` entries. */
-MUST_USE bool raft_msg_decode(struct bytes in, struct raft_msg *out,
-                              struct raft_entry *entries, uint32_t max);
+MUST_USE bool raft_msg_decode(struct bytes in, struct raft_msg *out, struct raft_entry *entries,
+                              uint32_t max);
 
 enum raft_role { RAFT_FOLLOWER = 0, RAFT_PRECANDIDATE, RAFT_CANDIDATE, RAFT_LEADER };
 
@@ -322,8 +321,7 @@ struct raft_settings {
      * are far apart (timing.h). A lease always lasts election_ns. */
     uint64_t election_ns;
     uint64_t heartbeat_ns;
-    const struct rtt_table
-        *rtts; /* The round-trip times to other servers; may be NULL. */
+    const struct rtt_table *rtts; /* The round-trip times to other servers; may be NULL. */
     /* The group becomes idle and stops sending heartbeats after this long without work. 0
      * means never. */
     uint64_t idle_after_ns;
@@ -351,11 +349,11 @@ struct raft_settings {
      * detect the bug. All are false in production. */
     bool bug_commit_quorum_one_short, bug_vote_before_durable, bug_commit_old_term,
         bug_stale_read_round, bug_lease_through_transfer, bug_snapshot_drops_config,
-        bug_vote_shorter_log, bug_doubtful_counts, bug_ack_before_durable,
-        bug_joint_one_majority, bug_no_truncate, bug_vote_bare_index, bug_elect_majority,
-        bug_ack_counts_self, bug_reboot_ignored, bug_epoch_elects, bug_quiet_never_wakes,
-        bug_cut_past_followers, bug_old_epoch_accepted, bug_shown_forgotten,
-        bug_learners_slow_elections, bug_inflight_fixed;
+        bug_vote_shorter_log, bug_doubtful_counts, bug_ack_before_durable, bug_joint_one_majority,
+        bug_no_truncate, bug_vote_bare_index, bug_elect_majority, bug_ack_counts_self,
+        bug_reboot_ignored, bug_epoch_elects, bug_quiet_never_wakes, bug_cut_past_followers,
+        bug_old_epoch_accepted, bug_shown_forgotten, bug_learners_slow_elections,
+        bug_inflight_fixed;
 };
 
 /* The initial state for raft_new(). The log entries after index `base` are added
@@ -518,8 +516,7 @@ struct raft; /* One replica of a Raft group. The struct is defined in raft_state
 /* Creates a replica in the follower role. To recover from disk, pass the log records to
  * the raft_restore*() functions in the order in which they were written, and then call
  * raft_restored(). */
-struct raft *raft_new(const struct raft_settings *settings,
-                      const struct raft_start *start);
+struct raft *raft_new(const struct raft_settings *settings, const struct raft_start *start);
 /* Frees the replica and its in-memory log. */
 void raft_free(struct raft *raft);
 /* Restores a log entry found on disk at startup. The entry replaces any restored entries
@@ -537,8 +534,7 @@ void raft_restore_state(struct raft *raft, const struct raft_state *state);
  * (index, term) was installed. If `clears` is true, that snapshot also discarded all
  * later entries. If the state machine's checkpoint is older than the snapshot, data was
  * lost and the replica needs repair. */
-void raft_restore_base(struct raft *raft, struct log_index index, struct term term,
-                       bool clears);
+void raft_restore_base(struct raft *raft, struct log_index index, struct term term, bool clears);
 /* Marks the replica as needing repair, because its log on disk may have lost entries. */
 void raft_doubt(struct raft *raft);
 /* Returns whether the replica has lost log entries and was not repaired yet. */
@@ -554,8 +550,7 @@ void raft_restored(struct raft *raft);
  * Returns false if the log lacks that entry. The data and the log then disagree, so the
  * replica is marked as diverged (`apart`) and must be rebuilt, except in a group with a
  * single voter. */
-MUST_USE bool raft_restore_commit(struct raft *raft, struct log_index index,
-                                  struct term term);
+MUST_USE bool raft_restore_commit(struct raft *raft, struct log_index index, struct term term);
 
 /* Makes the next raft_end_iteration() persist the commit index. Call this before
  * shutdown. Otherwise the commit index is persisted when the log has not grown for a
@@ -615,8 +610,7 @@ uint64_t raft_uncommitted_bytes(const struct raft *raft);
  * is not the leader or is giving up leadership. If `block` is NULL, the payload is
  * copied. Otherwise `block` must be the reference-counted buffer that contains the
  * payload, and the log takes a reference. */
-struct log_index raft_propose(struct raft *raft, struct bytes payload,
-                              struct block *block);
+struct log_index raft_propose(struct raft *raft, struct bytes payload, struct block *block);
 
 /* Returns true if a forced failover may consider this replica's log and appoint the
  * replica as leader. `epoch` is the number of the epoch (the high bits of a term) that
@@ -719,8 +713,7 @@ bool raft_peer_of(const struct raft *raft, struct server_id id, struct raft_peer
 
 /* Fills `out` with the entry at `index`. Returns false if the entry is not in memory.
  * Entries that are committed but not yet applied are always in memory. */
-bool raft_entry_at(const struct raft *raft, struct log_index index,
-                   struct raft_entry *out);
+bool raft_entry_at(const struct raft *raft, struct log_index index, struct raft_entry *out);
 /* Returns true if the caller should accept the data of this RAFT_SNAPSHOT message. The
  * message must just have been passed to raft_step(). */
 bool raft_snapshot_welcome(const struct raft *raft, const struct raft_msg *msg);
@@ -745,8 +738,7 @@ void raft_hurry(struct raft *raft);
  * messages. Moves the timers that wait for that server by `ns`. If `busy` is this server,
  * moves the timers that wait for any server. Timers only become later, so the caller need
  * not end an iteration. */
-void raft_excuse(struct raft *raft, struct server_id busy, uint64_t ns,
-                 struct instant now);
+void raft_excuse(struct raft *raft, struct server_id busy, uint64_t ns, struct instant now);
 /* Returns the log index of the latest committed configuration if that configuration
  * includes this replica, or else 0. */
 struct log_index raft_placed_at(const struct raft *raft);
@@ -754,8 +746,7 @@ struct log_index raft_placed_at(const struct raft *raft);
 struct term raft_term_at(const struct raft *raft, struct log_index index);
 /* Copies the configuration in effect at `index` to `out`, for storing with a checkpoint.
  * Returns false if `index` is outside the log. */
-bool raft_config_at(const struct raft *raft, struct log_index index,
-                    struct raft_config *out);
+bool raft_config_at(const struct raft *raft, struct log_index index, struct raft_config *out);
 
 /* Checks the invariants listed in raft_state.h and aborts if one is violated. */
 void raft_verify(const struct raft *raft);

@@ -17,15 +17,13 @@ static void list_impaired(const struct raft *raft, struct raft_health *out)
 {
     for (uint32_t i = 0; i < raft->n_peers; i++) {
         const struct raft_progress *peer = &raft->peers[i];
-        if (peer->voter &&
-            (peer->doubt != RAFT_REPAIR_NONE || peer->flow == RAFT_FLOW_SNAPSHOT))
+        if (peer->voter && (peer->doubt != RAFT_REPAIR_NONE || peer->flow == RAFT_FLOW_SNAPSHOT))
             out->impaired[out->n_impaired++] = peer->id;
     }
 }
 
 /* Fills in the times of a replica that is neither the leader nor idle. */
-static void measure_follower(const struct raft *raft, struct instant now,
-                             struct raft_health *out)
+static void measure_follower(const struct raft *raft, struct instant now, struct raft_health *out)
 {
     const uint64_t age_ns = since_later(now, raft->fresh_ns, raft->current_at.ns);
 
@@ -43,8 +41,7 @@ void raft_health(const struct raft *raft, struct instant now, struct raft_health
 
     out->config = raft_member_config(raft);
     out->leader = raft->leader;
-    out->had_leader = raft->leader.v != 0 || raft->leader_heard.ns != 0 ||
-                      raft->led_since.ns != 0;
+    out->had_leader = raft->leader.v != 0 || raft->leader_heard.ns != 0 || raft->led_since.ns != 0;
     out->leaderless_ns = out->lag_ns = 0;
     out->needs_repair = !raft_trust_counts(raft->state.trust);
     out->disk_stuck = raft->n_writes > 0 &&

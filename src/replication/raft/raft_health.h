@@ -10,9 +10,8 @@ struct raft_health {
     /* The latest configuration in the log. Valid until the log next changes. */
     const struct raft_members *config;
     struct server_id leader; /* 0 if the leader is unknown. */
-    bool
-        had_leader; /* True if the replica has known a leader since the server started. */
-    uint64_t leaderless_ns; /* How long `leader` has been 0. */
+    bool had_leader;         /* True if the replica has known a leader since the server started. */
+    uint64_t leaderless_ns;  /* How long `leader` has been 0. */
     /* The age of the replica's data: the time since the replica is last known to have had
      * every write. The age is 0 on a leader, and on a follower that has applied the whole
      * log of an active leader. The age counts at most from the server's start. */

@@ -457,8 +457,8 @@ void raft_enqueue(struct raft *raft, const struct raft_msg *msg);
 struct raft_msg *raft_emit(struct raft *raft);
 /* Appends an entry to the log and returns its index. A configuration entry takes effect
  * immediately. */
-struct log_index raft_append(struct raft *raft, enum raft_entry_kind kind,
-                             struct term term, struct bytes payload, struct block *block);
+struct log_index raft_append(struct raft *raft, enum raft_entry_kind kind, struct term term,
+                             struct bytes payload, struct block *block);
 /* Removes all entries after `last`, which must not be below the commit index. */
 void raft_truncate(struct raft *raft, struct log_index last);
 /* Saves copies of the in-memory command entries after index `kept`, which conflict with a
@@ -479,8 +479,7 @@ bool raft_is_ready(const struct raft *raft);
 void raft_trust_move(struct raft *raft, enum raft_trust_event event);
 /* Updates the leader's record of whether `peer` has lost data and needs repair, based on
  * the peer's reply `msg`. */
-void raft_trust_judge(struct raft *raft, struct raft_progress *peer,
-                      const struct raft_msg *msg);
+void raft_trust_judge(struct raft *raft, struct raft_progress *peer, const struct raft_msg *msg);
 /* Restarts an unfinished repair of `peer`, a replica that has lost data. Called when
  * messages to the peer were dropped or its connection broke. */
 void raft_trust_on_peer_lost(struct raft *raft, struct raft_progress *peer);
@@ -546,12 +545,7 @@ bool raft_elect_leads_at_once(const struct raft *raft);
 /* The per-member value for which raft_member_quorum() computes a quorum: the match index,
  * the latest ReadIndex heartbeat round replied to, the start of the lease, or the time of
  * the last reply. */
-enum raft_count {
-    RAFT_COUNT_MATCH = 1,
-    RAFT_COUNT_ROUND,
-    RAFT_COUNT_LEASE,
-    RAFT_COUNT_HEARD
-};
+enum raft_count { RAFT_COUNT_MATCH = 1, RAFT_COUNT_ROUND, RAFT_COUNT_LEASE, RAFT_COUNT_HEARD };
 enum raft_tally { RAFT_TALLY_OPEN = 0, RAFT_TALLY_WON, RAFT_TALLY_LOST };
 /* Returns the configuration in effect, which is the latest one in the log. */
 const struct raft_members *raft_member_config(const struct raft *raft);

@@ -43,19 +43,16 @@ bool raft_lease_valid(const struct raft *raft, struct instant now)
 {
     if (raft->role != RAFT_LEADER || !raft_is_ready(raft)) return false;
     if (raft_member_reads_alone(raft)) return true;
-    if (!transfer_is_over(raft) && !raft->settings.bug_lease_through_transfer)
-        return false;
+    if (!transfer_is_over(raft) && !raft->settings.bug_lease_through_transfer) return false;
 
     const uint64_t from_ns = raft_member_quorum(raft, RAFT_COUNT_LEASE);
-    return from_ns > 0 &&
-           now.ns + raft->settings.drift_ns < from_ns + raft->settings.election_ns;
+    return from_ns > 0 && now.ns + raft->settings.drift_ns < from_ns + raft->settings.election_ns;
 }
 
 bool raft_may_read(const struct raft *raft)
 {
     if (raft->settings.bug_lease_through_transfer) return raft->role == RAFT_LEADER;
-    return raft->role == RAFT_LEADER && !raft->transfer_ready &&
-           !raft_member_is_leaving(raft);
+    return raft->role == RAFT_LEADER && !raft->transfer_ready && !raft_member_is_leaving(raft);
 }
 
 static uint64_t read_at_leader(struct raft *raft, enum raft_read_mode mode)
@@ -91,8 +88,7 @@ static uint64_t read_at_follower(struct raft *raft)
 uint64_t raft_read(struct raft *raft, enum raft_read_mode mode, struct instant now)
 {
     if (now.ns > raft->now.ns) raft->now = now;
-    return raft->role == RAFT_LEADER ? read_at_leader(raft, mode)
-                                     : read_at_follower(raft);
+    return raft->role == RAFT_LEADER ? read_at_leader(raft, mode) : read_at_follower(raft);
 }
 
 /* Returns whether a new ReadIndex request replaces the newest pending request of `peer`. A
@@ -106,8 +102,7 @@ static bool replaces_newest(const struct raft *raft, const struct raft_progress 
     if (peer->n_reads == 1) return false;
     const uint64_t spacing_ns = raft_voters_timeout_ns(raft, READS_SPREAD_MS * MS_NS, 1) /
                                 (RAFT_READS_MAX - 1);
-    return peer->n_reads == RAFT_READS_MAX ||
-           raft->now.ns < peer->read_added.ns + spacing_ns;
+    return peer->n_reads == RAFT_READS_MAX || raft->now.ns < peer->read_added.ns + spacing_ns;
 }
 
 void raft_read_on_request(struct raft *raft, const struct raft_msg *msg)
@@ -187,8 +182,7 @@ void raft_read_on_answer(struct raft *raft, const struct raft_msg *msg)
     raft->read_since = raft->now;
     /* The read index is the leader's commit index, so advance ours, but only over entries
      * that are known to match the leader's log. */
-    const struct log_index known = msg->index.v < raft->verified.v ? msg->index
-                                                                   : raft->verified;
+    const struct log_index known = msg->index.v < raft->verified.v ? msg->index : raft->verified;
     if (known.v > raft->commit.v) raft->commit = known;
 }
 
@@ -203,8 +197,7 @@ void raft_read_send(struct raft *raft)
         raft_read_refuse(raft);
         return;
     }
-    if (!raft->read_to_send &&
-        raft->now.ns < raft->read_sent.ns + raft->settings.heartbeat_ns)
+    if (!raft->read_to_send && raft->now.ns < raft->read_sent.ns + raft->settings.heartbeat_ns)
         return;
     raft->read_to_send = false;
     raft->read_sent = raft->now;

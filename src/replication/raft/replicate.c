@@ -70,8 +70,7 @@ static bool window_has_room(const struct raft *raft, const struct raft_progress 
 {
     return (peer->inflight_count < raft->settings.inflight_max ||
             peer->inflight_count < window_max(raft, peer)) &&
-           (peer->inflight_count == 0 ||
-            peer->inflight_bytes < raft->settings.inflight_bytes_max);
+           (peer->inflight_count == 0 || peer->inflight_bytes < raft->settings.inflight_bytes_max);
 }
 
 /* Doubles the capacity of the inflight window, up to its limit. Windows start small
@@ -92,8 +91,8 @@ static void window_grow(struct raft *raft, struct raft_progress *peer)
     peer->inflight_head = 0;
 }
 
-static void window_add(struct raft *raft, struct raft_progress *peer,
-                       struct log_index last, uint64_t bytes)
+static void window_add(struct raft *raft, struct raft_progress *peer, struct log_index last,
+                       uint64_t bytes)
 {
     if (peer->inflight_count == peer->inflight_cap) window_grow(raft, peer);
 
@@ -159,8 +158,7 @@ void raft_replicate_lead(struct raft *raft, enum raft_trust_event by)
     raft->round_wanted = true;
     raft->uncommitted_bytes = raft->uncommitted_blocks = 0;
     raft->counted = raft->acked = raft->commit;
-    raft->power_losses += raft->state.trust == RAFT_TRUST_REBOOTED &&
-                          raft_member_is_unsure(raft);
+    raft->power_losses += raft->state.trust == RAFT_TRUST_REBOOTED && raft_member_is_unsure(raft);
     raft_trust_move(raft, by);
     for (uint32_t i = 0; i < raft->n_peers; i++)
         raft_replicate_reset_peer(raft, &raft->peers[i]);
@@ -170,14 +168,13 @@ void raft_replicate_lead(struct raft *raft, enum raft_trust_event by)
         raft->uncommitted_bytes += log_cost(entry->payload);
         if (entry->block != NULL) raft->uncommitted_blocks += entry->payload.len;
     }
-    raft->noop_index = raft_append(raft, RAFT_NOOP, raft->state.term,
-                                   (struct bytes){NULL, 0}, NULL);
+    raft->noop_index = raft_append(raft, RAFT_NOOP, raft->state.term, (struct bytes){NULL, 0},
+                                   NULL);
 }
 
 /* ---- replies from followers ---- */
 
-static void on_refused(struct raft *raft, struct raft_progress *peer,
-                       const struct raft_msg *msg)
+static void on_refused(struct raft *raft, struct raft_progress *peer, const struct raft_msg *msg)
 {
     if (peer->flow == RAFT_FLOW_SNAPSHOT) return;
     if (peer->flow == RAFT_FLOW_PROBE && msg->index.v + 1 != peer->next.v) return;
@@ -194,8 +191,7 @@ static void on_refused(struct raft *raft, struct raft_progress *peer,
     raft_replicate_probe(peer, (hint.v < raft->log.base.v ? hint.v : meet.v) + 1);
 }
 
-static void on_accepted(struct raft *raft, struct raft_progress *peer,
-                        const struct raft_msg *msg)
+static void on_accepted(struct raft *raft, struct raft_progress *peer, const struct raft_msg *msg)
 {
     if (msg->index.v > raft->log.last.v) {
         raft->refused++;
@@ -293,10 +289,8 @@ void raft_replicate_on_snapshot_sent(struct raft *raft, const struct raft_event 
     if (peer->flow == RAFT_FLOW_SNAPSHOT) {
         const bool arrived = event->ok && peer->snapshot_ready &&
                              peer->snapshot_index.v <= raft->log.last.v;
-        raft_replicate_probe(peer,
-                             arrived ? peer->snapshot_index.v + 1 : peer->match.v + 1);
-        if (!arrived)
-            peer->snapshot_after.ns = raft->now.ns + raft->settings.heartbeat_ns;
+        raft_replicate_probe(peer, arrived ? peer->snapshot_index.v + 1 : peer->match.v + 1);
+        if (!arrived) peer->snapshot_after.ns = raft->now.ns + raft->settings.heartbeat_ns;
     }
     peer->snapshotting = peer->snapshot_ready = false;
     raft->n_snapshotting--;
@@ -318,9 +312,8 @@ static void keep_loaded(struct raft *raft, const struct raft_entry *entries, uin
     for (uint32_t i = 0; i < n; i++) {
         raft->loaded[i] = entries[i];
         raft->loaded[i].payload.at = at;
-        raft->loaded[i].block = entries[i].payload.len >= BLOCK_BYTES_MIN
-                                    ? raft->loaded_block
-                                    : NULL;
+        raft->loaded[i].block = entries[i].payload.len >= BLOCK_BYTES_MIN ? raft->loaded_block
+                                                                          : NULL;
         at += raft->loaded[i].payload.len;
     }
     raft->n_loaded = n;
@@ -350,8 +343,7 @@ void raft_replicate_on_loaded(struct raft *raft, const struct raft_event *event)
         return;
     }
     if (raft->loaded_cap < n) {
-        raft->loaded = mem_resize(raft->mem, raft->loaded,
-                                  raft->loaded_cap * sizeof *raft->loaded,
+        raft->loaded = mem_resize(raft->mem, raft->loaded, raft->loaded_cap * sizeof *raft->loaded,
                                   n * sizeof *raft->loaded);
         raft->loaded_cap = n;
     }
@@ -389,9 +381,8 @@ static const struct raft_entry *sendable(const struct raft *raft, struct log_ind
 
 /* ---- sending ---- */
 
-static void emit_append(struct raft *raft, struct raft_progress *peer,
-                        struct log_index prev, const struct raft_entry *entries,
-                        uint32_t n)
+static void emit_append(struct raft *raft, struct raft_progress *peer, struct log_index prev,
+                        const struct raft_entry *entries, uint32_t n)
 {
     uint8_t flags = 0;
 
@@ -428,8 +419,8 @@ static void emit_append(struct raft *raft, struct raft_progress *peer,
 
 /* Returns how many of the `n` entries fit in one append, and sets *bytes to their size.
  * The first entry is always taken, whatever its size. */
-static uint32_t take(const struct raft *raft, const struct raft_entry *entries,
-                     uint64_t n, uint64_t *bytes)
+static uint32_t take(const struct raft *raft, const struct raft_entry *entries, uint64_t n,
+                     uint64_t *bytes)
 {
     uint32_t taken = 0;
 
@@ -454,8 +445,8 @@ static void send_probe(struct raft *raft, struct raft_progress *peer)
     uint64_t n, bytes = 0;
     const struct raft_entry *entries = sendable(raft, peer->next, &n);
     uint32_t taken = entries != NULL ? take(raft, entries, n, &bytes) : 0;
-    const bool is_early = peer->probe_sent && rtt_of(raft->settings.rtts, peer->id) >
-                                                  raft->settings.heartbeat_ns;
+    const bool is_early = peer->probe_sent &&
+                          rtt_of(raft->settings.rtts, peer->id) > raft->settings.heartbeat_ns;
 
     if (is_early || is_large(raft, bytes) || send_space(raft, peer) == 0 ||
         !raft_pause_allows(raft, peer, taken, bytes))
@@ -465,11 +456,9 @@ static void send_probe(struct raft *raft, struct raft_progress *peer)
 }
 
 /* Sets the time at which a large append of this size counts as lost. */
-static void await_large(const struct raft *raft, struct raft_progress *peer,
-                        uint64_t bytes)
+static void await_large(const struct raft *raft, struct raft_progress *peer, uint64_t bytes)
 {
-    peer->large_lost.ns = raft->now.ns +
-                          RAFT_LOST_TIMEOUTS * raft_peer_timeout_ns(raft, peer) +
+    peer->large_lost.ns = raft->now.ns + RAFT_LOST_TIMEOUTS * raft_peer_timeout_ns(raft, peer) +
                           RAFT_LOST_NS_PER_BYTE * bytes;
 }
 
@@ -544,8 +533,7 @@ static uint64_t notify_due(const struct raft *raft, const struct raft_progress *
 
 void raft_hurry(struct raft *raft)
 {
-    if (raft->role != RAFT_LEADER || raft->n_peers == 0 || !raft_answers_at_once(raft))
-        return;
+    if (raft->role != RAFT_LEADER || raft->n_peers == 0 || !raft_answers_at_once(raft)) return;
     raft->hurried.v = raft->log.last.v + 1;
     if (!raft->quiet) raft->round_wanted = true;
 }
@@ -559,11 +547,9 @@ static void send_empty(struct raft *raft, struct raft_progress *peer)
     struct log_index prev = {peer->next.v - 1};
 
     if (peer->flow == RAFT_FLOW_PIPELINE &&
-        (large_is_under_way(peer) ||
-         (peer->inflight_count > 0 && send_space(raft, peer) == 0)))
+        (large_is_under_way(peer) || (peer->inflight_count > 0 && send_space(raft, peer) == 0)))
         prev.v = max_u64(peer->match.v, raft->log.base.v);
-    if (peer->flow == RAFT_FLOW_SNAPSHOT)
-        prev.v = max_u64(peer->match.v, raft->log.base.v);
+    if (peer->flow == RAFT_FLOW_SNAPSHOT) prev.v = max_u64(peer->match.v, raft->log.base.v);
     emit_append(raft, peer, prev, NULL, 0);
 }
 
@@ -687,8 +673,7 @@ bool raft_is_answered(const struct raft *raft)
 static uint64_t disk_until(const struct raft *raft)
 {
     if (raft->n_writes == 0 || raft_member_is_alone(raft)) return UINT64_MAX;
-    return raft->writes[raft->writes_head].at.ns +
-           RAFT_STUCK_TIMEOUTS * raft->settings.election_ns;
+    return raft->writes[raft->writes_head].at.ns + RAFT_STUCK_TIMEOUTS * raft->settings.election_ns;
 }
 
 void raft_replicate_on_tick(struct raft *raft)
@@ -707,8 +692,7 @@ struct instant raft_replicate_wake(const struct raft *raft)
 
     if (raft->transfer_to.v != 0) at = min_u64(at, raft->transfer_until.ns);
     if (raft->go_by.ns > raft->now.ns)
-        at = min_u64(at,
-                     raft->answered.v < raft->acked.v ? raft->now.ns : raft->go_by.ns);
+        at = min_u64(at, raft->answered.v < raft->acked.v ? raft->now.ns : raft->go_by.ns);
     for (uint32_t i = 0; i < raft->n_peers; i++) {
         at = min_u64(at, heartbeat_due(raft, &raft->peers[i]));
         at = min_u64(at, notify_due(raft, &raft->peers[i]));
@@ -723,8 +707,7 @@ static bool is_better_successor(const struct raft *raft, const struct raft_progr
 {
     const bool b_is_unfit = raft_elect_is_unfit(raft, b->id);
 
-    return raft_elect_is_unfit(raft, a->id) != b_is_unfit ? b_is_unfit
-                                                          : a->match.v > b->match.v;
+    return raft_elect_is_unfit(raft, a->id) != b_is_unfit ? b_is_unfit : a->match.v > b->match.v;
 }
 
 /* Returns the active, healthy voter with the highest match index, or 0 if none exists. An
@@ -739,8 +722,7 @@ static struct server_id most_up_to_date_voter(const struct raft *raft)
         bool voter = false;
         for (uint16_t v = 0; v < c->n_voters; v++)
             voter = voter || c->voters[v].v == peer->id.v;
-        if (!voter || peer->doubt != RAFT_REPAIR_NONE || !raft_peer_responds(raft, peer))
-            continue;
+        if (!voter || peer->doubt != RAFT_REPAIR_NONE || !raft_peer_responds(raft, peer)) continue;
         if (best == NULL || is_better_successor(raft, peer, best)) best = peer;
     }
     return best != NULL ? best->id : (struct server_id){0};
@@ -834,8 +816,7 @@ void raft_replicate_hand_over(struct raft *raft)
         raft_replicate_transfer_end(raft);
         return;
     }
-    raft->transfer_ready = peer->match.v == raft->log.last.v &&
-                           peer->doubt == RAFT_REPAIR_NONE &&
+    raft->transfer_ready = peer->match.v == raft->log.last.v && peer->doubt == RAFT_REPAIR_NONE &&
                            raft->commit.v == raft->log.last.v;
     if (!raft->transfer_ready || !may_step_down(raft)) return;
     send_timeout_now(raft, peer->id);

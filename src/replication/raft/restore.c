@@ -131,8 +131,7 @@ static void reach_back(struct raft *raft)
     raft_restore_free(raft);
 }
 
-void raft_restore_base(struct raft *raft, struct log_index index, struct term term,
-                       bool clears)
+void raft_restore_base(struct raft *raft, struct log_index index, struct term term, bool clears)
 {
     raft_own_up_to_term(raft, term);
     /* The log records a snapshot that is newer than the state machine's checkpoint on
@@ -161,8 +160,7 @@ void raft_restore_base(struct raft *raft, struct log_index index, struct term te
 void raft_restore(struct raft *raft, const struct raft_entry *entry)
 {
     struct raft_config config;
-    const bool sound = entry->kind != RAFT_CONFIG ||
-                       raft_config_decode(entry->payload, &config);
+    const bool sound = entry->kind != RAFT_CONFIG || raft_config_decode(entry->payload, &config);
 
     if (entry->index.v <= raft->log.base.v) {
         restore_below(raft, entry->index, entry->term);
@@ -250,7 +248,6 @@ void raft_restored(struct raft *raft)
     note_boot(raft);
     reach_back(raft);
     restore_noted(raft);
-    if (!raft_member_is_alone(raft) || raft_member_config_index(raft).v > raft->commit.v)
-        return;
+    if (!raft_member_is_alone(raft) || raft_member_config_index(raft).v > raft->commit.v) return;
     if (raft->commit.v < raft->log.last.v) raft->commit = raft->log.last;
 }

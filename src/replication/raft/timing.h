@@ -28,8 +28,7 @@ static inline uint64_t raft_voters_timeout_ns(const struct raft *raft, uint64_t 
 /* Returns the election timeout, without its random part. */
 static inline uint64_t raft_election_ns(const struct raft *raft)
 {
-    return raft_voters_timeout_ns(raft, raft->settings.election_ns,
-                                  RAFT_ELECTION_ROUND_TRIPS);
+    return raft_voters_timeout_ns(raft, raft->settings.election_ns, RAFT_ELECTION_ROUND_TRIPS);
 }
 
 /* Returns how long the leader waits for a reply before `peer` counts as unreachable. */
@@ -41,8 +40,7 @@ static inline uint64_t raft_peer_timeout_ns(const struct raft *raft,
 }
 
 /* Returns whether `peer` has replied to the leader within its timeout. */
-static inline bool raft_peer_responds(const struct raft *raft,
-                                      const struct raft_progress *peer)
+static inline bool raft_peer_responds(const struct raft *raft, const struct raft_progress *peer)
 {
     return raft->now.ns < peer->heard.ns + raft->settings.election_ns ||
            raft->now.ns < peer->heard.ns + raft_peer_timeout_ns(raft, peer);
@@ -53,6 +51,5 @@ static inline bool raft_peer_responds(const struct raft *raft,
 static inline uint32_t raft_inflight_max(const struct raft *raft, uint64_t rtt_ns)
 {
     if (raft->settings.bug_inflight_fixed) return raft->settings.inflight_max;
-    return (uint32_t)rtt_window(raft->settings.inflight_max, RAFT_APPENDS_PER_SECOND,
-                                rtt_ns);
+    return (uint32_t)rtt_window(raft->settings.inflight_max, RAFT_APPENDS_PER_SECOND, rtt_ns);
 }

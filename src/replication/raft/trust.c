@@ -72,16 +72,14 @@ void raft_trust_move(struct raft *raft, enum raft_trust_event event)
  * because the peer's earlier acknowledgements are no longer reliable. Also records the
  * two goals of the repair: the log index that the peer must reach, and the heartbeat
  * round that the other voters must reply to. */
-static void begin_repair(struct raft *raft, struct raft_progress *peer,
-                         enum raft_doubt doubt)
+static void begin_repair(struct raft *raft, struct raft_progress *peer, enum raft_doubt doubt)
 {
     peer->doubt = doubt;
     if (!raft->settings.bug_doubtful_counts) peer->match.v = 0;
     peer->doubt_last = raft->log.last;
     peer->doubt_round = raft->round + 1;
     raft->round_wanted = true;
-    if (peer->flow != RAFT_FLOW_SNAPSHOT)
-        raft_replicate_probe(peer, raft->log.last.v + 1);
+    if (peer->flow != RAFT_FLOW_SNAPSHOT) raft_replicate_probe(peer, raft->log.last.v + 1);
 }
 
 /* Returns true if `msg` proves that the peer has lost acknowledged entries.
@@ -113,16 +111,14 @@ static void accuse(struct raft *raft, struct raft_progress *peer)
  * RAFT_NEEDS_REPAIR ends the repair only if the reply accepts a request that carried
  * RAFT_CLEARED (repair complete). Any other reply without the flag may predate the data
  * loss, or come from a peer that has not yet learned of the loss. */
-void raft_trust_judge(struct raft *raft, struct raft_progress *peer,
-                      const struct raft_msg *msg)
+void raft_trust_judge(struct raft *raft, struct raft_progress *peer, const struct raft_msg *msg)
 {
     const bool loss = shows_loss(peer, msg);
 
     if (msg->flags & RAFT_NEEDS_REPAIR) {
         /* If the peer has lost entries again during its repair, the repair starts
          * over. */
-        if (peer->doubt == RAFT_REPAIR_NONE || loss)
-            begin_repair(raft, peer, RAFT_REPAIR_TOLD);
+        if (peer->doubt == RAFT_REPAIR_NONE || loss) begin_repair(raft, peer, RAFT_REPAIR_TOLD);
         if (peer->doubt == RAFT_REPAIR_ACCUSED) peer->doubt = RAFT_REPAIR_TOLD;
         peer->remembers = msg->kind == RAFT_APPEND_REPLY && (msg->flags & RAFT_REMEMBERS);
     } else if (loss && peer->doubt == RAFT_REPAIR_NONE) {
@@ -160,8 +156,7 @@ static bool repair_is_complete(const struct raft *raft, const struct raft_progre
     if (peer->remembers) return true;
     for (uint32_t i = 0; i < raft->n_peers; i++) {
         const struct raft_progress *other = &raft->peers[i];
-        if (other != peer && other->voter && other->round_heard < peer->doubt_round)
-            return false;
+        if (other != peer && other->voter && other->round_heard < peer->doubt_round) return false;
     }
     return true;
 }

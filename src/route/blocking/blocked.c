@@ -137,14 +137,12 @@ static void leg_leave(struct server *s, struct leg *leg)
  * command's keys there. Returns false if the keys are now in different shards. */
 static bool leg_follow(struct server *s, struct leg *leg)
 {
-    const struct forward f = {.n_commands = 1,
-                              .commands = cursor_of(buf_bytes(&leg->command))};
+    const struct forward f = {.n_commands = 1, .commands = cursor_of(buf_bytes(&leg->command))};
     struct group_id group = leg->shard->gs->group;
     struct decoded d;
 
     if (leg->routed == s->meta.version) return true;
-    const bool together = decode(s, f, &d) &&
-                          keys_group(s, leg->of->database, &d, &group);
+    const bool together = decode(s, f, &d) && keys_group(s, leg->of->database, &d, &group);
     decoded_free(s, &d);
     if (!together) return false;
     leg->routed = s->meta.version;
@@ -177,8 +175,7 @@ struct placed {
     struct bytes rest;
 };
 
-static bool placed_read(const struct forward_reply *reply, enum error_code o,
-                        struct placed *p)
+static bool placed_read(const struct forward_reply *reply, enum error_code o, struct placed *p)
 {
     if (o != ERROR_NONE) return false;
 
@@ -208,15 +205,13 @@ static void on_placed(struct leg *leg, const struct placed *p)
  * error is either this server's code `o` or the text of the leader's `reply`. */
 static enum error_code trouble_of(const struct forward_reply *reply, enum error_code o)
 {
-    static const enum error_code all[] = {
-        ERROR_NOLEADER, ERROR_NOQUORUM,  ERROR_CLOSED,         ERROR_CLAIMED,
-        ERROR_STALE,    ERROR_UNCERTAIN, ERROR_UNCERTAIN_LATE, ERROR_PREEMPTED};
+    static const enum error_code all[] = {ERROR_NOLEADER,       ERROR_NOQUORUM, ERROR_CLOSED,
+                                          ERROR_CLAIMED,        ERROR_STALE,    ERROR_UNCERTAIN,
+                                          ERROR_UNCERTAIN_LATE, ERROR_PREEMPTED};
 
-    if (o == ERROR_NONE && (reply->bytes.len == 0 || reply->bytes.at[0] != '-'))
-        return ERROR_NONE;
+    if (o == ERROR_NONE && (reply->bytes.len == 0 || reply->bytes.at[0] != '-')) return ERROR_NONE;
     for (size_t i = 0; i < sizeof all / sizeof *all; i++)
-        if (o == ERROR_NONE ? error_is_reply(all[i], reply->bytes) : o == all[i])
-            return all[i];
+        if (o == ERROR_NONE ? error_is_reply(all[i], reply->bytes) : o == all[i]) return all[i];
     return ERROR_NONE;
 }
 
@@ -229,12 +224,11 @@ static bool is_uncertain(enum error_code o)
  * failed with `problem`. A command that has never been queued at a leader reports an
  * outage, like any other command. A queued command waits through the outage, unless this
  * server is partitioned from the shard (B4 in blocked.h). */
-static bool may_wait_on(const struct server *s, const struct blocked *b,
-                        const struct request *r, enum error_code problem)
+static bool may_wait_on(const struct server *s, const struct blocked *b, const struct request *r,
+                        enum error_code problem)
 {
     if (problem == ERROR_NONE || b->passed) return false;
-    if (is_uncertain(problem))
-        return r->reads_only || s->config.mutant == MUTANT_waiter_pops_again;
+    if (is_uncertain(problem)) return r->reads_only || s->config.mutant == MUTANT_waiter_pops_again;
     return b->tried->placed || b->unblock != UNBLOCK_NOT || problem == ERROR_PREEMPTED ||
            (problem != ERROR_NOQUORUM && !outage_lasts(s, b->tried->shard->gs));
 }
@@ -248,8 +242,8 @@ static void refuse(struct blocked *b, enum error_code o)
 /* Records the result of a blocking command's request to the leader. This callback runs
  * while the server iterates over requests and pending replies, so it must not add or free
  * any. step() does the remaining work later. */
-static void on_tried(struct server *s, struct request *r,
-                     const struct forward_reply *reply, enum error_code o)
+static void on_tried(struct server *s, struct request *r, const struct forward_reply *reply,
+                     enum error_code o)
 {
     struct blocked *b = r->ctx;
     struct leg *leg = b->tried;
@@ -392,8 +386,8 @@ static void finish(struct server *s, struct blocked *b)
     } else if (gone && b->call.pops && !b->dedup) {
         /* The client has disconnected, so push the popped elements back (B3 in
          * blocked.h). */
-        undo_pop(s, b->tried->shard->gs->group,
-                 (struct popped){b->call.type, b->call.low}, buf_bytes(&a->bytes));
+        undo_pop(s, b->tried->shard->gs->group, (struct popped){b->call.type, b->call.low},
+                 buf_bytes(&a->bytes));
     }
     let_go(s, b);
     command_free(s, b);
@@ -469,15 +463,13 @@ static uint32_t count_legs(struct server *s, const struct client_ctx *c,
     const struct meta_keyspace *keyspace;
     enum error_code o;
 
-    if (request_route(s, c->database, call->command, call->args, call->n_args, gs,
-                      &keyspace, &o))
+    if (request_route(s, c->database, call->command, call->args, call->n_args, gs, &keyspace, &o))
         return 1;
-    if (o != ERROR_CROSSSLOT || !call->pops || call->n_keys > LEGS_MAX ||
-        c->dedup_len > 0 || s->config.limits.cross_shard == 0)
+    if (o != ERROR_CROSSSLOT || !call->pops || call->n_keys > LEGS_MAX || c->dedup_len > 0 ||
+        s->config.limits.cross_shard == 0)
         return 0;
     for (uint32_t i = call->first; i < call->first + call->n_keys; i++)
-        if (call->args[i].len > KEY_MAX ||
-            meta_route(&s->meta, c->database, call->args[i]) == NULL)
+        if (call->args[i].len > KEY_MAX || meta_route(&s->meta, c->database, call->args[i]) == NULL)
             return 0;
     return call->n_keys;
 }
@@ -502,14 +494,12 @@ static void leg_begin(struct server *s, struct blocked *b, uint32_t nth)
     else
         forward_put_command(&leg->command, narrow, blocking_narrow(call, nth, narrow));
     hmap_put(&s->route->blocked.legs, leg->ticket, leg);
-    leg_join(s, leg,
-             meta_route(&s->meta, c->database, call->args[call->first + nth])->group);
+    leg_join(s, leg, meta_route(&s->meta, c->database, call->args[call->first + nth])->group);
 }
 
 /* Returns a command with `n_legs` parts that times out at `end_ns`. */
 static struct blocked *command_new(struct server *s, struct pending_reply *a,
-                                   const struct blocking *call, uint32_t n_legs,
-                                   uint64_t end_ns)
+                                   const struct blocking *call, uint32_t n_legs, uint64_t end_ns)
 {
     const struct client_ctx *c = a->client_ctx;
     struct blocked *b = mem_zero(s->mem, sizeof *b + n_legs * sizeof *b->legs);
@@ -538,8 +528,7 @@ static bool split(struct server *s, struct blocked *b)
     struct decoded d;
 
     if (b->n_legs > 1 || !b->call.pops || leg_follow(s, b->legs)) return false;
-    const struct forward f = {.n_commands = 1,
-                              .commands = cursor_of(buf_bytes(&b->legs->command))};
+    const struct forward f = {.n_commands = 1, .commands = cursor_of(buf_bytes(&b->legs->command))};
     const bool known = decode(s, f, &d);
     struct blocking call = b->call;
     call.args = d.flat;
@@ -554,9 +543,8 @@ static bool split(struct server *s, struct blocked *b)
     return n_legs > 0;
 }
 
-bool blocked_command(struct server *s, struct client_ctx *c,
-                     const struct command *command, const struct bytes *args,
-                     uint32_t n_args)
+bool blocked_command(struct server *s, struct client_ctx *c, const struct command *command,
+                     const struct bytes *args, uint32_t n_args)
 {
     struct blocking call = {.command = command, .args = args, .n_args = n_args};
     struct group_state *gs;
@@ -614,8 +602,8 @@ void blocked_authorize(struct server *s, struct client_ctx *c)
 
 /* ---- leases ---- */
 
-static void on_renewed(struct server *s, struct request *r,
-                       const struct forward_reply *reply, enum error_code o)
+static void on_renewed(struct server *s, struct request *r, const struct forward_reply *reply,
+                       enum error_code o)
 {
     struct blocked_shard *shard = r->ctx;
     /* The lease keeps this server's blocked commands queued at the leader. If the leader
@@ -642,14 +630,11 @@ static void on_renewed(struct server *s, struct request *r,
 static void renew(struct server *s, struct blocked_shard *shard)
 {
     struct term term;
-    const bool led_anew = request_term(s, shard->gs->group, &term) &&
-                          term.v != shard->term.v;
+    const bool led_anew = request_term(s, shard->gs->group, &term) && term.v != shard->term.v;
 
-    if (!led_anew && !shard->unsure &&
-        s->now.ns < shard->renewed.ns + WAITERS_RENEW_MS * MS_NS)
+    if (!led_anew && !shard->unsure && s->now.ns < shard->renewed.ns + WAITERS_RENEW_MS * MS_NS)
         return;
-    struct request *r = request_of(s, shard, (struct forward){.resp = 2}, TRY_LOOKS,
-                                   shard->n_legs);
+    struct request *r = request_of(s, shard, (struct forward){.resp = 2}, TRY_LOOKS, shard->n_legs);
     r->reads_only = r->patient = true;
     r->done = on_renewed;
     r->ctx = shard;

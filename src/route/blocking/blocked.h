@@ -61,9 +61,8 @@ struct blocked_room {
 /* Starts a blocking command. Returns false, having done nothing, if the command cannot
  * block and must be executed as an ordinary command. The client must have no unfinished
  * requests. */
-MUST_USE bool blocked_command(struct server *s, struct client_ctx *c,
-                              const struct command *command, const struct bytes *args,
-                              uint32_t n_args);
+MUST_USE bool blocked_command(struct server *s, struct client_ctx *c, const struct command *command,
+                              const struct bytes *args, uint32_t n_args);
 
 /* Why a blocking command is ended early. */
 enum unblock {

@@ -10,8 +10,8 @@
  * id WAIT ms". */
 enum { ARGS_MAX = 8 };
 
-static struct request *write_of(struct server *s, struct group_id group,
-                                const struct bytes *args, uint32_t n_args)
+static struct request *write_of(struct server *s, struct group_id group, const struct bytes *args,
+                                uint32_t n_args)
 {
     const struct forward head = {.kind = FORWARD_COMMANDS, .resp = 2, .n_commands = 1};
     struct request *r = request_new(s, FORWARD_COMMANDS, group, 2);
@@ -22,8 +22,8 @@ static struct request *write_of(struct server *s, struct group_id group,
     r->writes = true;
     /* The key may have moved since the pop or the lock, so have the request routed again. */
     r->routed = 0;
-    const struct meta_keyspace *successor = meta_keyspace(
-        &s->meta, meta_reshard_successor(&s->meta, group));
+    const struct meta_keyspace *successor = meta_keyspace(&s->meta,
+                                                          meta_reshard_successor(&s->meta, group));
     if (successor != NULL) r->database = meta_database_of(&s->meta, successor);
     return r;
 }
@@ -49,8 +49,7 @@ void undo_request(struct server *s, const struct request *r, struct bytes reply)
     if (n_args > ARGS_MAX) return;
     forward_next_command(&f, args);
     const struct command *command = command_find(args, n_args, &container);
-    if (command == NULL || command->id != COMMAND_LOCK_ACQUIRE || has_owner(args, n_args))
-        return;
+    if (command == NULL || command->id != COMMAND_LOCK_ACQUIRE || has_owner(args, n_args)) return;
 
     /* Strip the ':' and the CRLF from the integer reply. */
     const struct bytes token = {reply.at + 1, reply.len - 3};
@@ -65,11 +64,10 @@ struct way_back {
     struct group_id group;
 };
 
-static void on_put_back(struct server *s, struct request *r,
-                        const struct forward_reply *reply, enum error_code o)
+static void on_put_back(struct server *s, struct request *r, const struct forward_reply *reply,
+                        enum error_code o)
 {
-    const struct bytes why = o == ERROR_NONE ? reply->bytes
-                                             : bytes_of_str(error_row(o)->text);
+    const struct bytes why = o == ERROR_NONE ? reply->bytes : bytes_of_str(error_row(o)->text);
     int64_t n;
 
     if (reply_read_int(why, &n)) return;
@@ -90,8 +88,7 @@ static void put_back(void *ctx, const struct bytes *args, uint32_t n_args)
     request_submit(way->server, r);
 }
 
-void undo_pop(struct server *s, struct group_id group, struct popped from,
-              struct bytes reply)
+void undo_pop(struct server *s, struct group_id group, struct popped from, struct bytes reply)
 {
     if (s->config.mutant == MUTANT_waiter_unheard) return;
     blocking_undo(from, reply, s->mem, put_back, &(struct way_back){s, group});

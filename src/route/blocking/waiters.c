@@ -174,8 +174,7 @@ static struct waiter *waiter_at(struct chain_link *place)
 /* Returns how many blocked commands are ahead of `w` in the queue of commands that wait
  * for `d`, such as an element of one list. Counts at most CALLED_MAX. `w` is NULL for a
  * command that is not queued yet. */
-static uint32_t rank_of(const struct queues *all, const struct demand *d,
-                        const struct waiter *w)
+static uint32_t rank_of(const struct queues *all, const struct demand *d, const struct waiter *w)
 {
     const struct queue *q = hmap_find(&all->by_demand, hash_of(all, d));
     uint32_t rank = 0;
@@ -189,8 +188,8 @@ static uint32_t rank_of(const struct queues *all, const struct demand *d,
 
 /* ---- waiters and leases ---- */
 
-static struct waiter *waiter_new(struct server *s, struct server_lease *lease,
-                                 uint64_t ticket, const struct blocking *b)
+static struct waiter *waiter_new(struct server *s, struct server_lease *lease, uint64_t ticket,
+                                 const struct blocking *b)
 {
     struct waiter *w = mem_zero(s->mem, sizeof *w + b->n_keys * sizeof *w->places);
 
@@ -343,8 +342,7 @@ bool waiters_heard(struct server *s, const struct heard *heard)
     uint64_t ticket;
     uint8_t word;
 
-    if (!get_u8(&in, &word) || !get_u64(&in, &ticket) || cursor_left(&in) > 0)
-        return false;
+    if (!get_u8(&in, &word) || !get_u64(&in, &ticket) || cursor_left(&in) > 0) return false;
     if (word != WAITER_CALL && word != WAITER_LEAVE) return false;
     hear(s, heard->from, heard->group, (enum waiter_word)word, ticket);
     return true;
@@ -383,8 +381,7 @@ static void call_first(struct server *s, const struct queue *q, uint64_t supply,
 static struct blocking_look look_at(const struct server *s, const struct group_state *gs,
                                     bool waited)
 {
-    return (struct blocking_look){shard_view(gs->shard, s->wall), s->mem, s->wall,
-                                  waited};
+    return (struct blocking_look){shard_view(gs->shard, s->wall), s->mem, s->wall, waited};
 }
 
 bool waiters_serve(struct server *s)
@@ -417,14 +414,12 @@ bool waiters_may_pass(const struct server *s, const struct group_state *gs,
 {
     const struct queues *all = gs->route->queues;
 
-    if (b->type == ITEM_STREAM || shard_is_site(gs->shard) ||
-        shard_is_acceptor(gs->shard))
+    if (b->type == ITEM_STREAM || shard_is_site(gs->shard) || shard_is_acceptor(gs->shard))
         return false;
     const struct blocking_look look = look_at(s, gs, false);
     for (uint32_t i = 0; i < b->n_keys; i++) {
         const struct demand d = blocking_demand(b, i);
-        if (all != NULL && all->keys.count > 0 && rank_of(all, &d, NULL) > 0)
-            return false;
+        if (all != NULL && all->keys.count > 0 && rank_of(all, &d, NULL) > 0) return false;
         if (blocking_supply(&look, &d) > 0) return true;
     }
     return false;
@@ -464,8 +459,7 @@ static enum turn turn_of(const struct server *s, const struct attempt *t, uint32
     enum turn turn = TURN_EMPTY;
 
     *nth = 0;
-    if ((t->call.command->flags & CF_WRITE) &&
-        shard_has_done(t->gs->shard, t->request.dedup))
+    if ((t->call.command->flags & CF_WRITE) && shard_has_done(t->gs->shard, t->request.dedup))
         return TURN_NOW;
     for (; *nth < t->call.n_keys; ++*nth) {
         const struct demand d = blocking_demand(&t->call, *nth);
@@ -489,20 +483,17 @@ static enum shard_refusal take(struct server *s, struct attempt *t, uint32_t nth
 {
     struct bytes narrow[BLOCKING_NARROW_ARGS];
     const struct bytes *args = t->call.pops ? narrow : t->call.args;
-    const uint32_t n_args = t->call.pops ? blocking_narrow(&t->call, nth, narrow)
-                                         : t->call.n_args;
+    const uint32_t n_args = t->call.pops ? blocking_narrow(&t->call, nth, narrow) : t->call.n_args;
     struct shard_request q = t->request;
 
     q.args = &args;
     q.n_args = &n_args;
-    const enum shard_refusal refusal = shard_run(t->gs->shard, &q, &t->reply,
-                                                 t->condition);
+    const enum shard_refusal refusal = shard_run(t->gs->shard, &q, &t->reply, t->condition);
     if (refusal == SHARD_TAKEN) waiter_free(s, t->waiter);
     return refusal;
 }
 
-static void put_result(const struct server *s, const struct attempt *t,
-                       enum try_result result)
+static void put_result(const struct server *s, const struct attempt *t, enum try_result result)
 {
     buf_put_u8(t->reply.out, (uint8_t)result);
     buf_put_u32(t->reply.out, s->identity.server.v);
@@ -518,8 +509,7 @@ static enum shard_refusal stand(struct server *s, struct attempt *t, bool due)
     const uint64_t each = 2 * (sizeof(struct queue) + sizeof(struct awaited));
     struct waiter *w = t->waiter;
 
-    if (w == NULL && t->call.n_keys > FEW_KEYS &&
-        !mem_room(s->mem, t->call.n_keys * each))
+    if (w == NULL && t->call.n_keys > FEW_KEYS && !mem_room(s->mem, t->call.n_keys * each))
         return SHARD_NO_MEMORY;
     if (w == NULL) w = waiter_new(s, t->lease, t->ticket, &t->call);
     chain_remove(&s->route->waiters.called, &w->called);
@@ -550,11 +540,9 @@ static enum shard_refusal stand_at_end(struct server *s, struct attempt *t)
 
     const struct blocking_look look = look_at(s, t->gs, false);
     struct buf ids = buf_new(s->mem);
-    if (s->config.mutant != MUTANT_waiter_unpinned)
-        blocking_pin(&look, &t->call, t->args, &ids);
+    if (s->config.mutant != MUTANT_waiter_unpinned) blocking_pin(&look, &t->call, t->args, &ids);
     refusal = stand(s, t, false);
-    forward_encode(out,
-                   &(struct forward){.kind = FORWARD_BLOCK, .resp = 2, .n_commands = 1});
+    forward_encode(out, &(struct forward){.kind = FORWARD_BLOCK, .resp = 2, .n_commands = 1});
     forward_put_command(out, t->args, t->call.n_args);
     buf_free(&ids);
     return refusal;
@@ -565,8 +553,7 @@ static enum shard_refusal stand_at_end(struct server *s, struct attempt *t)
  * is evaluated again. */
 static enum shard_refusal stand_confirmed(struct server *s, struct attempt *t)
 {
-    enum shard_refusal refusal = shard_confirm_keys(t->gs->shard, &t->request,
-                                                    t->condition);
+    enum shard_refusal refusal = shard_confirm_keys(t->gs->shard, &t->request, t->condition);
 
     if (refusal != SHARD_TAKEN) return refusal;
     refusal = stand(s, t, false);
@@ -603,8 +590,7 @@ static enum shard_refusal try_command(struct server *s, struct attempt *t)
  * commands. If the leader has queued more for that server, the server has restarted or a
  * WAITER_LEAVE message was lost. The leader then drops all commands of that server and
  * issues a new lease, which makes the server queue its commands again. */
-static void compare_counts(struct server *s, struct attempt *t, const struct request *r,
-                           uint64_t n)
+static void compare_counts(struct server *s, struct attempt *t, const struct request *r, uint64_t n)
 {
     if (t->lease->by_ticket.count > n) {
         lease_free(s, t->lease);
@@ -613,23 +599,20 @@ static void compare_counts(struct server *s, struct attempt *t, const struct req
     put_result(s, t, TRY_SLEEP);
 }
 
-static bool attempt_read(const struct server *s, const struct decoded *d,
-                         struct attempt *t)
+static bool attempt_read(const struct server *s, const struct decoded *d, struct attempt *t)
 {
     if (d->n_watches != 1 || d->watches->key.len != 1) return false;
     if (d->n != 1) return d->n == 0;
     t->ticket = d->watches->change.v;
     t->flags = d->watches->key.at[0];
     t->args = d->flat;
-    t->call = (struct blocking){
-        .command = d->commands[0], .args = d->flat, .n_args = d->n_flat};
+    t->call = (struct blocking){.command = d->commands[0], .args = d->flat, .n_args = d->n_flat};
     return blocking_read(&t->call, s->wall, s->mem);
 }
 
 enum shard_refusal run_block(struct server *s, struct group_state *gs, struct request *r,
                              struct forward f, struct shard_position position,
-                             struct pending_reply *a,
-                             struct shard_reply_condition *condition)
+                             struct pending_reply *a, struct shard_reply_condition *condition)
 {
     struct attempt t = {.gs = gs, .reply = {&a->bytes, r->resp}, .condition = condition};
     enum shard_refusal refusal = SHARD_TAKEN;
@@ -652,8 +635,7 @@ enum shard_refusal run_block(struct server *s, struct group_state *gs, struct re
         t.request.lent = NULL;
         t.request.dedup = f.dedup;
         t.request.asked = f.dedup.len > 0 ? hash64_seed(whole, r->resp) : 0;
-        refusal = request_belongs_here(s, r->group, &command) ? try_command(s, &t)
-                                                              : SHARD_CLOSED;
+        refusal = request_belongs_here(s, r->group, &command) ? try_command(s, &t) : SHARD_CLOSED;
     }
     decoded_free(s, &d);
     return refusal;
@@ -668,8 +650,7 @@ static void leases_sweep(struct server *s, const struct queues *all)
         const bool cut_off = lease->server.v != s->identity.server.v &&
                              peer_way(s, lease->server).v == 0;
         next = at->next;
-        if (cut_off || s->now.ns > lease->renewed.ns + LEASE_MS * MS_NS)
-            lease_free(s, lease);
+        if (cut_off || s->now.ns > lease->renewed.ns + LEASE_MS * MS_NS) lease_free(s, lease);
     }
 }
 

@@ -81,15 +81,13 @@ static void count(struct server *s, uint32_t command, uint32_t n, uint64_t ns)
 {
     struct call_stats *c = &s->route->calls.of[command];
 
-    if (c->buckets == NULL)
-        c->buckets = mem_zero(s->mem, CALL_BUCKETS * sizeof(uint64_t));
+    if (c->buckets == NULL) c->buckets = mem_zero(s->mem, CALL_BUCKETS * sizeof(uint64_t));
     c->calls += n;
     c->ns += n * ns;
     c->buckets[bucket_of(ns / 1000)] += n;
 }
 
-static void count_requests(struct server *s, struct call_target target, uint32_t n,
-                           uint64_t ns)
+static void count_requests(struct server *s, struct call_target target, uint32_t n, uint64_t ns)
 {
     if (n == 0 || target.kind == CALL_UNTIMED) return;
     struct keyspace_stats *k = keyspace_stats_edit(s, target.keyspace);
@@ -99,30 +97,27 @@ static void count_requests(struct server *s, struct call_target target, uint32_t
 static void batch_end(struct server *s, struct call_batch *batch, uint64_t ns)
 {
     for (enum call_kind kind = CALL_READ; kind < CALL_KINDS; kind++) {
-        count_requests(s, (struct call_target){batch->keyspace, kind}, batch->n[kind],
-                       ns);
+        count_requests(s, (struct call_target){batch->keyspace, kind}, batch->n[kind], ns);
         batch->n[kind] = 0;
     }
 }
 
 /* Records `n` calls that finished in the event loop iteration in which they arrived.
  * calls_end_iteration() determines their duration. */
-static inline void count_now(struct server *s, uint32_t command,
-                             struct call_target target, uint32_t n)
+static inline void count_now(struct server *s, uint32_t command, struct call_target target,
+                             uint32_t n)
 {
     struct calls *calls = &s->route->calls;
     const uint32_t at = target.keyspace % CALL_BATCHES;
     struct call_batch *batch = &calls->batches[at];
 
     if (calls->n_answered == 0) calls->since = s->now;
-    if (calls->now[command] == 0)
-        calls->answered[calls->n_answered++] = (uint16_t)command;
+    if (calls->now[command] == 0) calls->answered[calls->n_answered++] = (uint16_t)command;
     calls->now[command] += n;
     if (target.kind == CALL_UNTIMED) return;
     if (UNLIKELY(batch->keyspace != target.keyspace)) {
         /* Another keyspace has the same index, so its batch ends early. */
-        if (calls->batches_used >> at & 1)
-            batch_end(s, batch, calls_clock(s).ns - calls->since.ns);
+        if (calls->batches_used >> at & 1) batch_end(s, batch, calls_clock(s).ns - calls->since.ns);
         batch->keyspace = target.keyspace;
     }
     batch->n[target.kind] += n;
@@ -154,29 +149,25 @@ static size_t code_len(struct bytes error)
 {
     size_t len = 0;
 
-    while (len < error.len && len < CALL_CODE_MAX && error.at[len] >= 'A' &&
-           error.at[len] <= 'Z')
+    while (len < error.len && len < CALL_CODE_MAX && error.at[len] >= 'A' && error.at[len] <= 'Z')
         len++;
     return len;
 }
 
 /* Counts `n` errors under their code. Only servers generate codes, so there are few. If
  * the table is full, a new code counts only toward the total. */
-static void code_count(struct server *s, uint32_t keyspace, struct bytes error,
-                       uint32_t n)
+static void code_count(struct server *s, uint32_t keyspace, struct bytes error, uint32_t n)
 {
     struct calls *calls = &s->route->calls;
     const size_t len = code_len(error);
 
     if (n == 0) return;
-    keyspace_stats_add_errors(keyspace_stats_edit(s, keyspace),
-                              (struct bytes){error.at, len}, n);
+    keyspace_stats_add_errors(keyspace_stats_edit(s, keyspace), (struct bytes){error.at, len}, n);
     calls->errors += n;
     for (uint32_t i = 0; i < CALL_CODES_MAX && len > 0; i++) {
         struct call_code *code = &calls->codes[i];
         if (code->n == 0) memcpy(code->text, error.at, len);
-        if (!bytes_equal(bytes_of_str(code->text), (struct bytes){error.at, len}))
-            continue;
+        if (!bytes_equal(bytes_of_str(code->text), (struct bytes){error.at, len})) continue;
         code->n += n;
         return;
     }
@@ -199,23 +190,20 @@ void calls_replaced(struct server *s, const struct pending_reply *a, const char 
     if (w == NULL)
         calls_failed(s, error, a->replies);
     else /* If w->filling is set, calls_ended() counts the first error. */
-        code_count(s, runs_of(w)->target.keyspace, bytes_of_str(error),
-                   a->replies - w->filling);
+        code_count(s, runs_of(w)->target.keyspace, bytes_of_str(error), a->replies - w->filling);
 }
 
 /* Returns the text of the last reply in `a` if that reply is an error, else an empty
  * string. */
 static struct bytes error_of(const struct pending_reply *a)
 {
-    if (a->bytes.len <= a->mark || a->bytes.at[a->mark] != '-')
-        return (struct bytes){NULL, 0};
+    if (a->bytes.len <= a->mark || a->bytes.at[a->mark] != '-') return (struct bytes){NULL, 0};
     return (struct bytes){a->bytes.at + a->mark + 1, a->bytes.len - a->mark - 1};
 }
 
 /* Returns whether Redis would count the call as rejected, meaning refused before
  * execution. */
-static bool is_rejected(const struct client_ctx *c, const struct command *command,
-                        uint32_t n_args)
+static bool is_rejected(const struct client_ctx *c, const struct command *command, uint32_t n_args)
 {
     return !command_arity_ok(command, n_args) ||
            (!c->authenticated && !(command->flags & CF_NOAUTH));
@@ -226,8 +214,7 @@ static bool is_rejected(const struct client_ctx *c, const struct command *comman
 /* Returns whether the command's execution is timed by reading the clock before and after
  * it. Two clock reads cost as much as processing a few keys, so cheap commands are not
  * timed, unless the slow log threshold is below WORK_MS. */
-static bool is_timed(const struct server *s, const struct command *command,
-                     uint32_t n_args)
+static bool is_timed(const struct server *s, const struct command *command, uint32_t n_args)
 {
     enum { FEW_ARGS = 32 };
     const bool goes_by_args = command->last_key < 0 || (command->flags & CF_FAST) != 0;
@@ -249,8 +236,7 @@ void calls_target_first_key(struct server *s, const struct client_ctx *c,
     const struct meta_keyspace *k = meta_keyspace_of(&s->meta, c->database,
                                                      at != 0 ? args[at] : BYTES_OF(""));
 
-    if (k != NULL)
-        calls_target(&s->route->calls, k->id, (command->flags & CF_WRITE) != 0, false);
+    if (k != NULL) calls_target(&s->route->calls, k->id, (command->flags & CF_WRITE) != 0, false);
 }
 
 static bool tells_slow(const struct server *s)
@@ -258,8 +244,7 @@ static bool tells_slow(const struct server *s)
     return s->config.limits.slow_ns != UINT64_MAX && s->config.limits.slow_calls_max > 0;
 }
 
-static void tell(struct server *s, const struct client_ctx *c, struct bytes words,
-                 uint64_t ns)
+static void tell(struct server *s, const struct client_ctx *c, struct bytes words, uint64_t ns)
 {
     latency_add(s, LATENCY_COMMAND, ns);
     if (tells_slow(s) && ns >= s->config.limits.slow_ns && words.len > 0)
@@ -268,9 +253,8 @@ static void tell(struct server *s, const struct client_ctx *c, struct bytes word
 
 /* Reports a command to the slow log and the latency monitor if its execution was slow,
  * not counting any wait for a commit. Returns true if the command was reported. */
-static bool timed(struct server *s, const struct client_ctx *c,
-                  const struct command *command, const struct bytes *args,
-                  uint32_t n_args, bool waits)
+static bool timed(struct server *s, const struct client_ctx *c, const struct command *command,
+                  const struct bytes *args, uint32_t n_args, bool waits)
 {
     if (LIKELY(!is_timed(s, command, n_args))) return false;
     const uint64_t ns = calls_clock(s).ns - s->route->calls.began.ns;
@@ -312,8 +296,7 @@ static void run_add(struct call_wait *w, struct instant began, uint32_t command,
     if (w->runs.len > 0) {
         struct call_run *last = (struct call_run *)(void *)(w->runs.at + w->runs.len) - 1;
         if (last->command == command && last->began.ns == began.ns &&
-            last->target.keyspace == target.keyspace &&
-            last->target.kind == target.kind) {
+            last->target.keyspace == target.keyspace && last->target.kind == target.kind) {
             last->n++;
             return;
         }
@@ -322,8 +305,7 @@ static void run_add(struct call_wait *w, struct instant began, uint32_t command,
     buf_put(&w->runs, &run, sizeof run);
 }
 
-void calls_note(struct server *s, struct client_ctx *c, const struct bytes *args,
-                uint32_t n_args)
+void calls_note(struct server *s, struct client_ctx *c, const struct bytes *args, uint32_t n_args)
 {
     const struct command *command = c->last_command;
     struct pending_reply *a = c->last_answer;
@@ -359,8 +341,7 @@ void calls_note(struct server *s, struct client_ctx *c, const struct bytes *args
         return;
     }
     struct call_wait *w = wait_of(s, a);
-    if (w->runs.len == 0 && !told && tells_slow(s))
-        slowlog_words(&w->words, command, args, n_args);
+    if (w->runs.len == 0 && !told && tells_slow(s)) slowlog_words(&w->words, command, args, n_args);
     run_add(w, s->now, command->id, target);
 }
 
@@ -429,8 +410,7 @@ void calls_ended(struct server *s, struct pending_reply *a)
         count_requests(s, runs[i].target, runs[i].n, ns);
     }
     const uint64_t ns = s->now.ns - runs->began.ns;
-    const bool told = ns >= s->config.limits.slow_ns &&
-                      is_told(a->client_ctx, runs->began, ns);
+    const bool told = ns >= s->config.limits.slow_ns && is_told(a->client_ctx, runs->began, ns);
     tell(s, a->client_ctx, told ? (struct bytes){NULL, 0} : buf_bytes(&w->words), ns);
     calls_forget(s, a);
 }
@@ -456,8 +436,7 @@ uint64_t calls_since_start(const struct server *s, enum command_id command)
 {
     const struct calls *calls = &s->route->calls;
 
-    return calls->before_reset[command] + calls->of[command].calls +
-           calls->of[command].rejected;
+    return calls->before_reset[command] + calls->of[command].calls + calls->of[command].rejected;
 }
 
 void calls_free(struct server *s)
@@ -525,13 +504,10 @@ void calls_info_latency(struct server *s, struct buf *out)
     for (uint32_t i = 1; i < COMMAND_END; i++) {
         const struct call_stats *c = &s->route->calls.of[i];
         if (c->calls == 0) continue;
-        buf_putf(
-            out,
-            "latency_percentiles_usec_%s:p50=%llu.000,p99=%llu.000,p99.9=%llu.000\r\n",
-            command_row((enum command_id)i)->name,
-            (unsigned long long)percentile_us(c, 0.5),
-            (unsigned long long)percentile_us(c, 0.99),
-            (unsigned long long)percentile_us(c, 0.999));
+        buf_putf(out, "latency_percentiles_usec_%s:p50=%llu.000,p99=%llu.000,p99.9=%llu.000\r\n",
+                 command_row((enum command_id)i)->name, (unsigned long long)percentile_us(c, 0.5),
+                 (unsigned long long)percentile_us(c, 0.99),
+                 (unsigned long long)percentile_us(c, 0.999));
     }
 }
 

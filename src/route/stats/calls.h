@@ -143,8 +143,7 @@ void calls_target_first_key(struct server *s, const struct client_ctx *c,
                             uint32_t n_args);
 /* Counts the client's command that was just executed. If the reply is not ready, the call
  * is attached to the pending reply and counted later. */
-void calls_note(struct server *s, struct client_ctx *c, const struct bytes *args,
-                uint32_t n_args);
+void calls_note(struct server *s, struct client_ctx *c, const struct bytes *args, uint32_t n_args);
 /* Restarts the timing of a blocking command, so that the time for which it was blocked
  * does not count. */
 void calls_restart(const struct server *s, struct pending_reply *a);
@@ -188,16 +187,14 @@ bool calls_rates(const struct server *s, struct call_rates *out);
 
 /* Appends a call's arguments to `out` in the truncated form that the slow log stores.
  * Appends nothing for a command that may contain a password. */
-void slowlog_words(struct buf *out, const struct command *command,
-                   const struct bytes *args, uint32_t n_args);
+void slowlog_words(struct buf *out, const struct command *command, const struct bytes *args,
+                   uint32_t n_args);
 /* Adds a call that took `ns` to the slow log. `words` comes from slowlog_words(). `c` is
  * NULL if the client has disconnected. */
-void slowlog_add(struct server *s, const struct client_ctx *c, struct bytes words,
-                 uint64_t ns);
+void slowlog_add(struct server *s, const struct client_ctx *c, struct bytes words, uint64_t ns);
 /* Executes SLOWLOG GET, LEN or RESET. GET and LEN leave out the entries that the client may
  * not see (client_may_see_command()). */
-void slowlog_command(struct server *s, const struct client_ctx *c,
-                     const struct command *command, const struct bytes *args,
-                     uint32_t n_args, struct reply *r);
+void slowlog_command(struct server *s, const struct client_ctx *c, const struct command *command,
+                     const struct bytes *args, uint32_t n_args, struct reply *r);
 /* Removes all entries from the slow log. */
 void slowlog_free(struct server *s);

@@ -116,8 +116,8 @@ static uint32_t values_in(struct cursor in)
 
 /* Writes one field of a RESP map: `name`, and an array of the next `n` conflicting values
  * that are encoded in `in`. */
-static void put_values(const struct server *s, struct reply *r, const char *name,
-                       struct cursor in, uint32_t n)
+static void put_values(const struct server *s, struct reply *r, const char *name, struct cursor in,
+                       uint32_t n)
 {
     reply_bulk_str(r, name);
     reply_array(r, n);
@@ -125,8 +125,8 @@ static void put_values(const struct server *s, struct reply *r, const char *name
         put_value(s, r, &in);
 }
 
-static void put_conflict(const struct server *s, const struct conflicts *c,
-                         struct reply *r, const struct conflict *one)
+static void put_conflict(const struct server *s, const struct conflicts *c, struct reply *r,
+                         const struct conflict *one)
 {
     struct cursor in = cursor_of((struct bytes){c->told.at + one->at, one->len});
     struct bytes key = {NULL, 0};
@@ -139,8 +139,7 @@ static void put_conflict(const struct server *s, const struct conflicts *c,
     reply_pair_int(r, "time-ms", one->ms);
     reply_bulk_str(r, "key");
     reply_bulk(r, key);
-    reply_pair_str(r, "policy",
-                   ok ? policy_conflict_name((enum policy_conflict)policy) : "");
+    reply_pair_str(r, "policy", ok ? policy_conflict_name((enum policy_conflict)policy) : "");
     reply_bulk_str(r, "kept");
     if (n > 0)
         put_value(s, r, &in);
@@ -190,12 +189,11 @@ static bool step(struct server *s, struct task *t)
         {(const uint8_t *)text, format_i64(text, c->count)},
     };
     struct request *r = request_new(s, FORWARD_COMMANDS, c->groups[c->at], 2);
-    const struct forward head = {
-        .kind = FORWARD_COMMANDS,
-        .resp = 2,
-        .caller = caller_encode_keys(s, t->answer->client_ctx,
-                                     command_row(COMMAND_CONFLICTS), NULL),
-        .n_commands = 1};
+    const struct forward head = {.kind = FORWARD_COMMANDS,
+                                 .resp = 2,
+                                 .caller = caller_encode_keys(s, t->answer->client_ctx,
+                                                              command_row(COMMAND_CONFLICTS), NULL),
+                                 .n_commands = 1};
     forward_encode(&r->body, &head);
     forward_put_command(&r->body, args, 2);
     r->reads_only = true;
@@ -221,8 +219,7 @@ static bool read_args(struct server *s, struct client_ctx *a, const struct bytes
         }
         if ((*only)->policy.mode != MODE_MULTI) {
             char text[ERROR_FORMAT_MAX];
-            client_ctx_error(s, a,
-                             keyspace_error(ERROR_NEEDS_MULTI, "conflicts", *only, text));
+            client_ctx_error(s, a, keyspace_error(ERROR_NEEDS_MULTI, "conflicts", *only, text));
             return false;
         }
     }
@@ -254,8 +251,7 @@ void conflicts_begin(struct server *s, struct client_ctx *a, const struct bytes 
     for (uint32_t i = 0; i < s->meta.n_shards; i++) {
         const struct meta_shard *shard = s->meta.shards[i];
         const struct meta_keyspace *k = meta_keyspace(&s->meta, shard->keyspace);
-        if (k == NULL || k->policy.mode != MODE_MULTI || (only != NULL && only != k))
-            continue;
+        if (k == NULL || k->policy.mode != MODE_MULTI || (only != NULL && only != k)) continue;
         c->groups[c->n_groups++] = shard->group;
     }
     task_start(s, &c->task);

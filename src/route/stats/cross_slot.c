@@ -79,7 +79,6 @@ void cross_slot_info(const struct server *s, struct buf *out)
         const struct meta_keyspace *k = s->meta.keyspaces[i];
         const uint64_t n = keyspace_stats_of(s, k->id)->cross_slot_requests;
         if (n > 0)
-            buf_putf(out, "cross_slot_requests_%s:%llu\r\n", k->name.at,
-                     (unsigned long long)n);
+            buf_putf(out, "cross_slot_requests_%s:%llu\r\n", k->name.at, (unsigned long long)n);
     }
 }

@@ -16,8 +16,7 @@ enum {
 
 /* ---- allocation ---- */
 
-static struct gather *gather_new(struct server *s, enum report_kind ask,
-                                 uint32_t keyspace)
+static struct gather *gather_new(struct server *s, enum report_kind ask, uint32_t keyspace)
 {
     struct gather *g = mem_zero(s->mem, sizeof *g);
     struct gather **end = &s->route->gathers;
@@ -45,8 +44,7 @@ static void gather_free(struct server *s, struct gather *g)
 
 /* ---- asking ---- */
 
-static uint64_t wait_ns(const struct server *s, const struct gather *g,
-                        const struct peer *p)
+static uint64_t wait_ns(const struct server *s, const struct gather *g, const struct peer *p)
 {
     const uint64_t timeout_ns = server_request_timeout_ns(s);
     uint64_t most_ns = timeout_ns;
@@ -64,8 +62,7 @@ static void ask_server(struct server *s, const struct gather *g, struct gather_p
                        struct bytes records)
 {
     const uint32_t level = peer_feature(s, part->server);
-    const bool is_older = (g->ask == REPORT_ASK_STATUS &&
-                           level < REPORT_STATUS_FEATURE) ||
+    const bool is_older = (g->ask == REPORT_ASK_STATUS && level < REPORT_STATUS_FEATURE) ||
                           (g->ask == REPORT_ASK_ACTIVITY &&
                            s->meta.cluster.feature < META_FEATURE_WARNINGS);
     const struct report ask = {.kind = is_older ? REPORT_ASK_REPLICAS : g->ask,
@@ -74,8 +71,8 @@ static void ask_server(struct server *s, const struct gather *g, struct gather_p
                                .records = records};
     const struct peer *p = peer_find(s, part->server);
     size_t start;
-    struct buf *body = peer_say(s, part->server, (struct group_id){META_GROUP},
-                                MESSAGE_REPORT, &start);
+    struct buf *body = peer_say(s, part->server, (struct group_id){META_GROUP}, MESSAGE_REPORT,
+                                &start);
 
     if (body == NULL) {
         part->state = PART_LOST;
@@ -110,8 +107,8 @@ static void gather_begin(struct server *s, struct gather *g, struct bytes record
     if (g->ask == REPORT_ASK_DIGESTS) g->own = digests_begin(s, g->keyspace);
 }
 
-static struct gather *open_internal(struct server *s, enum report_kind ask,
-                                    uint32_t keyspace, struct bytes records)
+static struct gather *open_internal(struct server *s, enum report_kind ask, uint32_t keyspace,
+                                    struct bytes records)
 {
     struct gather *g = gather_new(s, ask, keyspace);
 
@@ -171,8 +168,7 @@ const struct report_row *gather_row(const struct gather_part *part, struct group
         else
             hi = mid;
     }
-    return lo < part->n_rows && part->rows[lo].group.v == group.v ? &part->rows[lo]
-                                                                  : NULL;
+    return lo < part->n_rows && part->rows[lo].group.v == group.v ? &part->rows[lo] : NULL;
 }
 
 uint32_t gather_next_holder(const struct gather *g, struct group_id group, uint32_t from)
@@ -337,8 +333,8 @@ static void gather_end(struct server *s, struct task *t)
     gather_close(s, ((struct gather_task *)(void *)t)->gather);
 }
 
-void gather_ask(struct server *s, struct client_ctx *c, enum report_kind ask,
-                uint32_t keyspace, gather_reply_fn *reply)
+void gather_ask(struct server *s, struct client_ctx *c, enum report_kind ask, uint32_t keyspace,
+                gather_reply_fn *reply)
 {
     static const struct task_kind kind = {
         .size = sizeof(struct gather_task), .step = gather_step, .end = gather_end};

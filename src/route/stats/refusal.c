@@ -16,8 +16,7 @@ static const struct {
     const char *why, *released, *help;
 } refusals[] = {
     {SHARD_NOT_READY, "the leader was just elected and is not ready yet",
-     "it leads since just now, and is not ready yet",
-     "wait a few seconds, then check again"},
+     "it leads since just now, and is not ready yet", "wait a few seconds, then check again"},
     {SHARD_LONELY, "fewer followers are reachable than ACK requires",
      "fewer followers answer than ACK asks for",
      "start the missing servers, or lower ACK: sennit keyspace alter --help"},

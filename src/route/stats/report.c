@@ -84,8 +84,7 @@ static struct local_replicas list_here(const struct server *s, uint32_t keyspace
     struct local_replicas l = {.memory = buf_new(s->mem)};
     bool is_sorted = true;
 
-    l.at = (struct group_state **)(void *)buf_extend(&l.memory,
-                                                     s->n_slots * sizeof *l.at);
+    l.at = (struct group_state **)(void *)buf_extend(&l.memory, s->n_slots * sizeof *l.at);
     for (uint32_t i = 0; i < s->n_slots; i++) {
         struct group_state *gs = s->all_groups[i];
         if (!is_kept(gs)) continue;
@@ -112,16 +111,14 @@ static enum report_role role_of(const struct raft_info *info, struct server_id s
     return raft_members_has_voter(&info->config, self) ? REPORT_FOLLOWER : REPORT_LEARNER;
 }
 
-#define LEADER_CLOCK_OFF                                                                 \
+#define LEADER_CLOCK_OFF                                                                           \
     "its clock is off, but it remains leader because no other replica can take over"
 
 bool report_is_clock_warning(struct bytes problem)
 {
     /* Older releases send the second text. */
     return bytes_equal(problem, BYTES_OF(LEADER_CLOCK_OFF)) ||
-           bytes_equal(
-               problem,
-               BYTES_OF("it leads with a clock that is off, for want of another"));
+           bytes_equal(problem, BYTES_OF("it leads with a clock that is off, for want of another"));
 }
 
 /* Returns the reason why this replica would refuse a write, or NULL. Health checks use
@@ -129,9 +126,8 @@ bool report_is_clock_warning(struct bytes problem)
  * write-ahead log is full. */
 static const char *refusal_here(const struct server *s, const struct group_state *gs)
 {
-    static const struct bytes set[] = {{(const uint8_t *)"SET", 3},
-                                       {(const uint8_t *)"k", 1},
-                                       {(const uint8_t *)"v", 1}};
+    static const struct bytes set[] = {
+        {(const uint8_t *)"SET", 3}, {(const uint8_t *)"k", 1}, {(const uint8_t *)"v", 1}};
     const struct command *const command = command_row(COMMAND_SET);
     const struct bytes *const args = set;
     const uint32_t n_args = 3;
@@ -148,23 +144,19 @@ static const char *refusal_here(const struct server *s, const struct group_state
     const enum shard_refusal refusal = shard_may_write(gs->shard, &write);
 
     if (disk_state_of(s, s->identity.server) == DISK_HUNG) return REFUSAL_DISK_HUNG;
-    if (refusal == SHARD_TAKEN && gs->route->disks.quorum_is_full)
-        return REFUSAL_QUORUM_FULL;
+    if (refusal == SHARD_TAKEN && gs->route->disks.quorum_is_full) return REFUSAL_QUORUM_FULL;
     if (refusal == SHARD_THROTTLED && write.log_behind)
         return refusal_report_text(SHARD_FULL, s->meta.cluster.feature);
     if (refusal == SHARD_DAMAGED && s->meta.n_servers > 1) return NULL;
     if (refusal == SHARD_NOT_READY && shard_is_site(gs->shard))
         return "the replica has just started and is not ready yet";
-    const bool is_full = s->wal_full != 0 ||
-                         disk_state_of(s, s->identity.server) == DISK_FULL;
-    const bool yields = refusal == SHARD_NOT_LEADER ||
-                        gs->route->disks.has_better_replicas;
+    const bool is_full = s->wal_full != 0 || disk_state_of(s, s->identity.server) == DISK_FULL;
+    const bool yields = refusal == SHARD_NOT_LEADER || gs->route->disks.has_better_replicas;
     return refusal_report_text(yields && is_full ? SHARD_NO_ROOM : refusal,
                                s->meta.cluster.feature);
 }
 
-static struct report_row replica_here(const struct server *s,
-                                      const struct group_state *gs)
+static struct report_row replica_here(const struct server *s, const struct group_state *gs)
 {
     const char *refusal = refusal_here(s, gs), *problem = shard_problem(gs->shard);
     const struct raft_info info = shard_status(gs->shard);
@@ -181,8 +173,7 @@ static struct report_row replica_here(const struct server *s,
         .leader = info.leader,
         .term = info.term,
         /* See U3 in controller/users.h. */
-        .applied = gs->group.v == META_GROUP ? s->users->enforced_index
-                                             : shard_applied(gs->shard),
+        .applied = gs->group.v == META_GROUP ? s->users->enforced_index : shard_applied(gs->shard),
         .commit = info.commit,
         .keys = store_count(shard_store(gs->shard)),
         .problem = bytes_of_str(refusal != NULL   ? refusal
@@ -210,12 +201,11 @@ static void add_mirror(const struct server *s, const struct meta_shard *shard,
 {
     const struct meta_keyspace *k = meta_keyspace(&s->meta, shard->keyspace);
 
-    if (k != NULL && k->policy.mirror)
-        row->mirror = shard_mirror_progress(gs->shard, s->wall);
+    if (k != NULL && k->policy.mirror) row->mirror = shard_mirror_progress(gs->shard, s->wall);
 }
 
-static void put_site(const struct server *s, const struct group_state *gs,
-                     uint64_t count_most, struct buf *out)
+static void put_site(const struct server *s, const struct group_state *gs, uint64_t count_most,
+                     struct buf *out)
 {
     const struct shard_site_info info = shard_site_info(gs->shard, s->wall, count_most);
     struct causal_site other;
@@ -228,17 +218,15 @@ static void put_site(const struct server *s, const struct group_state *gs,
                              .conflicts_lately = info.conflicts_lately,
                          });
     for (uint32_t i = 0; shard_site(gs->shard, i, s->now, s->wall, &other); i++)
-        report_put_send(
-            out, &(struct report_send){
-                     .to = other.id,
-                     .writes = other.heard.ns == 0 ? REPORT_UNKNOWN : other.to_send,
-                     .behind_ms = other.behind_ns / MS_NS,
-                     .sent_bytes = other.bytes_sent,
-                 });
+        report_put_send(out, &(struct report_send){
+                                 .to = other.id,
+                                 .writes = other.heard.ns == 0 ? REPORT_UNKNOWN : other.to_send,
+                                 .behind_ms = other.behind_ns / MS_NS,
+                                 .sent_bytes = other.bytes_sent,
+                             });
 }
 
-struct report_acceptor report_agreement(const struct server *s,
-                                        const struct group_state *gs)
+struct report_acceptor report_agreement(const struct server *s, const struct group_state *gs)
 {
     const struct paxos_info info = shard_agreement(gs->shard, s->now);
 
@@ -262,8 +250,7 @@ static void put_acceptor(const struct server *s, const struct meta_shard *shard,
 
     report_put_acceptor(out, &a);
     for (uint32_t i = 0; i < shard->n_voters; i++)
-        if (shard->voters[i].v != s->identity.server.v &&
-            outage_may_ask(s, shard->voters[i]))
+        if (shard->voters[i].v != s->identity.server.v && outage_may_ask(s, shard->voters[i]))
             buf_put_u32(out, shard->voters[i].v);
 }
 
@@ -383,8 +370,7 @@ bool report_send(struct server *s, struct server_id to, const struct report *hea
                  const struct report_row *rows)
 {
     size_t start;
-    struct buf *body = peer_say(s, to, (struct group_id){META_GROUP}, MESSAGE_REPORT,
-                                &start);
+    struct buf *body = peer_say(s, to, (struct group_id){META_GROUP}, MESSAGE_REPORT, &start);
 
     if (body == NULL) return false;
     report_encode(body, head);
@@ -418,8 +404,7 @@ static void say_digests(struct server *s, const struct digests *d)
     const uint32_t n = digests_rows(s, d, &rows);
 
     (void)report_send(
-        s, d->peer,
-        &(struct report){.kind = REPORT_DIGESTS, .id = d->peer_id, .n_rows = n}, rows);
+        s, d->peer, &(struct report){.kind = REPORT_DIGESTS, .id = d->peer_id, .n_rows = n}, rows);
     report_rows_free(s, rows, n);
 }
 
@@ -427,8 +412,7 @@ static void say_digests(struct server *s, const struct digests *d)
  * server has at most one such request per keyspace at a time. So an older request from
  * `from` for the same keyspace is dropped: that server has abandoned it or has
  * restarted. */
-static void take_digests(struct server *s, struct server_id from,
-                         const struct report *ask)
+static void take_digests(struct server *s, struct server_id from, const struct report *ask)
 {
     struct digests **at = &s->route->digests;
 
@@ -444,8 +428,7 @@ static void take_digests(struct server *s, struct server_id from,
     *at = digests_begin(s, ask->keyspace);
     (*at)->peer = from;
     (*at)->peer_id = ask->id;
-    (void)report_send(s, from, &(struct report){.kind = REPORT_TAKEN, .id = ask->id},
-                      NULL);
+    (void)report_send(s, from, &(struct report){.kind = REPORT_TAKEN, .id = ask->id}, NULL);
 }
 
 void report_handle(struct server *s, struct server_id from, const struct report *r,

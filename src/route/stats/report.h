@@ -43,8 +43,7 @@ bool digests_ready(struct server *s, struct digests *d);
 /* Sets `*rows` to an array with one entry per replica whose data hash (digest) has been
  * computed so far, and returns the number of entries. The caller frees the array with
  * report_rows_free(). */
-uint32_t digests_rows(struct server *s, const struct digests *d,
-                      struct report_row **rows);
+uint32_t digests_rows(struct server *s, const struct digests *d, struct report_row **rows);
 /* Frees the state that digests_begin() returned. */
 void digests_free(struct server *s, struct digests *d);
 /* Sets `*rows` to an array with the status of each local replica of `keyspace`, ordered
@@ -55,8 +54,7 @@ uint32_t report_replicas(struct server *s, uint32_t keyspace, struct report_row 
                          struct buf *more);
 /* Returns the statistics of this server's MODE paxos replica of the group, for its status
  * report. The result does not include which other servers the replica can reach. */
-struct report_acceptor report_agreement(const struct server *s,
-                                        const struct group_state *gs);
+struct report_acceptor report_agreement(const struct server *s, const struct group_state *gs);
 /* Frees the rows from report_replicas() or digests_rows(). */
 void report_rows_free(struct server *s, struct report_row *rows, uint32_t n);
 /* Sends the finished hashes of replica data (digests) to the servers that requested
@@ -156,8 +154,8 @@ uint32_t gather_next_holder(const struct gather *g, struct group_id group, uint3
 /* Asks all servers for a report of kind `ask` on `keyspace`, and then calls `reply` to
  * write the reply to client `c`. Reports that were requested before this call are never
  * reused, so the reply reflects the client's earlier writes. */
-void gather_ask(struct server *s, struct client_ctx *c, enum report_kind ask,
-                uint32_t keyspace, gather_reply_fn *reply);
+void gather_ask(struct server *s, struct client_ctx *c, enum report_kind ask, uint32_t keyspace,
+                gather_reply_fn *reply);
 /* Asks all servers for the status of their replicas, and then calls `reply` to write the
  * reply to client `c`. The command's optional last argument names the keyspace; the
  * default is all keyspaces. */
@@ -185,5 +183,4 @@ void gather_answer(struct server *s, struct server_id from, const struct report 
 const struct gather_part *gather_part(const struct gather *g, struct server_id id);
 /* Returns the entry for the replica of `group` in one server's report (`part`). Returns
  * NULL if there is no such entry or `part` is NULL. */
-const struct report_row *gather_row(const struct gather_part *part,
-                                    struct group_id group);
+const struct report_row *gather_row(const struct gather_part *part, struct group_id group);

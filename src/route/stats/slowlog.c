@@ -39,12 +39,11 @@ static void word_put(struct buf *out, struct bytes word)
     memcpy(text, word.at, WORD_BYTES_MAX);
     const int more = snprintf(text + WORD_BYTES_MAX, sizeof text - WORD_BYTES_MAX,
                               "... (%zu more bytes)", word.len - WORD_BYTES_MAX);
-    buf_put_blob(out,
-                 (struct bytes){(const uint8_t *)text, WORD_BYTES_MAX + (size_t)more});
+    buf_put_blob(out, (struct bytes){(const uint8_t *)text, WORD_BYTES_MAX + (size_t)more});
 }
 
-void slowlog_words(struct buf *out, const struct command *command,
-                   const struct bytes *args, uint32_t n_args)
+void slowlog_words(struct buf *out, const struct command *command, const struct bytes *args,
+                   uint32_t n_args)
 {
     /* AUTH and HELLO contain passwords. */
     if (command->flags & CF_NOAUTH) return;
@@ -74,8 +73,7 @@ static void drop_oldest(struct server *s)
     mem_free(s->mem, slow, sizeof *slow + slow->words_len);
 }
 
-void slowlog_add(struct server *s, const struct client_ctx *c, struct bytes words,
-                 uint64_t ns)
+void slowlog_add(struct server *s, const struct client_ctx *c, struct bytes words, uint64_t ns)
 {
     struct calls *calls = &s->route->calls;
     struct slow_call *slow = mem_zero(s->mem, sizeof *slow + words.len);
@@ -152,8 +150,7 @@ static bool is_visible(const struct client_ctx *c, enum command_id via,
     if (client_may_see_all(c, via)) return true;
     while (n < WORDS_MAX && get_blob(&in, &words[n]))
         n++;
-    if (n == 0 || n == WORDS_MAX || !client_may_see_command(c, via, words, n))
-        return false;
+    if (n == 0 || n == WORDS_MAX || !client_may_see_command(c, via, words, n)) return false;
     const struct command *command = command_find(words, n, &container);
     while ((at = command_next_key(command, at, words, n)) != 0)
         if (words[at].len > WORD_BYTES_MAX) return false;
@@ -166,14 +163,13 @@ static uint32_t count_visible(const struct calls *calls, const struct client_ctx
 {
     uint32_t n = 0;
 
-    for (const struct slow_call *slow = calls->newest; slow != NULL && n < most;
-         slow = slow->older)
+    for (const struct slow_call *slow = calls->newest; slow != NULL && n < most; slow = slow->older)
         n += is_visible(c, via, slow);
     return n;
 }
 
-static void reply_last(const struct calls *calls, const struct client_ctx *c,
-                       uint32_t most, struct reply *r)
+static void reply_last(const struct calls *calls, const struct client_ctx *c, uint32_t most,
+                       struct reply *r)
 {
     uint32_t left = count_visible(calls, c, COMMAND_SLOWLOG_GET, most);
 
@@ -198,13 +194,11 @@ static void get(struct server *s, const struct client_ctx *c, const struct bytes
         reply_error(r, "ERR count should be greater than or equal to -1");
         return;
     }
-    reply_last(&s->route->calls, c,
-               most < 0 || most > UINT32_MAX ? UINT32_MAX : (uint32_t)most, r);
+    reply_last(&s->route->calls, c, most < 0 || most > UINT32_MAX ? UINT32_MAX : (uint32_t)most, r);
 }
 
-void slowlog_command(struct server *s, const struct client_ctx *c,
-                     const struct command *command, const struct bytes *args,
-                     uint32_t n_args, struct reply *r)
+void slowlog_command(struct server *s, const struct client_ctx *c, const struct command *command,
+                     const struct bytes *args, uint32_t n_args, struct reply *r)
 {
     if (command->id == COMMAND_SLOWLOG_GET) {
         get(s, c, args, n_args, r);

@@ -39,16 +39,15 @@ static bool decode(struct bytes message, struct channel_message *m)
     return get_u8(&in, &m->is_last) && m->is_last <= 1 && get_varint(&in, &m->received) &&
            get_varint(&in, &m->limit) && get_varint(&in, &m->gap_pass) &&
            get_varint(&in, &m->progress) && get_varint(&in, &m->pass) &&
-           get_varint(&in, &m->offset) && get_blob(&in, &m->data) &&
-           cursor_left(&in) == 0 && m->pass > 0 && m->data.len <= CHANNEL_DATA_MAX;
+           get_varint(&in, &m->offset) && get_blob(&in, &m->data) && cursor_left(&in) == 0 &&
+           m->pass > 0 && m->data.len <= CHANNEL_DATA_MAX;
 }
 
 /* Returns whether a correct peer could have sent the message. */
 static bool is_possible(const struct channel *c, const struct channel_message *m)
 {
     if (m->received > out_end(c) || m->gap_pass > c->pass) return false;
-    if (m->offset > c->receive_limit || m->data.len > c->receive_limit - m->offset)
-        return false;
+    if (m->offset > c->receive_limit || m->data.len > c->receive_limit - m->offset) return false;
     const uint64_t end = m->offset + m->data.len;
     return !(c->in_ended && end > c->received) && !(m->is_last && end < c->received);
 }

@@ -37,13 +37,11 @@ static bool has_fragment(struct fragment_scan *scan)
     uint64_t place;
 
     if (scan->has_record || scan->has_ended) return scan->has_record;
-    scan->has_record = source->next != NULL &&
-                       source->next(source->ctx, &place, &scan->rest);
+    scan->has_record = source->next != NULL && source->next(source->ctx, &place, &scan->rest);
     scan->has_ended = !scan->has_record;
     scan->has_begun = false;
     /* Positions never decrease, even if the old data is corrupt. */
-    if (scan->has_record && place > scan->at.place)
-        scan->at = (struct range_position){place, 0};
+    if (scan->has_record && place > scan->at.place) scan->at = (struct range_position){place, 0};
     return scan->has_record;
 }
 
@@ -85,8 +83,8 @@ static struct range_position range_end(struct fragment_scan *scan)
 
 /* ---- summaries ---- */
 
-static void put_summary(struct buf *out, struct range_position previous,
-                        struct range_position end, uint32_t hash)
+static void put_summary(struct buf *out, struct range_position previous, struct range_position end,
+                        uint32_t hash)
 {
     const int shift = end.place == 0 ? 0 : __builtin_ctzll(end.place);
 
@@ -99,8 +97,7 @@ static void put_summary(struct buf *out, struct range_position previous,
 enum parsed { PARSED, INCOMPLETE, MALFORMED };
 
 /* Reads the summary after the range that ends at *end. Changes nothing on failure. */
-static enum parsed get_summary(struct cursor *in, struct range_position *end,
-                               uint32_t *hash)
+static enum parsed get_summary(struct cursor *in, struct range_position *end, uint32_t *hash)
 {
     struct cursor c = *in;
     struct range_position next = {0};
@@ -109,8 +106,7 @@ static enum parsed get_summary(struct cursor *in, struct range_position *end,
 
     if (!get_u8(&c, &head)) return INCOMPLETE;
     if (head >= 2 * SUMMARY_HAS_NTH) return MALFORMED;
-    if (!get_varint(&c, &delta) ||
-        ((head & SUMMARY_HAS_NTH) != 0 && !get_varint(&c, &next.nth)) ||
+    if (!get_varint(&c, &delta) || ((head & SUMMARY_HAS_NTH) != 0 && !get_varint(&c, &next.nth)) ||
         !get_u32(&c, hash))
         return cursor_left(in) < SUMMARY_BYTES_MAX ? INCOMPLETE : MALFORMED;
 
@@ -127,10 +123,8 @@ struct range_summarizer range_summarizer_new(struct mem *mem, struct record_sour
                                              uint32_t range_bytes, uint64_t seed)
 {
     check(range_bytes > 0 && range_bytes <= RANGE_BYTES_MAX);
-    return (struct range_summarizer){.scan.source = old,
-                                     .range_bytes = range_bytes,
-                                     .seed = seed,
-                                     .range = buf_new(mem)};
+    return (struct range_summarizer){
+        .scan.source = old, .range_bytes = range_bytes, .seed = seed, .range = buf_new(mem)};
 }
 
 uint64_t range_summarize(struct range_summarizer *z, uint64_t units, struct buf *out)
@@ -159,8 +153,7 @@ bool range_check_summaries(struct cursor *in, bool is_all, struct range_position
 
 /* ---- encoding edits ---- */
 
-struct range_encoder range_encoder_new(struct mem *mem, struct record_source source,
-                                       uint64_t seed)
+struct range_encoder range_encoder_new(struct mem *mem, struct record_source source, uint64_t seed)
 {
     return (struct range_encoder){.scan.source = source,
                                   .seed = seed,
@@ -256,8 +249,7 @@ uint64_t range_encode(struct range_encoder *e, struct cursor *summaries, bool is
             e->state = has_range ? RANGE_COMPARED : RANGE_NONE_LEFT;
         }
         encode_next(e, out);
-        if (e->literal.len >= LITERAL_BYTES || e->copy_bytes >= COPY_BYTES)
-            put_edit(e, out);
+        if (e->literal.len >= LITERAL_BYTES || e->copy_bytes >= COPY_BYTES) put_edit(e, out);
     }
     return e->scan.work - before;
 }
@@ -311,8 +303,7 @@ static enum parsed get_record(const struct range_decoder *d, struct cursor *in,
 {
     uint64_t len;
 
-    if (!get_varint(in, &len))
-        return cursor_left(in) < VARINT_BYTES_MAX ? INCOMPLETE : MALFORMED;
+    if (!get_varint(in, &len)) return cursor_left(in) < VARINT_BYTES_MAX ? INCOMPLETE : MALFORMED;
     if (len == 0 || len > d->record_bytes_max) return MALFORMED;
     return get_bytes(in, (size_t)len, record) ? PARSED : INCOMPLETE;
 }
@@ -340,8 +331,7 @@ bool range_take_record(struct range_decoder *d, struct bytes *record)
     return true;
 }
 
-bool range_can_decode(const struct range_decoder *d, struct bytes edits,
-                      uint64_t output_bytes)
+bool range_can_decode(const struct range_decoder *d, struct bytes edits, uint64_t output_bytes)
 {
     struct cursor in = cursor_of(edits);
     struct edit edit;
@@ -383,8 +373,7 @@ uint64_t range_decode(struct range_decoder *d, struct cursor *edits, uint64_t un
 
     byte_queue_compact(&d->out);
     while (d->scan.work - before < units &&
-           range_can_decode(d, (struct bytes){edits->at, cursor_left(edits)},
-                            output_bytes)) {
+           range_can_decode(d, (struct bytes){edits->at, cursor_left(edits)}, output_bytes)) {
         struct cursor in = *edits;
         struct edit edit;
 

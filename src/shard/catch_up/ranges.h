@@ -33,8 +33,7 @@
 
 enum {
     RANGE_FRAGMENT_BYTES = 16 << 10,
-    RANGE_BYTES_MAX =
-        4 << 10, /* A range ends with the fragment that reaches this size. */
+    RANGE_BYTES_MAX = 4 << 10, /* A range ends with the fragment that reaches this size. */
 };
 
 /* Provides records in ascending order of their places. */
@@ -77,8 +76,7 @@ uint64_t range_summarize(struct range_summarizer *z, uint64_t units, struct buf 
 /* Validates the complete summaries in `in`, and advances `in` and *end past them. *end is
  * the end of the previous range. Returns false if a summary is malformed or out of order,
  * or if `is_all` is set and the last summary is incomplete. */
-MUST_USE bool range_check_summaries(struct cursor *in, bool is_all,
-                                    struct range_position *end);
+MUST_USE bool range_check_summaries(struct cursor *in, bool is_all, struct range_position *end);
 
 /* ---- step 2: edits ---- */
 
@@ -99,8 +97,7 @@ struct range_encoder {
 };
 
 /* Returns an encoder of the records in `source`. */
-struct range_encoder range_encoder_new(struct mem *mem, struct record_source source,
-                                       uint64_t seed);
+struct range_encoder range_encoder_new(struct mem *mem, struct record_source source, uint64_t seed);
 /* Frees the encoder's buffers. */
 void range_encoder_free(struct range_encoder *e);
 /* Consumes validated summaries and appends edits to `out`, for about `units` of work.
@@ -131,8 +128,7 @@ struct range_decoder range_decoder_new(struct mem *mem, struct record_source old
 void range_decoder_free(struct range_decoder *d);
 /* Returns whether range_decode() can make progress with these edits. The decoder
  * pauses while `output_bytes` of records wait to be taken. */
-bool range_can_decode(const struct range_decoder *d, struct bytes edits,
-                      uint64_t output_bytes);
+bool range_can_decode(const struct range_decoder *d, struct bytes edits, uint64_t output_bytes);
 /* Applies and consumes edits for about `units` of work. Returns the units used. */
 uint64_t range_decode(struct range_decoder *d, struct cursor *edits, uint64_t units,
                       uint64_t output_bytes);

@@ -63,8 +63,7 @@ bool catch_up_is_supported(const struct shard *s)
 
 uint64_t catch_up_patience_ns(const struct shard *s, struct server_id peer)
 {
-    return rtt_timeout_ns(PATIENCE_MS * MS_NS, PATIENCE_ROUND_TRIPS,
-                          shard_peer_rtt_ns(s, peer));
+    return rtt_timeout_ns(PATIENCE_MS * MS_NS, PATIENCE_ROUND_TRIPS, shard_peer_rtt_ns(s, peer));
 }
 
 /* Returns how many bytes may be unacknowledged, or received and not consumed. */
@@ -116,8 +115,7 @@ static bool check_summaries(struct catch_up *c)
     const struct bytes all = byte_queue_bytes(&c->channel.in);
 
     if (all.len == c->checked) return true;
-    struct cursor in = cursor_of(
-        (struct bytes){all.at + c->checked, all.len - c->checked});
+    struct cursor in = cursor_of((struct bytes){all.at + c->checked, all.len - c->checked});
     if (!range_check_summaries(&in, c->channel.in_ended, &c->checked_end)) return false;
     c->checked = all.len - cursor_left(&in);
     return true;
@@ -136,11 +134,9 @@ bool catch_up_receive(struct catch_up *c, struct bytes message)
     }
     c->has_heard = true;
     c->heard = s->now;
-    if (channel->received + channel->acked + channel->peer_progress != before)
-        c->moved = s->now;
+    if (channel->received + channel->acked + channel->peer_progress != before) c->moved = s->now;
     c->bytes_received += message.len;
-    if (s->config.counts != NULL)
-        s->config.counts->snapshot_bytes_received += message.len;
+    if (s->config.counts != NULL) s->config.counts->snapshot_bytes_received += message.len;
     return true;
 }
 
@@ -225,8 +221,7 @@ static bool can_summarize(const struct catch_up *c)
 
 static bool can_decode(const struct catch_up *c)
 {
-    return range_can_decode(&c->decoder, byte_queue_bytes(&c->channel.in),
-                            decoded_bytes_max(c));
+    return range_can_decode(&c->decoder, byte_queue_bytes(&c->channel.in), decoded_bytes_max(c));
 }
 
 bool catch_up_can_work(const struct catch_up *c)
@@ -238,8 +233,7 @@ bool catch_up_can_work(const struct catch_up *c)
 static uint64_t encode_step(struct catch_up *c, uint64_t units)
 {
     struct channel *channel = &c->channel;
-    struct cursor in = cursor_of(
-        (struct bytes){byte_queue_bytes(&channel->in).at, c->checked});
+    struct cursor in = cursor_of((struct bytes){byte_queue_bytes(&channel->in).at, c->checked});
     const uint64_t used = range_encode(&c->encoder, &in, channel->in_ended, units,
                                        &channel->out.buf);
 
@@ -299,8 +293,7 @@ void catch_up_work_share(struct catch_up *c)
 {
     struct shard_work *work = c->shard->config.work;
     const uint64_t share = work == NULL ? UNBUDGETED_UNITS : work->scan_left / 2;
-    const uint64_t used = catch_up_work(c, share > SHARE_UNITS_MIN ? share
-                                                                   : SHARE_UNITS_MIN);
+    const uint64_t used = catch_up_work(c, share > SHARE_UNITS_MIN ? share : SHARE_UNITS_MIN);
 
     if (work != NULL) work->scan_left -= used < work->scan_left ? used : work->scan_left;
 }
@@ -322,8 +315,7 @@ bool catch_up_take_record(struct catch_up *c, struct bytes *record)
 
 static struct instant timeout_at(const struct catch_up *c)
 {
-    const uint64_t unreachable = c->heard.ns +
-                                 catch_up_patience_ns(c->shard, c->config.peer);
+    const uint64_t unreachable = c->heard.ns + catch_up_patience_ns(c->shard, c->config.peer);
     const uint64_t stuck = c->moved.ns + STUCK_MS * MS_NS;
 
     /* A receiver that has all edits no longer depends on the sender. */
@@ -334,8 +326,7 @@ static struct instant timeout_at(const struct catch_up *c)
 enum catch_up_state catch_up_state(const struct catch_up *c)
 {
     if (c->is_malformed || c->decoder.has_failed) return CATCH_UP_INVALID;
-    if (!c->config.is_sender && c->channel.in_ended && !can_decode(c) &&
-        !catch_up_has_record(c))
+    if (!c->config.is_sender && c->channel.in_ended && !can_decode(c) && !catch_up_has_record(c))
         /* Any remaining bytes belong to a truncated edit or record. */
         return byte_queue_len(&c->channel.in) + byte_queue_len(&c->decoder.out) == 0
                    ? CATCH_UP_COMPLETE

@@ -78,8 +78,7 @@ static bool is_same_leader(const struct snapshot_receiver *r, const struct raft_
 
 static bool is_same_attempt(const struct snapshot_receiver *r, const struct raft_msg *m)
 {
-    return is_same_leader(r, m) && r->offer.last.v == m->last.v &&
-           r->offer.index.v == m->index.v;
+    return is_same_leader(r, m) && r->offer.last.v == m->last.v && r->offer.index.v == m->index.v;
 }
 
 /* Starts the session. The install is active, so no checkpoint changes the old data. */
@@ -182,8 +181,7 @@ static bool has_backlog_space(const struct shard *s)
 /* Returns whether the session's data has turned out to be invalid or incomplete. */
 static bool is_invalid(const struct shard *s, enum catch_up_state state)
 {
-    if (state == CATCH_UP_COMPLETE)
-        return s->install.backlog.len == 0 && !s->install.whole;
+    if (state == CATCH_UP_COMPLETE) return s->install.backlog.len == 0 && !s->install.whole;
     return state == CATCH_UP_INVALID;
 }
 
@@ -194,8 +192,7 @@ void snapshot_receiver_step(struct shard *s)
 
     if (r == NULL || r->catch_up == NULL) return;
     catch_up_work_share(r->catch_up);
-    for (; has_backlog_space(s) && catch_up_take_record(r->catch_up, &record);
-         r->records++)
+    for (; has_backlog_space(s) && catch_up_take_record(r->catch_up, &record); r->records++)
         store_snapshot_frame(&s->install.backlog, record, &r->chain);
 }
 
@@ -224,10 +221,8 @@ struct instant snapshot_receiver_wake(const struct shard *s)
     const struct catch_up *c = s->receiver != NULL ? s->receiver->catch_up : NULL;
 
     if (c == NULL) return (struct instant){0};
-    if (catch_up_can_work(c) || (has_backlog_space(s) && catch_up_has_record(c)))
-        return s->now;
+    if (catch_up_can_work(c) || (has_backlog_space(s) && catch_up_has_record(c))) return s->now;
     /* The end of a storage job causes an iteration anyway. */
-    if (s->job != NULL && catch_up_state(c) != CATCH_UP_RUNNING)
-        return (struct instant){0};
+    if (s->job != NULL && catch_up_state(c) != CATCH_UP_RUNNING) return (struct instant){0};
     return is_invalid(s, catch_up_state(c)) ? s->now : catch_up_wake(c);
 }

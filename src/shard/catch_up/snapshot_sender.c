@@ -84,8 +84,7 @@ bool snapshot_sender_expects(const struct shard_sender *x, const struct raft_msg
     return m->last.v == 0 || (x->session != NULL && m->last.v == x->session->attempt);
 }
 
-bool snapshot_sender_reply(struct shard *s, struct shard_sender *x,
-                           const struct raft_msg *m)
+bool snapshot_sender_reply(struct shard *s, struct shard_sender *x, const struct raft_msg *m)
 {
     struct snapshot_sender *t = x->session;
 
@@ -130,8 +129,7 @@ static bool offer(struct shard *s, struct shard_sender *x)
     if (waited_ms > OFFER_LIMIT_MS) return false;
     if (s->now.ns > x->heard.ns + catch_up_patience_ns(s, x->to)) return false;
     if (s->now.ns < x->resend.ns) return true;
-    x->resend.ns = s->now.ns +
-                   (pause_ms < OFFER_MS_MAX ? pause_ms : OFFER_MS_MAX) * MS_NS;
+    x->resend.ns = s->now.ns + (pause_ms < OFFER_MS_MAX ? pause_ms : OFFER_MS_MAX) * MS_NS;
     m.data = buf_bytes(&x->window);
     shard_queue_message(s, &m);
     return true;
@@ -145,8 +143,7 @@ bool snapshot_sender_step(struct shard *s, struct shard_sender *x)
     catch_up_work_share(t->catch_up);
     if (store_snapshot_failed(x->snap) || catch_up_state(t->catch_up) != CATCH_UP_RUNNING)
         return false;
-    snapshot_queue_messages(s, t->catch_up, message_for(s, x, RAFT_DIFFERENTIAL),
-                            &t->outbox);
+    snapshot_queue_messages(s, t->catch_up, message_for(s, x, RAFT_DIFFERENTIAL), &t->outbox);
     return true;
 }
 

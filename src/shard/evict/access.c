@@ -46,13 +46,11 @@ static void view_record(void *ctx, struct bytes key, bool despite_no_touch)
     /* A command on a collection looks its key up again after each change. */
     if (hash == s->access->last_found) return;
     s->access->last_found = hash;
-    if (s->lead_term.v == 0 && report->len < ACCESS_REPORT_BYTES_MAX)
-        buf_put_u32(report, hash);
+    if (s->lead_term.v == 0 && report->len < ACCESS_REPORT_BYTES_MAX) buf_put_u32(report, hash);
     record(s, hash, request_time(s));
 }
 
-static bool view_access(void *ctx, struct bytes key, bool frequency, bool sets,
-                        uint64_t *value)
+static bool view_access(void *ctx, struct bytes key, bool frequency, bool sets, uint64_t *value)
 {
     struct shard *s = ctx;
 
@@ -100,8 +98,8 @@ void access_next_command(struct shard *s)
 
 void access_record_effect(struct shard *s, const struct effect *e)
 {
-    if ((e->flags & EFFECT_SYSTEM) != 0 || e->kind == EFFECT_CLEAR ||
-        e->kind == EFFECT_WIPE || e->kind == EFFECT_SWEEP || e->type >= ITEM_PAGE)
+    if ((e->flags & EFFECT_SYSTEM) != 0 || e->kind == EFFECT_CLEAR || e->kind == EFFECT_WIPE ||
+        e->kind == EFFECT_SWEEP || e->type >= ITEM_PAGE)
         return;
     const uint32_t hash = history_hash(e->kind == EFFECT_RENAME ? e->value : e->key);
 
@@ -128,8 +126,7 @@ void shard_access_report_clear(struct shard *s)
 
 bool access_report_is_valid(struct bytes report)
 {
-    return report.len > 0 && report.len <= ACCESS_REPORT_BYTES_MAX &&
-           report.len % HASH_BYTES == 0;
+    return report.len > 0 && report.len <= ACCESS_REPORT_BYTES_MAX && report.len % HASH_BYTES == 0;
 }
 
 void shard_access_report_apply(struct shard *s, struct bytes report, struct instant now)

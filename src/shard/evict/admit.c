@@ -54,13 +54,11 @@ enum shard_refusal admit_request(const struct shard *s, const struct shard_reque
             has_script = true;
         else
             continue;
-        if (has_value_over(q->args[i], q->n_args[i], limit))
-            return SHARD_VALUE_OVER_LIMIT;
+        if (has_value_over(q->args[i], q->n_args[i], limit)) return SHARD_VALUE_OVER_LIMIT;
     }
     if (grows) return admit_growth(s);
     /* A script in a cross-shard transaction cannot be undone to wait, so it waits here. */
-    if (has_script && q->claims && admit_growth(s) == SHARD_EVICTING)
-        return SHARD_EVICTING;
+    if (has_script && q->claims && admit_growth(s) == SHARD_EVICTING) return SHARD_EVICTING;
     return SHARD_TAKEN;
 }
 

@@ -45,8 +45,7 @@ static uint64_t excess_bytes(const struct shard *s)
 {
     const struct eviction *ev = s->eviction;
     const uint64_t limit = shard_data_limit(s);
-    const uint64_t bytes = ev->size.bytes +
-                           (ev->bug_index.v > s->applied.v ? ev->bug_bytes : 0);
+    const uint64_t bytes = ev->size.bytes + (ev->bug_index.v > s->applied.v ? ev->bug_bytes : 0);
 
     return limit > 0 && bytes > limit ? bytes - limit : 0;
 }
@@ -127,8 +126,8 @@ static void note_search(struct shard *s, enum victim_search search)
     if (ev->failed_at.v == 0 || ev->exhausted_at.v != 0 || ev->over_since.ns == 0)
         ev->failed_at = last;
     const bool is_final = search == VICTIM_NONE &&
-                          (s->applied.v >= ev->failed_at.v ||
-                           ev->exhausted_at.v == last.v || s->limit.policy == EVICT_NONE);
+                          (s->applied.v >= ev->failed_at.v || ev->exhausted_at.v == last.v ||
+                           s->limit.policy == EVICT_NONE);
     ev->exhausted_at.v = is_final ? last.v : 0;
     ev->retry_at.ns = search == VICTIM_NONE ? 0 : s->now.ns + MS_NS;
 }
@@ -157,8 +156,7 @@ static struct instant evict(struct shard *s, const struct wal *wal)
         if (staged >= most || !may_log(s, wal)) break;
         search = log_entry(s);
         /* A corrupt record can keep an entry from changing anything. */
-        if (search == VICTIM_FOUND && store_count_staged(s->store) == staged)
-            search = VICTIM_LATER;
+        if (search == VICTIM_FOUND && store_count_staged(s->store) == staged) search = VICTIM_LATER;
         staged = store_count_staged(s->store);
     }
     note_search(s, store_count_staged(s->store) > before ? VICTIM_FOUND : search);

@@ -22,8 +22,7 @@
 
 /* The leader's state. It exists exactly while the leader's store has the size item. */
 struct eviction {
-    struct data_size
-        size; /* The value of the size item, including uncommitted changes. */
+    struct data_size size; /* The value of the size item, including uncommitted changes. */
     struct shard_budget budget;
     struct victims victims;
     /* If the last search for a victim found none: the last log index at the first such
@@ -56,8 +55,7 @@ static inline bool evict_is_configured(const struct shard *s)
 }
 
 /* Calls evict_step() unless the shard has nothing to do with eviction. */
-static inline void evict_on_iteration(struct shard *s, const struct wal *wal,
-                                      struct shard_out *out)
+static inline void evict_on_iteration(struct shard *s, const struct wal *wal, struct shard_out *out)
 {
     if (UNLIKELY(s->eviction != NULL || evict_is_configured(s))) evict_step(s, wal, out);
 }

@@ -135,8 +135,7 @@ static void add_capacity(struct history *h)
     const size_t size = sizeof(struct bucket);
 
     if (h->capacity < SEGMENT_BUCKETS) {
-        const uint32_t more = 2 * h->capacity < SEGMENT_BUCKETS ? 2 * h->capacity
-                                                                : SEGMENT_BUCKETS;
+        const uint32_t more = 2 * h->capacity < SEGMENT_BUCKETS ? 2 * h->capacity : SEGMENT_BUCKETS;
         struct bucket *first = mem_alloc(h->mem, more * size);
         memcpy(first, h->segments[0], h->capacity * size);
         mem_free(h->mem, h->segments[0], h->capacity * size);

@@ -47,16 +47,14 @@ bool shard_set_budget(struct shard *s, struct shard_budget budget)
     struct eviction *ev = s->eviction;
 
     if (ev == NULL) return false;
-    const bool was_restricted = shard_needs_budget(s) ||
-                                ev->size.bytes > ev->budget.limit_bytes;
+    const bool was_restricted = shard_needs_budget(s) || ev->size.bytes > ev->budget.limit_bytes;
     ev->budget = budget;
     return was_restricted || ev->size.bytes > budget.limit_bytes;
 }
 
 bool shard_needs_budget(const struct shard *s)
 {
-    return s->eviction != NULL &&
-           s->eviction->size.bytes >= s->eviction->budget.allowance_bytes;
+    return s->eviction != NULL && s->eviction->size.bytes >= s->eviction->budget.allowance_bytes;
 }
 
 /* Each round divides what the smaller shards leave among the shards that have reached the
@@ -101,8 +99,7 @@ uint64_t shard_data_limit(const struct shard *s)
 uint64_t shard_reported_limit(const struct shard *s)
 {
     if (!is_enforced(s)) return 0;
-    return s->limit.maxmemory_bytes > 0 ? s->limit.part_bytes
-                                        : s->limit.reported_share_bytes;
+    return s->limit.maxmemory_bytes > 0 ? s->limit.part_bytes : s->limit.reported_share_bytes;
 }
 
 enum evict_policy shard_evict_policy(const struct shard *s)

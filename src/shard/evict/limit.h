@@ -25,7 +25,7 @@ void shard_set_evict_share(struct shard *s, uint64_t bytes, uint64_t reported_by
 
 /* A shard's part of a MAXMEMORY that several shards share. See server/evict_balance.h. */
 struct shard_budget {
-    uint64_t limit_bytes; /* Keys are evicted above this size. 0 in an unset budget. */
+    uint64_t limit_bytes;     /* Keys are evicted above this size. 0 in an unset budget. */
     uint64_t allowance_bytes; /* Writes that add data are accepted below this size. */
     bool is_full;             /* The keyspace exceeds MAXMEMORY. */
 };

@@ -20,8 +20,7 @@ bool size_load(struct shard *s, struct data_size *out)
     if (!store_find_system(s->store, (struct bytes){size_key, sizeof size_key}, &item))
         return store_failures(s->store) != failures;
     struct cursor in = cursor_of(item.value);
-    if (get_u64(&in, &out->bytes) && !get_u64(&in, &out->upto))
-        out->upto = DATA_SIZE_COMPLETE;
+    if (get_u64(&in, &out->bytes) && !get_u64(&in, &out->upto)) out->upto = DATA_SIZE_COMPLETE;
     return true;
 }
 
@@ -42,8 +41,7 @@ void size_count(struct shard *s)
     const bool is_limited = work != NULL && work->apply_max < COUNT_STEPS_MAX;
     struct data_size next = s->eviction->size;
 
-    data_size_count(s->store, &next,
-                    is_limited ? 1 + (uint32_t)work->apply_max : COUNT_STEPS_MAX);
+    data_size_count(s->store, &next, is_limited ? 1 + (uint32_t)work->apply_max : COUNT_STEPS_MAX);
     /* A step that has met a corrupt record is left to the next leader, if there is one. */
     if (!corruption_makes_wait(s)) s->eviction->size = next;
 }
@@ -87,7 +85,6 @@ bool size_add_entry(struct shard *s)
     struct data_size *size = &s->eviction->size;
     const struct data_size before = *size;
 
-    data_size_add_entry(s->store, s->next_index, size,
-                        s->config.evict_bugs.pages_uncounted);
+    data_size_add_entry(s->store, s->next_index, size, s->config.evict_bugs.pages_uncounted);
     return size->bytes != before.bytes || size->upto != before.upto;
 }

@@ -17,8 +17,7 @@ enum {
     /* Each cursor samples this many keys more than the previous one. Cursors that meet
      * therefore separate again. */
     CURSOR_KEYS_STEP = 12,
-    CURSOR_KEYS_MIN = SAMPLE_KEYS / VICTIMS_CURSORS -
-                      CURSOR_KEYS_STEP * (VICTIMS_CURSORS - 1) / 2,
+    CURSOR_KEYS_MIN = SAMPLE_KEYS / VICTIMS_CURSORS - CURSOR_KEYS_STEP * (VICTIMS_CURSORS - 1) / 2,
     CURSOR_STEPS = 1024,
     INDEX_STEPS = 512,
     /* A sample includes uncommitted changes if they may affect this part of all keys. */
@@ -56,8 +55,7 @@ static bool is_locked(const struct shard *s, struct bytes key)
 
 static bool uses_history(const struct shard *s)
 {
-    return s->history != NULL &&
-           (evict_is_lru(s->limit.policy) || evict_is_lfu(s->limit.policy));
+    return s->history != NULL && (evict_is_lru(s->limit.policy) || evict_is_lfu(s->limit.policy));
 }
 
 /* Returns the part of a key's rank that follows from its item. The key with the highest
@@ -75,8 +73,7 @@ static bool take(struct shard *s, struct bytes key, uint64_t least, struct victi
 {
     struct item item;
 
-    if (uses_history(s) && history_coldness(s->history, history_hash(key)) < least)
-        return false;
+    if (uses_history(s) && history_coldness(s->history, history_hash(key)) < least) return false;
     if (is_locked(s, key) || close_refuses_key(s, key, true)) return false;
     if (reshard_is_frozen(s, key) || !store_find(s->store, key, &item)) return false;
     if (needs_ttl(s) && item.deadline_ms == 0) return false;
@@ -96,15 +93,13 @@ struct sample {
     uint64_t ranks[SAMPLE_KEYS];
 };
 
-static bool sample_key(void *ctx, struct key_place place, struct bytes key,
-                       const struct item *item)
+static bool sample_key(void *ctx, struct key_place place, struct bytes key, const struct item *item)
 {
     struct sample *x = ctx;
     const struct shard *s = x->s;
 
     if (x->keys.n == x->keys.most) return false;
-    if ((x->needs_ttl && item->deadline_ms == 0) ||
-        (s->claims != NULL && is_locked(s, key)))
+    if ((x->needs_ttl && item->deadline_ms == 0) || (s->claims != NULL && is_locked(s, key)))
         return true;
     x->ranks[x->keys.n] = rank_of_item(s, item);
     key_sample_add(&x->keys, place, key);
@@ -124,8 +119,7 @@ static void note_deleted(struct shard *s, struct victims *v, uint64_t deleted)
 {
     if (store_is_frozen(s->store)) return;
     v->deleted += deleted;
-    if (v->deleted <
-        CHECKPOINT_DELETED + CHECKPOINT_DELETED_PER_KEY * store_count(s->store))
+    if (v->deleted < CHECKPOINT_DELETED + CHECKPOINT_DELETED_PER_KEY * store_count(s->store))
         return;
     v->deleted = 0;
     shard_want_checkpoint(s);
@@ -134,8 +128,7 @@ static void note_deleted(struct shard *s, struct victims *v, uint64_t deleted)
 static void sample_keys(struct shard *s, struct victims *v, struct sample *x)
 {
     struct store_scan scan = {
-        .omits_staged = store_count_staged(s->store) * STAGED_PART <
-                        store_count(s->store),
+        .omits_staged = store_count_staged(s->store) * STAGED_PART < store_count(s->store),
         .visit = sample_key,
         .ctx = x,
     };

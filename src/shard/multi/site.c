@@ -20,7 +20,7 @@ enum {
      * yet. The replica cannot serve before that. */
     TIME_KNOWN_MS = 100,
     BACK_BYTES_MAX = 4 << 20, /* Maximum size of one read from the WAL. */
-    BACK_KEPT_MS = 1000, /* Entries from the WAL are freed if unused for this long. */
+    BACK_KEPT_MS = 1000,      /* Entries from the WAL are freed if unused for this long. */
     /* An entry of tombstone removals costs FORGET_UNITS of work (site_budget.h), plus one
      * unit for each FORGET_UNIT_BYTES of the entry. */
     FORGET_UNITS = 32,
@@ -29,8 +29,7 @@ enum {
 
 /* ---- creation, saving and configuration ---- */
 
-static enum causal_at entry_at(void *ctx, struct log_index index,
-                               struct causal_entry *out);
+static enum causal_at entry_at(void *ctx, struct log_index index, struct causal_entry *out);
 
 static bool may_send(void *ctx, struct server_id peer)
 {
@@ -50,8 +49,7 @@ struct causal *site_core(struct shard *s, struct bytes saved, struct log_index b
     return causal_new(&config, saved, base);
 }
 
-static struct site *site_new(struct shard *s, bool lww, struct bytes saved,
-                             struct log_index base)
+static struct site *site_new(struct shard *s, bool lww, struct bytes saved, struct log_index base)
 {
     struct mem *mem = s->config.mem;
     struct site *site = mem_zero(mem, sizeof *site);
@@ -165,8 +163,7 @@ struct bytes site_saved(struct bytes extra)
     struct raft_config config;
     uint8_t format, flags;
 
-    const bool ok = raft_config_get(&in, &config) && get_u8(&in, &format) &&
-                    get_u8(&in, &flags);
+    const bool ok = raft_config_get(&in, &config) && get_u8(&in, &format) && get_u8(&in, &flags);
     check(ok);
     return (struct bytes){in.at, cursor_left(&in)};
 }
@@ -242,8 +239,7 @@ void shard_policy(struct shard *s, const struct policy *p)
     buf_put(&s->site->script, p->script.at, p->script.len);
 }
 
-void shard_sites(struct shard *s, uint64_t version, const struct server_id *ids,
-                 uint32_t n)
+void shard_sites(struct shard *s, uint64_t version, const struct server_id *ids, uint32_t n)
 {
     struct site *site = s->site;
 
@@ -285,8 +281,7 @@ bool shard_sites_ready(const struct shard *s, const struct server_id *ids, uint3
 
     for (uint32_t i = 0; i < n && s->site != NULL; i++) {
         const bool self = ids[i].v == s->config.self.v;
-        if (self ? !s->site->ready : !site_of(s, ids[i], &site) || !site.follows)
-            return false;
+        if (self ? !s->site->ready : !site_of(s, ids[i], &site) || !site.follows) return false;
     }
     return true;
 }
@@ -358,8 +353,7 @@ void site_load_log(struct shard *s, struct log_index from, struct shard_out *out
                                    window < BACK_BYTES_MAX ? window : BACK_BYTES_MAX};
 }
 
-static enum causal_at entry_at(void *ctx, struct log_index index,
-                               struct causal_entry *out)
+static enum causal_at entry_at(void *ctx, struct log_index index, struct causal_entry *out)
 {
     struct raft_entry e;
     struct bytes meta;
@@ -381,8 +375,7 @@ static enum causal_at entry_at(void *ctx, struct log_index index,
 struct log_index site_change(const struct shard *s, struct log_index change)
 {
     enum { INDEX_BITS = 44, INCARNATION_BITS = 18 };
-    const uint64_t incarnation = s->config.causal.start &
-                                 ((UINT64_C(1) << INCARNATION_BITS) - 1);
+    const uint64_t incarnation = s->config.causal.start & ((UINT64_C(1) << INCARNATION_BITS) - 1);
 
     /* The constant high bit keeps the result from being mistaken for the last bytes of an
      * error reply, or for a value with the flag SHARD_CHANGE_ABSENT. */
@@ -453,8 +446,7 @@ static void end_forget(struct shard *s)
  * `before_ms`. Removes them, provided that every replica has received the key's last
  * change (log index at most `seen`). Returns true if the caller should continue with
  * another key. */
-static bool forget_next(struct shard *s, int64_t before_ms, struct log_index seen,
-                        uint32_t *steps)
+static bool forget_next(struct shard *s, int64_t before_ms, struct log_index seen, uint32_t *steps)
 {
     struct effect out;
     struct bytes key;
@@ -478,16 +470,15 @@ static bool forget_next(struct shard *s, int64_t before_ms, struct log_index see
 /* Cleans up the next key that has tombstones or expired data to remove, if that key is a
  * collection. This uses a separate log entry, because unlike the cleanup of strings it
  * may have to be replicated. */
-static bool forget_crdt_collection(struct shard *s, struct wall now,
-                                   struct settled settled, uint32_t *steps)
+static bool forget_crdt_collection(struct shard *s, struct wall now, struct settled settled,
+                                   uint32_t *steps)
 {
     struct bytes key;
     struct item item;
 
     if (!site_may_log(s) || !s->site->ready) return false;
     if (!store_due(s->store, (struct wall){settled.time_ms}, steps, &key)) return false;
-    if (!store_find(s->store, key, &item) || !meta_is_crdt_collection(item.meta))
-        return false;
+    if (!store_find(s->store, key, &item) || !meta_is_crdt_collection(item.meta)) return false;
     evaluation_begin(s, now);
     const bool any = site_collection_forget(s, key, settled);
     /* A search for elements to remove is work, even if it logs nothing. */
@@ -504,16 +495,14 @@ bool site_expire(struct shard *s, struct wall now)
     settled.time_ms -= s->config.clock_skew_ms;
     const bool worked = may_forget(s) && site_mass_work(s, settled);
     site_extend_queued(s);
-    if (site_restore_queued(s) || (s->site->extensions.len > 0 && site_may_log(s)))
-        return true;
+    if (site_restore_queued(s) || (s->site->extensions.len > 0 && site_may_log(s))) return true;
     for (; n < FORGET_PER_ENTRY && site_may_log(s); n++) {
         const bool first = n == 0;
 
         if (!may_forget(s)) return true;
         evaluation_begin(s, now);
         site_stays_here(s);
-        while (n < FORGET_PER_ENTRY &&
-               forget_next(s, settled.time_ms, settled.index, &steps))
+        while (n < FORGET_PER_ENTRY && forget_next(s, settled.time_ms, settled.index, &steps))
             n++;
         if (first) dedup_sweep(s);
         end_forget(s);
@@ -530,12 +519,11 @@ void site_peer(struct shard *s, struct server_id peer, bool lost, bool up)
     if (up) causal_peer_up(s->site->causal, peer, s->now);
 }
 
-bool shard_hear(struct shard *s, struct server_id from, struct bytes body,
-                struct block *block, bool has_room, struct instant now, struct wall wall)
+bool shard_hear(struct shard *s, struct server_id from, struct bytes body, struct block *block,
+                bool has_room, struct instant now, struct wall wall)
 {
     s->now = now;
-    if (s->acceptor != NULL)
-        return corruption_acceptor_receive(s, from, body, block, has_room);
+    if (s->acceptor != NULL) return corruption_acceptor_receive(s, from, body, block, has_room);
     /* This replica has not finished starting, so drop the message. The sender will
      * retransmit. */
     if (s->site == NULL || !s->site->begun) return true;
@@ -583,8 +571,7 @@ void site_send(struct shard *s, struct server_id to, struct bytes body)
 
 /* Puts the messages queued by site_send() into `out`, followed by the replication
  * messages in `c`. */
-static void give_letters(struct shard *s, const struct causal_out *c,
-                         struct shard_out *out)
+static void give_letters(struct shard *s, const struct causal_out *c, struct shard_out *out)
 {
     struct site *site = s->site;
 

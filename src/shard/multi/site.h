@@ -317,8 +317,8 @@ void site_collection_join(struct shard *s, struct log_index index, const struct 
 /* Records a conflict if concurrent writes have given the key several data types. */
 void site_check_types(struct shard *s, struct store_crdt_collection *sb);
 /* Opens `key` as a CRDT collection, to be changed by log entry `index`. */
-void site_collection_open(struct shard *s, struct store_crdt_collection *sb,
-                          struct bytes key, struct log_index index);
+void site_collection_open(struct shard *s, struct store_crdt_collection *sb, struct bytes key,
+                          struct log_index index);
 /* Decodes and returns the CRDT state of one part of a key, such as an element. `name`
  * selects the part. The state is stored in site->cell for a string value, and otherwise
  * in site->element. */
@@ -336,8 +336,7 @@ void site_collection_sweep_type(struct shard *s, struct store_crdt_collection *s
  * hidden element belongs to an expired collection; it is invisible, but kept in case
  * another replica has extended the TTL (site_expiry.c). */
 void site_collection_write_hidden(struct shard *s, struct store_crdt_collection *sb,
-                                  const struct crdt_collection_hidden *x,
-                                  enum effect_kind kind);
+                                  const struct crdt_collection_hidden *x, enum effect_kind kind);
 
 /* ---- site_mass.c: removing or hiding all elements with one effect ---- */
 
@@ -347,8 +346,7 @@ bool site_is_mass(const struct effect *e);
  * malformed. */
 MUST_USE bool site_mass_decode(const struct effect *e, struct mass_write *out);
 /* Returns whether the mass write `e` from another replica is well formed. */
-MUST_USE bool site_mass_takes(struct shard *s, const struct effect *e,
-                              const struct stamp *stamp);
+MUST_USE bool site_mass_takes(struct shard *s, const struct effect *e, const struct stamp *stamp);
 /* Returns whether `count` elements of `b` are too many to remove one by one. */
 bool site_is_large(struct shard *s, const struct crdt_collection *b, uint64_t count);
 struct site_mass_options {
@@ -364,11 +362,9 @@ MUST_USE bool site_mass_write(struct shard *s, struct store_crdt_collection *sb,
 bool site_mass_prepare(struct shard *s, struct dot entry, struct cursor writes);
 /* Does the same for the mass write `e` in the new store that a state transfer is
  * building. Returns the units of work spent, or 0 if `e` can be applied. */
-uint64_t site_mass_prepare_joined(struct shard *s, struct log_index index,
-                                  const struct effect *e);
+uint64_t site_mass_prepare_joined(struct shard *s, struct log_index index, const struct effect *e);
 /* Applies the mass write `e` of a replicated entry to the open collection. */
-void site_mass_join(struct shard *s, struct store_crdt_collection *sb,
-                    const struct effect *e);
+void site_mass_join(struct shard *s, struct store_crdt_collection *sb, const struct effect *e);
 /* Replays a logged step during startup. */
 void site_mass_replay(struct shard *s, struct log_index index, const struct effect *e);
 /* Makes one step of the background work that mass writes leave. Returns false if there is
@@ -384,8 +380,7 @@ uint32_t site_restore(struct shard *s, struct store_crdt_collection *sb, uint32_
 /* Queues the key for site_restore_queued() if it has hidden elements of this type. Those
  * are elements of an expired collection that are kept in case another replica has
  * extended the TTL. */
-void site_restore_later(struct shard *s, struct store_crdt_collection *sb,
-                        enum item_type type);
+void site_restore_later(struct shard *s, struct store_crdt_collection *sb, enum item_type type);
 /* For some of the keys that site_restore_later() has queued, makes expired elements
  * visible again if another replica has extended their TTL. Each key gets its own log
  * entry. Returns true if more keys are queued. */
@@ -402,8 +397,7 @@ void site_discard_hidden(struct shard *s, struct store_crdt_collection *sb);
  * was kept in case another replica has extended the TTL. Call this once every replica has
  * received the write that hid the element. Restores the element if the TTL was extended
  * concurrently, and otherwise removes it. Returns false if the element is not hidden. */
-bool site_resolve_hidden(struct shard *s, struct store_crdt_collection *sb,
-                         struct cell_name name);
+bool site_resolve_hidden(struct shard *s, struct store_crdt_collection *sb, struct cell_name name);
 
 /* ---- site_intent.c: the options of writes at feature level 4 ---- */
 
@@ -423,9 +417,8 @@ void site_choose_options(struct shard *s, const struct cell *c, enum item_type t
  * the client saw, because floating-point sums depend on the order of additions. Returns
  * an empty value if the sum is the same in any order, or if some servers are too old to
  * support such a result. */
-struct bytes site_exact_result(struct shard *s, const struct cell *c,
-                               const struct write *w, const struct effect *e,
-                               int64_t now_ms);
+struct bytes site_exact_result(struct shard *s, const struct cell *c, const struct write *w,
+                               const struct effect *e, int64_t now_ms);
 
 /* ---- site_losses.c: which concurrent writes are recorded for CONFLICTS ---- */
 
@@ -451,8 +444,8 @@ void site_note_delete(struct shard *s, const struct site_cell *at, const struct 
                       bool popped);
 /* Records a conflict if merging two replicas' states of one key or element lost data.
  * Returns whether either replica had a write that the other lacked. */
-bool site_check_join(struct shard *s, const struct site_cell *joined,
-                     const struct site_side *ours, const struct site_side *theirs);
+bool site_check_join(struct shard *s, const struct site_cell *joined, const struct site_side *ours,
+                     const struct site_side *theirs);
 /* Records the current time in each recent delete that some replica has not received yet.
  * Writes up to that time can then be recognized as concurrent with the delete. Called
  * when a transfer of a replica's whole state begins. */
@@ -466,8 +459,7 @@ void site_losses_free(struct shard *s);
  * If that replica had not seen a HyperLogLog or bitmap version that this replica wrote,
  * the extension does not cover that version. This function then queues the extension for
  * site_extend_queued() and returns true. */
-bool site_extend_later(struct shard *s, const struct site_cell *at,
-                       const struct write *w);
+bool site_extend_later(struct shard *s, const struct site_cell *at, const struct write *w);
 /* Keeps the queued TTL extensions of `key` up to date. Each extension waits to be applied
  * to a version that still has the old, shorter TTL. If the write `w`, such as a PFADD,
  * merges that version into a new one, the new version inherits the old TTL. The extension
@@ -486,8 +478,7 @@ void site_extensions_free(struct shard *s);
  * empty. Returns false if nothing is due. */
 bool site_collection_forget(struct shard *s, struct bytes key, struct settled settled);
 /* Replays a logged tombstone removal during startup. */
-void site_collection_forget_again(struct shard *s, struct log_index index,
-                                  const struct effect *e);
+void site_collection_forget_again(struct shard *s, struct log_index index, const struct effect *e);
 
 /* ---- site_admit.c ---- */
 /* Returns the error for a write command that MODE multi does not accept, or
@@ -503,8 +494,7 @@ struct write site_write_of(const struct effect *e, const struct stamp *stamp);
  * replicas must know which versions the write supersedes. So the versions in the current
  * state `c` are appended to site->seen, which becomes e->meta. If `only_ms` is not 0, the
  * write affects only the versions with exactly that expiry time. */
-struct write site_see(struct shard *s, const struct cell *c, struct effect *e,
-                      int64_t only_ms);
+struct write site_see(struct shard *s, const struct cell *c, struct effect *e, int64_t only_ms);
 /* Returns whether the replica can append a log entry now. */
 bool site_may_log(const struct shard *s);
 /* Gives the current log entry its replication header (struct stamp) if it has none
@@ -635,8 +625,8 @@ struct site_context {
 bool site_context(const struct shard *s, struct bytes key, struct bytes text,
                   struct site_context *out);
 /* Appends a context in the text form that site_context() parses. */
-void site_context_put(const struct shard *s, struct bytes key,
-                      const struct site_context *c, struct buf *text);
+void site_context_put(const struct shard *s, struct bytes key, const struct site_context *c,
+                      struct buf *text);
 /* Returns whether the request contains VSET or VDEL. */
 bool site_names_versions(const struct shard_request *q);
 /* Returns whether a VSET or VDEL in the request refers to a version that this replica has

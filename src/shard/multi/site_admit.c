@@ -43,9 +43,8 @@ static enum use use_of(const struct command *c)
     static const struct {
         char name[12];
         enum use use;
-    } groups[] = {{"string", USE_WHOLE},      {"bitmap", USE_WHOLE},
-                  {"hyperloglog", USE_WHOLE}, {"scripting", USE_NO_KEY},
-                  {"lock", USE_NO_KEY},       {"server", USE_NO_KEY},
+    } groups[] = {{"string", USE_WHOLE},     {"bitmap", USE_WHOLE}, {"hyperloglog", USE_WHOLE},
+                  {"scripting", USE_NO_KEY}, {"lock", USE_NO_KEY},  {"server", USE_NO_KEY},
                   {"cluster", USE_NO_KEY}};
 
     if (LIKELY(commands[c->id] != USE_REFUSED)) return commands[c->id];
@@ -65,8 +64,7 @@ static bool removes_too_much(struct shard *s, struct bytes key, enum use use)
     struct item item;
     uint64_t n = 0;
 
-    if (!store_find(s->store, key, &item) || !meta_is_crdt_collection(item.meta))
-        return false;
+    if (!store_find(s->store, key, &item) || !meta_is_crdt_collection(item.meta)) return false;
     const enum item_type shown = site_shown_type(s, item);
     store_crdt_collection_read(&sb, s->store, &item);
     for (enum item_type type = ITEM_HASH; crdt_collection_has_type(type); type++)
@@ -87,10 +85,10 @@ static bool restores_more(const struct command_call *call)
 
 static bool pops(enum command_id id)
 {
-    return id == COMMAND_LPOP || id == COMMAND_RPOP || id == COMMAND_LMPOP ||
-           id == COMMAND_LMOVE || id == COMMAND_RPOPLPUSH || id == COMMAND_SPOP ||
-           id == COMMAND_SMOVE || id == COMMAND_ZPOPMIN || id == COMMAND_ZPOPMAX ||
-           id == COMMAND_ZMPOP || id == COMMAND_GETDEL;
+    return id == COMMAND_LPOP || id == COMMAND_RPOP || id == COMMAND_LMPOP || id == COMMAND_LMOVE ||
+           id == COMMAND_RPOPLPUSH || id == COMMAND_SPOP || id == COMMAND_SMOVE ||
+           id == COMMAND_ZPOPMIN || id == COMMAND_ZPOPMAX || id == COMMAND_ZMPOP ||
+           id == COMMAND_GETDEL;
 }
 
 static void begin_intent(struct site_intent *intent, enum command_id id, enum use use)

@@ -100,8 +100,7 @@ static void take_turn(struct site_budget *b, struct shard *s)
 
 void site_budget_run(struct site_budget *b)
 {
-    for (uint32_t n = b->n_queued; n > 0 && b->first != NULL && b->spent < b->work_max;
-         n--) {
+    for (uint32_t n = b->n_queued; n > 0 && b->first != NULL && b->spent < b->work_max; n--) {
         struct shard *s = b->first;
 
         site_budget_leave(s);

@@ -28,8 +28,7 @@ static void decode(struct shard *s, struct bytes key, struct item *item)
     struct cell_bytes bytes = {.meta = item->meta, .value = item->value};
     if (UNLIKELY(meta_is_crdt_collection(item->meta)))
         (void)store_cell(s->store, key, CELL_STRING, &site->whole, &bytes);
-    check(
-        cell_decode(bytes.meta, bytes.value, causal_writers(site->causal), &site->cell));
+    check(cell_decode(bytes.meta, bytes.value, causal_writers(site->causal), &site->cell));
 }
 
 static bool was_found(const struct site *site, struct bytes key)
@@ -64,8 +63,8 @@ static void compile_merge(struct shard *s, struct buf *why)
 
     if (site->merge != NULL && merge_is_legacy(site->merge) == legacy) return;
     merge_free(site->merge);
-    site->merge = (legacy ? merge_new_legacy : merge_new)(s->config.mem,
-                                                          buf_bytes(&site->script), why);
+    site->merge = (legacy ? merge_new_legacy : merge_new)(s->config.mem, buf_bytes(&site->script),
+                                                          why);
 }
 
 /* Runs the keyspace's Lua merge script on the key's concurrent versions that are neither
@@ -101,8 +100,7 @@ static void show_packed(struct shard *s, struct bytes key, struct item *item)
     struct site *site = s->site;
     struct shown shown;
 
-    if (meta_is_crdt_collection(item->meta) && crdt_collection_show(item, site->now.ms))
-        return;
+    if (meta_is_crdt_collection(item->meta) && crdt_collection_show(item, site->now.ms)) return;
     decode(s, key, item);
     if (!cell_shown(&site->cell, site->now.ms, &shown)) {
         /* All versions of the key are deleted or expired, so present the key as long
@@ -116,8 +114,7 @@ static void show_packed(struct shard *s, struct bytes key, struct item *item)
     const bool by_script = site->script.len > 0 && !shown.counts &&
                            !merged_loses_nothing(&site->cell.reg, site->now.ms);
     if (!by_script || !show_merged(s, key, &item->value))
-        item->value = merged_value(&site->cell, &shown, ITEM_STRING, site->now.ms,
-                                   &site->shown);
+        item->value = merged_value(&site->cell, &shown, ITEM_STRING, site->now.ms, &site->shown);
 }
 
 void site_show(struct shard *s, struct bytes key, struct item *item)
@@ -193,8 +190,7 @@ static void put_cell(struct shard *s, struct bytes key, int8_t more, struct effe
     out->kind = EFFECT_PUT;
     out->flags = more > 0 ? EFFECT_CREATED : more < 0 ? EFFECT_ENDED : 0;
     out->type = cell_is_key(&site->cell) ? ITEM_STRING : ITEM_MARK;
-    out->value = cell_encode(&site->meta, &site->packed, &site->cell,
-                             causal_writers(site->causal));
+    out->value = cell_encode(&site->meta, &site->packed, &site->cell, causal_writers(site->causal));
     out->meta = buf_bytes(&site->meta);
     out->deadline_ms = site_due_ms(site, site->meta.len > 0);
     if (out->value.at == NULL && out->value.len > 0) leave_value(out);
@@ -216,16 +212,15 @@ static bool lost(const struct site *site, const struct write *w)
            r->at[0].rule.len == 0 && !dot_equal(r->at[0].dot, w->dot);
 }
 
-bool site_join(struct shard *s, const struct site_write *w, bool was_key,
-               struct effect *out, int8_t *more)
+bool site_join(struct shard *s, const struct site_write *w, bool was_key, struct effect *out,
+               int8_t *more)
 {
     struct site *site = s->site;
     const struct site_cell at = {w->key, CELL_STRING, &site->cell};
     const bool is_own = w->write.dot.writer >> 32 == s->config.self.v;
     struct clash clash = {0};
 
-    if (!cell_write(&site->cell, &w->write, w->more == NULL ? &clash : NULL))
-        return false;
+    if (!cell_write(&site->cell, &w->write, w->more == NULL ? &clash : NULL)) return false;
     if (w->more == NULL) site_check_write(s, &at, &w->write, &clash);
     site_note_delete(s, &at, &w->write, is_own && w->more == NULL && site->intent.pops);
     *more = w->more != NULL ? *w->more : (int8_t)(cell_is_key(&site->cell) - was_key);

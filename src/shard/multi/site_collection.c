@@ -43,8 +43,7 @@ struct cell_name site_cell_name(const struct effect *e, struct write *w)
         w->kind = WRITE_DEADLINE;
         w->deadline_ms = (int64_t)load_u64le(e->meta.at + 1);
     }
-    return (struct cell_name){type & ~(SITE_ONLY_SEEN | SITE_EXPIRY | SITE_MASS),
-                              e->field};
+    return (struct cell_name){type & ~(SITE_ONLY_SEEN | SITE_EXPIRY | SITE_MASS), e->field};
 }
 
 bool site_collection_takes(const struct effect *e, struct write w, bool lww)
@@ -55,8 +54,8 @@ bool site_collection_takes(const struct effect *e, struct write w, bool lww)
     return crdt_collection_takes_write(name, &w, lww);
 }
 
-void site_collection_open(struct shard *s, struct store_crdt_collection *sb,
-                          struct bytes key, struct log_index index)
+void site_collection_open(struct shard *s, struct store_crdt_collection *sb, struct bytes key,
+                          struct log_index index)
 {
     store_crdt_collection_open(sb, s->store, key, index, s->site->now);
     sb->crdt.mass.is_allowed |= site_may_merge(s);
@@ -84,8 +83,7 @@ void site_check_types(struct shard *s, struct store_crdt_collection *sb)
     struct reg types = reg_new(mem_temporary(s->config.mem), false);
 
     for (enum item_type type = ITEM_STRING; type <= ITEM_LIST; type++) {
-        const bool has = crdt_collection_has_type(type) &&
-                         crdt_collection_count(b, type) > 0;
+        const bool has = crdt_collection_has_type(type) && crdt_collection_count(b, type) > 0;
         if (!has && (type != ITEM_STRING || b->string != STRING_VALUE)) continue;
         const struct reg *r =
             &site_collection_load(s->site, b, (struct cell_name){.type = type})->reg;
@@ -94,8 +92,7 @@ void site_check_types(struct shard *s, struct store_crdt_collection *sb)
                                   .value = bytes_of_str(eval_type_name(type))};
         reg_put(&types, &v, NULL, 0);
     }
-    if (types.n > 1)
-        site_record_conflict(s, sb->key, CELL_STRING, &types, &(struct version){0});
+    if (types.n > 1) site_record_conflict(s, sb->key, CELL_STRING, &types, &(struct version){0});
     reg_free(&types);
 }
 
@@ -136,8 +133,8 @@ void site_collection_join(struct shard *s, struct log_index index, const struct 
  * element. The function fills in the key, field and meta of `e`. The flag EFFECT_EXPIRED
  * marks a REMOVE as background cleanup. If `only_ms` is not 0, the write affects only the
  * versions with exactly that expiry time. */
-static void write_parts(struct shard *s, struct store_crdt_collection *sb,
-                        struct cell_name name, struct effect e, int64_t only_ms)
+static void write_parts(struct shard *s, struct store_crdt_collection *sb, struct cell_name name,
+                        struct effect e, int64_t only_ms)
 {
     struct site *site = s->site;
     struct cell *c = site_collection_load(site, &sb->crdt, name);
@@ -161,15 +158,14 @@ static void write_parts(struct shard *s, struct store_crdt_collection *sb,
     shard_log(s, &e);
 }
 
-static void write_cell(struct shard *s, struct store_crdt_collection *sb,
-                       struct cell_name name, struct effect e)
+static void write_cell(struct shard *s, struct store_crdt_collection *sb, struct cell_name name,
+                       struct effect e)
 {
     write_parts(s, sb, name, e, 0);
 }
 
 void site_collection_write_hidden(struct shard *s, struct store_crdt_collection *sb,
-                                  const struct crdt_collection_hidden *x,
-                                  enum effect_kind kind)
+                                  const struct crdt_collection_hidden *x, enum effect_kind kind)
 {
     write_parts(s, sb, x->name, (struct effect){.kind = kind, .flags = EFFECT_EXPIRED},
                 x->until_ms);
@@ -179,18 +175,16 @@ void site_collection_write_hidden(struct shard *s, struct store_crdt_collection 
 
 /* Writes the collection's head, the record that holds its creation time and expiry time.
  * Unless the collection `begins` now, the head keeps the original creation time. */
-static void write_head(struct shard *s, struct store_crdt_collection *sb,
-                       enum item_type type, int64_t deadline_ms, bool begins)
+static void write_head(struct shard *s, struct store_crdt_collection *sb, enum item_type type,
+                       int64_t deadline_ms, bool begins)
 {
     uint8_t value[2 * sizeof deadline_ms];
-    const struct effect e = {
-        .kind = EFFECT_PUT,
-        .type = ITEM_MARK,
-        .value = {value, begins ? sizeof deadline_ms : sizeof value}};
+    const struct effect e = {.kind = EFFECT_PUT,
+                             .type = ITEM_MARK,
+                             .value = {value, begins ? sizeof deadline_ms : sizeof value}};
 
     store_u64le(value, (uint64_t)deadline_ms);
-    if (!begins)
-        store_u64le(value + sizeof deadline_ms, (uint64_t)site_begun(s, &sb->crdt, type));
+    if (!begins) store_u64le(value + sizeof deadline_ms, (uint64_t)site_begun(s, &sb->crdt, type));
     write_cell(s, sb, (struct cell_name){.type = type}, e);
 }
 
@@ -215,18 +209,15 @@ static int64_t hides_until(const struct shard *s, const struct crdt_collection *
 }
 
 /* Removes the elements in the range that an EFFECT_CUT describes. */
-static void remove_range(struct shard *s, struct store_crdt_collection *sb,
-                         enum item_type type, const struct effect *cut,
-                         struct removal how)
+static void remove_range(struct shard *s, struct store_crdt_collection *sb, enum item_type type,
+                         const struct effect *cut, struct removal how)
 {
     const int64_t until_ms = hides_until(s, &sb->crdt, type, how);
     struct buf field = buf_new(mem_temporary(s->config.mem));
     struct effect e = {.kind = EFFECT_REMOVE, .flags = how.asked ? 0 : EFFECT_EXPIRED};
 
-    if (until_ms != 0)
-        e = (struct effect){.kind = EFFECT_DEADLINE, .deadline_ms = until_ms};
-    while (how.most-- > 0 &&
-           crdt_collection_first(&sb->crdt, type, cut->field, cut->value, &field))
+    if (until_ms != 0) e = (struct effect){.kind = EFFECT_DEADLINE, .deadline_ms = until_ms};
+    while (how.most-- > 0 && crdt_collection_first(&sb->crdt, type, cut->field, cut->value, &field))
         write_cell(s, sb, (struct cell_name){type, buf_bytes(&field)}, e);
     buf_free(&field);
 }
@@ -234,28 +225,25 @@ static void remove_range(struct shard *s, struct store_crdt_collection *sb,
 /* Removes the key's collection of one data type. The record with the collection's expiry
  * time (head) is removed last, because in an expired collection that time keeps the
  * remaining elements invisible. */
-static void remove_type(struct shard *s, struct store_crdt_collection *sb,
-                        enum item_type type, struct removal how)
+static void remove_type(struct shard *s, struct store_crdt_collection *sb, enum item_type type,
+                        struct removal how)
 {
     const struct crdt_collection *b = &sb->crdt;
     const uint64_t count = crdt_collection_count(b, type);
     const struct site_mass_options mass = {.until_ms = hides_until(s, b, type, how)};
 
-    if (count > 0 &&
-        !(site_is_large(s, b, count) && site_mass_write(s, sb, type, mass))) {
+    if (count > 0 && !(site_is_large(s, b, count) && site_mass_write(s, sb, type, mass))) {
         remove_range(s, sb, type, &(struct effect){0}, how);
         s->site->removed += count - crdt_collection_count(b, type);
     }
-    if (crdt_collection_count(b, type) == 0 &&
-        crdt_collection_tree(b, type)->until_ms != 0)
-        write_cell(s, sb, (struct cell_name){.type = type},
-                   (struct effect){.kind = EFFECT_REMOVE});
+    if (crdt_collection_count(b, type) == 0 && crdt_collection_tree(b, type)->until_ms != 0)
+        write_cell(s, sb, (struct cell_name){.type = type}, (struct effect){.kind = EFFECT_REMOVE});
 }
 
 /* Removes the key's data of every type except `kept`. A write uses this to remove what
  * its client could not see: other types and expired data. */
-static void remove_but(struct shard *s, struct store_crdt_collection *sb,
-                       enum item_type kept, struct removal how)
+static void remove_but(struct shard *s, struct store_crdt_collection *sb, enum item_type kept,
+                       struct removal how)
 {
     if (kept != ITEM_STRING && sb->crdt.string == STRING_VALUE)
         write_cell(s, sb, CELL_STRING, (struct effect){.kind = EFFECT_CLEAR});
@@ -287,8 +275,8 @@ static void pass_hidden(struct shard *s, struct crdt_collection *b, uint8_t *num
 
 /* Writes one element. Two replicas may concurrently choose the same list position, so a
  * new position gets the unique id of the log entry (its dot) as a suffix. */
-static void write_element(struct shard *s, struct store_crdt_collection *sb,
-                          enum item_type type, const struct effect *e)
+static void write_element(struct shard *s, struct store_crdt_collection *sb, enum item_type type,
+                          const struct effect *e)
 {
     enum { DOT_AT = CRDT_COLLECTION_PLACE_BYTES - sizeof(struct dot) };
     struct cell_name name = {type, e->field};
@@ -298,8 +286,7 @@ static void write_element(struct shard *s, struct store_crdt_collection *sb,
         check(e->field.len == DOT_AT);
         site_put_stamp(s);
         memcpy(place, e->field.at, DOT_AT);
-        if (crdt_collection_count(&sb->crdt, type) == 0)
-            pass_hidden(s, &sb->crdt, place + 1);
+        if (crdt_collection_count(&sb->crdt, type) == 0) pass_hidden(s, &sb->crdt, place + 1);
         store_u64be(place + DOT_AT, s->site->stamp.dot.writer);
         store_u64be(place + DOT_AT + sizeof(uint64_t), s->site->stamp.dot.n);
         name.field = (struct bytes){place, sizeof place};
@@ -309,8 +296,7 @@ static void write_element(struct shard *s, struct store_crdt_collection *sb,
 
 enum item_type site_shown_type(const struct shard *s, struct item item)
 {
-    return meta_is_crdt_collection(item.meta) &&
-                   crdt_collection_show(&item, s->site->now.ms)
+    return meta_is_crdt_collection(item.meta) && crdt_collection_show(&item, s->site->now.ms)
                ? item.type
                : ITEM_STRING;
 }
@@ -318,8 +304,7 @@ enum item_type site_shown_type(const struct shard *s, struct item item)
 /* The result always goes to the overlay of uncommitted changes, never directly to the
  * memtable. Writing to the memtable now would move pages of collections that the command
  * still has open. */
-bool site_collection_emit(struct shard *s, const struct effect *e,
-                          const struct item *item)
+bool site_collection_emit(struct shard *s, const struct effect *e, const struct item *item)
 {
     const enum item_type shown = site_shown_type(s, *item);
     const enum item_type type = e->type != ITEM_NONE ? e->type : shown;
@@ -339,8 +324,8 @@ bool site_collection_emit(struct shard *s, const struct effect *e,
     if (clears ? !e->emptied : overwrites && (begins || type == ITEM_STRING))
         site_discard_hidden(s, &sb);
     remove_but(s, &sb, clears || begins ? ITEM_NONE : type,
-               (struct removal){clears && e->delta > 0 ? (uint64_t)e->delta : UINT64_MAX,
-                                asked, begins && !overwrites && site_may_merge(s)});
+               (struct removal){clears && e->delta > 0 ? (uint64_t)e->delta : UINT64_MAX, asked,
+                                begins && !overwrites && site_may_merge(s)});
     if (asked && s->site->lww && !e->emptied)
         write_cell(s, &sb, CELL_CLEARED, (struct effect){.kind = EFFECT_REMOVE});
     /* No collection data remains, so let the caller write a plain string. Log replay will
@@ -366,11 +351,9 @@ bool site_collection_emit(struct shard *s, const struct effect *e,
     return true;
 }
 
-void site_collection_sweep(struct shard *s, struct store_crdt_collection *sb,
-                           struct cell_name name)
+void site_collection_sweep(struct shard *s, struct store_crdt_collection *sb, struct cell_name name)
 {
-    write_cell(s, sb, name,
-               (struct effect){.kind = EFFECT_REMOVE, .flags = EFFECT_EXPIRED});
+    write_cell(s, sb, name, (struct effect){.kind = EFFECT_REMOVE, .flags = EFFECT_EXPIRED});
 }
 
 void site_collection_sweep_type(struct shard *s, struct store_crdt_collection *sb,

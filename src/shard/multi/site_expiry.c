@@ -41,8 +41,7 @@ static bool covers(const struct shard *s, const struct version *head,
            !s->config.bugs.never_restores;
 }
 
-static const struct reg *load_head(struct shard *s, struct crdt_collection *b,
-                                   enum item_type type)
+static const struct reg *load_head(struct shard *s, struct crdt_collection *b, enum item_type type)
 {
     return &site_collection_load(s->site, b, (struct cell_name){.type = type})->reg;
 }
@@ -59,8 +58,7 @@ static bool find_covered(struct shard *s, struct crdt_collection *b, enum item_t
     for (uint32_t i = 0; i < head->n; i++) {
         const int64_t begun_ms = crdt_collection_head_of(&head->at[i]).begun / 1000;
 
-        if (crdt_collection_first_hidden(b, type, begun_ms, room, x) &&
-            covers(s, &head->at[i], x))
+        if (crdt_collection_first_hidden(b, type, begun_ms, room, x) && covers(s, &head->at[i], x))
             return true;
     }
     return false;
@@ -96,14 +94,13 @@ uint32_t site_restore(struct shard *s, struct store_crdt_collection *sb, uint32_
 
 /* Returns whether this version of the head covers an element that is still hidden, or
  * that a pending mass write hides. */
-static bool covers_any(struct shard *s, const struct crdt_collection *b,
-                       enum item_type type, const struct version *head)
+static bool covers_any(struct shard *s, const struct crdt_collection *b, enum item_type type,
+                       const struct version *head)
 {
     const int64_t begun_ms = crdt_collection_head_of(head).begun / 1000;
     struct buf room = buf_new(mem_temporary(s->config.mem));
     struct crdt_collection_hidden x;
-    bool any = crdt_collection_first_hidden(b, type, begun_ms, &room, &x) &&
-               covers(s, head, &x);
+    bool any = crdt_collection_first_hidden(b, type, begun_ms, &room, &x) && covers(s, head, &x);
 
     for (uint32_t i = 0; !any && crdt_mass_hides(b, type, i, &x); i++)
         any = covers(s, head, &x);
@@ -125,8 +122,7 @@ int64_t site_begun(struct shard *s, struct crdt_collection *b, enum item_type ty
     return begun;
 }
 
-static void discard_type(struct shard *s, struct store_crdt_collection *sb,
-                         enum item_type type)
+static void discard_type(struct shard *s, struct store_crdt_collection *sb, enum item_type type)
 {
     const struct crdt_collection *b = &sb->crdt;
     struct buf room = buf_new(mem_temporary(s->config.mem));
@@ -134,8 +130,7 @@ static void discard_type(struct shard *s, struct store_crdt_collection *sb,
 
     if (LIKELY(b->mass.hidden[type - ITEM_HASH].n == 0)) return;
     /* The index lacks the elements that a pending mass write hides. */
-    if ((b->mass.n_pending > 0 ||
-         site_is_large(s, b, crdt_collection_count_hidden(b, type))) &&
+    if ((b->mass.n_pending > 0 || site_is_large(s, b, crdt_collection_count_hidden(b, type))) &&
         site_mass_write(s, sb, type, (struct site_mass_options){.includes_hidden = true}))
         return;
     for (; crdt_collection_first_hidden(b, type, 0, &room, &x); s->site->removed++)
@@ -149,14 +144,13 @@ void site_discard_hidden(struct shard *s, struct store_crdt_collection *sb)
         discard_type(s, sb, type);
 }
 
-bool site_resolve_hidden(struct shard *s, struct store_crdt_collection *sb,
-                         struct cell_name name)
+bool site_resolve_hidden(struct shard *s, struct store_crdt_collection *sb, struct cell_name name)
 {
     struct crdt_collection_hidden x = {.name = name};
     bool covered = false;
 
-    if (name.field.len == 0 || !crdt_collection_hidden_part(
-                                   site_collection_load(s->site, &sb->crdt, name), 0, &x))
+    if (name.field.len == 0 ||
+        !crdt_collection_hidden_part(site_collection_load(s->site, &sb->crdt, name), 0, &x))
         return false;
     const struct reg *head = load_head(s, &sb->crdt, name.type);
     for (uint32_t i = 0; i < head->n; i++)
@@ -195,8 +189,7 @@ static struct bytes pop_key(struct buf *queue)
     return (struct bytes){queue->at + queue->len, len};
 }
 
-void site_restore_later(struct shard *s, struct store_crdt_collection *sb,
-                        enum item_type type)
+void site_restore_later(struct shard *s, struct store_crdt_collection *sb, enum item_type type)
 {
     struct buf room = buf_new(mem_temporary(s->config.mem));
     struct crdt_collection_hidden x;
@@ -215,8 +208,7 @@ static uint32_t restore_key(struct shard *s, struct bytes key, uint32_t most)
     struct item item;
 
     evaluation_close(s);
-    if (!store_find(s->store, key, &item) || !meta_is_crdt_collection(item.meta))
-        return 0;
+    if (!store_find(s->store, key, &item) || !meta_is_crdt_collection(item.meta)) return 0;
     evaluation_begin(s, s->wall);
     store_crdt_collection_open(&sb, s->store, key, s->next_index, s->site->now);
     const uint32_t n = site_restore(s, &sb, most);

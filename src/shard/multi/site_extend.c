@@ -43,8 +43,7 @@ static struct site_extension *queued(const struct site *site, size_t *n)
  * Returns NULL if there is no such version, or if the key's versions cannot be merged
  * without loss. */
 static const struct version *find_missed(const struct shard *s, const struct cell *c,
-                                         const struct site_extension *x,
-                                         const struct write *w)
+                                         const struct site_extension *x, const struct write *w)
 {
     for (uint32_t i = 0; i < c->reg.n && c->counter.n == 0; i++) {
         const struct version *v = &c->reg.at[i];
@@ -52,8 +51,7 @@ static const struct version *find_missed(const struct shard *s, const struct cel
 
         if (v->rule.len == 0 || !(is_own || dot_equal(v->dot, x->missed))) continue;
         const int64_t until = cell_until(c, v->dot);
-        if (x->written_ms <= until && until < x->until_ms &&
-            (w == NULL || !write_names(w, v->dot)))
+        if (x->written_ms <= until && until < x->until_ms && (w == NULL || !write_names(w, v->dot)))
             return merged_loses_nothing(&c->reg, x->written_ms) ? v : NULL;
     }
     return NULL;
@@ -62,10 +60,9 @@ static const struct version *find_missed(const struct shard *s, const struct cel
 bool site_extend_later(struct shard *s, const struct site_cell *at, const struct write *w)
 {
     const bool is_rewrite = w->kind == WRITE_PUT;
-    struct site_extension x = {
-        .key = buf_new(s->config.mem),
-        .written_ms = is_rewrite ? write_extended_ms(w) : w->time / 1000,
-        .until_ms = w->deadline_ms != 0 ? w->deadline_ms : INT64_MAX};
+    struct site_extension x = {.key = buf_new(s->config.mem),
+                               .written_ms = is_rewrite ? write_extended_ms(w) : w->time / 1000,
+                               .until_ms = w->deadline_ms != 0 ? w->deadline_ms : INT64_MAX};
     size_t n;
     struct site_extension *all = queued(s->site, &n);
 
@@ -74,8 +71,7 @@ bool site_extend_later(struct shard *s, const struct site_cell *at, const struct
     /* If an extension for this key is already queued, and had not expired when the new
      * extension was written, only update the queued expiry time. */
     for (size_t i = 0; i < n; i++) {
-        if (!bytes_equal(buf_bytes(&all[i].key), at->key) ||
-            all[i].until_ms < x.written_ms)
+        if (!bytes_equal(buf_bytes(&all[i].key), at->key) || all[i].until_ms < x.written_ms)
             continue;
         if (!is_rewrite || x.until_ms > all[i].until_ms) all[i].until_ms = x.until_ms;
         return true;
@@ -99,16 +95,13 @@ void site_extend_follow(struct shard *s, struct bytes key, const struct write *w
             all[i].missed = w->dot;
 }
 
-static void rewrite(struct shard *s, const struct site_extension *x,
-                    const struct shown *shown)
+static void rewrite(struct shard *s, const struct site_extension *x, const struct shown *shown)
 {
     struct site *site = s->site;
     const struct wall now = site->now;
     struct buf copy = buf_new(mem_temporary(s->config.mem));
-    struct bytes value = merged_value(&site->cell, shown, ITEM_STRING, x->written_ms,
-                                      &site->shown);
-    const int64_t longest = shown->deadline_ms > x->until_ms ? shown->deadline_ms
-                                                             : x->until_ms;
+    struct bytes value = merged_value(&site->cell, shown, ITEM_STRING, x->written_ms, &site->shown);
+    const int64_t longest = shown->deadline_ms > x->until_ms ? shown->deadline_ms : x->until_ms;
 
     site->intent.ranges.len = 0;
     site_merge_by(s, rule_kind(shown->value->rule), &(struct bit_range){0, 0, true});
@@ -118,14 +111,12 @@ static void rewrite(struct shard *s, const struct site_extension *x,
     /* Evaluate the write at the time when the TTL extension was written, because the
      * versions to extend may have expired since. */
     site->now.ms = site->intent.extended_ms = x->written_ms;
-    shard_emit(
-        s, &(struct effect){.kind = EFFECT_PUT,
-                            .type = ITEM_STRING,
-                            .key = buf_bytes(&x->key),
-                            .deadline_ms = shown->deadline_ms == 0 || longest == INT64_MAX
-                                               ? 0
-                                               : longest,
-                            .value = buf_bytes(&copy)});
+    shard_emit(s, &(struct effect){
+                      .kind = EFFECT_PUT,
+                      .type = ITEM_STRING,
+                      .key = buf_bytes(&x->key),
+                      .deadline_ms = shown->deadline_ms == 0 || longest == INT64_MAX ? 0 : longest,
+                      .value = buf_bytes(&copy)});
     site->now = now;
     site->intent.extended_ms = 0;
     buf_free(&copy);

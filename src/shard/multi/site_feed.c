@@ -85,8 +85,7 @@ static void remove_offset(struct vector *partial, uint64_t writer)
 
 /* Reports effects of an unreported log entry, and advances the cursor past them. Returns false
  * if the cursor's offset in the entry is invalid. */
-static bool put_effects(struct site_feed_build *b, struct bytes payload,
-                        const struct stamp *stamp)
+static bool put_effects(struct site_feed_build *b, struct bytes payload, const struct stamp *stamp)
 {
     struct site_feed_cursor *c = &b->cursor;
     const uint64_t offset = vector_of(&c->partial, stamp->dot.writer);
@@ -101,8 +100,7 @@ static bool put_effects(struct site_feed_build *b, struct bytes payload,
         site_feed_put_effect(b, &e, stamp->dot);
     }
     if (cursor_left(&in) > 0) {
-        vector_raise(&c->partial,
-                     (struct dot){stamp->dot.writer, (uint64_t)(in.at - payload.at)});
+        vector_raise(&c->partial, (struct dot){stamp->dot.writer, (uint64_t)(in.at - payload.at)});
         return true;
     }
     remove_offset(&c->partial, stamp->dot.writer);
@@ -149,8 +147,7 @@ static enum site_feed_result put_log(struct site_feed_build *b)
     while (result == SITE_FEED_ENTRY && may_go_on(b) && !has_whole_log(&b->cursor))
         result = put_log_entry(b);
     site_feed_close_key(b);
-    if (has_whole_log(&b->cursor))
-        b->cursor.hints[0].index.v = raft_last(b->shard->raft).v + 1;
+    if (has_whole_log(&b->cursor)) b->cursor.hints[0].index.v = raft_last(b->shard->raft).v + 1;
     return result;
 }
 
@@ -173,8 +170,7 @@ void site_feed_loaded(struct shard *s)
     struct site_feed_load *load = &s->site->feed;
     const struct site_back *back = &s->site->back;
 
-    if ((back->n == 0 || back->from.v != load->running.v) &&
-        load->running.v > load->gone.v)
+    if ((back->n == 0 || back->from.v != load->running.v) && load->running.v > load->gone.v)
         load->gone = load->running;
     load->running.v = 0;
     load->has_ended = true;
@@ -249,16 +245,14 @@ static void fill_entry(const void *arg)
 }
 
 /* Returns SITE_FEED_ENTRY if this site has all writes that the reader may have seen. */
-static enum site_feed_result check_shown(const struct shard *s,
-                                         const struct vector *shown)
+static enum site_feed_result check_shown(const struct shard *s, const struct vector *shown)
 {
     const struct dot own = causal_last(s->site->causal);
     enum site_feed_result result = SITE_FEED_ENTRY;
 
     if (own.n > 0 && vector_of(shown, own.writer) > own.n) return SITE_FEED_FUTURE;
     for (uint32_t i = 0; i < shown->n; i++) {
-        const struct shard_position p = {.index = {shown->at[i].n},
-                                         .term = {shown->at[i].writer}};
+        const struct shard_position p = {.index = {shown->at[i].n}, .term = {shown->at[i].writer}};
         const enum shard_position_state state = site_position_state(s, &p);
 
         if (state == POSITION_LOST) return SITE_FEED_LOST;
@@ -268,17 +262,14 @@ static enum site_feed_result check_shown(const struct shard *s,
 }
 
 /* Sets the cursor from the requested id. Returns SITE_FEED_ENTRY if an entry is due. */
-static enum site_feed_result start(struct shard *s, struct bytes id,
-                                   struct site_feed_cursor *c,
+static enum site_feed_result start(struct shard *s, struct bytes id, struct site_feed_cursor *c,
                                    struct site_feed_entry *out)
 {
     const struct site *site = s->site;
 
-    out->begins_snapshot = bytes_equal(id, BYTES_OF("0")) ||
-                           bytes_equal(id, BYTES_OF("0-0"));
+    out->begins_snapshot = bytes_equal(id, BYTES_OF("0")) || bytes_equal(id, BYTES_OF("0-0"));
     const bool is_new = out->begins_snapshot || bytes_equal(id, BYTES_OF("$"));
-    if (!is_new && !site_feed_cursor_parse(id, s->config.group, c))
-        return SITE_FEED_MALFORMED;
+    if (!is_new && !site_feed_cursor_parse(id, s->config.group, c)) return SITE_FEED_MALFORMED;
     if (store_corruption(s->store).halted) return SITE_FEED_CORRUPT;
     if (!s->ready || s->withholds || !site->begun || !site->ready || site->switches ||
         site_is_applying(s))
@@ -296,8 +287,7 @@ static enum site_feed_result start(struct shard *s, struct bytes id,
     return find_start(s, c) ? SITE_FEED_ENTRY : SITE_FEED_GONE;
 }
 
-static enum site_feed_result build_entry(struct site_feed_build *b,
-                                         struct site_feed_entry *out)
+static enum site_feed_result build_entry(struct site_feed_build *b, struct site_feed_entry *out)
 {
     struct shard *s = b->shard;
     struct site_feed_cursor *c = &b->cursor;
@@ -311,8 +301,7 @@ static enum site_feed_result build_entry(struct site_feed_build *b,
 
     if (!site_feed_is_inside_key(c) && vector_covers(&c->done, &c->large.began))
         c->large.is_set = false;
-    out->is_current = !out->begins_snapshot && has_whole_log(c) &&
-                      !site_feed_is_inside_key(c) &&
+    out->is_current = !out->begins_snapshot && has_whole_log(c) && !site_feed_is_inside_key(c) &&
                       (!c->scan.is_active || c->scan.place.v == SITE_FEED_SCAN_END);
     out->ends_snapshot = c->scan.is_active && out->is_current;
     if (out->ends_snapshot) {
@@ -325,8 +314,7 @@ static enum site_feed_result build_entry(struct site_feed_build *b,
     return SITE_FEED_ENTRY;
 }
 
-enum site_feed_result site_feed_read(struct shard *s,
-                                     const struct site_feed_request *request,
+enum site_feed_result site_feed_read(struct shard *s, const struct site_feed_request *request,
                                      struct site_feed_entry *out)
 {
     struct mem *mem = s->config.mem;
@@ -340,9 +328,8 @@ enum site_feed_result site_feed_read(struct shard *s,
 
     out->id.len = out->changes.len = 0;
     if (result == SITE_FEED_ENTRY) {
-        const struct feed_change flush = {.op = FEED_FLUSH,
-                                          .first_slot = request->first_slot,
-                                          .last_slot = request->last_slot};
+        const struct feed_change flush = {
+            .op = FEED_FLUSH, .first_slot = request->first_slot, .last_slot = request->last_slot};
 
         buf_put_u8(&out->changes, '[');
         if (out->begins_snapshot) feed_change_put(&out->changes, &flush);
@@ -357,8 +344,7 @@ enum site_feed_result site_feed_read(struct shard *s,
 
 /* Under DURABILITY memory, an applied entry is only written. A power failure could remove
  * the entry, and the site could then use the entry's dot for another write. */
-bool site_feed_is_durable(const struct shard *s, struct site_feed_hold *hold,
-                          struct lsn synced)
+bool site_feed_is_durable(const struct shard *s, struct site_feed_hold *hold, struct lsn synced)
 {
     if (s->applied.v < hold->index.v) return false;
     if (s->unsynced && hold->end.v == 0) hold->end = s->appended;

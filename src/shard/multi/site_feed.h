@@ -34,7 +34,7 @@ struct site_feed_hold {
 struct site_feed_entry {
     struct buf id, changes;              /* The caller initializes and frees both. */
     bool begins_snapshot, ends_snapshot; /* At most one of these is set. */
-    bool is_current; /* After this entry, the reader has the site's state. */
+    bool is_current;                     /* After this entry, the reader has the site's state. */
     struct site_feed_hold hold;
 };
 
@@ -64,8 +64,7 @@ MUST_USE enum site_feed_result site_feed_read(struct shard *s,
                                               struct site_feed_entry *out);
 /* Returns whether an entry with this hold may be sent, because its data is on the site's
  * disk. The write-ahead log is synced up to `synced`. */
-bool site_feed_is_durable(const struct shard *s, struct site_feed_hold *hold,
-                          struct lsn synced);
+bool site_feed_is_durable(const struct shard *s, struct site_feed_hold *hold, struct lsn synced);
 /* Appends the oldest id that the site is known to serve to `first`, and the id of the
  * site's durable writes to `last`. */
 void site_feed_put_range(struct shard *s, struct buf *first, struct buf *last);

@@ -14,9 +14,7 @@ struct site_feed_cursor site_feed_cursor_new(struct mem *mem)
         .done = vector_new(mem),
         .shown = vector_new(mem),
         .partial = vector_new(mem),
-        .large = {.key = buf_new(mem),
-                  .position = buf_new(mem),
-                  .began = vector_new(mem)},
+        .large = {.key = buf_new(mem), .position = buf_new(mem), .began = vector_new(mem)},
     };
 }
 
@@ -47,8 +45,7 @@ static void put_prefix(struct buf *out, const struct site_feed_cursor *c)
 
 /* ---- encoding ---- */
 
-static void put_distances(struct buf *out, const struct vector *v,
-                          const struct vector *shown)
+static void put_distances(struct buf *out, const struct vector *v, const struct vector *shown)
 {
     for (uint32_t i = 0; i < shown->n; i++)
         buf_put_varint(out, shown->at[i].n - vector_of(v, shown->at[i].writer));
@@ -56,8 +53,8 @@ static void put_distances(struct buf *out, const struct vector *v,
 
 static void encode(struct buf *out, const struct site_feed_cursor *c)
 {
-    buf_put_u8(out, (uint8_t)((c->scan.is_active ? HAS_SCAN : 0) |
-                              (c->large.is_set ? HAS_LARGE : 0)));
+    buf_put_u8(out,
+               (uint8_t)((c->scan.is_active ? HAS_SCAN : 0) | (c->large.is_set ? HAS_LARGE : 0)));
     vector_encode(out, &c->shown);
     put_distances(out, &c->done, &c->shown);
     vector_encode(out, &c->partial);
@@ -90,8 +87,7 @@ static void put_digits(struct buf *out, uint32_t number, uint32_t digits)
         at[--digits] = (uint8_t)('0' + number % 10);
 }
 
-void site_feed_cursor_put(struct buf *out, const struct site_feed_cursor *c,
-                          struct group_id group)
+void site_feed_cursor_put(struct buf *out, const struct site_feed_cursor *c, struct group_id group)
 {
     struct buf body = buf_new(c->done.mem);
     size_t i = 0;
@@ -107,8 +103,7 @@ void site_feed_cursor_put(struct buf *out, const struct site_feed_cursor *c,
 
 /* ---- decoding ---- */
 
-static bool get_distances(struct cursor *in, const struct vector *shown,
-                          struct vector *out)
+static bool get_distances(struct cursor *in, const struct vector *shown, struct vector *out)
 {
     uint64_t distance;
 
@@ -116,8 +111,7 @@ static bool get_distances(struct cursor *in, const struct vector *shown,
         const struct dot last = shown->at[i];
 
         if (!get_varint(in, &distance) || distance > last.n) return false;
-        if (distance < last.n)
-            vector_raise(out, (struct dot){last.writer, last.n - distance});
+        if (distance < last.n) vector_raise(out, (struct dot){last.writer, last.n - distance});
     }
     return true;
 }
@@ -132,18 +126,15 @@ static bool get_scan(struct cursor *in, struct site_feed_scan *scan)
     scan->skip = (uint32_t)skip;
     if (scan->place.v == SITE_FEED_SCAN_END) return skip == 0;
     return key_place_kind(scan->place) == PLACE_KEY &&
-           (skip == 0 ||
-            (get_u64(in, &scan->last_key.lo) && get_u64(in, &scan->last_key.hi)));
+           (skip == 0 || (get_u64(in, &scan->last_key.lo) && get_u64(in, &scan->last_key.hi)));
 }
 
-static bool get_large(struct cursor *in, const struct vector *shown,
-                      struct site_feed_large *large)
+static bool get_large(struct cursor *in, const struct vector *shown, struct site_feed_large *large)
 {
     struct bytes key, position;
     uint8_t type;
 
-    if (!get_blob(in, &key) || !get_u8(in, &type) || !get_blob(in, &position))
-        return false;
+    if (!get_blob(in, &key) || !get_u8(in, &type) || !get_blob(in, &position)) return false;
     if (key.len > KEY_MAX || position.len > KEY_MAX || type > ITEM_LIST) return false;
     if (type == ITEM_STRING && position.len != sizeof(uint64_t)) return false;
     large->is_set = true;
@@ -162,8 +153,7 @@ static bool decode(struct cursor in, struct site_feed_cursor *c)
         !get_u8(&in, &c->n_hints) || c->n_hints > SITE_FEED_HINTS)
         return false;
     for (uint32_t i = 0; i < c->n_hints; i++)
-        if (!get_u32(&in, &c->hints[i].log) || !get_varint(&in, &c->hints[i].index.v))
-            return false;
+        if (!get_u32(&in, &c->hints[i].log) || !get_varint(&in, &c->hints[i].index.v)) return false;
     if ((flags & HAS_SCAN) != 0 && !get_scan(&in, &c->scan)) return false;
     if ((flags & HAS_LARGE) != 0 && !get_large(&in, &c->shown, &c->large)) return false;
     return cursor_left(&in) == 0;
@@ -190,8 +180,7 @@ static bool get_digits(struct cursor in, struct buf *out)
     return true;
 }
 
-bool site_feed_cursor_parse(struct bytes id, struct group_id group,
-                            struct site_feed_cursor *out)
+bool site_feed_cursor_parse(struct bytes id, struct group_id group, struct site_feed_cursor *out)
 {
     const uint8_t *const dash = id.len > 0 ? memchr(id.at, '-', id.len - 1) : NULL;
 

@@ -74,8 +74,7 @@ struct site_feed_cursor site_feed_cursor_new(struct mem *mem);
 void site_feed_cursor_free(struct site_feed_cursor *c);
 /* Appends the id of `c`, a cursor of the shard `group`. c->shown must include c->done
  * and c->large.began. */
-void site_feed_cursor_put(struct buf *out, const struct site_feed_cursor *c,
-                          struct group_id group);
+void site_feed_cursor_put(struct buf *out, const struct site_feed_cursor *c, struct group_id group);
 /* Parses an id into the new cursor `out`. Returns false if the id is malformed or belongs
  * to another shard. */
 MUST_USE bool site_feed_cursor_parse(struct bytes id, struct group_id group,

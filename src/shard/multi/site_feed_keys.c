@@ -59,10 +59,10 @@ void site_feed_close_key(struct site_feed_build *b)
     struct site_feed_key *k = &b->key;
 
     if (k->owes_expiry)
-        put_change(b, (struct feed_change){
-                          .op = FEED_EXPIRE,
-                          .expire_at_ms = k->expire_at_ms,
-                          .reread_at_ms = k->has_other_types ? k->expire_at_ms : 0});
+        put_change(b,
+                   (struct feed_change){.op = FEED_EXPIRE,
+                                        .expire_at_ms = k->expire_at_ms,
+                                        .reread_at_ms = k->has_other_types ? k->expire_at_ms : 0});
     if (k->is_collection) crdt_collection_close(&k->stored.crdt);
     k->is_open = k->is_collection = k->owes_expiry = false;
 }
@@ -120,11 +120,9 @@ static int64_t reread_at_ms(const struct site *site, const struct item *item)
     return first.until_ms == item->deadline_ms ? 0 : first.until_ms;
 }
 
-static struct bytes string_piece(struct site_feed_build *b, struct bytes value,
-                                 uint64_t offset)
+static struct bytes string_piece(struct site_feed_build *b, struct bytes value, uint64_t offset)
 {
-    const size_t len = value.len - offset < ENTRY_BYTES ? value.len - offset
-                                                        : ENTRY_BYTES;
+    const size_t len = value.len - offset < ENTRY_BYTES ? value.len - offset : ENTRY_BYTES;
 
     if (value.at != NULL) return (struct bytes){value.at + offset, len};
     b->scratch.len = 0;
@@ -143,8 +141,7 @@ static bool find_string(struct site_feed_build *b, struct item *item)
 }
 
 /* Reports the piece of the string at `offset`. Returns whether that piece is the last. */
-static bool put_string(struct site_feed_build *b, const struct item *item,
-                       uint64_t offset)
+static bool put_string(struct site_feed_build *b, const struct item *item, uint64_t offset)
 {
     uint8_t next[sizeof offset];
     struct feed_change change = {.op = FEED_PUT,
@@ -160,10 +157,9 @@ static bool put_string(struct site_feed_build *b, const struct item *item,
     put_change(b, change);
     /* The piece creates the key again if the reader has removed the key as expired. */
     if (offset > 0 && item->deadline_ms != 0)
-        put_change(
-            b, (struct feed_change){.op = FEED_EXPIRE,
-                                    .expire_at_ms = item->deadline_ms,
-                                    .reread_at_ms = reread_at_ms(b->shard->site, item)});
+        put_change(b, (struct feed_change){.op = FEED_EXPIRE,
+                                           .expire_at_ms = item->deadline_ms,
+                                           .reread_at_ms = reread_at_ms(b->shard->site, item)});
     if (offset + change.value.len == item->value.len) return true;
     store_u64le(next, offset + change.value.len);
     pause_key(b, (struct bytes){next, sizeof next});
@@ -199,8 +195,7 @@ static void put_stored_element(struct site_feed_build *b, const struct element *
 
     change.value = e->value;
     if (b->key.type == ITEM_ZSET) {
-        change.score = e->key.at[0] == PART_SCORES ? part_score(e->key)
-                                                   : score_load(e->value.at);
+        change.score = e->key.at[0] == PART_SCORES ? part_score(e->key) : score_load(e->value.at);
     } else if (e->value.at == NULL && e->value.len > 0) {
         b->scratch.len = 0;
         store_read_page(b->shard->store, open_collection(b)->id, e->apart, &b->scratch);
@@ -247,11 +242,9 @@ static bool put_elements(struct site_feed_build *b, struct bytes from)
     struct element e;
     bool is_complete = true;
 
-    if (is_by_score || from.len == 0 || from.at[0] != part)
-        from = (struct bytes){&part, 1};
+    if (is_by_score || from.len == 0 || from.at[0] != part) from = (struct bytes){&part, 1};
     tree_seek(&walk, &c->tree, from);
-    for (bool is_first = true; tree_next(&walk, &e) && e.key.at[0] == part;
-         is_first = false) {
+    for (bool is_first = true; tree_next(&walk, &e) && e.key.at[0] == part; is_first = false) {
         if (!is_first && !is_by_score && !site_feed_has_room(b)) {
             pause_key(b, e.key);
             is_complete = false;
@@ -278,8 +271,8 @@ static void put_key(struct site_feed_build *b, bool replaces)
         return;
     }
     if (replaces)
-        put_change(b, (struct feed_change){.op = FEED_DELETE,
-                                           .expired = b->key.type == ITEM_STRING});
+        put_change(b,
+                   (struct feed_change){.op = FEED_DELETE, .expired = b->key.type == ITEM_STRING});
     if (b->key.is_collection) (void)put_elements(b, none);
 }
 
@@ -336,8 +329,7 @@ static bool is_confined(const struct site_feed_key *k, const struct effect *e)
            site_cell_name(e, &unused).type == k->type;
 }
 
-void site_feed_put_effect(struct site_feed_build *b, const struct effect *e,
-                          struct dot dot)
+void site_feed_put_effect(struct site_feed_build *b, const struct effect *e, struct dot dot)
 {
     if ((e->flags & EFFECT_SYSTEM) != 0 || may_omit(b, e->key, dot)) return;
     open_key(b, e->key);

@@ -48,8 +48,7 @@ bool site_feed_has_room(const struct site_feed_build *b);
 bool site_feed_is_inside_key(const struct site_feed_cursor *c);
 /* Reports the key or element that the effect `e` of the log entry `dot` has changed. Call
  * site_feed_close_key() after the last effect. */
-void site_feed_put_effect(struct site_feed_build *b, const struct effect *e,
-                          struct dot dot);
+void site_feed_put_effect(struct site_feed_build *b, const struct effect *e, struct dot dot);
 /* Completes the changes of the key that was reported last. */
 void site_feed_close_key(struct site_feed_build *b);
 /* Reports a key that a snapshot has found, unless the key is deleted. */

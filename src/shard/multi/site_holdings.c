@@ -23,8 +23,7 @@ struct site_holdings {
 /* Returns whether the report for `to` covers the other site `peer`. */
 static bool is_covered(const struct shard *s, struct server_id peer, struct server_id to)
 {
-    return peer.v != to.v &&
-           (s->config.meta == NULL || !meta_was_removed(s->config.meta, peer));
+    return peer.v != to.v && (s->config.meta == NULL || !meta_was_removed(s->config.meta, peer));
 }
 
 bool shard_put_site_holdings(const struct shard *s, struct server_id to, struct buf *out)
@@ -130,8 +129,7 @@ const struct vector *site_holdings_of_all(const struct shard *s)
 {
     const struct site_holdings *h = s->site->holdings;
 
-    return h != NULL && h->n_reported == h->n_members && !h->has_overflowed ? &h->durable
-                                                                            : NULL;
+    return h != NULL && h->n_reported == h->n_members && !h->has_overflowed ? &h->durable : NULL;
 }
 
 bool shard_awaits_site_holdings(const struct shard *s)

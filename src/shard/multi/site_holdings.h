@@ -14,8 +14,7 @@
  * not know its writes yet. */
 bool shard_put_site_holdings(const struct shard *s, struct server_id to, struct buf *out);
 /* Records the report of server `from`. Returns false if the report is malformed. */
-MUST_USE bool shard_note_site_holdings(struct shard *s, struct server_id from,
-                                       struct bytes report);
+MUST_USE bool shard_note_site_holdings(struct shard *s, struct server_id from, struct bytes report);
 /* Returns whether further reports could change which writes belong in rollback/. */
 bool shard_awaits_site_holdings(const struct shard *s);
 /* Returns whether `entry` is a write of this site that certainly no member has. Another

@@ -53,8 +53,7 @@ bool shard_missing_writes(const struct shard *s, uint32_t i, struct instant now,
     return s->site != NULL && causal_missing(s->site->causal, i, now, from, ns);
 }
 
-struct shard_site_info shard_site_info(struct shard *s, struct wall now,
-                                       uint64_t count_most)
+struct shard_site_info shard_site_info(struct shard *s, struct wall now, uint64_t count_most)
 {
     if (s->site == NULL) return (struct shard_site_info){0};
     struct site *site = s->site;

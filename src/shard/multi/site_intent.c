@@ -41,8 +41,7 @@ static void put_edits(struct shard *s, const struct cell *c, const struct write 
     if (n == 0 || n > EDITS_MAX) return;
     if (cell_shown(c, s->site->now.ms, &shown) && shown.counts) return;
     const struct version **at = mem_alloc(mem, c->reg.n * sizeof *at);
-    edits_put_rule(rule,
-                   (struct edited){mem, at, reg_alive(&c->reg, s->site->now.ms, at)},
+    edits_put_rule(rule, (struct edited){mem, at, reg_alive(&c->reg, s->site->now.ms, at)},
                    &(struct version){.dot = w->dot, .time = w->time},
                    (const struct bit_range *)(const void *)ranges->at, n);
     mem_free(mem, at, c->reg.n * sizeof *at);
@@ -78,8 +77,7 @@ void site_choose_options(struct shard *s, const struct cell *c, enum item_type t
     w->extended_ms = s->site->intent.extended_ms;
     /* All writes that any replica made before `settled_ms` have arrived here. So a TTL
      * that ended before that time can no longer be extended by a concurrent write. */
-    const int64_t settled_ms = causal_settled(s->site->causal).time_ms -
-                               s->config.clock_skew_ms;
+    const int64_t settled_ms = causal_settled(s->site->causal).time_ms - s->config.clock_skew_ms;
     w->keeps_from_ms = settled_ms > 0 ? settled_ms : 1;
     if (s->config.bugs.drops_rows) w->keeps_from_ms = INT64_MAX;
 }
@@ -102,17 +100,15 @@ static bool sum_is_exact(const struct cell *c, const struct effect *e)
 
         if (counter_row_is_empty(row)) continue;
         if (row->result.len > 0) return false;
-        if (of_score ? !is_small_integer(row->all.sum.part) : row->all.sum.part != 0)
-            return false;
+        if (of_score ? !is_small_integer(row->all.sum.part) : row->all.sum.part != 0) return false;
     }
     for (uint32_t i = 0; of_score && i < c->reg.n; i++)
         if (!is_small_integer(score_load(c->reg.at[i].value.at))) return false;
     return of_score ? is_small_integer(e->part) : e->part == 0;
 }
 
-struct bytes site_exact_result(struct shard *s, const struct cell *c,
-                               const struct write *w, const struct effect *e,
-                               int64_t now_ms)
+struct bytes site_exact_result(struct shard *s, const struct cell *c, const struct write *w,
+                               const struct effect *e, int64_t now_ms)
 {
     struct buf *out = &s->site->intent.encoded;
 

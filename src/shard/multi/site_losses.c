@@ -63,8 +63,8 @@ void site_note_delete(struct shard *s, const struct site_cell *at, const struct 
     if (site->deletes == NULL)
         site->deletes = mem_zero(s->config.mem, DELETES * sizeof *site->deletes);
     const uint64_t hash = hash_of(at);
-    site->deletes[hash % DELETES] = (struct site_delete){
-        hash, w->dot, write_first_name(w), w->time, popped};
+    site->deletes[hash % DELETES] = (struct site_delete){hash, w->dot, write_first_name(w), w->time,
+                                                         popped};
 }
 
 void site_note_lacked_deletes(struct shard *s)
@@ -102,8 +102,7 @@ static void record_text(struct shard *s, const struct site_cell *at, struct dot 
     buf_free(text);
 }
 
-static void record_delete(struct shard *s, const struct site_cell *at,
-                          struct site_delete *d)
+static void record_delete(struct shard *s, const struct site_cell *at, struct site_delete *d)
 {
     record(s, at, (struct version){.dot = d->dot, .gone = true});
     d->removed.n = 0;
@@ -148,12 +147,10 @@ static void check_increments(struct shard *s, const struct site_cell *at)
     uint32_t i = 0;
 
     if (c->counter.n == 0 || c->reg.n == 0 || at->name.type == ITEM_ZSET) return;
-    if (!cell_shown(c, time_of(s, at), &shown) || !shown.counts || shown.value == NULL)
-        return;
+    if (!cell_shown(c, time_of(s, at), &shown) || !shown.counts || shown.value == NULL) return;
     const struct bytes base = shown.value->value;
     const bool is_number = base.len == 0 ||
-                           (base.at != NULL &&
-                            number_put_sum(&text, base, (struct amount){0}));
+                           (base.at != NULL && number_put_sum(&text, base, (struct amount){0}));
     buf_free(&text);
     if (is_number) return;
     while (counter_row_is_empty(&c->counter.at[i]))
@@ -174,14 +171,12 @@ static void check_ttl(struct shard *s, const struct site_cell *at, const struct 
     /* If another replica wrote the value and it has a merge rule, as a HyperLogLog or
      * bitmap does, that replica applies the TTL extension to the value itself
      * (site_extend.c). So nothing is lost. */
-    if (shown.value->rule.len > 0 && shown.value->dot.writer >> 32 != s->config.self.v)
-        return;
+    if (shown.value->rule.len > 0 && shown.value->dot.writer >> 32 != s->config.self.v) return;
     /* Record no conflict if the visible value expires no earlier than the extended TTL.
      * The exception is a value without a TTL that was written after the extension: a
      * client may have written that value only because it found the old value expired. */
-    if (shown.deadline_ms == 0
-            ? shown.value->time < w->time
-            : w->deadline_ms != 0 && w->deadline_ms <= shown.deadline_ms)
+    if (shown.deadline_ms == 0 ? shown.value->time < w->time
+                               : w->deadline_ms != 0 && w->deadline_ms <= shown.deadline_ms)
         return;
     if (w->deadline_ms == 0)
         buf_putf(&text, "PERSIST");
@@ -192,8 +187,8 @@ static void check_ttl(struct shard *s, const struct site_cell *at, const struct 
 
 /* Records a conflict for an element that two replicas removed concurrently, after this
  * replica returned the element to a client. */
-static void record_double_pop(struct shard *s, const struct site_cell *at,
-                              const struct write *w, struct site_delete *d)
+static void record_double_pop(struct shard *s, const struct site_cell *at, const struct write *w,
+                              struct site_delete *d)
 {
     struct version first = {.dot = d->dot, .gone = true};
     const struct reg kept = {.n = 1, .at = &first};
@@ -220,8 +215,7 @@ void site_check_write(struct shard *s, const struct site_cell *at, const struct 
     if (w->kind == WRITE_ADD) return;
     /* Decide which versions are unexpired as of the time when the write was made, because
      * versions may have expired while the write was in transit. */
-    const int64_t at_ms = at->name.type == ITEM_STRING ? w->time / 1000
-                                                       : CRDT_COLLECTION_NOW_MS;
+    const int64_t at_ms = at->name.type == ITEM_STRING ? w->time / 1000 : CRDT_COLLECTION_NOW_MS;
     if (UNLIKELY(clash->any) && record_clash(s, at, clash->lost, at_ms)) return;
     if (LIKELY(w->dot.writer >> 32 == s->config.self.v)) return;
 
@@ -246,8 +240,7 @@ static const struct version *latest_unseen(const struct site_side *side,
     for (uint32_t i = 0; i < r->n; i++) {
         const struct version *v = &r->at[i];
 
-        if (vector_sees(other->seen, v->dot) || reg_deadline_ms(r, v->dot) < now_ms)
-            continue;
+        if (vector_sees(other->seen, v->dot) || reg_deadline_ms(r, v->dot) < now_ms) continue;
         if (latest == NULL || version_is_later(v, latest)) latest = v;
     }
     return latest;
@@ -263,8 +256,8 @@ static bool has_unseen_rows(const struct site_side *side, const struct site_side
     return false;
 }
 
-bool site_check_join(struct shard *s, const struct site_cell *joined,
-                     const struct site_side *ours, const struct site_side *theirs)
+bool site_check_join(struct shard *s, const struct site_cell *joined, const struct site_side *ours,
+                     const struct site_side *theirs)
 {
     if (!holds_values(joined->name)) return false;
     const struct version *a = latest_unseen(ours, theirs, time_of(s, joined));

@@ -50,8 +50,7 @@ static uint64_t step_cells(const struct shard *s)
 
 bool site_is_mass(const struct effect *e)
 {
-    return e->kind == EFFECT_REMOVE && e->meta.len > 0 &&
-           (e->meta.at[0] & SITE_MASS) != 0;
+    return e->kind == EFFECT_REMOVE && e->meta.len > 0 && (e->meta.at[0] & SITE_MASS) != 0;
 }
 
 static enum item_type type_of(const struct effect *e)
@@ -68,8 +67,8 @@ bool site_mass_decode(const struct effect *e, struct mass_write *out)
 {
     struct cursor in = body_of(e);
 
-    return e->field.len == 0 && crdt_collection_has_type(type_of(e)) &&
-           mass_decode(&in, out) && cursor_left(&in) == 0;
+    return e->field.len == 0 && crdt_collection_has_type(type_of(e)) && mass_decode(&in, out) &&
+           cursor_left(&in) == 0;
 }
 
 bool site_mass_takes(struct shard *s, const struct effect *e, const struct stamp *stamp)
@@ -82,14 +81,12 @@ bool site_mass_takes(struct shard *s, const struct effect *e, const struct stamp
     return ok;
 }
 
-void site_mass_join(struct shard *s, struct store_crdt_collection *sb,
-                    const struct effect *e)
+void site_mass_join(struct shard *s, struct store_crdt_collection *sb, const struct effect *e)
 {
     struct mass_write w = mass_new(mem_temporary(s->config.mem));
 
     check(site_mass_decode(e, &w));
-    crdt_mass_apply(&sb->crdt, type_of(e), &w, s->config.bugs.mass_unscanned,
-                    format_of(s));
+    crdt_mass_apply(&sb->crdt, type_of(e), &w, s->config.bugs.mass_unscanned, format_of(s));
     mass_free(&w);
 }
 
@@ -103,8 +100,8 @@ bool site_is_large(struct shard *s, const struct crdt_collection *b, uint64_t co
            count + s->site->removed > most * (1 + b->mass.n_pending / PENDING_PER_RAISE);
 }
 
-bool site_mass_write(struct shard *s, struct store_crdt_collection *sb,
-                     enum item_type type, struct site_mass_options options)
+bool site_mass_write(struct shard *s, struct store_crdt_collection *sb, enum item_type type,
+                     struct site_mass_options options)
 {
     struct crdt_collection *b = &sb->crdt;
     struct site *site = s->site;
@@ -114,8 +111,7 @@ bool site_mass_write(struct shard *s, struct store_crdt_collection *sb,
     w.dot = site->stamp.dot;
     w.time = site->stamp.time;
     w.until_ms = options.until_ms;
-    if (!options.includes_hidden)
-        vector_join(&w.after, &b->mass.hidden[type - ITEM_HASH]);
+    if (!options.includes_hidden) vector_join(&w.after, &b->mass.hidden[type - ITEM_HASH]);
     vector_join(&w.upto, causal_vector(site->causal));
     /* A removal includes the earlier writes of its own entry. An expired collection has
      * no such writes, and the hidden range must not include the new elements. */
@@ -133,9 +129,8 @@ bool site_mass_write(struct shard *s, struct store_crdt_collection *sb,
     if (possible) {
         site->changes++;
         site->has_found = false;
-        shard_log(s, &(struct effect){.kind = EFFECT_REMOVE,
-                                      .key = sb->key,
-                                      .meta = buf_bytes(&site->seen)});
+        shard_log(s, &(struct effect){
+                         .kind = EFFECT_REMOVE, .key = sb->key, .meta = buf_bytes(&site->seen)});
         crdt_mass_apply(b, type, &w, true, format_of(s));
     }
     mass_free(&w);
@@ -218,8 +213,7 @@ static bool needs_scan(struct shard *s, const struct effect *e, uint64_t *budget
     bool needs = false;
 
     if (s->config.bugs.mass_unscanned) return false;
-    if (!store_find(s->store, e->key, &item) || !meta_is_crdt_collection(item.meta))
-        return false;
+    if (!store_find(s->store, e->key, &item) || !meta_is_crdt_collection(item.meta)) return false;
     check(site_mass_decode(e, &w));
     store_crdt_collection_read(&sb, s->store, &item);
     if (!crdt_mass_covers(&sb.crdt, type_of(e), &w)) {
@@ -270,8 +264,7 @@ bool site_mass_prepare(struct shard *s, struct dot entry, struct cursor writes)
 }
 
 /* The new store has no log of its own. The steps count as changes of the entry. */
-uint64_t site_mass_prepare_joined(struct shard *s, struct log_index index,
-                                  const struct effect *e)
+uint64_t site_mass_prepare_joined(struct shard *s, struct log_index index, const struct effect *e)
 {
     uint64_t budget = 0;
 
@@ -296,8 +289,8 @@ static void repeat_resets(struct shard *s, struct bytes key)
     evaluation_begin(s, s->wall);
     site_put_stamp(s);
     site_collection_open(s, &sb, key, s->next_index);
-    for (uint64_t n = step_cells(s);
-         n > 0 && crdt_collection_take_reset(&sb.crdt, &room, &name); n--) {
+    for (uint64_t n = step_cells(s); n > 0 && crdt_collection_take_reset(&sb.crdt, &room, &name);
+         n--) {
         const struct write w = {.kind = WRITE_REMOVE, .dot = site->stamp.dot};
         const struct cell *c = site_collection_load(site, &sb.crdt, name);
 
@@ -346,8 +339,7 @@ static bool free_pages(struct shard *s)
     key.at = memcpy(copy, key.at, key.len);
     evaluation_begin(s, s->wall);
     site_stays_here(s);
-    shard_emit(
-        s, &(struct effect){.kind = EFFECT_SWEEP, .flags = EFFECT_SYSTEM, .key = key});
+    shard_emit(s, &(struct effect){.kind = EFFECT_SWEEP, .flags = EFFECT_SYSTEM, .key = key});
     evaluation_end(s, READ_ANY, &condition);
     s->tidying = s->next_index;
     s->config.budget->cleaned += SWEEP_UNITS;

@@ -57,8 +57,8 @@ void site_recovery_add_orphan(struct shard *s, const struct raft_entry *entry)
     site_recovery_begin(s);
     struct site_recovery *r = s->site->recovery;
 
-    r->orphans = rows_open(s->config.mem, r->orphans, &r->n_orphans, &r->orphans_cap,
-                           r->n_orphans, sizeof *r->orphans);
+    r->orphans = rows_open(s->config.mem, r->orphans, &r->n_orphans, &r->orphans_cap, r->n_orphans,
+                           sizeof *r->orphans);
     r->orphans[r->n_orphans - 1] = (struct raft_entry){.index = entry->index,
                                                        .term = entry->term,
                                                        .kind = entry->kind,
@@ -137,8 +137,7 @@ bool site_recovery_delays_checkpoint(const struct shard *s)
 
 void site_recovery_before_job(struct shard *s, struct shard_out *out)
 {
-    if (out->job != NULL &&
-        (s->job_kind == SHARD_JOB_CHECKPOINT || s->job_kind == SHARD_JOB_STATE))
+    if (out->job != NULL && (s->job_kind == SHARD_JOB_CHECKPOINT || s->job_kind == SHARD_JOB_STATE))
         report_orphans(s, out);
 }
 
@@ -158,9 +157,9 @@ static bool has_caught_up(struct shard *s, struct site_recovery *r, struct shard
     }
     if (n_reports == 0) return false;
     if (r->first_report.ns == 0) r->first_report = s->now;
-    const struct instant until = {
-        r->first_report.ns +
-        rtt_timeout_ns(PEERS_WAIT_MS * MS_NS, PEERS_WAIT_ROUND_TRIPS, shard_rtt_ns(s))};
+    const struct instant until = {r->first_report.ns + rtt_timeout_ns(PEERS_WAIT_MS * MS_NS,
+                                                                      PEERS_WAIT_ROUND_TRIPS,
+                                                                      shard_rtt_ns(s))};
     if (n_reports < n_peers && s->now.ns < until.ns) {
         if (out->wake.ns == 0 || until.ns < out->wake.ns) out->wake = until;
         return false;
@@ -180,8 +179,7 @@ void site_recovery_on_iteration(struct shard *s, struct shard_out *out)
     site_recovery_before_job(s, out);
     if (!s->ready) return;
     if (site_have_all_reported(s)) report_orphans(s, out);
-    if (s->site->n_ids == 1 || s->config.bugs.ignores_lost_log ||
-        has_caught_up(s, r, out)) {
+    if (s->site->n_ids == 1 || s->config.bugs.ignores_lost_log || has_caught_up(s, r, out)) {
         report_orphans(s, out);
         r->has_ended = true;
         /* After a checkpoint, a restart no longer finds the gap and the orphans. */

@@ -68,16 +68,14 @@ static enum verdict validate(struct shard *s, const struct causal_entry *entry)
         r->mass.len = 0;
     for (; n < most && (got = effect_decode(&in, &e)) == EFFECT_OK; n++) {
         if (!is_sound(s, &e, &entry->stamp)) break;
-        if (!is_large && (e.flags & EFFECT_SYSTEM) == 0)
-            store_prefetch_effect(s->store, &e);
+        if (!is_large && (e.flags & EFFECT_SYSTEM) == 0) store_prefetch_effect(s->store, &e);
     }
     store_expected(s->store);
     end_validation(r);
     if (is_large) site_budget_spend(s, n / CHECKS_PER_UNIT);
     if (n < most && got != EFFECT_END) return VERDICT_MALFORMED;
-    if (n < most &&
-        (LIKELY(r->mass.len == 0) ||
-         site_mass_prepare(s, entry->stamp.dot, cursor_of(buf_bytes(&r->mass)))))
+    if (n < most && (LIKELY(r->mass.len == 0) ||
+                     site_mass_prepare(s, entry->stamp.dot, cursor_of(buf_bytes(&r->mass)))))
         return VERDICT_SOUND;
     if (!is_large) return VERDICT_UNFINISHED;
     r->checked_block = block_ref(entry->block);

@@ -88,8 +88,7 @@ void site_replicated_save(struct shard *s, struct wal *wal, struct shard_out *ou
     struct site_replicated *r = &s->site->replicated;
     const struct meta *m = s->config.meta;
 
-    if (!r->may_have_changed || m == NULL || m->cluster.feature < META_FEATURE_REPLICATED)
-        return;
+    if (!r->may_have_changed || m == NULL || m->cluster.feature < META_FEATURE_REPLICATED) return;
     if (s->now.ns < r->save_at.ns) {
         if (out->wake.ns == 0 || r->save_at.ns < out->wake.ns) out->wake = r->save_at;
         return;
@@ -103,10 +102,8 @@ void site_replicated_save(struct shard *s, struct wal *wal, struct shard_out *ou
     s->scratch.len = 0;
     buf_put_u8(&s->scratch, 0);
     vector_encode(&s->scratch, &r->vector);
-    const struct wal_record record = {.kind = WAL_BASE,
-                                      .group = s->config.group,
-                                      .lazy = true,
-                                      .body = buf_bytes(&s->scratch)};
+    const struct wal_record record = {
+        .kind = WAL_BASE, .group = s->config.group, .lazy = true, .body = buf_bytes(&s->scratch)};
     const uint64_t hash = hash64(record.body);
     if (hash == r->saved_hash || (r->saved_hash == 0 && r->vector.n == 0)) return;
     r->saved_hash = hash;

@@ -38,8 +38,8 @@ void site_state_put_head(struct buf *out, uint8_t kind, uint64_t number, uint64_
     buf_put_varint(out, count);
 }
 
-void site_state_send_session(struct shard *s, struct catch_up *session,
-                             struct server_id to, struct buf *head)
+void site_state_send_session(struct shard *s, struct catch_up *session, struct server_id to,
+                             struct buf *head)
 {
     const size_t len = head->len;
     uint64_t space = shard_send_space(s, to);
@@ -119,8 +119,7 @@ struct log_index site_log_floor(const struct shard *s, struct log_index base)
     const struct site_receiver *t = s->site->receiver;
 
     if (t == NULL || t->step < STATE_TAKES) return base;
-    const struct log_index of =
-        store_base(t->step < STATE_REPLAYS ? t->own : t->next).index;
+    const struct log_index of = store_base(t->step < STATE_REPLAYS ? t->own : t->next).index;
     return of.v < base.v ? of : base;
 }
 
@@ -176,8 +175,8 @@ static void merge_part(struct shard *s, struct site_receiver *t)
 }
 
 /* Keeps a received part for merge_part(). `block` contains the part, or is NULL. */
-static void on_part(struct shard *s, struct server_id from, uint64_t number,
-                    uint64_t before, struct cursor *in, struct block *block)
+static void on_part(struct shard *s, struct server_id from, uint64_t number, uint64_t before,
+                    struct cursor *in, struct block *block)
 {
     struct site_receiver *t = s->site->receiver;
     struct bytes saved;
@@ -191,8 +190,7 @@ static void on_part(struct shard *s, struct server_id from, uint64_t number,
         reject_part(s, t);
         return;
     }
-    if (s->config.counts != NULL)
-        s->config.counts->snapshot_bytes_received += cursor_left(in);
+    if (s->config.counts != NULL) s->config.counts->snapshot_bytes_received += cursor_left(in);
     t->is_last = last == 1;
     t->items = *in;
     t->part = block_ref(block);
@@ -239,8 +237,7 @@ static void merge_records(struct shard *s, struct site_receiver *t)
         return;
     }
     for (const uint64_t end = site_step_end(s);
-         !t->failed && site_is_in_step(s, end) &&
-         catch_up_take_record(t->session, &record);)
+         !t->failed && site_is_in_step(s, end) && catch_up_take_record(t->session, &record);)
         if (!take_record(s, t, record)) reject_part(s, t);
 }
 
@@ -251,8 +248,7 @@ static void receive_on_iteration(struct shard *s, struct site_receiver *t)
 
     if (state == CATCH_UP_RUNNING) {
         const bool lists = !catch_up_has_heard(t->session);
-        site_state_put_head(&t->room, STATE_SUMMARIES, t->number,
-                            lists ? 1 + t->writers.n : 0);
+        site_state_put_head(&t->room, STATE_SUMMARIES, t->number, lists ? 1 + t->writers.n : 0);
         for (uint32_t i = 0; lists && i < t->writers.n; i++)
             buf_put_u64(&t->room, t->writers.at[i]);
         site_state_send_session(s, t->session, t->from, &t->room);
@@ -285,15 +281,13 @@ bool site_state_receive(struct shard *s, struct server_id from, struct bytes bod
     uint64_t number, items;
     uint8_t kind, all;
 
-    if (!get_u8(&in, &kind) || !get_u64(&in, &number) || !get_varint(&in, &items))
-        return false;
+    if (!get_u8(&in, &kind) || !get_u64(&in, &number) || !get_varint(&in, &items)) return false;
     if (kind == STATE_WANT) {
         if (!get_u8(&in, &all) || all > 1 || cursor_left(&in) > 0) return false;
         site_sender_on_want(s, from, number, items, all);
         return true;
     }
-    if (kind == STATE_SUMMARIES)
-        return site_sender_on_summaries(s, from, number, items, &in);
+    if (kind == STATE_SUMMARIES) return site_sender_on_summaries(s, from, number, items, &in);
     if (kind == STATE_EDITS) return items == 0 && on_edits(s, from, number, &in);
     if (kind != STATE_PART) return false;
     on_part(s, from, number, items, &in, block);
@@ -344,8 +338,7 @@ static void checkpoint_next_store(struct shard *s, struct site_receiver *t, bool
                                   struct shard_out *out)
 {
     if (s->job != NULL || out->job != NULL || t->replayed > 0) return;
-    if (!all && store_memtable_bytes(t->next) < s->config.table_bytes_max &&
-        !lacks_memory(s, t))
+    if (!all && store_memtable_bytes(t->next) < s->config.table_bytes_max && !lacks_memory(s, t))
         return;
     struct store_base base = base_of(s, t);
     if (t->step < STATE_KEEPS) base.index.v--;
@@ -359,8 +352,7 @@ static void mark(struct shard *s, struct site_receiver *t)
 
     /* Wait for a complete checkpoint, which contains every write acknowledged before the
      * transfer began. */
-    if (s->want_checkpoint || s->job != NULL || store_mixed(s->store, &term).v != 0)
-        return;
+    if (s->want_checkpoint || s->job != NULL || store_mixed(s->store, &term).v != 0) return;
     t->own = site_state_open_store(s, 0, &found);
     check(found);
     store_set_owner(t->own, s->store);

@@ -59,7 +59,7 @@ enum state_step {
     /* Add to the temporary store the keys and elements that only this replica has. */
     STATE_ADDS,
     STATE_ADDS_SYSTEM, /* Add this replica's system items, such as request ids. */
-    STATE_KEEPS, /* Write the temporary store with both replicas' merged data to disk. */
+    STATE_KEEPS,       /* Write the temporary store with both replicas' merged data to disk. */
     /* Replay this replica's log entries after its checkpoint into the temporary store. */
     STATE_REPLAYS,
     /* Replace the store that serves clients with the temporary store. */
@@ -133,8 +133,8 @@ struct store *site_state_open_store(const struct shard *s, uint32_t bits, bool *
 /* Replaces the contents of `out` with the first three fields of a message. */
 void site_state_put_head(struct buf *out, uint8_t kind, uint64_t number, uint64_t count);
 /* Sends the session's next messages, each after the bytes that `head` contains. */
-void site_state_send_session(struct shard *s, struct catch_up *session,
-                             struct server_id to, struct buf *head);
+void site_state_send_session(struct shard *s, struct catch_up *session, struct server_id to,
+                             struct buf *head);
 /* Lets the session work for one step. */
 void site_state_step_session(struct shard *s, struct catch_up *session);
 
@@ -143,8 +143,8 @@ void site_state_step_session(struct shard *s, struct catch_up *session);
 /* Handles a request (STATE_WANT) for the next part of this replica's state. Only one
  * replica is served at a time, because each transfer keeps the storage engine from
  * reclaiming space. */
-void site_sender_on_want(struct shard *s, struct server_id from, uint64_t number,
-                         uint64_t taken, bool all);
+void site_sender_on_want(struct shard *s, struct server_id from, uint64_t number, uint64_t taken,
+                         bool all);
 /* Handles STATE_SUMMARIES. `listed` is 0, or 1 + the number of writer ids in `in`. Returns
  * false if the message is malformed. */
 bool site_sender_on_summaries(struct shard *s, struct server_id from, uint64_t number,

@@ -67,8 +67,8 @@ static void put_in_crdt_collection(struct shard *s, struct site_receiver *t,
 /* Merges this replica's CRDT state of one key or element (`our`) with the sender's
  * (`their`), and writes the result to the new store. Returns false if the sender's state
  * is malformed. */
-static bool join_cell(struct shard *s, struct site_receiver *t,
-                      const struct cell_found *our, struct cell_bytes their)
+static bool join_cell(struct shard *s, struct site_receiver *t, const struct cell_found *our,
+                      struct cell_bytes their)
 {
     const bool is_string = our->name.type == ITEM_STRING;
     struct cell *joined = is_string ? &s->site->cell : &s->site->element;
@@ -78,15 +78,12 @@ static bool join_cell(struct shard *s, struct site_receiver *t,
     t->mine.reg.lww = t->other.reg.lww = joined->reg.lww;
     if (!cell_decode(their.meta, their.value, &t->writers, &t->other)) return false;
     if (!is_string && !crdt_collection_takes_cell(our->name, &t->other)) return false;
-    check(cell_decode(our->bytes.meta, our->bytes.value, causal_writers(t->ours),
-                      &t->mine));
-    cell_join(joined, &t->mine, causal_vector(t->ours), &t->other,
-              causal_vector(t->theirs));
+    check(cell_decode(our->bytes.meta, our->bytes.value, causal_writers(t->ours), &t->mine));
+    cell_join(joined, &t->mine, causal_vector(t->ours), &t->other, causal_vector(t->theirs));
     if (cell_is_empty(joined)) return true;
-    const bool is_new = site_check_join(
-        s, &(struct site_cell){our->key, our->name, joined},
-        &(struct site_side){&t->mine, causal_vector(t->ours)},
-        &(struct site_side){&t->other, causal_vector(t->theirs)});
+    const bool is_new = site_check_join(s, &(struct site_cell){our->key, our->name, joined},
+                                        &(struct site_side){&t->mine, causal_vector(t->ours)},
+                                        &(struct site_side){&t->other, causal_vector(t->theirs)});
     if (is_new) t->new_key = hash64(our->key);
     if (is_string && !store_find(t->next, our->key, &item)) {
         put_string(s, t, our->key);
@@ -99,8 +96,7 @@ static bool join_cell(struct shard *s, struct site_receiver *t,
 /* Applies the pending mass writes to a cell of this replica's checkpoint. */
 static void catch_up(struct shard *s, struct site_receiver *t, struct cell_found *our)
 {
-    store_cell_catch_up(t->own, our,
-                        (struct cell_format){causal_writers(t->ours), s->site->lww},
+    store_cell_catch_up(t->own, our, (struct cell_format){causal_writers(t->ours), s->site->lww},
                         &t->whole);
 }
 
@@ -112,8 +108,7 @@ bool site_merge_record(struct shard *s, struct site_receiver *t, struct cursor *
 
     if (!get_u8(in, &type) || !get_blob(in, &our.key)) return false;
     our.name.type = type;
-    if (type != ITEM_STRING && type != ITEM_MARK && !crdt_collection_has_type(type))
-        return false;
+    if (type != ITEM_STRING && type != ITEM_MARK && !crdt_collection_has_type(type)) return false;
     if (type != ITEM_STRING && !get_blob(in, &our.name.field)) return false;
     if (!get_blob(in, &their.meta) || !get_blob(in, &their.value)) return false;
     if (our.key.len > KEY_MAX || their.value.len > VALUE_MAX) return false;
@@ -153,8 +148,7 @@ void site_merge_system_items(struct shard *s, struct site_receiver *t)
     struct item item;
 
     for (const uint64_t end = site_step_end(s); site_is_in_step(s, end);) {
-        if (!store_walk_all(t->own, t->system_from, t->system_skip, &place, &key,
-                            &item)) {
+        if (!store_walk_all(t->own, t->system_from, t->system_skip, &place, &key, &item)) {
             t->step = STATE_KEEPS;
             return;
         }

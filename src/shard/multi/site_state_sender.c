@@ -79,8 +79,7 @@ static void fill_part(struct shard *s, struct site_sender *g)
 
 /* Starts sending the checkpoint. Returns NULL while the checkpoint is only partly written
  * or still has a corrupt record that was overwritten since. The receiver will ask again. */
-static struct site_sender *sender_new(struct shard *s, struct server_id to,
-                                      uint64_t number)
+static struct site_sender *sender_new(struct shard *s, struct server_id to, uint64_t number)
 {
     struct term term;
     bool found;
@@ -111,8 +110,8 @@ static struct site_sender *sender_new(struct shard *s, struct server_id to,
     return g;
 }
 
-void site_sender_on_want(struct shard *s, struct server_id from, uint64_t number,
-                         uint64_t taken, bool all)
+void site_sender_on_want(struct shard *s, struct server_id from, uint64_t number, uint64_t taken,
+                         bool all)
 {
     struct site *site = s->site;
     struct site_sender *g = site->sender;
@@ -187,8 +186,7 @@ bool site_sender_can_work(const struct site_sender *g)
 void site_sender_on_iteration(struct shard *s, struct site_sender *g)
 {
     if (g->session == NULL) {
-        if (s->now.ns > g->asked.ns + catch_up_patience_ns(s, g->to))
-            site_sender_end(s, g);
+        if (s->now.ns > g->asked.ns + catch_up_patience_ns(s, g->to)) site_sender_end(s, g);
     } else if (catch_up_state(g->session) != CATCH_UP_RUNNING) {
         site_sender_end(s, g);
     } else {

@@ -28,8 +28,7 @@ static void forget(struct site *site, struct crdt_collection *b, const struct ef
     crdt_collection_put(b, name, c, causal_writers(site->causal));
 }
 
-void site_collection_forget_again(struct shard *s, struct log_index index,
-                                  const struct effect *e)
+void site_collection_forget_again(struct shard *s, struct log_index index, const struct effect *e)
 {
     struct store_crdt_collection sb;
 
@@ -39,8 +38,8 @@ void site_collection_forget_again(struct shard *s, struct log_index index,
     store_commit(s->store, index);
 }
 
-static bool next_due(const struct crdt_collection *b, struct settled settled,
-                     struct buf *room, struct crdt_collection_due *due)
+static bool next_due(const struct crdt_collection *b, struct settled settled, struct buf *room,
+                     struct crdt_collection_due *due)
 {
     return crdt_collection_due(b, room, due) && due->ms < settled.time_ms &&
            due->index.v <= settled.index.v;
@@ -74,18 +73,16 @@ static bool resolve_hidden(struct shard *s, struct store_crdt_collection *sb,
  * last-writer-wins DEL must stay until search() has removed the elements older than the
  * DEL. The caller runs that search only for the first item that is ready for cleanup, so
  * a DEL's tombstone is removed here only if it is that first item. */
-static void forget_cells(struct shard *s, struct store_crdt_collection *sb,
-                         struct settled settled, struct buf *room)
+static void forget_cells(struct shard *s, struct store_crdt_collection *sb, struct settled settled,
+                         struct buf *room)
 {
     uint8_t meta[1 + sizeof(int64_t)];
-    struct effect e = {
-        .kind = EFFECT_REMOVE, .key = sb->key, .meta = {meta, sizeof meta}};
+    struct effect e = {.kind = EFFECT_REMOVE, .key = sb->key, .meta = {meta, sizeof meta}};
     struct crdt_collection_due due;
 
     store_u64le(meta + 1, (uint64_t)settled.time_ms);
     for (uint32_t n = 0; n < FORGET_CELLS; n++) {
-        if (!next_due(&sb->crdt, settled, room, &due) || cell_name_is_head(due.name))
-            return;
+        if (!next_due(&sb->crdt, settled, room, &due) || cell_name_is_head(due.name)) return;
         if (due.name.type == ITEM_MARK && n > 0) return;
         if (is_hidden(s, &sb->crdt, due.name)) return;
         meta[0] = (uint8_t)due.name.type;
@@ -121,16 +118,14 @@ static bool search(struct shard *s, struct store_crdt_collection *sb, struct buf
     struct crdt_collection *b = &sb->crdt;
     const struct version del = *site_collection_load(s->site, b, CELL_CLEARED)->reg.at;
     struct site_search *x = search_of(s->site, sb->key, del.dot);
-    const uint64_t from = crdt_collection_rank(
-        b, (struct cell_name){x->type, buf_bytes(&x->field)});
+    const uint64_t from = crdt_collection_rank(b,
+                                               (struct cell_name){x->type, buf_bytes(&x->field)});
     struct cell_bytes bytes;
     struct cell_name name;
     uint32_t n = 0;
 
-    for (; n < FORGET_CELLS && crdt_collection_at(b, from + n, room, &name, &bytes);
-         n++) {
-        const struct version *v = reg_shown(&site_collection_load(s->site, b, name)->reg,
-                                            0);
+    for (; n < FORGET_CELLS && crdt_collection_at(b, from + n, room, &name, &bytes); n++) {
+        const struct version *v = reg_shown(&site_collection_load(s->site, b, name)->reg, 0);
 
         if (name.field.len > 0 && v != NULL && version_is_later(&del, v)) {
             struct version kept = del;
@@ -149,8 +144,7 @@ static bool search(struct shard *s, struct store_crdt_collection *sb, struct buf
 
 /* ---- choosing the next cleanup step ---- */
 
-static void end_type(struct shard *s, struct store_crdt_collection *sb,
-                     enum item_type type)
+static void end_type(struct shard *s, struct store_crdt_collection *sb, enum item_type type)
 {
     site_collection_sweep_type(s, sb, type, FORGET_CELLS);
     if (!sb->was_key || crdt_collection_is_key(&sb->crdt)) return;
@@ -170,15 +164,14 @@ bool site_collection_forget(struct shard *s, struct bytes key, struct settled se
         crdt_collection_close(&sb.crdt);
         return false;
     }
-    if (site_restore(s, &sb, FORGET_CELLS) > 0 ||
-        resolve_hidden(s, &sb, settled, &room)) {
+    if (site_restore(s, &sb, FORGET_CELLS) > 0 || resolve_hidden(s, &sb, settled, &room)) {
         store_crdt_collection_stage(&sb);
         buf_free(&room);
         return true;
     }
     const bool any = next_due(&sb.crdt, settled, &room, &due);
-    const bool searched = any && due.name.type == ITEM_MARK &&
-                          !s->config.bugs.leaves_behind && search(s, &sb, &room);
+    const bool searched = any && due.name.type == ITEM_MARK && !s->config.bugs.leaves_behind &&
+                          search(s, &sb, &room);
     if (any && cell_name_is_head(due.name))
         end_type(s, &sb, due.name.type);
     else if (any && !searched)

@@ -31,8 +31,8 @@ static uint64_t seed_of(const struct shard *s, struct bytes key)
     return hash64_seed(key, s->config.group.v);
 }
 
-void site_context_put(const struct shard *s, struct bytes key,
-                      const struct site_context *c, struct buf *text)
+void site_context_put(const struct shard *s, struct bytes key, const struct site_context *c,
+                      struct buf *text)
 {
     struct buf bytes = buf_new(s->config.mem);
 
@@ -69,8 +69,7 @@ static bool dots_get(struct cursor in, struct site_context *out)
     while (cursor_left(&in) > 0) {
         struct dot *d = &out->dots[out->n];
         if (out->n == SITE_CONTEXT_MAX) return false;
-        if (!get_u64(&in, &d->writer) || !get_varint(&in, &d->n) || d->n == 0)
-            return false;
+        if (!get_u64(&in, &d->writer) || !get_varint(&in, &d->n) || d->n == 0) return false;
         out->n++;
     }
     return true;
@@ -116,8 +115,7 @@ bool site_lacks(const struct shard *s, const struct shard_request *q)
         if (!names_versions(q->commands[i])) continue;
         if (!site_context(s, q->args[i][1], q->args[i][2], &context)) continue;
         for (uint32_t d = 0; d < context.n; d++)
-            if (!vector_sees(causal_vector(s->site->causal), context.dots[d]))
-                return true;
+            if (!vector_sees(causal_vector(s->site->causal), context.dots[d])) return true;
     }
     return false;
 }
@@ -137,12 +135,10 @@ static uint32_t drop_equal(const struct version **at, uint32_t n)
     return kept;
 }
 
-static void reply_merged(struct site *site, const struct shown *shown,
-                         struct reply *reply)
+static void reply_merged(struct site *site, const struct shown *shown, struct reply *reply)
 {
     reply_array(reply, 1);
-    reply_bulk(reply,
-               merged_value(&site->cell, shown, ITEM_STRING, site->now.ms, &site->shown));
+    reply_bulk(reply, merged_value(&site->cell, shown, ITEM_STRING, site->now.ms, &site->shown));
 }
 
 /* Loads the CRDT state of a string key into site->cell. If the key is a collection,
@@ -194,15 +190,13 @@ static bool may_replace(void *ctx, struct bytes key, struct bytes text, bool add
     uint32_t beside = 0;
 
     if (!site_context(s, key, text, &context)) {
-        reply_error(reply,
-                    "ERR invalid context; use a context that VGET returned for this key");
+        reply_error(reply, "ERR invalid context; use a context that VGET returned for this key");
         return false;
     }
     if (!load_string(s, key, reply)) return false;
     if (cell_shown(&s->site->cell, s->site->now.ms, &shown) && shown.counts) {
-        reply_error(reply,
-                    "MODE VSET and VDEL cannot change a counter; use SET or DEL, which "
-                    "keep concurrent increments");
+        reply_error(reply, "MODE VSET and VDEL cannot change a counter; use SET or DEL, which "
+                           "keep concurrent increments");
         return false;
     }
     const struct reg *r = &s->site->cell.reg;
@@ -215,11 +209,10 @@ static bool may_replace(void *ctx, struct bytes key, struct bytes text, bool add
         return false;
     }
     if (!adds || beside < r->n || beside < SIBLINGS_MAX) return true;
-    reply_errorf(
-        reply,
-        "ERR key '%.*s' already has %u concurrent values and clients may write at "
-        "most %d; merge the values with VGET and VSET",
-        (int)(key.len < 64 ? key.len : 64), (const char *)key.at, beside, SIBLINGS_MAX);
+    reply_errorf(reply,
+                 "ERR key '%.*s' already has %u concurrent values and clients may write at "
+                 "most %d; merge the values with VGET and VSET",
+                 (int)(key.len < 64 ? key.len : 64), (const char *)key.at, beside, SIBLINGS_MAX);
     return false;
 }
 
@@ -308,8 +301,7 @@ void site_merge_failed(struct shard *s, struct bytes key, struct bytes why)
     /* The key's conflict record may have been overwritten by newer records, or lost in a
      * restart. In that case, record the conflict again. */
     if (one == NULL) {
-        site_record_conflict(s, key, CELL_STRING, &s->site->cell.reg,
-                             &(struct version){0});
+        site_record_conflict(s, key, CELL_STRING, &s->site->cell.reg, &(struct version){0});
         one = conflict_of(s, key);
     }
     one->error.len = 0;
@@ -324,8 +316,7 @@ static bool may_see_conflict(const struct shard *s, const struct site_conflict *
     uint8_t policy;
 
     return get_u8(&in, &policy) && get_blob(&in, &key) &&
-           caller_may_see(s->request->caller, command_row(COMMAND_CONFLICTS), key,
-                          EXPOSES_VALUE);
+           caller_may_see(s->request->caller, command_row(COMMAND_CONFLICTS), key, EXPOSES_VALUE);
 }
 
 static void conflicts(void *ctx, uint64_t count, struct reply *reply)

@@ -38,8 +38,7 @@ void site_count(struct shard *s, struct bytes payload)
     struct bytes meta;
 
     if (!site->stamped || site->changes <= 1) return;
-    site->stamp.changes = (uint16_t)(site->changes < UINT16_MAX ? site->changes
-                                                                : UINT16_MAX);
+    site->stamp.changes = (uint16_t)(site->changes < UINT16_MAX ? site->changes : UINT16_MAX);
     (void)entry_effects(payload, &meta);
     stamp_count((uint8_t *)(uintptr_t)meta.at, site->stamp.changes);
 }
@@ -94,8 +93,7 @@ struct write site_write_of(const struct effect *e, const struct stamp *stamp)
     };
 }
 
-struct write site_see(struct shard *s, const struct cell *c, struct effect *e,
-                      int64_t only_ms)
+struct write site_see(struct shard *s, const struct cell *c, struct effect *e, int64_t only_ms)
 {
     struct site *site = s->site;
     const int64_t now_ms = only_ms != 0       ? only_ms
@@ -207,8 +205,7 @@ static void note_more(uint8_t *flags, enum effect_kind kind, int8_t more)
     *flags = (uint8_t)((*flags & EFFECT_META) | is);
 }
 
-static void to_store(const struct joined *j, struct log_index index,
-                     const struct effect *e)
+static void to_store(const struct joined *j, struct log_index index, const struct effect *e)
 {
     if (j->direct) {
         if (store_has_staged(j->s->store)) store_commit(j->s->store, index);
@@ -277,9 +274,8 @@ static void join_effect(const struct joined *j, struct log_index index, struct e
     /* Note whether the key has already expired here. If it is a collection, this effect
      * from another replica may finish removing it before this replica's own cleanup does.
      * The `expired` keyspace event must then be created below. */
-    const bool was_over = UNLIKELY(s->events != NULL) && !j->again &&
-                          site_find(s, e->key, &item) && item.deadline_ms != 0 &&
-                          item.deadline_ms < s->wall.ms;
+    const bool was_over = UNLIKELY(s->events != NULL) && !j->again && site_find(s, e->key, &item) &&
+                          item.deadline_ms != 0 && item.deadline_ms < s->wall.ms;
     const bool was_key = site_load(s, e->key, &item);
     /* The key stays corrupt, because a merge with empty state would lose versions. */
     if (UNLIKELY(store_failures(s->store) != failures)) {
@@ -292,8 +288,7 @@ static void join_effect(const struct joined *j, struct log_index index, struct e
     if (UNLIKELY(site_is_collection_key(e) || meta_is_crdt_collection(item.meta))) {
         site_collection_join(s, index, e, w.write, !j->noted);
         if (notifications_is_tracked(s)) notifications_note(s, e);
-        if (was_over && !site_find(s, e->key, &item))
-            notifications_site_expired(s, e->key);
+        if (was_over && !site_find(s, e->key, &item)) notifications_site_expired(s, e->key);
         return;
     }
     const bool ok = site_join(s, &w, was_key, &out, &more);
@@ -336,8 +331,8 @@ static void replay_local(const void *arg)
 /* Merges effects from `in` until about `units` of work are done, and returns the units
  * spent. Changes of collections are committed together, so that a page which several
  * effects change is copied to the memtable only once. */
-static uint64_t join_some(const struct joined *j, struct log_index index,
-                          struct cursor *in, uint64_t units)
+static uint64_t join_some(const struct joined *j, struct log_index index, struct cursor *in,
+                          uint64_t units)
 {
     enum { ELEMENT_UNITS = 4 }; /* An element is stored in two B+trees. */
     const uint8_t *const from = in->at;
@@ -357,8 +352,7 @@ static uint64_t join_some(const struct joined *j, struct log_index index,
                 return spent + step;
             }
         }
-        (void)store_try(j->s->store, run_join,
-                        &(struct effect_call){j, index, &e, flags});
+        (void)store_try(j->s->store, run_join, &(struct effect_call){j, index, &e, flags});
         n += e.field.len > 0 ? ELEMENT_UNITS : 1;
         spent = n + (uint64_t)(in->at - from) / SITE_UNIT_BYTES;
         if (j->s->config.bugs.halves && !j->again) in->at = in->end;
@@ -376,8 +370,7 @@ bool site_may_log(const struct shard *s)
 uint64_t site_join_remote(struct shard *s, const struct stamp *stamp, struct cursor *rest,
                           bool direct, uint64_t units)
 {
-    const struct joined j = {
-        .s = s, .stamp = stamp, .block = s->entry_block, .direct = direct};
+    const struct joined j = {.s = s, .stamp = stamp, .block = s->entry_block, .direct = direct};
 
     return join_some(&j, s->next_index, rest, units);
 }

@@ -72,8 +72,8 @@ static void load(struct shard *s)
     struct item item;
 
     while (store_walk(s->store, from, skip, &at, &key, &item) && at.v < end.v) {
-        const bool ok = key.len == 3 && paxos_load(s->acceptor->core,
-                                                   acceptor_bucket_of(key), item.value);
+        const bool ok = key.len == 3 &&
+                        paxos_load(s->acceptor->core, acceptor_bucket_of(key), item.value);
         /* This server saved the hash slot's Paxos state itself, so that state must
          * decode. */
         check(ok);
@@ -87,8 +87,7 @@ bool acceptor_open(struct shard *s, struct cursor saved)
 {
     uint8_t kind;
 
-    if (cursor_left(&saved) != 1 || !get_u8(&saved, &kind) || kind != SAVED_ACCEPTOR)
-        return false;
+    if (cursor_left(&saved) != 1 || !get_u8(&saved, &kind) || kind != SAVED_ACCEPTOR) return false;
     acceptor_new(s);
     load(s);
     return true;
@@ -99,8 +98,8 @@ bool shard_is_acceptor(const struct shard *s)
     return s->acceptor != NULL;
 }
 
-void shard_members(struct shard *s, uint64_t epoch, const struct server_id *ids,
-                   uint32_t n, const struct server_id *old, uint32_t n_old)
+void shard_members(struct shard *s, uint64_t epoch, const struct server_id *ids, uint32_t n,
+                   const struct server_id *old, uint32_t n_old)
 {
     struct acceptor *a = s->acceptor;
 
@@ -182,8 +181,7 @@ bool shard_prefetch(struct shard *s, struct bytes key, struct instant now)
     return paxos_prefetch(s->acceptor->core, key_slot(key), s->now);
 }
 
-static enum shard_refusal answer_with(struct shard *s, struct reply *reply,
-                                      enum error_code o)
+static enum shard_refusal answer_with(struct shard *s, struct reply *reply, enum error_code o)
 {
     shard_reply_error(s, reply, o, NULL);
     return SHARD_TAKEN;
@@ -225,8 +223,7 @@ void acceptor_begin_own(struct shard *s, struct wall now, uint32_t bucket)
  * A command that changes nothing still logs an entry, which proves that this server still
  * owns the hash slot. */
 static enum shard_refusal run_write(struct shard *s, const struct shard_request *q,
-                                    struct reply *reply,
-                                    struct shard_reply_condition *condition)
+                                    struct reply *reply, struct shard_reply_condition *condition)
 {
     struct acceptor *a = s->acceptor;
     const enum shard_refusal refusal = shard_may_write(s, q);
@@ -243,8 +240,7 @@ static enum shard_refusal run_write(struct shard *s, const struct shard_request 
     if (s->refused != SHARD_TAKEN) return s->refused;
     /* The request was undone together with the entry's stamp. Its error depends on the
      * data, so a majority must still confirm an entry. */
-    if (s->entry.len == 0 && s->entry_block == NULL)
-        acceptor_begin_own(s, q->now, a->bucket);
+    if (s->entry.len == 0 && s->entry_block == NULL) acceptor_begin_own(s, q->now, a->bucket);
     const bool changes = a->changes;
     evaluation_end(s, READ_ANY, condition);
     *condition = (struct shard_reply_condition){.term = s->lead_term,
@@ -252,8 +248,7 @@ static enum shard_refusal run_write(struct shard *s, const struct shard_request 
                                                 .ahead_bytes = condition->ahead_bytes,
                                                 .agreed = a->ticket != 0,
                                                 .wrote = changes};
-    if ((changes || q->dedup.len > 0) && gives_positions(s))
-        condition->saw.v = a->bucket + 1;
+    if ((changes || q->dedup.len > 0) && gives_positions(s)) condition->saw.v = a->bucket + 1;
     if (is_flush(q)) acceptor_flush_ahead(s);
     return SHARD_TAKEN;
 }
@@ -261,8 +256,7 @@ static enum shard_refusal run_write(struct shard *s, const struct shard_request 
 /* Evaluates a read on the local state. The reply waits until a majority of the replicas
  * confirms that they have the same data. */
 static enum shard_refusal run_read(struct shard *s, const struct shard_request *q,
-                                   struct reply *reply,
-                                   struct shard_reply_condition *condition)
+                                   struct reply *reply, struct shard_reply_condition *condition)
 {
     struct acceptor *a = s->acceptor;
 
@@ -282,8 +276,7 @@ static enum shard_refusal run_read(struct shard *s, const struct shard_request *
         if (has_keys) acceptor_walked(s, own, &own);
         acceptor_confirm_range(s, q, a->walked_first, a->walked_last, condition);
     } else if (has_keys) {
-        const uint64_t ticket = paxos_read(a->core, a->bucket, buf_bytes(&a->looks),
-                                           s->now);
+        const uint64_t ticket = paxos_read(a->core, a->bucket, buf_bytes(&a->looks), s->now);
         *condition = (struct shard_reply_condition){
             .term = s->lead_term, .round = ticket, .agreed = true};
     }
@@ -297,8 +290,7 @@ static bool has_flag(const struct shard_request *q, uint32_t flag)
     return false;
 }
 
-enum shard_refusal acceptor_run(struct shard *s, const struct shard_request *q,
-                                struct reply *reply,
+enum shard_refusal acceptor_run(struct shard *s, const struct shard_request *q, struct reply *reply,
                                 struct shard_reply_condition *condition)
 {
     const struct names names = names_of(q);
@@ -307,12 +299,10 @@ enum shard_refusal acceptor_run(struct shard *s, const struct shard_request *q,
     *condition = (struct shard_reply_condition){0};
     if (names.apart) return answer_with(s, reply, ERROR_BUCKETS);
     if (has_flag(q, CF_FANOUT) && !paxos_may_survey(s->acceptor->core)) return SHARD_BUSY;
-    if (!names.any && is_flush(q) && acceptor_flush_meets_corruption(s, q))
-        return SHARD_CORRUPT;
+    if (!names.any && is_flush(q) && acceptor_flush_meets_corruption(s, q)) return SHARD_CORRUPT;
     if (!names.any && is_flush(q))
-        return acceptor_flush_skips(s, q, reply, condition)
-                   ? SHARD_TAKEN
-                   : run_write(s, q, reply, condition);
+        return acceptor_flush_skips(s, q, reply, condition) ? SHARD_TAKEN
+                                                            : run_write(s, q, reply, condition);
     if (!names.any && writes) return answer_with(s, reply, ERROR_NEEDS_KEY);
     if (!names.any) {
         /* The request declares no keys, so a script in it may not access any. */
@@ -320,14 +310,12 @@ enum shard_refusal acceptor_run(struct shard *s, const struct shard_request *q,
         return run_read(s, q, reply, condition);
     }
     s->acceptor->bucket = names.bucket;
-    const bool ends = shard_sees_deadline(s, q) &&
-                      s->config.paxos.without != RULE_EXPIRY_AGREED;
+    const bool ends = shard_sees_deadline(s, q) && s->config.paxos.without != RULE_EXPIRY_AGREED;
     return writes || q->settles || ends ? run_write(s, q, reply, condition)
                                         : run_read(s, q, reply, condition);
 }
 
-enum error_code shard_may_block(struct shard *s, const struct shard_request *q,
-                                enum item_type type)
+enum error_code shard_may_block(struct shard *s, const struct shard_request *q, enum item_type type)
 {
     const struct names names = names_of(q);
 
@@ -351,8 +339,7 @@ enum shard_refusal shard_confirm_keys(struct shard *s, const struct shard_reques
     if (writes) acceptor_begin_own(s, q->now, a->bucket);
     a->looks.len = 0;
     a->looking = !writes;
-    for (uint32_t at = 0;
-         (at = command_next_key(q->commands[0], at, args, q->n_args[0])) != 0;)
+    for (uint32_t at = 0; (at = command_next_key(q->commands[0], at, args, q->n_args[0])) != 0;)
         if (writes)
             (void)command_expire(&s->view, args[at], q->now);
         else
@@ -362,15 +349,15 @@ enum shard_refusal shard_confirm_keys(struct shard *s, const struct shard_reques
     /* An earlier attempt may have acquired the hash slot for an element that another
      * server has popped meanwhile. */
     paxos_yield(a->core, a->bucket, s->now);
-    const uint64_t ticket =
-        writes ? a->ticket : paxos_read(a->core, a->bucket, buf_bytes(&a->looks), s->now);
+    const uint64_t ticket = writes ? a->ticket
+                                   : paxos_read(a->core, a->bucket, buf_bytes(&a->looks), s->now);
     *condition = (struct shard_reply_condition){
         .term = s->lead_term, .round = ticket, .agreed = true};
     return SHARD_TAKEN;
 }
 
-enum shard_condition_state acceptor_condition(
-    const struct shard *s, const struct shard_reply_condition *condition)
+enum shard_condition_state acceptor_condition(const struct shard *s,
+                                              const struct shard_reply_condition *condition)
 {
     switch (paxos_outcome(s->acceptor->core, condition->round)) {
     case PAXOS_AGREED: return CONDITION_MET;
@@ -454,8 +441,7 @@ bool acceptor_expire(struct shard *s, struct wall now)
     uint32_t n = 0;
 
     while (n < EXPIRED_PER_ITERATION &&
-           store_due(s->store, (struct wall){now.ms - 1}, &steps, &key) &&
-           is_ours(s, key, now)) {
+           store_due(s->store, (struct wall){now.ms - 1}, &steps, &key) && is_ours(s, key, now)) {
         acceptor_begin_own(s, now, key_slot(key));
         const uint32_t gone = command_expire(&s->view, key, now);
         if (gone == 0) break;
@@ -515,9 +501,9 @@ void acceptor_on_iteration(struct shard *s, struct shard_out *out)
     if (!s->ready) return;
     const struct log_index logged = raft_last(s->raft);
     const struct meta *m = s->config.meta;
-    const struct paxos_network network = {
-        .rtt_ns = shard_rtt_ns(s),
-        .has_turns = m == NULL || m->cluster.feature >= META_FEATURE_PAXOS_TURNS};
+    const struct paxos_network network = {.rtt_ns = shard_rtt_ns(s),
+                                          .has_turns = m == NULL || m->cluster.feature >=
+                                                                        META_FEATURE_PAXOS_TURNS};
     paxos_begin_iteration(a->core, &network, s->now);
     paxos_durable(a->core, s->applied);
     acceptor_catch_up_on_iteration(s);
@@ -533,8 +519,7 @@ void acceptor_on_iteration(struct shard *s, struct shard_out *out)
         out->wake = s->now;
     if (s->config.counts != NULL) count(s);
     if (p.n_msgs > a->letters_cap) {
-        a->letters = mem_resize(s->config.mem, a->letters,
-                                a->letters_cap * sizeof *a->letters,
+        a->letters = mem_resize(s->config.mem, a->letters, a->letters_cap * sizeof *a->letters,
                                 p.n_msgs * sizeof *a->letters);
         a->letters_cap = p.n_msgs;
     }
@@ -543,6 +528,5 @@ void acceptor_on_iteration(struct shard *s, struct shard_out *out)
     out->letters = a->letters;
     out->n_letters = p.n_msgs;
     out->progressed = out->progressed || p.progressed;
-    if (p.wake.ns != 0 && (out->wake.ns == 0 || p.wake.ns < out->wake.ns))
-        out->wake = p.wake;
+    if (p.wake.ns != 0 && (out->wake.ns == 0 || p.wake.ns < out->wake.ns)) out->wake = p.wake;
 }

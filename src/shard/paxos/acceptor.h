@@ -144,9 +144,8 @@ void acceptor_catch_up_on_iteration(struct shard *s);
 /* Sets `condition` to wait until a majority confirms that this replica has missed no
  * write in the hash slots `first` to `last`. The condition is unchanged if the shard has
  * none of those slots. */
-void acceptor_confirm_range(struct shard *s, const struct shard_request *q,
-                            uint32_t first, uint32_t last,
-                            struct shard_reply_condition *condition);
+void acceptor_confirm_range(struct shard *s, const struct shard_request *q, uint32_t first,
+                            uint32_t last, struct shard_reply_condition *condition);
 /* Returns whether the next step of FLUSHALL would skip a corrupt key. */
 bool acceptor_flush_meets_corruption(struct shard *s, const struct shard_request *q);
 /* Handles one step of FLUSHALL, whose optional argument is the position in the key order
@@ -154,8 +153,8 @@ bool acceptor_flush_meets_corruption(struct shard *s, const struct shard_request
  * position of the next key (or OK at the end), makes the reply wait until a majority
  * confirms the skipped slots, and returns true. Otherwise returns false; the caller must
  * then acquire that slot and call acceptor_flush_bucket(). */
-bool acceptor_flush_skips(struct shard *s, const struct shard_request *q,
-                          struct reply *reply, struct shard_reply_condition *condition);
+bool acceptor_flush_skips(struct shard *s, const struct shard_request *q, struct reply *reply,
+                          struct shard_reply_condition *condition);
 /* Deletes some keys of the request's hash slot, and replies with the position in the key
  * order at which FLUSHALL continues. */
 void acceptor_flush_bucket(struct shard *s, struct reply *reply);

@@ -41,8 +41,7 @@ static void stored_open(struct stored *stored, struct shard *s, const struct ite
 {
     stored->store = s->store;
     stored->pages = (struct tree_pages){.find = find_page, .ctx = stored};
-    collection_open(&stored->c, item->value, &stored->pages,
-                    mem_temporary(s->config.mem));
+    collection_open(&stored->c, item->value, &stored->pages, mem_temporary(s->config.mem));
 }
 
 /* ---- transfer ---- */
@@ -114,8 +113,7 @@ bool acceptor_collection_is_sound(const struct effect *whole)
     struct effect put;
     struct cursor in;
 
-    if (whole->flags != 0 || whole->deadline_ms < 0 || !first_put(whole, &in, &put))
-        return false;
+    if (whole->flags != 0 || whole->deadline_ms < 0 || !first_put(whole, &in, &put)) return false;
     for (; cursor_left(&in) > 0; put.flags = 0)
         if (!next_put(&in, &put) || !effect_is_sound(&put)) return false;
     return true;

@@ -83,8 +83,7 @@ static struct bytes bucket_key(uint8_t at[3], uint32_t bucket)
 
 /* Reports the logged entry to the Paxos state machine. Sets `record` to the effect that
  * stores the hash slot's new Paxos state. */
-static void note(struct shard *s, struct log_index at, uint8_t key[3],
-                 struct effect *record)
+static void note(struct shard *s, struct log_index at, uint8_t key[3], struct effect *record)
 {
     struct acceptor *a = s->acceptor;
     const bool is_new = !paxos_knows(a->core, a->stamp.bucket);
@@ -150,8 +149,7 @@ void acceptor_replay(struct shard *s, const struct raft_entry *entry)
 
 static bool may_log(const struct shard *s)
 {
-    return s->ready && !s->acceptor->refuses &&
-           raft_may_propose(s->raft) == RAFT_PROPOSED;
+    return s->ready && !s->acceptor->refuses && raft_may_propose(s->raft) == RAFT_PROPOSED;
 }
 
 static void end(struct shard *s)
@@ -209,8 +207,8 @@ static bool is_sound(struct bytes payload, uint32_t bucket)
     return got == EFFECT_END;
 }
 
-static enum paxos_took take_write(void *ctx, const struct paxos_stamp *stamp,
-                                  struct bytes payload, struct block *block)
+static enum paxos_took take_write(void *ctx, const struct paxos_stamp *stamp, struct bytes payload,
+                                  struct block *block)
 {
     struct shard *s = ctx;
     const uint64_t failures = store_failures(s->store);
@@ -340,8 +338,8 @@ static bool has_corrupt_item(struct shard *s, uint32_t bucket)
     return store_take_failures(s->store, failures);
 }
 
-static const struct known *find_known(const struct known *list, uint32_t n,
-                                      struct key_place place, struct bytes key)
+static const struct known *find_known(const struct known *list, uint32_t n, struct key_place place,
+                                      struct bytes key)
 {
     uint32_t from = 0, to = n;
 
@@ -357,8 +355,7 @@ static const struct known *find_known(const struct known *list, uint32_t n,
     return NULL;
 }
 
-static struct known *list_room(struct mem *mem, struct known *list, uint32_t n,
-                               uint32_t *cap)
+static struct known *list_room(struct mem *mem, struct known *list, uint32_t n, uint32_t *cap)
 {
     if (n < *cap) return list;
     const uint32_t more = *cap == 0 ? 64 : 2 * *cap;
@@ -394,8 +391,8 @@ static bool get_listed(struct cursor *in, uint32_t bucket, struct known *k)
     uint64_t deadline;
     uint8_t flags, type;
 
-    if (!get_u8(in, &flags) || flags > (LISTED_VALUE | LISTED_SYSTEM) ||
-        !get_blob(in, &k->key) || !get_blob(in, &k->meta) || !is_ballot(k->meta))
+    if (!get_u8(in, &flags) || flags > (LISTED_VALUE | LISTED_SYSTEM) || !get_blob(in, &k->key) ||
+        !get_blob(in, &k->meta) || !is_ballot(k->meta))
         return false;
     k->there = (flags & LISTED_VALUE) != 0;
     k->system = (flags & LISTED_SYSTEM) != 0;
@@ -413,8 +410,8 @@ static bool get_listed(struct cursor *in, uint32_t bucket, struct known *k)
 
 /* Parses a list of a hash slot's items, as written by put_known() or put_state(). Returns
  * false if the list is malformed. */
-static bool read_list(struct mem *mem, struct bytes text, uint32_t bucket,
-                      struct known **list, uint32_t *n, uint32_t *cap)
+static bool read_list(struct mem *mem, struct bytes text, uint32_t bucket, struct known **list,
+                      uint32_t *n, uint32_t *cap)
 {
     struct cursor in = cursor_of(text);
 
@@ -430,8 +427,7 @@ static bool read_list(struct mem *mem, struct bytes text, uint32_t bucket,
     return true;
 }
 
-static void put_value(struct shard *s, struct bytes key, const struct item *item,
-                      struct buf *out)
+static void put_value(struct shard *s, struct bytes key, const struct item *item, struct buf *out)
 {
     if (item_has_fields(item->type)) {
         acceptor_put_collection(s, item, out);
@@ -481,11 +477,8 @@ static bool put_state(void *ctx, uint32_t bucket, struct bytes known, struct buf
     struct known *list;
     uint32_t n, cap;
 
-    const bool ok = read_list(mem_temporary(s->config.mem), known, bucket, &list, &n,
-                              &cap);
-    if (ok)
-        (void)store_try(s->store, put_items,
-                        &(struct slot_copy){s, bucket, list, n, out});
+    const bool ok = read_list(mem_temporary(s->config.mem), known, bucket, &list, &n, &cap);
+    if (ok) (void)store_try(s->store, put_items, &(struct slot_copy){s, bucket, list, n, out});
     s->acceptor->work += out->len / BYTES_PER_WORK;
     mem_free(mem_temporary(s->config.mem), list, cap * sizeof *list);
     if (!store_take_failures(s->store, failures)) return ok;
@@ -495,8 +488,7 @@ static bool put_state(void *ctx, uint32_t bucket, struct bytes known, struct buf
 
 static bool find(struct shard *s, const struct known *k, struct item *out)
 {
-    return k->system ? store_find_system(s->store, k->key, out)
-                     : store_find(s->store, k->key, out);
+    return k->system ? store_find_system(s->store, k->key, out) : store_find(s->store, k->key, out);
 }
 
 static bool lacks_any(struct shard *s, const struct known *list, uint32_t n)
@@ -504,8 +496,7 @@ static bool lacks_any(struct shard *s, const struct known *list, uint32_t n)
     struct item item;
 
     for (uint32_t i = 0; i < n; i++)
-        if (!list[i].there &&
-            (!find(s, &list[i], &item) || !bytes_equal(item.meta, list[i].meta)))
+        if (!list[i].there && (!find(s, &list[i], &item) || !bytes_equal(item.meta, list[i].meta)))
             return true;
     return false;
 }
@@ -513,8 +504,7 @@ static bool lacks_any(struct shard *s, const struct known *list, uint32_t n)
 /* Deletes the items of a hash slot that are not in `list`, the sender's complete list for
  * that slot. The keys are collected first, because the store must not change during a
  * scan. */
-static void clear_others(struct shard *s, uint32_t bucket, const struct known *list,
-                         uint32_t n)
+static void clear_others(struct shard *s, uint32_t bucket, const struct known *list, uint32_t n)
 {
     struct walk w = walk_from(s, bucket);
     struct buf gone = buf_new(mem_temporary(s->config.mem));
@@ -522,8 +512,7 @@ static void clear_others(struct shard *s, uint32_t bucket, const struct known *l
 
     while (walk_next(&w)) {
         if (find_known(list, n, w.now.place, w.now.key) != NULL) continue;
-        buf_put_u8(&gone,
-                   w.now.system ? EFFECT_SYSTEM : acceptor_clear_flags(w.now.item.type));
+        buf_put_u8(&gone, w.now.system ? EFFECT_SYSTEM : acceptor_clear_flags(w.now.item.type));
         buf_put_blob(&gone, w.now.key);
     }
     struct cursor in = cursor_of(buf_bytes(&gone));
@@ -554,8 +543,7 @@ static void put_changed(struct shard *s, const struct known *k)
     shard_put(s, &e, &e);
 }
 
-static enum paxos_took take_state(void *ctx, const struct paxos_stamp *stamp,
-                                  struct bytes state)
+static enum paxos_took take_state(void *ctx, const struct paxos_stamp *stamp, struct bytes state)
 {
     struct shard *s = ctx;
     struct known *list;

@@ -41,9 +41,8 @@ bool acceptor_has_surveys(const struct shard *s)
     return m == NULL || m->cluster.feature >= META_FEATURE_SURVEY;
 }
 
-void acceptor_confirm_range(struct shard *s, const struct shard_request *q,
-                            uint32_t first, uint32_t last,
-                            struct shard_reply_condition *condition)
+void acceptor_confirm_range(struct shard *s, const struct shard_request *q, uint32_t first,
+                            uint32_t last, struct shard_reply_condition *condition)
 {
     clamp_to_shard(s, &first, &last);
     if (first > last) return;
@@ -124,8 +123,7 @@ static bool meets_corruption(struct shard *s, struct key_place at)
     struct item item;
 
     for (uint32_t n = 0;
-         n <= FLUSHED_PER_ENTRY && store_walk(s->store, at, skip, &next, &key, &item);
-         n++) {
+         n <= FLUSHED_PER_ENTRY && store_walk(s->store, at, skip, &next, &key, &item); n++) {
         if (n == 0) first = key_slot(key);
         if (key_slot(key) != first) break;
         skip = next.v == at.v ? skip + 1 : 1;
@@ -139,8 +137,8 @@ bool acceptor_flush_meets_corruption(struct shard *s, const struct shard_request
     return meets_corruption(s, flush_start(q));
 }
 
-bool acceptor_flush_skips(struct shard *s, const struct shard_request *q,
-                          struct reply *reply, struct shard_reply_condition *condition)
+bool acceptor_flush_skips(struct shard *s, const struct shard_request *q, struct reply *reply,
+                          struct shard_reply_condition *condition)
 {
     struct key_place at = flush_start(q);
     struct bytes key;

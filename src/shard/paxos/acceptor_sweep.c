@@ -28,8 +28,7 @@ static uint64_t prove(struct shard *s, const struct acceptor_swept *b)
     const struct bytes nothing = {NULL, 0};
     struct paxos *core = s->acceptor->core;
 
-    if (b->differs || !paxos_is_empty(core, b->bucket))
-        return write_nothing(s, b->bucket);
+    if (b->differs || !paxos_is_empty(core, b->bucket)) return write_nothing(s, b->bucket);
     return paxos_read(core, b->bucket, nothing, s->now);
 }
 

@@ -30,8 +30,7 @@ static bool has_prefix(struct bytes name, struct bytes prefix)
     return prefix.len == 0 || (meta_key_prefix(name, &own) && bytes_equal(own, prefix));
 }
 
-static bool visit_key(void *ctx, struct key_place place, struct bytes key,
-                      const struct item *item)
+static bool visit_key(void *ctx, struct key_place place, struct bytes key, const struct item *item)
 {
     struct pass *p = ctx;
     const struct effect e = {.kind = EFFECT_CLEAR,
@@ -44,12 +43,10 @@ static bool visit_key(void *ctx, struct key_place place, struct bytes key,
 }
 
 /* Adds the deletion of some keys to the current entry. Returns where to continue. */
-static struct key_place delete_keys(struct shard *s, struct key_place from,
-                                    struct bytes prefix)
+static struct key_place delete_keys(struct shard *s, struct key_place from, struct bytes prefix)
 {
     struct pass p = {prefix, buf_new(s->config.mem)};
-    struct store_scan scan = {
-        .from = from, .steps = SCAN_STEPS, .visit = visit_key, .ctx = &p};
+    struct store_scan scan = {.from = from, .steps = SCAN_STEPS, .visit = visit_key, .ctx = &p};
     struct effect e;
 
     if (s->config.work != NULL && s->config.work->apply_max < SCAN_STEPS)
@@ -63,8 +60,7 @@ static struct key_place delete_keys(struct shard *s, struct key_place from,
 }
 
 /* Adds the deletion of some locks to the current entry. Returns where to continue. */
-static struct key_place delete_locks(struct shard *s, struct key_place from,
-                                     struct bytes prefix)
+static struct key_place delete_locks(struct shard *s, struct key_place from, struct bytes prefix)
 {
     uint8_t copy[SYSTEM_KEY_MAX];
     struct key_place at;
@@ -72,8 +68,7 @@ static struct key_place delete_locks(struct shard *s, struct key_place from,
     struct item item;
 
     for (uint32_t steps = 0, skip = 0;
-         store_walk(s->store, from, skip, &at, &key, &item) && key.at[0] == SYSTEM_LOCK;
-         steps++) {
+         store_walk(s->store, from, skip, &at, &key, &item) && key.at[0] == SYSTEM_LOCK; steps++) {
         if (at.v != from.v && steps >= SCAN_STEPS) return at;
         if (at.v != from.v) skip = 0;
         from = at;
@@ -91,15 +86,13 @@ bool shard_reshard_delete_moved(struct shard *s, bool *has_advanced)
     static const struct shard_request none = {.n_commands = 0};
     const struct meta *m = s->config.meta;
     /* A forced failover can lose the seal, or bring back the seal of an earlier ADOPT. */
-    struct shard_seal seal = {.round = m->reshard.round,
-                              .prefix = meta_reshard_prefix(m)};
+    struct shard_seal seal = {.round = m->reshard.round, .prefix = meta_reshard_prefix(m)};
     uint8_t name[META_NAME_MAX];
     struct shard_reshard *r = &s->reshard;
     struct shard_reply_condition condition;
 
     (void)shard_reshard_seal(s, &seal);
-    if (!s->ready || (seal.prefix.len == 0 && shard_reshard_final(s).v == 0))
-        return false;
+    if (!s->ready || (seal.prefix.len == 0 && shard_reshard_final(s).v == 0)) return false;
     check(seal.prefix.len <= sizeof name);
     const struct bytes prefix = {name, seal.prefix.len};
     if (prefix.len > 0) memcpy(name, seal.prefix.at, prefix.len);
@@ -113,9 +106,8 @@ bool shard_reshard_delete_moved(struct shard *s, bool *has_advanced)
         raft_uncommitted_bytes(s->raft) > UNCOMMITTED_BYTES_MAX)
         return false;
     evaluation_begin(s, s->wall);
-    r->delete_at = key_place_is_system(r->delete_at)
-                       ? delete_locks(s, r->delete_at, prefix)
-                       : delete_keys(s, r->delete_at, prefix);
+    r->delete_at = key_place_is_system(r->delete_at) ? delete_locks(s, r->delete_at, prefix)
+                                                     : delete_keys(s, r->delete_at, prefix);
     evaluation_end(s, READ_ANY, &condition);
     *has_advanced = true;
     return r->delete_at.v == PASS_DONE;

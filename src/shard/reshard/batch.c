@@ -30,8 +30,8 @@ static bool get_position(struct cursor *in, struct stream_position *out)
     uint8_t flags;
 
     if (!get_u64(in, &out->next_place) || !get_u64(in, &out->key_hash) ||
-        !get_u64(in, &out->index.v) || !get_u64(in, &out->offset) ||
-        !get_u64(in, &out->term.v) || !get_u64(in, &out->trees) || !get_u8(in, &flags))
+        !get_u64(in, &out->index.v) || !get_u64(in, &out->offset) || !get_u64(in, &out->term.v) ||
+        !get_u64(in, &out->trees) || !get_u8(in, &flags))
         return false;
     out->has_partial_tree = (flags & POSITION_HAS_PARTIAL_TREE) != 0;
     out->has_gaps = (flags & POSITION_HAS_GAPS) != 0;
@@ -58,13 +58,11 @@ bool stream_record_decode(struct bytes key, struct bytes value, struct stream_re
         return false;
     out->has_position = format == FORMAT_POSITION;
     out->position = (struct stream_position){0};
-    return get_u64(&in, &out->id) && get_u64(&in, &out->sequence) &&
-           get_u64(&in, &out->round) && get_u64(&in, &out->index.v) &&
-           get_u64(&in, &out->term.v) && get_u64(&in, &out->requests) &&
-           get_u64(&in, &out->token) && get_u8(&in, &out->flags) && out->sequence > 0 &&
-           (out->flags & ~STREAM_FLAGS_ALL) == 0 &&
-           (!out->has_position || get_position(&in, &out->position)) &&
-           cursor_left(&in) == 0;
+    return get_u64(&in, &out->id) && get_u64(&in, &out->sequence) && get_u64(&in, &out->round) &&
+           get_u64(&in, &out->index.v) && get_u64(&in, &out->term.v) &&
+           get_u64(&in, &out->requests) && get_u64(&in, &out->token) && get_u8(&in, &out->flags) &&
+           out->sequence > 0 && (out->flags & ~STREAM_FLAGS_ALL) == 0 &&
+           (!out->has_position || get_position(&in, &out->position)) && cursor_left(&in) == 0;
 }
 
 static size_t value_bytes(const struct stream_record *record)
@@ -80,8 +78,7 @@ size_t batch_head_bytes(const struct stream_record *record)
 
 static uint8_t head_flags(const struct stream_record *record)
 {
-    const bool is_new = record->sequence == 1 &&
-                        (record->flags & STREAM_IS_TAKEOVER) == 0;
+    const bool is_new = record->sequence == 1 && (record->flags & STREAM_IS_TAKEOVER) == 0;
 
     return EFFECT_SYSTEM | (is_new ? EFFECT_CREATED : 0);
 }
@@ -118,9 +115,8 @@ static bool get_head(struct cursor *in, struct stream_record *out)
 {
     struct effect e;
 
-    return effect_decode(in, &e) == EFFECT_OK && e.kind == EFFECT_PUT &&
-           e.type == ITEM_STRING && stream_record_decode(e.key, e.value, out) &&
-           e.flags == head_flags(out);
+    return effect_decode(in, &e) == EFFECT_OK && e.kind == EFFECT_PUT && e.type == ITEM_STRING &&
+           stream_record_decode(e.key, e.value, out) && e.flags == head_flags(out);
 }
 
 bool reshard_entry_is_batch(struct bytes payload)
@@ -137,8 +133,7 @@ static bool is_valid_import(const struct effect *e)
 {
     if (e->type == ITEM_APART) return true;
     if (e->type == ITEM_PAGE) return page_is_sound(e->value);
-    return collection_is_sound(e->value) &&
-           (e->type != ITEM_HASH || hash_order_is_sound(e->value));
+    return collection_is_sound(e->value) && (e->type != ITEM_HASH || hash_order_is_sound(e->value));
 }
 
 static bool takes_key_effect(const struct effect *e)
@@ -165,8 +160,7 @@ static bool is_valid_system_effect(const struct effect *e)
     struct lock lock;
 
     return batch_takes_system_effect(e) &&
-           (e->kind != EFFECT_PUT || e->key.at[0] != SYSTEM_LOCK ||
-            lock_decode(e->value, &lock));
+           (e->kind != EFFECT_PUT || e->key.at[0] != SYSTEM_LOCK || lock_decode(e->value, &lock));
 }
 
 bool reshard_batch_decode(struct bytes whole, struct reshard_batch *out)
@@ -180,8 +174,7 @@ bool reshard_batch_decode(struct bytes whole, struct reshard_batch *out)
     const uint8_t *logged_end = in.at;
     while ((got = effect_decode(&in, &e)) == EFFECT_OK) {
         const bool is_system = (e.flags & EFFECT_SYSTEM) != 0;
-        if (is_system ? !is_valid_system_effect(&e)
-                      : in_section_3 || !takes_key_effect(&e))
+        if (is_system ? !is_valid_system_effect(&e) : in_section_3 || !takes_key_effect(&e))
             return false;
         in_section_3 = is_system;
         if (!is_system) logged_end = in.at;
@@ -208,8 +201,7 @@ void reshard_message_put_reply(struct buf *out, const struct batch_reply *reply)
     buf_put_u8(out, (uint8_t)reply->status);
     buf_put_u64(out, reply->sequence);
     buf_put_u32(out, reply->leader.v);
-    if (reply->has_position)
-        put_position(buf_extend(out, POSITION_BYTES), &reply->position);
+    if (reply->has_position) put_position(buf_extend(out, POSITION_BYTES), &reply->position);
 }
 
 static bool get_reply(struct cursor *in, struct batch_reply *out)
@@ -222,8 +214,7 @@ static bool get_reply(struct cursor *in, struct batch_reply *out)
     out->status = (enum batch_status)status;
     if (!get_u64(in, &out->sequence) || !get_u32(in, &out->leader.v)) return false;
     out->has_position = cursor_left(in) > 0;
-    return (!out->has_position || get_position(in, &out->position)) &&
-           cursor_left(in) == 0;
+    return (!out->has_position || get_position(in, &out->position)) && cursor_left(in) == 0;
 }
 
 bool reshard_message_decode(struct bytes body, struct reshard_message *out)

@@ -47,9 +47,8 @@ struct stream_position {
      * entry that begin before `offset`. */
     struct log_index index;
     uint64_t offset;
-    struct term
-        term; /* The term of entry `index`, or of the previous one if `offset` is 0. */
-    uint64_t trees; /* The number in the tree id of the last collection (copy.c). */
+    struct term term;      /* The term of entry `index`, or of the previous one if `offset` is 0. */
+    uint64_t trees;        /* The number in the tree id of the last collection (copy.c). */
     bool has_partial_tree; /* That collection has pages, but no record yet. */
     bool has_gaps;         /* Some keys before `next_place` are missing. */
 };
@@ -82,8 +81,7 @@ static inline struct tree_id imported_tree_id(struct group_id source, uint64_t n
 /* Writes the key of the stream record for `source` to `out`, and returns that key. */
 struct bytes stream_record_key(uint8_t out[STREAM_KEY_BYTES], struct group_id source);
 /* Decodes a stream record. Returns false if the key or the value is malformed. */
-MUST_USE bool stream_record_decode(struct bytes key, struct bytes value,
-                                   struct stream_record *out);
+MUST_USE bool stream_record_decode(struct bytes key, struct bytes value, struct stream_record *out);
 /* Appends the effect that stores `record`. */
 void stream_record_put(struct buf *out, const struct stream_record *record);
 /* Returns the size of section 1 with this record. */

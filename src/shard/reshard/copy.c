@@ -26,8 +26,7 @@ void source_copy_end(struct source_copy *copy)
 
 /* Adds an effect to the stream of the current key, or saves an effect with a large value
  * for copy_large(). */
-static void put(struct source_copy *copy, const struct effect *e,
-                struct stream_position after)
+static void put(struct source_copy *copy, const struct effect *e, struct stream_position after)
 {
     if (e->value.len <= STORE_PIECE_BYTES) {
         reshard_stream_put(copy->to, e, after);
@@ -71,8 +70,7 @@ static void copy_collection(struct shard *s, const struct stored_item *item)
         reshard_stream_put(copy->to, &e, copy->after_record);
 }
 
-static void copy_system_item(struct shard *s, struct key_place place,
-                             const struct effect *e)
+static void copy_system_item(struct shard *s, struct key_place place, const struct effect *e)
 {
     uint32_t n;
 
@@ -115,15 +113,13 @@ static enum item_read copy_page(struct source_copy *copy)
 {
     uint8_t key[PAGE_KEY_BYTES];
     struct stored_item page;
-    const enum item_read result = item_reader_next_page(copy->reader, copy->old_id,
-                                                        &page);
+    const enum item_read result = item_reader_next_page(copy->reader, copy->old_id, &page);
 
     if (result == ITEM_READ_OK) {
         struct stream_position after = copy->to->record.position;
         after.trees = copy->trees;
         after.has_partial_tree = true;
-        page_key(key, copy->new_id,
-                 load_u64be(page.key.at + PAGE_KEY_BYTES - sizeof(uint64_t)));
+        page_key(key, copy->new_id, load_u64be(page.key.at + PAGE_KEY_BYTES - sizeof(uint64_t)));
         put(copy,
             &(struct effect){.kind = EFFECT_IMPORT,
                              .type = page.type,
@@ -170,8 +166,7 @@ enum source_pause source_copy(struct shard *s, int64_t *budget_bytes)
         if (!pay(s, copy)) return PAUSE_TIMER;
         if (!is_large || copy->to->missing_bytes == 0) {
             if (source_is_full(src)) return PAUSE_EVENT;
-            if (is_large &&
-                !source_begin_large(s, copy->to, &copy->large, copy->after_large))
+            if (is_large && !source_begin_large(s, copy->to, &copy->large, copy->after_large))
                 return PAUSE_TIMER;
         }
         const uint64_t before = src->totals.queued_bytes;

@@ -11,8 +11,8 @@
 
 /* ---- stream records ---- */
 
-bool destination_find_stream(struct shard *s, struct group_id source,
-                             struct stream_record *out, struct log_index *change)
+bool destination_find_stream(struct shard *s, struct group_id source, struct stream_record *out,
+                             struct log_index *change)
 {
     uint8_t buffer[STREAM_KEY_BYTES];
     const struct bytes key = stream_record_key(buffer, source);
@@ -40,8 +40,8 @@ static struct summary summarize(struct shard *s)
     struct bytes key;
     struct item item;
 
-    for (uint32_t skip = 0; store_walk(s->store, from, skip, &at, &key, &item) &&
-                            key.at[0] == SYSTEM_RESHARD;
+    for (uint32_t skip = 0;
+         store_walk(s->store, from, skip, &at, &key, &item) && key.at[0] == SYSTEM_RESHARD;
          from = at) {
         skip = at.v == from.v ? skip + 1 : 1;
         if (!stream_record_decode(key, item.value, &record)) continue;
@@ -73,8 +73,7 @@ static bool has_every_end(struct shard *s, const struct reshard_origin *origin)
     /* A forced failover or a recovery after the cutover has lost what it has lost. */
     if (term_epoch(s->applied_term) > 0 || bugs->serves_early) return true;
     for (uint32_t i = 0; i < origin->sources.n; i++) {
-        if (!destination_find_stream(s, origin->sources.at[i], &record, &change))
-            return false;
+        if (!destination_find_stream(s, origin->sources.at[i], &record, &change)) return false;
         if (change.v > s->applied.v || record.round == 0) return false;
         if (record.round != origin->round && !bugs->counts_old_end) return false;
     }
@@ -102,8 +101,7 @@ void destination_update(struct shard *s)
      * restart, the metadata may also be older than the shard. */
     const struct meta_shard *record = meta_shard(m, s->config.group);
     const struct summary sum = summarize(s);
-    r->is_complete = has_origin ||
-                     (record != NULL && !meta_reshard_is_staged(m, record)) ||
+    r->is_complete = has_origin || (record != NULL && !meta_reshard_is_staged(m, record)) ||
                      meta_reshard_successor(m, s->config.group) != 0;
     r->importing = !r->is_complete && sum.n_streams > 0;
     r->n_streams = sum.n_streams;
@@ -164,12 +162,10 @@ enum shard_position_state shard_reshard_position(struct shard *s, struct group_i
                        !former_log_has(s, source, p)
                    ? POSITION_LOST
                    : POSITION_HERE;
-    if (!destination_find_stream(s, source, &end, &change) ||
-        (end.flags & STREAM_IS_END) == 0)
+    if (!destination_find_stream(s, source, &end, &change) || (end.flags & STREAM_IS_END) == 0)
         return POSITION_LOST;
     if (p->term.v >= end.term.v || former_log_has(s, source, p)) return POSITION_HERE;
-    return p->settled && term_epoch(p->term) == term_epoch(end.term) &&
-                   p->index.v <= end.index.v
+    return p->settled && term_epoch(p->term) == term_epoch(end.term) && p->index.v <= end.index.v
                ? POSITION_HERE
                : POSITION_LOST;
 }
@@ -211,15 +207,12 @@ static void merge_system_items(struct shard *s, struct bytes effects)
 
 static void merge_end(struct shard *s, const struct stream_record *end)
 {
-    if (s->config.meta->planned.policy.mode == MODE_RAFT)
-        lock_inherit_token(s, end->token);
-    if ((end->flags & STREAM_HAS_WRITE_RECORD) == 0 && !mirror_has_write_record(s))
-        return;
+    if (s->config.meta->planned.policy.mode == MODE_RAFT) lock_inherit_token(s, end->token);
+    if ((end->flags & STREAM_HAS_WRITE_RECORD) == 0 && !mirror_has_write_record(s)) return;
     mirror_set_write_record(s, (summarize(s).flags & STREAM_CLIENT_WROTE) != 0);
 }
 
-static void log_batch(struct shard *s, const struct reshard_batch *batch,
-                      struct block *block)
+static void log_batch(struct shard *s, const struct reshard_batch *batch, struct block *block)
 {
     struct shard_reply_condition condition;
 
@@ -261,21 +254,19 @@ static struct stream_record log_takeover(struct shard *s, const struct stream_re
 static bool is_needed_end(const struct shard *s, const struct stream_record *record)
 {
     return record->round != 0 && !s->config.reshard_bugs.replaces_end &&
-           meta_reshard_round_state(s->config.meta, record->source, record->round,
-                                    BYTES_OF("")) != RESHARD_ROUND_ABANDONED;
+           meta_reshard_round_state(s->config.meta, record->source, record->round, BYTES_OF("")) !=
+               RESHARD_ROUND_ABANDONED;
 }
 
 /* Returns why the batch `next` of another stream cannot replace the stream of `last`, or
  * BATCH_COMMITTED if it can. A deposed leader is only refused, because BATCH_CONFLICT would
  * restart the attempt. */
-static enum batch_status check_takeover(const struct shard *s,
-                                        const struct stream_record *last,
+static enum batch_status check_takeover(const struct shard *s, const struct stream_record *last,
                                         const struct stream_record *next)
 {
     if (!last->has_position || !next->has_position) return BATCH_CONFLICT;
     if (next->term.v < last->term.v || is_needed_end(s, last)) return BATCH_REFUSED;
-    return next->term.v > last->term.v && next->sequence == 1 ? BATCH_COMMITTED
-                                                              : BATCH_CONFLICT;
+    return next->term.v > last->term.v && next->sequence == 1 ? BATCH_COMMITTED : BATCH_CONFLICT;
 }
 
 struct shard_import shard_import(struct shard *s, const struct reshard_batch *batch,
@@ -301,8 +292,7 @@ struct shard_import shard_import(struct shard *s, const struct reshard_batch *ba
         if (s->disk_full) return (struct shard_import){.status = BATCH_NO_SPACE};
         if (next->sequence > last.sequence + 1 || !has_space ||
             shard_may_write(s, &none) != SHARD_TAKEN)
-            return (struct shard_import){.status = BATCH_REFUSED,
-                                         .sequence = last.sequence};
+            return (struct shard_import){.status = BATCH_REFUSED, .sequence = last.sequence};
         if (!takes_over) log_batch(s, batch, block);
         last = takes_over ? log_takeover(s, &last, next) : *next;
         change = s->next_index;

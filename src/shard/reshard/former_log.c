@@ -38,12 +38,10 @@ bool former_log_is_needed(const struct shard *s, struct bytes key)
     const struct meta *m = s->config.meta;
 
     return key.len == FORMER_LOG_KEY_BYTES && m->reshard.kind == RESHARD_SHARDS &&
-           meta_reshard_is_ancestor(m, (struct group_id){load_u32le(key.at + 1)},
-                                    s->config.group);
+           meta_reshard_is_ancestor(m, (struct group_id){load_u32le(key.at + 1)}, s->config.group);
 }
 
-bool former_log_has(struct shard *s, struct group_id former,
-                    const struct shard_position *p)
+bool former_log_has(struct shard *s, struct group_id former, const struct shard_position *p)
 {
     uint8_t key[FORMER_LOG_KEY_BYTES];
     struct item item;

@@ -20,5 +20,4 @@ void former_log_send(struct shard *s);
 /* Returns whether the source `s` must pass its item with this key on to its destinations. */
 bool former_log_is_needed(const struct shard *s, struct bytes key);
 /* Returns whether `s` has a history of the shard `former` that includes the position. */
-bool former_log_has(struct shard *s, struct group_id former,
-                    const struct shard_position *p);
+bool former_log_has(struct shard *s, struct group_id former, const struct shard_position *p);

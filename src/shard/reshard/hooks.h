@@ -22,18 +22,15 @@ void reshard_before_output(struct shard *s, struct shard_out *out);
 /* Returns the reason why the request must wait for a resharding, or SHARD_TAKEN. */
 enum shard_refusal reshard_check_request(struct shard *s, const struct shard_request *q);
 /* Calls reshard_check_request() unless the shard has no part in a resharding. */
-static inline enum shard_refusal reshard_refusal(struct shard *s,
-                                                 const struct shard_request *q)
+static inline enum shard_refusal reshard_refusal(struct shard *s, const struct shard_request *q)
 {
-    return UNLIKELY(!s->reshard.is_complete || s->reshard.importing ||
-                    s->reshard.may_be_sealed)
+    return UNLIKELY(!s->reshard.is_complete || s->reshard.importing || s->reshard.may_be_sealed)
                ? reshard_check_request(s, q)
                : SHARD_TAKEN;
 }
 /* Returns whether one of the log entries `from` to `upto` must be synced even under
  * DURABILITY memory (R4). `from` is 0 if there are no entries. */
-bool reshard_needs_sync(const struct shard *s, struct log_index from,
-                        struct log_index upto);
+bool reshard_needs_sync(const struct shard *s, struct log_index from, struct log_index upto);
 
 /* ---- seal.c ---- */
 /* Records that the effect `e` on a system item may write a seal or an ADOPT's mark. */
@@ -72,7 +69,7 @@ bool source_will_separate(void *ctx, struct bytes a, struct bytes b);
 
 /* ---- destination.c ---- */
 /* Gets the stream record of `source` and the index of the entry that wrote the record. */
-bool destination_find_stream(struct shard *s, struct group_id source,
-                             struct stream_record *out, struct log_index *change);
+bool destination_find_stream(struct shard *s, struct group_id source, struct stream_record *out,
+                             struct log_index *change);
 /* Decides whether the replica is still importing (R5). */
 void destination_update(struct shard *s);

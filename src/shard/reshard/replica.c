@@ -71,8 +71,8 @@ void reshard_before_output(struct shard *s, struct shard_out *out)
 
     if (s->reshard.source != NULL) source_end_if_over(s);
     if (!s->ready || s->config.meta == NULL || !shard_reshard_seal(s, &seal)) return;
-    if (meta_reshard_round_state(s->config.meta, s->config.group, seal.round,
-                                 seal.prefix) != RESHARD_ROUND_ABANDONED)
+    if (meta_reshard_round_state(s->config.meta, s->config.group, seal.round, seal.prefix) !=
+        RESHARD_ROUND_ABANDONED)
         return;
     (void)shard_reshard_unseal(s);
     if (shard_reshard_seal(s, &seal))
@@ -100,8 +100,7 @@ static bool needs_sync(const struct raft_entry *entry)
            in.at[3] == SYSTEM_RESHARD;
 }
 
-bool reshard_needs_sync(const struct shard *s, struct log_index from,
-                        struct log_index upto)
+bool reshard_needs_sync(const struct shard *s, struct log_index from, struct log_index upto)
 {
     struct raft_entry entry;
 

@@ -10,8 +10,7 @@ enum { GAPS_MAX = 256 << 10 }; /* More gaps make the attempt restart. */
 
 bool resume_is_enabled(const struct shard *s)
 {
-    return s->config.meta != NULL &&
-           s->config.meta->cluster.feature >= META_FEATURE_RESHARD_RESUME;
+    return s->config.meta != NULL && s->config.meta->cluster.feature >= META_FEATURE_RESHARD_RESUME;
 }
 
 /* ---- the positions of the previous leader ---- */
@@ -24,15 +23,13 @@ static struct log_index last_entry_of(const struct stream_position *p)
 
 /* Returns why the leader cannot continue from the position. Two logs with the same term at one
  * index are equal up to that index. */
-static enum reshard_failure failure_at(const struct shard *s,
-                                       const struct stream_position *p)
+static enum reshard_failure failure_at(const struct shard *s, const struct stream_position *p)
 {
     if (p->has_gaps) return RESHARD_FAILURE_LEADER_CHANGE;
     if (p->next_place == 0) return RESHARD_FAILURE_NONE;
     if (p->index.v <= raft_base(s->raft).v) return RESHARD_FAILURE_LOG_GONE;
-    return raft_term_at(s->raft, last_entry_of(p)).v == p->term.v
-               ? RESHARD_FAILURE_NONE
-               : RESHARD_FAILURE_LEADER_CHANGE;
+    return raft_term_at(s->raft, last_entry_of(p)).v == p->term.v ? RESHARD_FAILURE_NONE
+                                                                  : RESHARD_FAILURE_LEADER_CHANGE;
 }
 
 bool resume_check_positions(struct shard *s)
@@ -70,15 +67,14 @@ static uint64_t hash_of(const struct reshard_source *src, struct bytes key)
     return hash64_seed(key, src->staging);
 }
 
-bool resume_has_item(struct shard *s, const struct reshard_stream *x,
-                     struct key_place place, struct bytes key)
+bool resume_has_item(struct shard *s, const struct reshard_stream *x, struct key_place place,
+                     struct bytes key)
 {
     struct reshard_source *src = s->reshard.source;
 
     if (x == NULL || place.v >= x->inherited.next_place) return false;
     /* If two keys share the last place, the position does not show which were copied. */
-    if (place.v + 1 == x->inherited.next_place &&
-        hash_of(src, key) != x->inherited.key_hash)
+    if (place.v + 1 == x->inherited.next_place && hash_of(src, key) != x->inherited.key_hash)
         src->failure = RESHARD_FAILURE_LEADER_CHANGE;
     return src->gaps.count == 0 || hmap_find(&src->gaps, hash_of(src, key)) == NULL;
 }
@@ -93,24 +89,21 @@ bool resume_has_all_items(const struct reshard_source *src)
 /* ---- the replay ---- */
 
 /* Returns whether the destination has the item, as it was before the current effect. */
-static bool has_old_item(struct shard *s, const struct reshard_stream *x,
-                         struct key_place place, struct bytes key)
+static bool has_old_item(struct shard *s, const struct reshard_stream *x, struct key_place place,
+                         struct bytes key)
 {
     const struct reshard_source *src = s->reshard.source;
 
     if (x == NULL || src->log.next.v < x->inherited.index.v) return false;
-    if (src->log.next.v == x->inherited.index.v && src->offset < x->inherited.offset)
-        return false;
+    if (src->log.next.v == x->inherited.index.v && src->offset < x->inherited.offset) return false;
     return resume_has_item(s, x, place, key);
 }
 
-bool resume_needs_effect(struct shard *s, const struct reshard_stream *x,
-                         const struct effect *e)
+bool resume_needs_effect(struct shard *s, const struct reshard_stream *x, const struct effect *e)
 {
     const bool is_system = (e->flags & EFFECT_SYSTEM) != 0;
 
-    return has_old_item(s, x, is_system ? system_place_of(e->key) : key_place_of(e->key),
-                        e->key);
+    return has_old_item(s, x, is_system ? system_place_of(e->key) : key_place_of(e->key), e->key);
 }
 
 static void add_gap(struct shard *s, struct reshard_stream *x, struct bytes key)
@@ -130,26 +123,22 @@ void resume_replay_rename(struct shard *s, const struct effect *e)
     const bool has_from = has_old_item(s, from, key_place_of(e->key), e->key);
     const bool has_to = has_old_item(s, to, key_place_of(e->value), e->value);
     const bool can_rename = has_from && has_to && from == to;
-    const struct effect clear = {
-        .kind = EFFECT_CLEAR, .flags = EFFECT_ELEMENTS, .key = e->key};
+    const struct effect clear = {.kind = EFFECT_CLEAR, .flags = EFFECT_ELEMENTS, .key = e->key};
 
     if (has_to && !can_rename) add_gap(s, to, e->value);
-    if (has_from)
-        reshard_stream_put(from, can_rename ? e : &clear, resume_after_effect(s, from));
+    if (has_from) reshard_stream_put(from, can_rename ? e : &clear, resume_after_effect(s, from));
 }
 
 /* ---- new positions ---- */
 
-static void set_log_position(const struct shard *s, struct stream_position *p,
-                             size_t offset)
+static void set_log_position(const struct shard *s, struct stream_position *p, size_t offset)
 {
     p->index = s->reshard.source->log.next;
     p->offset = offset;
     p->term = raft_term_at(s->raft, last_entry_of(p));
 }
 
-struct stream_position resume_after_item(const struct shard *s,
-                                         const struct reshard_stream *x,
+struct stream_position resume_after_item(const struct shard *s, const struct reshard_stream *x,
                                          struct key_place place, struct bytes key)
 {
     struct stream_position p = x->record.position;
@@ -163,8 +152,7 @@ struct stream_position resume_after_item(const struct shard *s,
     return p;
 }
 
-struct stream_position resume_after_effect(const struct shard *s,
-                                           const struct reshard_stream *x)
+struct stream_position resume_after_effect(const struct shard *s, const struct reshard_stream *x)
 {
     struct stream_position p = x->record.position;
 

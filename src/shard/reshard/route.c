@@ -26,8 +26,8 @@ bool source_will_separate(void *ctx, struct bytes a, struct bytes b)
 
 /* A request id or a term history names no key, so every destination receives it. Destinations
  * remove old ids by themselves. */
-struct reshard_stream *source_system_streams(const struct shard *s,
-                                             const struct effect *e, uint32_t *n)
+struct reshard_stream *source_system_streams(const struct shard *s, const struct effect *e,
+                                             uint32_t *n)
 {
     const struct reshard_source *src = s->reshard.source;
 
@@ -43,20 +43,18 @@ struct reshard_stream *source_system_streams(const struct shard *s,
     }
     if (e->key.at[0] == SYSTEM_LOCK && s->config.meta->planned.policy.mode != MODE_RAFT)
         return NULL;
-    struct reshard_stream *to = source_stream_of(
-        s, (struct bytes){e->key.at + 1, e->key.len - 1});
+    struct reshard_stream *to = source_stream_of(s, (struct bytes){e->key.at + 1, e->key.len - 1});
     *n = to != NULL;
     return to;
 }
 
 /* The read cache shrinks as other memory is used, so it counts as free. */
-bool source_begin_large(struct shard *s, struct reshard_stream *to,
-                        const struct effect *e, struct stream_position after)
+bool source_begin_large(struct shard *s, struct reshard_stream *to, const struct effect *e,
+                        struct stream_position after)
 {
     const uint64_t cached = s->config.kept != NULL ? s->config.kept->bytes : 0;
 
-    if (!mem_room(s->config.mem, e->value.len > cached ? e->value.len - cached : 0))
-        return false;
+    if (!mem_room(s->config.mem, e->value.len > cached ? e->value.len - cached : 0)) return false;
     reshard_stream_put_head(to, e, after);
     return true;
 }

@@ -49,8 +49,7 @@ bool shard_reshard_seal(struct shard *s, struct shard_seal *out)
 {
     struct item item;
 
-    if (!s->reshard.may_be_sealed || !store_find_system(s->store, seal_key(), &item))
-        return false;
+    if (!s->reshard.may_be_sealed || !store_find_system(s->store, seal_key(), &item)) return false;
     decode(item.value, out);
     out->index = item.change;
     return true;
@@ -77,16 +76,14 @@ static void put_mark(struct shard *s, uint64_t round, struct buf *effects)
 }
 
 /* Logs `e`, followed by a mark unless `mark_round` is 0. */
-static struct log_index log_effect(struct shard *s, const struct effect *e,
-                                   uint64_t mark_round)
+static struct log_index log_effect(struct shard *s, const struct effect *e, uint64_t mark_round)
 {
     struct buf effects = buf_new(s->config.mem);
     struct shard_reply_condition condition;
 
     effect_encode(&effects, e);
     if (mark_round != 0) put_mark(s, mark_round, &effects);
-    const enum shard_refusal refusal = shard_propose_effects(s, buf_bytes(&effects),
-                                                             &condition);
+    const enum shard_refusal refusal = shard_propose_effects(s, buf_bytes(&effects), &condition);
     buf_free(&effects);
     return refusal == SHARD_TAKEN ? condition.index : (struct log_index){0};
 }
@@ -138,8 +135,7 @@ bool shard_reshard_restore_seal(struct shard *s)
 
 bool shard_reshard_unseal(struct shard *s)
 {
-    const struct effect e = {
-        .kind = EFFECT_CLEAR, .flags = EFFECT_SYSTEM, .key = seal_key()};
+    const struct effect e = {.kind = EFFECT_CLEAR, .flags = EFFECT_SYSTEM, .key = seal_key()};
     struct shard_seal seal;
 
     if (!shard_reshard_seal(s, &seal)) return s->reshard.unsealed.v <= s->applied.v;
@@ -164,8 +160,7 @@ bool shard_reshard_log_final(struct shard *s)
     static const uint8_t format = SEAL_FORMAT;
     struct shard_reply_condition condition;
     struct shard_seal seal;
-    const struct meta_cutover *c = meta_reshard_cutover_from(s->config.meta,
-                                                             s->config.group);
+    const struct meta_cutover *c = meta_reshard_cutover_from(s->config.meta, s->config.group);
 
     if (!s->ready || c == NULL || shard_reshard_final(s).v != 0) return false;
     /* `sennit recover` may have continued from a log that ends before the seal. The new
@@ -185,8 +180,7 @@ bool shard_reshard_log_final(struct shard *s)
                                              .key = final_key(),
                                              .value = {&format, 1}});
     effect_encode(&effects, &(struct effect){.kind = EFFECT_WIPE});
-    const enum shard_refusal refusal = shard_propose_effects(s, buf_bytes(&effects),
-                                                             &condition);
+    const enum shard_refusal refusal = shard_propose_effects(s, buf_bytes(&effects), &condition);
     buf_free(&effects);
     return refusal == SHARD_TAKEN;
 }
@@ -205,16 +199,15 @@ static bool covers(const struct shard_seal *seal, struct bytes key)
 static bool is_adopted(const struct shard *s, const struct shard_seal *seal)
 {
     return seal->prefix.len > 0 && s->config.meta != NULL &&
-           meta_reshard_round_state(s->config.meta, s->config.group, seal->round,
-                                    seal->prefix) == RESHARD_ROUND_CUT_OVER;
+           meta_reshard_round_state(s->config.meta, s->config.group, seal->round, seal->prefix) ==
+               RESHARD_ROUND_CUT_OVER;
 }
 
 bool seal_awaits_cleanup(struct shard *s)
 {
     struct shard_seal seal;
 
-    return (shard_reshard_seal(s, &seal) && is_adopted(s, &seal)) ||
-           missed_adoption(s) != NULL;
+    return (shard_reshard_seal(s, &seal) && is_adopted(s, &seal)) || missed_adoption(s) != NULL;
 }
 
 bool seal_awaits_metadata(struct shard *s)
@@ -222,8 +215,8 @@ bool seal_awaits_metadata(struct shard *s)
     const uint64_t round = shard_reshard_ended(s, s->config.group);
 
     return round != 0 && s->config.meta != NULL &&
-           meta_reshard_round_state(s->config.meta, s->config.group, round,
-                                    BYTES_OF("")) == RESHARD_ROUND_OPEN;
+           meta_reshard_round_state(s->config.meta, s->config.group, round, BYTES_OF("")) ==
+               RESHARD_ROUND_OPEN;
 }
 
 /* Returns whether the request may use keys that it does not name. A backup begins with a
@@ -232,15 +225,13 @@ static bool visits_any_key(const struct shard_request *q)
 {
     for (uint32_t i = 0; i < q->n_commands; i++) {
         const struct command *c = q->commands[i];
-        if ((c->flags & CF_FANOUT) != 0 || command_reaches_keys(c) ||
-            c->id == COMMAND_LOCK_LIST)
+        if ((c->flags & CF_FANOUT) != 0 || command_reaches_keys(c) || c->id == COMMAND_LOCK_LIST)
             return true;
     }
     return q->n_commands == 0 && q->n_watches == 0;
 }
 
-static bool names_covered_key(const struct shard_seal *seal,
-                              const struct shard_request *q)
+static bool names_covered_key(const struct shard_seal *seal, const struct shard_request *q)
 {
     for (uint32_t i = 0; i < q->n_watches; i++)
         if (covers(seal, q->watches[i].key)) return true;
@@ -260,8 +251,7 @@ bool seal_blocks_request(struct shard *s, const struct shard_request *q)
     if (!shard_reshard_seal(s, &seal))
         return s->reshard.may_be_sealed && visits_any_key(q) && seal_awaits_metadata(s);
     if (s->config.reshard_bugs.flush_after_end && q->n_commands == 1 &&
-        (q->commands[0]->flags & CF_FANOUT) != 0 &&
-        (q->commands[0]->flags & CF_WRITE) != 0)
+        (q->commands[0]->flags & CF_FANOUT) != 0 && (q->commands[0]->flags & CF_WRITE) != 0)
         return false;
     return seal.prefix.len == 0 || (visits_any_key(q) && !is_adopted(s, &seal)) ||
            names_covered_key(&seal, q);
@@ -279,8 +269,7 @@ static bool has_left(void *ctx, struct bytes key)
 {
     const struct shard *s = ctx;
 
-    return covers(&(struct shard_seal){.prefix = buf_bytes(&s->reshard.hidden_prefix)},
-                  key);
+    return covers(&(struct shard_seal){.prefix = buf_bytes(&s->reshard.hidden_prefix)}, key);
 }
 
 void seal_refresh_view(struct shard *s)

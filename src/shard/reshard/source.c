@@ -26,8 +26,7 @@ static struct log_index last_index(struct shard *s)
 
 static void begin_streams(struct shard *s, bool has_positions)
 {
-    const struct group_range to = meta_reshard_destinations(s->config.meta,
-                                                            s->config.group);
+    const struct group_range to = meta_reshard_destinations(s->config.meta, s->config.group);
     const struct stream_record record = {.source = s->config.group,
                                          .id = prng_next(&s->prng) ^ s->lead_term.v,
                                          .term = {has_positions ? s->lead_term.v : 0},
@@ -40,8 +39,8 @@ static void begin_streams(struct shard *s, bool has_positions)
     src->n_streams = to.n;
     src->streams = mem_alloc(mem, to.n * sizeof *src->streams);
     for (uint32_t i = 0; i < to.n; i++)
-        reshard_stream_begin(&src->streams[i], mem, (struct group_id){to.first.v + i},
-                             &record, &src->totals);
+        reshard_stream_begin(&src->streams[i], mem, (struct group_id){to.first.v + i}, &record,
+                             &src->totals);
 }
 
 static void begin(struct shard *s)
@@ -125,8 +124,7 @@ static enum source_pause open_checkpoint(struct shard *s, struct source_status *
     struct shard_seal seal;
 
     if (src->step == STEP_AWAITS_UNSEAL) {
-        if (s->config.meta->reshard.phase == RESHARD_SEALING ||
-            shard_reshard_seal(s, &seal))
+        if (s->config.meta->reshard.phase == RESHARD_SEALING || shard_reshard_seal(s, &seal))
             return PAUSE_TIMER;
         begin_streams(s, true);
     }
@@ -143,8 +141,7 @@ static enum source_pause open_checkpoint(struct shard *s, struct source_status *
         status->must_step = true;
     }
     if (store_base(s->store).index.v < src->awaited.v) {
-        if (s->applied.v < src->awaited.v || store_is_frozen(s->store) ||
-            s->want_checkpoint)
+        if (s->applied.v < src->awaited.v || store_is_frozen(s->store) || s->want_checkpoint)
             return PAUSE_EVENT;
         shard_want_checkpoint(s);
         status->must_step = true;
@@ -165,17 +162,15 @@ static enum source_pause replay_log(struct shard *s, int64_t *budget_bytes)
     const enum source_pause pause = source_tail(s, item_reader_index(src->copy.reader),
                                                 budget_bytes);
 
-    if (pause == PAUSE_DONE && src->failure == RESHARD_FAILURE_NONE)
-        src->step = STEP_COPIES;
+    if (pause == PAUSE_DONE && src->failure == RESHARD_FAILURE_NONE) src->step = STEP_COPIES;
     return pause;
 }
 
 static enum source_pause copy_checkpoint(struct shard *s, int64_t *budget_bytes)
 {
     struct reshard_source *src = s->reshard.source;
-    const enum source_pause pause = resume_has_all_items(src)
-                                        ? PAUSE_DONE
-                                        : source_copy(s, budget_bytes);
+    const enum source_pause pause = resume_has_all_items(src) ? PAUSE_DONE
+                                                              : source_copy(s, budget_bytes);
 
     if (pause != PAUSE_DONE) return pause;
     source_copy_end(&src->copy);
@@ -215,8 +210,7 @@ static bool follow_round(struct shard *s, struct source_status *status)
     if (src->end_after.v == 0 && (shard_settled(s, src->sealed) || bugs->ends_prepared))
         src->end_after.v = last_index(s).v - bugs->seal_unsynced;
     if (bugs->reopens_on_timer && src->has_sent_end &&
-        s->now.ns > src->sealed_at.ns + BUG_REOPEN_MS * MS_NS &&
-        shard_reshard_seal(s, &seal))
+        s->now.ns > src->sealed_at.ns + BUG_REOPEN_MS * MS_NS && shard_reshard_seal(s, &seal))
         status->must_step |= !shard_reshard_unseal(s);
     return true;
 }
@@ -252,8 +246,7 @@ static enum source_pause tail_log(struct shard *s, int64_t *budget_bytes)
     if (is_in_round(s) && src->has_sent_end) return PAUSE_DONE;
     if (ends && upto.v > src->end_after.v) upto = src->end_after;
     int64_t own_bytes = (*budget_bytes > 0 ? *budget_bytes : 0) +
-                        (int64_t)(2 * (s->applied.v - src->applied_before.v) *
-                                  s->entry_bytes_mean);
+                        (int64_t)(2 * (s->applied.v - src->applied_before.v) * s->entry_bytes_mean);
     const enum source_pause pause = source_tail(s, upto, &own_bytes);
     if (own_bytes < *budget_bytes) *budget_bytes = own_bytes;
     if (pause == PAUSE_DONE && ends && src->log.next.v > src->end_after.v) send_end(s);
@@ -284,8 +277,7 @@ static uint64_t lag_bytes(const struct shard *s)
 {
     const struct reshard_source *src = s->reshard.source;
     const uint64_t next = src->log.next.v;
-    const uint64_t entries = next != 0 && next <= s->applied.v ? s->applied.v + 1 - next
-                                                               : 0;
+    const uint64_t entries = next != 0 && next <= s->applied.v ? s->applied.v + 1 - next : 0;
 
     return src->totals.queued_bytes + entries * s->entry_bytes_mean;
 }
@@ -307,19 +299,17 @@ static enum source_progress progress_of(struct shard *s, enum source_pause pause
     if (src->failure != RESHARD_FAILURE_NONE) return SOURCE_FAILED;
     if (src->step != STEP_TAILS) return SOURCE_COPYING;
     if (is_in_round(s))
-        return src->has_sent_end && src->totals.queued_bytes == 0 ? SOURCE_ENDED
-                                                                  : SOURCE_CAUGHT_UP;
+        return src->has_sent_end && src->totals.queued_bytes == 0 ? SOURCE_ENDED : SOURCE_CAUGHT_UP;
     if (awaits_tokens(s)) return SOURCE_TAILING;
     for (uint32_t i = 0; i < src->n_streams; i++)
         is_stalled |= src->streams[i].is_stalled;
-    src->is_caught_up = !is_stalled && (src->is_caught_up ? lag <= 2 * CAUGHT_UP_BYTES
-                                                          : pause == PAUSE_DONE &&
-                                                                lag <= CAUGHT_UP_BYTES);
+    src->is_caught_up = !is_stalled &&
+                        (src->is_caught_up ? lag <= 2 * CAUGHT_UP_BYTES
+                                           : pause == PAUSE_DONE && lag <= CAUGHT_UP_BYTES);
     return src->is_caught_up ? SOURCE_CAUGHT_UP : SOURCE_TAILING;
 }
 
-void shard_source_step(struct shard *s, struct source_turn *turn,
-                       struct source_status *status)
+void shard_source_step(struct shard *s, struct source_turn *turn, struct source_status *status)
 {
     enum source_pause pause = PAUSE_DONE;
 
@@ -335,8 +325,7 @@ void shard_source_step(struct shard *s, struct source_turn *turn,
     src->applied_before = s->applied;
     /* While the next iteration will add more, the open batches keep growing. */
     for (uint32_t i = 0; i < src->n_streams; i++)
-        if (pause != PAUSE_BUDGET || &src->streams[i] != src->copy.to ||
-            src->step == STEP_TAILS)
+        if (pause != PAUSE_BUDGET || &src->streams[i] != src->copy.to || src->step == STEP_TAILS)
             reshard_stream_flush(&src->streams[i]);
 
     if (log_reader_wants_load(&src->log)) status->load_from = src->log.next;
@@ -347,8 +336,7 @@ void shard_source_step(struct shard *s, struct source_turn *turn,
     status->has_checkpoint = src->copy.reader != NULL;
     status->round = src->round;
     status->keys_sent = src->copy.keys_read;
-    status->keys_total = src->step < STEP_REPLAYS ? store_count(s->store)
-                                                  : src->copy.keys_total;
+    status->keys_total = src->step < STEP_REPLAYS ? store_count(s->store) : src->copy.keys_total;
     status->bytes_sent = src->totals.committed_bytes;
     status->lag_bytes = lag_bytes(s);
 }

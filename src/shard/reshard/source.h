@@ -47,9 +47,8 @@ struct source_status {
     enum reshard_failure failure;
     uint64_t round;
     uint64_t keys_sent, keys_total, bytes_sent, lag_bytes;
-    bool
-        has_checkpoint; /* The source has opened its checkpoint and not read all of it. */
-    bool must_step;     /* The caller must call shard_end_iteration(). */
+    bool has_checkpoint; /* The source has opened its checkpoint and not read all of it. */
+    bool must_step;      /* The caller must call shard_end_iteration(). */
     /* If not 0, the caller must read the entries from this one up to the applied index
      * with wal_read(), and pass the result to shard_source_on_load(). */
     struct log_index load_from;
@@ -58,8 +57,7 @@ struct source_status {
 
 /* Starts or continues the work of a source in the attempt that the metadata shows. The
  * replica must be a ready leader with RESHARD_ROLE_SOURCE. */
-void shard_source_step(struct shard *s, struct source_turn *turn,
-                       struct source_status *status);
+void shard_source_step(struct shard *s, struct source_turn *turn, struct source_status *status);
 /* Returns the source's streams and sets `n` to their number, which is 0 if the source has
  * failed or has not started. */
 struct reshard_stream *shard_source_streams(struct shard *s, uint32_t *n);

@@ -48,7 +48,7 @@ struct reshard_source {
     struct hmap gaps; /* The hashes of the keys that are gaps (resume.h). */
 
     struct log_reader log;
-    size_t offset; /* The offset of the next effect in the entry log.next. */
+    size_t offset;                   /* The offset of the next effect in the entry log.next. */
     struct log_index applied_before; /* The applied index at the previous step. */
 
     /* The last round for which this leader has logged a seal, and that seal's entry. */
@@ -73,12 +73,12 @@ enum source_pause {
 /* Returns the stream for a key or lock name, or NULL if the name stays in the source. */
 struct reshard_stream *source_stream_of(const struct shard *s, struct bytes name);
 /* Returns the streams that receive an effect on a system item, and sets `n` to their number. */
-struct reshard_stream *source_system_streams(const struct shard *s,
-                                             const struct effect *e, uint32_t *n);
+struct reshard_stream *source_system_streams(const struct shard *s, const struct effect *e,
+                                             uint32_t *n);
 /* Starts a batch for an effect with a value above STORE_PIECE_BYTES, unless the server
  * lacks the memory for that batch. Returns whether the batch was started. */
-bool source_begin_large(struct shard *s, struct reshard_stream *to,
-                        const struct effect *e, struct stream_position after);
+bool source_begin_large(struct shard *s, struct reshard_stream *to, const struct effect *e,
+                        struct stream_position after);
 /* Returns whether the streams hold as many bytes as the window allows. */
 static inline bool source_is_full(const struct reshard_source *src)
 {
@@ -94,5 +94,4 @@ void source_copy_end(struct source_copy *copy);
 /* ---- tail.c ---- */
 /* Adds the next effects of the entries up to `upto` to the streams, for the tail or for the
  * replay. */
-enum source_pause source_tail(struct shard *s, struct log_index upto,
-                              int64_t *budget_bytes);
+enum source_pause source_tail(struct shard *s, struct log_index upto, int64_t *budget_bytes);

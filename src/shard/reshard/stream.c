@@ -52,9 +52,8 @@ static void free_first(struct reshard_stream *x)
     mem_free(x->open.mem, batch, sizeof *batch);
 }
 
-void reshard_stream_begin(struct reshard_stream *x, struct mem *mem,
-                          struct group_id destination, const struct stream_record *record,
-                          struct stream_totals *totals)
+void reshard_stream_begin(struct reshard_stream *x, struct mem *mem, struct group_id destination,
+                          const struct stream_record *record, struct stream_totals *totals)
 {
     *x = (struct reshard_stream){.destination = destination,
                                  .totals = totals,
@@ -147,8 +146,7 @@ struct block *reshard_stream_next_batch(struct reshard_stream *x, struct instant
     const struct closed_batch *batch = x->first;
     bool follows_large = false;
 
-    if (x->sent == x->record.sequence || x->to.v == 0 || now.ns < x->send_at.ns)
-        return NULL;
+    if (x->sent == x->record.sequence || x->to.v == 0 || now.ns < x->send_at.ns) return NULL;
     for (uint64_t i = x->committed; i < x->sent; i++, batch = batch->next)
         follows_large |= is_large(batch);
     if (follows_large && !is_large(batch)) return NULL;
@@ -168,8 +166,7 @@ static void go_back(struct reshard_stream *x, uint64_t sequence, struct instant 
     x->timeouts = 0;
 }
 
-void reshard_stream_redirect(struct reshard_stream *x, struct server_id to,
-                             struct instant now)
+void reshard_stream_redirect(struct reshard_stream *x, struct server_id to, struct instant now)
 {
     go_back(x, x->committed, now, to.v == 0 || to.v == x->to.v ? RETRY_MS * MS_NS : 0);
     x->is_stalled |= x->first != NULL;
@@ -219,12 +216,10 @@ void reshard_stream_on_reply(struct reshard_stream *x, const struct batch_reply 
         /* A leader that lacks committed batches has been deposed. */
         reshard_stream_redirect(x, (struct server_id){0}, now);
     } else {
-        const uint64_t bytes = bytes_upto(x, reply->sequence + 1) -
-                               bytes_upto(x, reply->sequence);
+        const uint64_t bytes = bytes_upto(x, reply->sequence + 1) - bytes_upto(x, reply->sequence);
         /* If the stream has no later batch, the last one is resent to get a reply. */
         const bool has_all = reply->sequence == x->record.sequence && x->first != NULL;
-        go_back(x, reply->sequence - has_all, now,
-                RETRY_MS * MS_NS + bytes * RETRY_NS_PER_BYTE);
+        go_back(x, reply->sequence - has_all, now, RETRY_MS * MS_NS + bytes * RETRY_NS_PER_BYTE);
     }
 }
 

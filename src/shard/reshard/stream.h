@@ -32,10 +32,10 @@ struct reshard_stream {
     struct stream_totals *totals;
     /* The head of the last closed batch, but with the position after the open batch. */
     struct stream_record record;
-    struct stream_position inherited; /* The position that the previous leader reached. */
-    struct buf open;                  /* Sections 1 and 2 of the open batch, or empty. */
-    struct buf open_system;           /* Section 3 of the open batch. */
-    size_t missing_bytes; /* The open batch lacks this many bytes of a large value. */
+    struct stream_position inherited;  /* The position that the previous leader reached. */
+    struct buf open;                   /* Sections 1 and 2 of the open batch, or empty. */
+    struct buf open_system;            /* Section 3 of the open batch. */
+    size_t missing_bytes;              /* The open batch lacks this many bytes of a large value. */
     struct closed_batch *first, *last; /* The batches after `committed`. */
     uint64_t committed, sent;          /* Sequence numbers. */
     uint32_t pass;
@@ -48,13 +48,12 @@ struct reshard_stream {
     struct instant send_at;     /* Nothing is sent before this time. */
     struct instant waits_since; /* When the stream last made progress or began to wait. */
     uint32_t timeouts;          /* The number of timeouts since the last reply. */
-    bool is_stalled; /* No batch was committed yet, or none since the last setback. */
+    bool is_stalled;            /* No batch was committed yet, or none since the last setback. */
 };
 
 /* Starts a stream with an empty first batch, which finds the destination's leader. */
-void reshard_stream_begin(struct reshard_stream *x, struct mem *mem,
-                          struct group_id destination, const struct stream_record *record,
-                          struct stream_totals *totals);
+void reshard_stream_begin(struct reshard_stream *x, struct mem *mem, struct group_id destination,
+                          const struct stream_record *record, struct stream_totals *totals);
 /* Frees the stream's batches. */
 void reshard_stream_free(struct reshard_stream *x);
 
@@ -78,8 +77,7 @@ void reshard_stream_end(struct reshard_stream *x, const struct stream_record *en
 /* Returns the next batch to send to x->to, or NULL. The stream counts the batch as sent. */
 struct block *reshard_stream_next_batch(struct reshard_stream *x, struct instant now);
 /* Makes the stream resend all uncommitted batches to `to`, which may be 0. */
-void reshard_stream_redirect(struct reshard_stream *x, struct server_id to,
-                             struct instant now);
+void reshard_stream_redirect(struct reshard_stream *x, struct server_id to, struct instant now);
 /* Handles a reply with the status BATCH_COMMITTED, BATCH_REFUSED or BATCH_NOT_LEADER. */
 void reshard_stream_on_reply(struct reshard_stream *x, const struct batch_reply *reply,
                              struct instant now);

@@ -43,25 +43,21 @@ static enum source_pause put_large(struct shard *s, struct reshard_stream *to,
 /* Returns whether the stream must receive the effect. */
 static bool needs(struct shard *s, const struct reshard_stream *x, const struct effect *e)
 {
-    return x != NULL &&
-           (s->reshard.source->step != STEP_REPLAYS || resume_needs_effect(s, x, e));
+    return x != NULL && (s->reshard.source->step != STEP_REPLAYS || resume_needs_effect(s, x, e));
 }
 
 static void put_small(struct shard *s, const struct effect *e)
 {
     uint32_t n = 1;
-    struct reshard_stream *x = (e->flags & EFFECT_SYSTEM) != 0
-                                   ? source_system_streams(s, e, &n)
-                                   : source_stream_of(s, e->key);
+    struct reshard_stream *x = (e->flags & EFFECT_SYSTEM) != 0 ? source_system_streams(s, e, &n)
+                                                               : source_stream_of(s, e->key);
 
     for (uint32_t i = 0; x != NULL && i < n; i++)
-        if (needs(s, &x[i], e))
-            reshard_stream_put(&x[i], e, resume_after_effect(s, &x[i]));
+        if (needs(s, &x[i], e)) reshard_stream_put(&x[i], e, resume_after_effect(s, &x[i]));
 }
 
 /* Returns PAUSE_DONE if the effect needs no more work. */
-static enum source_pause put_effect(struct shard *s, const struct effect *e,
-                                    int64_t *budget_bytes)
+static enum source_pause put_effect(struct shard *s, const struct effect *e, int64_t *budget_bytes)
 {
     struct reshard_source *src = s->reshard.source;
 
@@ -83,8 +79,7 @@ static enum source_pause put_effect(struct shard *s, const struct effect *e,
 }
 
 /* Continues with the entry whose effects are `payload`. Returns PAUSE_DONE at its end. */
-static enum source_pause put_entry(struct shard *s, struct bytes payload,
-                                   int64_t *budget_bytes)
+static enum source_pause put_entry(struct shard *s, struct bytes payload, int64_t *budget_bytes)
 {
     struct reshard_source *src = s->reshard.source;
     struct cursor in = entry_effects(payload, NULL);
@@ -104,8 +99,7 @@ static enum source_pause put_entry(struct shard *s, struct bytes payload,
     return PAUSE_DONE;
 }
 
-enum source_pause source_tail(struct shard *s, struct log_index upto,
-                              int64_t *budget_bytes)
+enum source_pause source_tail(struct shard *s, struct log_index upto, int64_t *budget_bytes)
 {
     struct reshard_source *src = s->reshard.source;
     struct bytes payload;

@@ -8,7 +8,7 @@ enum { COMMITTED_MAX = 1024 };
 
 /* The struct is allocated on first use, because a server may have thousands of shards. */
 struct claims {
-    struct hmap open; /* Maps the hash of a transaction id to its struct txn_open. */
+    struct hmap open;         /* Maps the hash of a transaction id to its struct txn_open. */
     struct hmap reservations; /* Maps the hash of an id to its struct reservation. */
     /* The locked keys: maps claim_key() to CLAIM_WRITES or the reader count. */
     struct hmap keys;
@@ -53,8 +53,8 @@ void reservation_suspend(struct shard *s, const struct reservation *r);
 void reservation_resume(struct shard *s, struct reservation *r);
 /* Grants the reservation that `q` asks for, unless the shard has it already. The keys
  * must be free. Appends the replies that the commands of `q` would give. */
-void reservation_grant(struct shard *s, const struct shard_request *q,
-                       struct reply *reply, struct shard_reply_condition *condition);
+void reservation_grant(struct shard *s, const struct shard_request *q, struct reply *reply,
+                       struct shard_reply_condition *condition);
 /* Ends the reservation `id`, if it exists. */
 void reservation_release(struct shard *s, const struct txn_id *id);
 /* Ends all reservations, but wakes no waiting request. */

@@ -34,8 +34,7 @@ enum {
 };
 static_assert(DEDUP_HEAD_BYTES + DEDUP_ANSWER_MAX <= SYSTEM_VALUE_MAX,
               "a record must fit in a system item");
-static_assert(1 + 2 + SHARD_DEDUP_MAX <= SYSTEM_KEY_MAX,
-              "an id must fit in a system key");
+static_assert(1 + 2 + SHARD_DEDUP_MAX <= SYSTEM_KEY_MAX, "an id must fit in a system key");
 
 struct dedup_key {
     uint8_t at[1 + 2 + SHARD_DEDUP_MAX];
@@ -77,22 +76,19 @@ static uint64_t fingerprint(const struct shard_request *q, uint8_t resp)
     return h;
 }
 
-bool dedup_repeat_reply(struct shard *s, const struct shard_request *q,
-                        struct reply *reply)
+bool dedup_repeat_reply(struct shard *s, const struct shard_request *q, struct reply *reply)
 {
     const struct dedup_key key = key_of(s, q->dedup);
     struct dedup_value first;
     struct item item;
 
-    if (!store_find_system(s->store, (struct bytes){key.at, key.len}, &item))
-        return false;
+    if (!store_find_system(s->store, (struct bytes){key.at, key.len}, &item)) return false;
     if (item.change.v > s->seen.v) s->seen = item.change;
     /* A resharding changes how a request is divided among shards. The fingerprint and the
      * reply of one division do not fit another. */
     const bool is_known = dedup_value_decode(item.value, &first);
     const bool is_same = is_known && first.fingerprint == fingerprint(q, reply->version);
-    const bool is_redivided = item.change.v <= s->reshard.ended.v &&
-                              (q->claims || !is_same);
+    const bool is_redivided = item.change.v <= s->reshard.ended.v && (q->claims || !is_same);
     if (!is_known || is_redivided || (is_same && !first.has_reply))
         reply_error(reply, error_row(ERROR_REQUEST_DONE)->text);
     else if (!is_same)
@@ -114,8 +110,8 @@ bool shard_has_done(const struct shard *s, struct bytes dedup)
 uint64_t shard_remembered(const struct shard *s)
 {
     const uint64_t buckets = s->acceptor == NULL ? 0 : s->acceptor->n_records;
-    const uint64_t others = buckets + shard_locks(s) + s->locks.has_last +
-                            (s->eviction != NULL) + s->reshard.n_streams;
+    const uint64_t others = buckets + shard_locks(s) + s->locks.has_last + (s->eviction != NULL) +
+                            s->reshard.n_streams;
     const uint64_t all = store_count_system(s->store);
 
     return all > others ? all - others : 0;
@@ -126,12 +122,11 @@ bool dedup_has_space(const struct shard *s)
     return shard_remembered(s) < s->config.dedup_max + s->reshard.inherited_requests;
 }
 
-void dedup_record(struct shard *s, const struct shard_request *q, uint8_t resp,
-                  struct bytes answer)
+void dedup_record(struct shard *s, const struct shard_request *q, uint8_t resp, struct bytes answer)
 {
     const struct dedup_key key = key_of(s, q->dedup);
-    const struct dedup_value record = {answer.len <= DEDUP_ANSWER_MAX,
-                                       fingerprint(q, resp), answer};
+    const struct dedup_value record = {answer.len <= DEDUP_ANSWER_MAX, fingerprint(q, resp),
+                                       answer};
     struct buf value = buf_new(s->config.mem);
 
     dedup_value_encode(&value, &record);
@@ -160,8 +155,7 @@ void dedup_age(struct shard *s, struct instant now)
      * only minutes after applying the last entry. Record the time at which the applied
      * index changed and use that time for the sample, so that request ids do not seem
      * younger than they are. */
-    if (a->newest.applied.v != s->applied.v)
-        a->newest = (struct shard_age){now, s->applied};
+    if (a->newest.applied.v != s->applied.v) a->newest = (struct shard_age){now, s->applied};
     while (a->n > 0 && a->at[a->first].when.ns + keep_ns <= now.ns) {
         a->older = a->old;
         a->old = a->at[a->first].applied;
@@ -170,8 +164,7 @@ void dedup_age(struct shard *s, struct instant now)
     }
     if (now.ns < a->next.ns || a->n == SHARD_AGES_MAX) return;
     const uint32_t last = (a->first + a->n++) % SHARD_AGES_MAX;
-    a->at[last] = (struct shard_age){a->newest.when.ns != 0 ? a->newest.when : now,
-                                     s->applied};
+    a->at[last] = (struct shard_age){a->newest.when.ns != 0 ? a->newest.when : now, s->applied};
     a->newest.when.ns = 0;
     a->next.ns = now.ns + keep_ns / (SHARD_AGES_MAX - 2);
 }
@@ -191,8 +184,7 @@ void dedup_sweep(struct shard *s)
         s->reshard.sweeps_inherited = s->reshard.ended.v <= s->ages.old.v;
     }
     while (steps-- > 0 && forgotten < SWEEP_ENTRY_MAX) {
-        if (!store_walk(s->store, s->dedup_at, skip, &place, &key, &item) ||
-            place.v >= end) {
+        if (!store_walk(s->store, s->dedup_at, skip, &place, &key, &item) || place.v >= end) {
             s->dedup_at.v = 0;
             if (s->reshard.sweeps_inherited) s->reshard.inherited_requests = 0;
             return;

@@ -90,8 +90,7 @@ struct item_key {
     size_t len;
 };
 
-static struct bytes key_of(struct item_key *room, enum system_kind kind,
-                           struct bytes name)
+static struct bytes key_of(struct item_key *room, enum system_kind kind, struct bytes name)
 {
     room->at[0] = (uint8_t)kind;
     if (name.len > 0) memcpy(room->at + 1, name.at, name.len);
@@ -108,8 +107,7 @@ static struct lock read_lock(struct bytes value)
     return lock;
 }
 
-static bool find(struct shard *s, enum system_kind kind, struct bytes name,
-                 struct lock *out)
+static bool find(struct shard *s, enum system_kind kind, struct bytes name, struct lock *out)
 {
     struct item_key key;
     struct item item;
@@ -133,8 +131,8 @@ static void encode(const struct shard *s, const struct lock *lock, struct buf *o
     lock_encode(out, &stored);
 }
 
-static void put(struct shard *s, enum system_kind kind, struct bytes name,
-                const struct lock *lock, bool is_new)
+static void put(struct shard *s, enum system_kind kind, struct bytes name, const struct lock *lock,
+                bool is_new)
 {
     struct buf value = buf_new(s->config.mem);
     struct item_key key;
@@ -154,9 +152,8 @@ static void put(struct shard *s, enum system_kind kind, struct bytes name,
 static void clear(struct shard *s, struct bytes name)
 {
     struct item_key key;
-    const struct effect e = {.kind = EFFECT_CLEAR,
-                             .flags = EFFECT_SYSTEM,
-                             .key = key_of(&key, SYSTEM_LOCK, name)};
+    const struct effect e = {
+        .kind = EFFECT_CLEAR, .flags = EFFECT_SYSTEM, .key = key_of(&key, SYSTEM_LOCK, name)};
 
     shard_emit(s, &e);
 }
@@ -261,8 +258,7 @@ static void take_over(struct shard *s)
     s->locks.has_last = find(s, SYSTEM_TOKEN, (struct bytes){NULL, 0}, &lock);
 }
 
-bool lock_emit_remaining(struct shard *s, struct key_place *place, uint32_t *skip,
-                         uint32_t most)
+bool lock_emit_remaining(struct shard *s, struct key_place *place, uint32_t *skip, uint32_t most)
 {
     struct bytes name;
     struct lock lock;
@@ -273,8 +269,7 @@ bool lock_emit_remaining(struct shard *s, struct key_place *place, uint32_t *ski
         /* The entry that grants the lock is not committed, so the lock's time has not
          * begun. */
         if (lease->granted.v > s->applied.v) continue;
-        const uint64_t left_ns = lease->end.key > s->now.ns ? lease->end.key - s->now.ns
-                                                            : 1;
+        const uint64_t left_ns = lease->end.key > s->now.ns ? lease->end.key - s->now.ns : 1;
         const uint64_t left_ms = (left_ns + MS_NS - 1) / MS_NS;
         if (left_ms >= remaining_ms(&lock)) continue;
         lock.used_ms = lock.ttl_ms - (uint32_t)left_ms;
@@ -389,12 +384,10 @@ static enum error_code read_token(struct bytes text, uint64_t *token)
 }
 
 /* Parses LOCK ACQUIRE name ttl-ms [OWNER id] [WAIT ms]. */
-static enum error_code read_ask(const struct bytes *args, uint32_t n_args,
-                                struct ask *ask)
+static enum error_code read_ask(const struct bytes *args, uint32_t n_args, struct ask *ask)
 {
     *ask = (struct ask){.name = args[2]};
-    enum error_code o = is_name(args[2]) ? read_ttl(args[3], &ask->ttl_ms)
-                                         : ERROR_LOCK_NAME;
+    enum error_code o = is_name(args[2]) ? read_ttl(args[3], &ask->ttl_ms) : ERROR_LOCK_NAME;
 
     for (uint32_t i = 4; o == ERROR_NONE && i < n_args; i += 2) {
         const struct bytes value = i + 1 < n_args ? args[i + 1] : (struct bytes){NULL, 0};
@@ -402,8 +395,7 @@ static enum error_code read_ask(const struct bytes *args, uint32_t n_args,
             ask->owner = value;
             if (!is_name(value)) o = ERROR_LOCK_NAME;
         } else if (i + 1 < n_args && bytes_equal_nocase(args[i], "wait")) {
-            if (!parse_i64(value, &ask->wait_ms) || ask->wait_ms < 0 ||
-                ask->wait_ms > DAY_MS)
+            if (!parse_i64(value, &ask->wait_ms) || ask->wait_ms < 0 || ask->wait_ms > DAY_MS)
                 o = ERROR_LOCK_WAIT;
         } else {
             o = ERROR_SYNTAX;
@@ -412,8 +404,7 @@ static enum error_code read_ask(const struct bytes *args, uint32_t n_args,
     return o;
 }
 
-uint64_t shard_patience(const struct command *command, const struct bytes *args,
-                        uint32_t n_args)
+uint64_t shard_patience(const struct command *command, const struct bytes *args, uint32_t n_args)
 {
     struct ask ask;
 
@@ -447,16 +438,15 @@ static bool is_early(struct shard *s)
 
 /* Returns the state of a lock for an acquire request. Fills in `lock` if the lock's item
  * exists. */
-static enum standing standing(struct shard *s, const struct shard_request *q,
-                              const struct ask *ask, struct lock *lock)
+static enum standing standing(struct shard *s, const struct shard_request *q, const struct ask *ask,
+                              struct lock *lock)
 {
     const struct lease *lease = lease_find(s, ask->name);
 
     if (find(s, SYSTEM_LOCK, ask->name, lock) && lease != NULL && !has_ended(s, lease))
         return ask->owner.len > 0 && bytes_equal(ask->owner, lock->owner) ? STANDING_OWN
                                                                           : STANDING_HELD;
-    if (q->lines != NULL && hmap_find(q->lines, name_hash(ask->name)) != NULL)
-        return STANDING_HELD;
+    if (q->lines != NULL && hmap_find(q->lines, name_hash(ask->name)) != NULL) return STANDING_HELD;
     return is_early(s) ? STANDING_EARLY : STANDING_FREE;
 }
 
@@ -474,8 +464,7 @@ bool lock_parks(struct shard *s, const struct shard_request *q)
     case STANDING_OWN: return false;
     case STANDING_HELD:
         p->what = name_hash(ask.name);
-        p->until.ns = (q->since.ns != 0 ? q->since.ns : s->now.ns) +
-                      (uint64_t)ask.wait_ms * MS_NS;
+        p->until.ns = (q->since.ns != 0 ? q->since.ns : s->now.ns) + (uint64_t)ask.wait_ms * MS_NS;
         break;
     case STANDING_EARLY:
         p->what = TOKENS;
@@ -507,8 +496,7 @@ static uint64_t next_token(struct shard *s, struct wall now)
     return last.token;
 }
 
-static void grant(struct shard *s, const struct ask *ask, struct wall now,
-                  struct reply *reply)
+static void grant(struct shard *s, const struct ask *ask, struct wall now, struct reply *reply)
 {
     struct lease *lease = lease_find(s, ask->name);
     const bool is_new = lease == NULL;
@@ -528,8 +516,7 @@ static void grant(struct shard *s, const struct ask *ask, struct wall now,
 /* Extends a lock to at least `ttl_ms` from now; never shortens it. A new leader would
  * restart the lock's timer with the remaining time that was last logged for the lock. So
  * the extension must be logged if `ttl_ms` exceeds that logged time. */
-static void prolong(struct shard *s, struct bytes name, struct lock *lock,
-                    uint32_t ttl_ms)
+static void prolong(struct shard *s, struct bytes name, struct lock *lock, uint32_t ttl_ms)
 {
     const struct lock_bugs *bugs = &s->config.lock_bugs;
     struct lease *lease = lease_find(s, name);
@@ -540,8 +527,7 @@ static void prolong(struct shard *s, struct bytes name, struct lock *lock,
         lock->used_ms = lock->ttl_ms - ttl_ms;
         put(s, SYSTEM_LOCK, name, lock, false);
     }
-    if (after(s, ttl_ms).ns > lease->end.key || bugs->shortens)
-        lease_set(s, lease, ttl_ms);
+    if (after(s, ttl_ms).ns > lease->end.key || bugs->shortens) lease_set(s, lease, ttl_ms);
 }
 
 static enum error_code acquire(struct shard *s, const struct shard_request *q,
@@ -575,8 +561,7 @@ static enum error_code held(struct shard *s, struct bytes name, struct bytes tex
     const enum error_code o = is_name(name) ? read_token(text, &token) : ERROR_LOCK_NAME;
 
     if (o != ERROR_NONE) return o;
-    return find(s, SYSTEM_LOCK, name, lock) && lock->token == token ? ERROR_NONE
-                                                                    : ERROR_FENCED;
+    return find(s, SYSTEM_LOCK, name, lock) && lock->token == token ? ERROR_NONE : ERROR_FENCED;
 }
 
 static enum error_code renew(struct shard *s, const struct command_call *call)
@@ -612,8 +597,7 @@ void lock_undone(struct shard *s, const struct shard_request *q)
         struct lock lock;
         if (q->commands[i]->id != COMMAND_LOCK_RELEASE) continue;
         const struct bytes name = q->args[i][2];
-        if (is_name(name) && find(s, SYSTEM_LOCK, name, &lock) &&
-            lease_find(s, name) == NULL)
+        if (is_name(name) && find(s, SYSTEM_LOCK, name, &lock) && lease_find(s, name) == NULL)
             lease_set(s, lease_new(s, name), remaining_ms(&lock));
     }
 }
@@ -685,14 +669,11 @@ void lock_drop(struct shard *s, struct bytes name)
 
 /* ---- LOCK INFO, LOCK LIST ---- */
 
-static void reply_lock_info(const struct shard *s, const struct shard_request *q,
-                            struct bytes name, const struct lock *lock,
-                            struct reply *reply)
+static void reply_lock_info(const struct shard *s, const struct shard_request *q, struct bytes name,
+                            const struct lock *lock, struct reply *reply)
 {
     const struct lease *lease = lease_find(s, name);
-    const struct shard_line *line = q->lines == NULL
-                                        ? NULL
-                                        : hmap_find(q->lines, name_hash(name));
+    const struct shard_line *line = q->lines == NULL ? NULL : hmap_find(q->lines, name_hash(name));
     const uint64_t end_ns = lease == NULL ? 0 : lease->end.key;
 
     reply_map(reply, 6);
@@ -702,8 +683,7 @@ static void reply_lock_info(const struct shard *s, const struct shard_request *q
     reply_bulk_str(reply, "owner");
     reply_bulk(reply, lock->owner);
     reply_pair_uint(reply, "ttl-ms", lock->ttl_ms);
-    reply_pair_uint(reply, "left-ms",
-                    end_ns > s->now.ns ? (end_ns - s->now.ns) / MS_NS : 0);
+    reply_pair_uint(reply, "left-ms", end_ns > s->now.ns ? (end_ns - s->now.ns) / MS_NS : 0);
     reply_pair_uint(reply, "waiting", line == NULL ? 0 : line->n);
 }
 

@@ -35,8 +35,8 @@ enum {
 
 static struct instant give_up_time(const struct shard *s)
 {
-    return (struct instant){
-        s->now.ns + rtt_timeout_ns(s->config.raft.election_ns / 2, 2, shard_rtt_ns(s))};
+    return (struct instant){s->now.ns +
+                            rtt_timeout_ns(s->config.raft.election_ns / 2, 2, shard_rtt_ns(s))};
 }
 
 /* Returns whether this replica leads and can log entries, now or after earlier ones are
@@ -50,8 +50,7 @@ static bool can_log(const struct shard *s)
 
 static bool waits_for_commit(const struct shard *s)
 {
-    return s->locks.carry.awaited.v > s->applied.v ||
-           raft_may_propose(s->raft) == RAFT_FULL;
+    return s->locks.carry.awaited.v > s->applied.v || raft_may_propose(s->raft) == RAFT_FULL;
 }
 
 /* Starts to log the remaining time of every lock, unless there are no locks or that was
@@ -63,17 +62,15 @@ static bool start_pass(struct shard *s, uint64_t repeat_ms)
     if (c->active) return true;
     if (shard_locks(s) == 0 || !can_log(s) || s->config.lock_bugs.restarts) return false;
     if (c->ended.ns != 0 && s->now.ns < c->ended.ns + repeat_ms * MS_NS) return false;
-    *c = (struct lock_carry){.active = true,
-                             .place = system_kind_place(SYSTEM_LOCK),
-                             .give_up = give_up_time(s)};
+    *c = (struct lock_carry){
+        .active = true, .place = system_kind_place(SYSTEM_LOCK), .give_up = give_up_time(s)};
     return true;
 }
 
 static void end_pass(struct shard *s)
 {
     struct lock_carry *c = &s->locks.carry;
-    const struct raft_event transfer = {
-        .kind = RAFT_TRANSFER_TO, .now = s->now, .peer = c->to};
+    const struct raft_event transfer = {.kind = RAFT_TRANSFER_TO, .now = s->now, .peer = c->to};
 
     c->active = false;
     c->ended = s->now;
@@ -109,8 +106,7 @@ bool lock_carry_delays_change(struct shard *s, const struct raft_config *next)
 {
     const struct raft_members members = raft_config_members(next);
 
-    return !raft_members_has_voter(&members, s->config.self) &&
-           start_pass(s, CHANGE_REPEAT_MS);
+    return !raft_members_has_voter(&members, s->config.self) && start_pass(s, CHANGE_REPEAT_MS);
 }
 
 void lock_carry_on_iteration(struct shard *s)
@@ -118,8 +114,8 @@ void lock_carry_on_iteration(struct shard *s)
     const struct lock_carry *c = &s->locks.carry;
 
     if (LIKELY(!c->active)) return;
-    const bool continues = can_log(s) && (waits_for_commit(s) ? s->now.ns < c->give_up.ns
-                                                              : log_batch(s));
+    const bool continues = can_log(s) &&
+                           (waits_for_commit(s) ? s->now.ns < c->give_up.ns : log_batch(s));
     if (!continues) end_pass(s);
 }
 

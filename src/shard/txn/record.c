@@ -8,8 +8,7 @@
 enum { FORMAT_NARROW = 1, FORMAT_WIDE = 2 };
 enum { ID_BYTES = 4 + 8 + 8, KEY_BYTES = 1 + ID_BYTES + 4 };
 
-static struct bytes item_key(uint8_t room[KEY_BYTES], const struct txn_id *id,
-                             uint32_t part)
+static struct bytes item_key(uint8_t room[KEY_BYTES], const struct txn_id *id, uint32_t part)
 {
     room[0] = SYSTEM_TXN;
     store_u32le(room + 1, id->server.v);
@@ -54,10 +53,9 @@ struct bytes txn_bug_prepared_effects(struct bytes payload)
 
     while (effect_decode(&all, &e) == EFFECT_OK) {
         struct cursor in = cursor_of(e.value);
-        if ((e.flags & EFFECT_SYSTEM) != 0 && txn_read_key(e.key, &id, &part) &&
-            part == 0 && get_u8(&in, &format) && format == FORMAT_NARROW &&
-            get_u8(&in, &state) && state == TXN_PREPARED && get_u32(&in, &parts) &&
-            parts == 1 && get_u8(&in, &n_groups) &&
+        if ((e.flags & EFFECT_SYSTEM) != 0 && txn_read_key(e.key, &id, &part) && part == 0 &&
+            get_u8(&in, &format) && format == FORMAT_NARROW && get_u8(&in, &state) &&
+            state == TXN_PREPARED && get_u32(&in, &parts) && parts == 1 && get_u8(&in, &n_groups) &&
             get_bytes(&in, n_groups * sizeof(uint32_t), &skipped) && get_u32(&in, &n) &&
             get_bytes(&in, n * sizeof(uint64_t), &skipped) && get_u32(&in, &n) &&
             get_bytes(&in, n, &skipped))
@@ -128,8 +126,7 @@ struct txn_record_head txn_record_open(struct txn_record *r, struct shard *s,
     r->parts = txn_record_number(r, 4);
     h.groups_len = txn_record_number(r, format == FORMAT_WIDE ? 4 : 1) * sizeof(uint32_t);
     h.groups_at = txn_record_skip(r, h.groups_len);
-    if (h.state == TXN_PREPARED)
-        h.claims_len = txn_record_number(r, 4) * sizeof(uint64_t);
+    if (h.state == TXN_PREPARED) h.claims_len = txn_record_number(r, 4) * sizeof(uint64_t);
     h.claims_at = txn_record_skip(r, h.claims_len);
     return h;
 }
@@ -148,8 +145,8 @@ void txn_record_put_head(struct buf *out, const struct txn *txn, enum txn_state 
     buf_put(out, txn->groups.at, txn->groups.len);
 }
 
-static void emit_part(struct shard *s, const struct txn_id *id, uint32_t part,
-                      struct bytes value, uint8_t flags)
+static void emit_part(struct shard *s, const struct txn_id *id, uint32_t part, struct bytes value,
+                      uint8_t flags)
 {
     uint8_t room[KEY_BYTES];
     const struct effect e = {
@@ -163,8 +160,7 @@ static void emit_part(struct shard *s, const struct txn_id *id, uint32_t part,
     shard_emit(s, &e);
 }
 
-void txn_record_clear_parts(struct shard *s, const struct txn_id *id, uint32_t from,
-                            uint32_t upto)
+void txn_record_clear_parts(struct shard *s, const struct txn_id *id, uint32_t from, uint32_t upto)
 {
     for (uint32_t i = upto; i-- > from;)
         emit_part(s, id, i, (struct bytes){NULL, 0}, 0);

@@ -40,8 +40,7 @@ struct txn_record_head txn_record_open(struct txn_record *r, struct shard *s,
 /* Appends the header of a record. txn_record_emit() fills in the number of parts. */
 void txn_record_put_head(struct buf *out, const struct txn *txn, enum txn_state state);
 /* Emits the effects that delete the items from number `from` up to, but not including, `upto`. */
-void txn_record_clear_parts(struct shard *s, const struct txn_id *id, uint32_t from,
-                            uint32_t upto);
+void txn_record_clear_parts(struct shard *s, const struct txn_id *id, uint32_t from, uint32_t upto);
 /* Stores the record `whole`, which replaces a record of `old_parts` items. */
 void txn_record_emit(struct shard *s, const struct txn_id *id, const struct buf *whole,
                      uint32_t old_parts);

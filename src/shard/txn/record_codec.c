@@ -19,11 +19,9 @@ bool lock_decode(struct bytes value, struct lock *out)
     uint8_t format;
 
     out->used_ms = 0;
-    if (!get_u8(&in, &format) || !get_u64(&in, &out->token) ||
-        !get_u32(&in, &out->ttl_ms))
+    if (!get_u8(&in, &format) || !get_u64(&in, &out->token) || !get_u32(&in, &out->ttl_ms))
         return false;
-    if (format != LOCK_FORMAT &&
-        (format != LOCK_FORMAT_USED || !get_u32(&in, &out->used_ms)))
+    if (format != LOCK_FORMAT && (format != LOCK_FORMAT_USED || !get_u32(&in, &out->used_ms)))
         return false;
     out->owner = (struct bytes){in.at, cursor_left(&in)};
     return out->used_ms <= out->ttl_ms;

@@ -39,8 +39,8 @@ void reservation_resume(struct shard *s, struct reservation *r)
  * The replies only guide the coordinator's plan, so they need no reply condition. The
  * exception is a request with a request id. A deposed leader may miss the first execution
  * of that request, and its replies could lead to a plan that never checks the id. */
-static void try_commands(struct shard *s, const struct shard_request *q,
-                         struct reply *reply, struct shard_reply_condition *condition)
+static void try_commands(struct shard *s, const struct shard_request *q, struct reply *reply,
+                         struct shard_reply_condition *condition)
 {
     /* Command 0 is expected to give an empty reply, which never happens. */
     static const uint8_t never[sizeof(uint32_t) + 1] = {0};
@@ -55,8 +55,8 @@ static void try_commands(struct shard *s, const struct shard_request *q,
     if (q->dedup.len == 0) *condition = (struct shard_reply_condition){0};
 }
 
-void reservation_grant(struct shard *s, const struct shard_request *q,
-                       struct reply *reply, struct shard_reply_condition *condition)
+void reservation_grant(struct shard *s, const struct shard_request *q, struct reply *reply,
+                       struct shard_reply_condition *condition)
 {
     *condition = (struct shard_reply_condition){0};
     if (q->n_commands > 0) try_commands(s, q, reply, condition);

@@ -30,8 +30,7 @@ struct reservation_request {
 };
 
 /* Returns whether a reservation should end. `used` is the time of its last request. */
-typedef bool reservation_ends_fn(const void *ctx, const struct txn_id *id,
-                                 struct instant used);
+typedef bool reservation_ends_fn(const void *ctx, const struct txn_id *id, struct instant used);
 /* Ends the reservations for which `ends` returns true. Returns whether the shard had any
  * reservation before the call. */
 bool shard_end_reservations(struct shard *s, reservation_ends_fn *ends, const void *ctx);

@@ -166,8 +166,7 @@ static void line_look(struct shard *s, uint64_t claim)
 
     for (const struct place *p = line_first(s->claims, claim); p != NULL; p = p->next) {
         const bool claims = p->want->claims;
-        if (!(barred && claims) && may_go(s->claims, p->want))
-            shard_note_freed(s, p->want->ticket);
+        if (!(barred && claims) && may_go(s->claims, p->want)) shard_note_freed(s, p->want->ticket);
         barred |= claims && (p->claim & 1) != 0;
         if (barred && s->claims->n_plain == 0) return;
     }
@@ -217,8 +216,7 @@ void shard_wants_no_more(struct shard *s, uint64_t ticket)
 
 static size_t open_size(const struct txn_open *o)
 {
-    return sizeof *o + o->txn.groups.len + o->claims.len +
-           txn_n_groups(&o->txn) * sizeof *o->heard;
+    return sizeof *o + o->txn.groups.len + o->claims.len + txn_n_groups(&o->txn) * sizeof *o->heard;
 }
 
 static void open_drop(struct shard *s, const struct txn_id *id)
@@ -244,8 +242,7 @@ static void open_add(struct shard *s, const struct txn_id *id, struct log_index 
         buf_free(&r.bytes);
         return;
     }
-    const struct txn_open sizes = {.txn.groups.len = h.groups_len,
-                                   .claims.len = h.claims_len};
+    const struct txn_open sizes = {.txn.groups.len = h.groups_len, .claims.len = h.claims_len};
     struct txn_open *o = mem_zero(s->config.mem, open_size(&sizes));
     uint8_t *claims = o->storage + h.groups_len;
 
@@ -312,14 +309,12 @@ void txn_free(struct shard *s)
 /* A transaction's record is stored in several numbered items. Only item 0 triggers an
  * update. It is written last and deleted last, so the other items are already in their
  * final state. */
-void txn_note(struct shard *s, struct log_index index, const struct effect *e,
-              bool inherited)
+void txn_note(struct shard *s, struct log_index index, const struct effect *e, bool inherited)
 {
     struct txn_id id;
     uint32_t part;
 
-    if ((e->flags & EFFECT_SYSTEM) == 0 || !txn_read_key(e->key, &id, &part) || part != 0)
-        return;
+    if ((e->flags & EFFECT_SYSTEM) == 0 || !txn_read_key(e->key, &id, &part) || part != 0) return;
     claims_begin(s);
     open_drop(s, &id);
     if (e->kind == EFFECT_PUT) open_add(s, &id, index, inherited);
@@ -421,16 +416,14 @@ void claims_of(const struct shard *s, const struct shard_request *q, struct buf 
     if (n > 0) qsort(out->at, n, sizeof(uint64_t), by_value);
     for (size_t i = 0; i < n; i++) {
         const uint64_t claim = load_u64le(out->at + i * sizeof claim);
-        if (kept > 0 &&
-            (load_u64le(out->at + (kept - 1) * sizeof claim) | 1) == (claim | 1))
+        if (kept > 0 && (load_u64le(out->at + (kept - 1) * sizeof claim) | 1) == (claim | 1))
             kept--;
         store_u64le(out->at + kept++ * sizeof claim, claim);
     }
     out->len = kept * sizeof(uint64_t);
 }
 
-static struct want *want_new(struct shard *s, const struct shard_request *q,
-                             struct buf *claims)
+static struct want *want_new(struct shard *s, const struct shard_request *q, struct buf *claims)
 {
     claims_of(s, q, claims);
     const uint32_t n = (uint32_t)(claims->len / sizeof(uint64_t));
@@ -530,8 +523,8 @@ static void emit_prepared(struct shard *s, const struct txn *txn, struct bytes c
     struct buf whole = buf_new(s->config.mem);
 
     txn_record_put_head(&whole, txn, TXN_PREPARED);
-    buf_reserve(&whole, 2 * sizeof(uint32_t) + claims.len + events.len + TIME_BYTES_MAX +
-                            effects.len);
+    buf_reserve(&whole,
+                2 * sizeof(uint32_t) + claims.len + events.len + TIME_BYTES_MAX + effects.len);
     buf_put_u32(&whole, (uint32_t)(claims.len / sizeof(uint64_t)));
     buf_put(&whole, claims.at, claims.len);
     buf_put_u32(&whole, (uint32_t)events.len);
@@ -588,8 +581,7 @@ static enum shard_refusal may_prepare(struct shard *s, const struct shard_reques
 
 enum shard_refusal shard_prepare(struct shard *s, const struct shard_request *q,
                                  const struct txn *txn, struct reply *reply,
-                                 struct shard_reply_condition *condition,
-                                 enum txn_vote *vote)
+                                 struct shard_reply_condition *condition, enum txn_vote *vote)
 {
     struct reservation *own = reservation_of(s, q);
 
@@ -605,8 +597,7 @@ enum shard_refusal shard_prepare(struct shard *s, const struct shard_request *q,
     }
     if (own == NULL) return refusal;
     reservation_resume(s, own);
-    if (refusal == SHARD_TAKEN && *vote == TXN_YES)
-        reservation_release(s, &q->reservation->id);
+    if (refusal == SHARD_TAKEN && *vote == TXN_YES) reservation_release(s, &q->reservation->id);
     return refusal;
 }
 
@@ -628,16 +619,14 @@ int64_t txn_prepared_ms(struct shard *s, const struct txn_id *id)
     txn_record_load(&r, r.at + TIME_BYTES_MAX);
     int64_t time_ms = 0;
     if (!r.is_corrupt)
-        time_ms =
-            entry_time_of((struct bytes){r.bytes.at + r.at, r.bytes.len - r.at}).time_ms;
+        time_ms = entry_time_of((struct bytes){r.bytes.at + r.at, r.bytes.len - r.at}).time_ms;
     buf_free(&r.bytes);
     return time_ms;
 }
 
 /* Opens a PREPARED record and loads all its items. Returns false if an item is corrupt.
  * Otherwise the caller must free r->bytes. */
-static bool open_complete_record(struct txn_record *r, struct shard *s,
-                                 const struct txn_id *id)
+static bool open_complete_record(struct txn_record *r, struct shard *s, const struct txn_id *id)
 {
     (void)txn_record_open(r, s, id);
     buf_reserve(&r->bytes, (size_t)(r->parts - r->loaded) * SYSTEM_VALUE_MAX);
@@ -668,8 +657,8 @@ static void emit_effects(struct shard *s, const struct txn_record *r)
     check(got == EFFECT_END);
 }
 
-enum shard_refusal shard_settle(struct shard *s, const struct txn_id *id,
-                                enum txn_end end, struct shard_reply_condition *condition)
+enum shard_refusal shard_settle(struct shard *s, const struct txn_id *id, enum txn_end end,
+                                struct shard_reply_condition *condition)
 {
     reservation_release(s, id);
     const enum shard_refusal refusal = may_log(s);
@@ -696,8 +685,7 @@ enum shard_refusal shard_settle(struct shard *s, const struct txn_id *id,
     else
         txn_record_clear_parts(s, id, 0, parts);
     evaluation_end(s, READ_ANY, condition);
-    if (commit)
-        s->claims->committed[condition->index.v % COMMITTED_MAX] = condition->index.v;
+    if (commit) s->claims->committed[condition->index.v % COMMITTED_MAX] = condition->index.v;
     buf_free(&done);
     return SHARD_TAKEN;
 }
@@ -712,8 +700,7 @@ bool txn_has_decided(const struct shard *s, struct log_index index)
  * confirms this leader, which proves that no newer leader has prepared the
  * transaction. */
 enum shard_refusal shard_tell(struct shard *s, const struct txn_id *id, bool prepared,
-                              enum txn_state *state,
-                              struct shard_reply_condition *condition)
+                              enum txn_state *state, struct shard_reply_condition *condition)
 {
     const enum shard_refusal refusal = may_log(s);
     if (refusal != SHARD_TAKEN) return refusal;
@@ -735,8 +722,7 @@ enum shard_refusal shard_tell(struct shard *s, const struct txn_id *id, bool pre
     }
     evaluation_begin(s, s->wall);
     evaluation_saw(s, found, &item);
-    evaluation_end(s, s->config.txn_bugs.unproved ? READ_ANY : READ_LINEARIZABLE,
-                   condition);
+    evaluation_end(s, s->config.txn_bugs.unproved ? READ_ANY : READ_LINEARIZABLE, condition);
     return SHARD_TAKEN;
 }
 
@@ -749,8 +735,7 @@ enum shard_refusal shard_forget(struct shard *s, const struct txn_id *ids, uint3
     evaluation_begin(s, s->wall);
     for (uint32_t i = 0; i < n; i++) {
         const struct txn_open *o = shard_open(s, &ids[i]);
-        if (o != NULL && o->state == TXN_DONE)
-            txn_record_clear_parts(s, &ids[i], 0, o->parts);
+        if (o != NULL && o->state == TXN_DONE) txn_record_clear_parts(s, &ids[i], 0, o->parts);
     }
     evaluation_end(s, READ_ANY, &condition);
     return SHARD_TAKEN;
@@ -771,8 +756,7 @@ void txn_term_ends(struct shard *s)
 
 struct txn_open *shard_open(const struct shard *s, const struct txn_id *id)
 {
-    struct txn_open *o = s->claims == NULL ? NULL
-                                           : hmap_find(&s->claims->open, txn_id_hash(id));
+    struct txn_open *o = s->claims == NULL ? NULL : hmap_find(&s->claims->open, txn_id_hash(id));
 
     return o != NULL && txn_id_equal(&o->txn.id, id) ? o : NULL;
 }

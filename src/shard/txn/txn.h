@@ -114,7 +114,7 @@ enum txn_end {
     /* Abort: a shard has refused the transaction and will never prepare it. */
     TXN_ENDS = 0,
     TXN_COMMITS, /* Commit: all shards are prepared. */
-    TXN_LEFT, /* The coordinator does not know the outcome and leaves it to the shards. */
+    TXN_LEFT,    /* The coordinator does not know the outcome and leaves it to the shards. */
 };
 
 /* Evaluates and prepares this shard's part of a transaction, and sets `vote`. Unlike
@@ -128,20 +128,18 @@ MUST_USE enum shard_refusal shard_prepare(struct shard *s, const struct shard_re
 /* Commits or aborts a prepared transaction, or marks it as in doubt (TXN_LEFT). Does
  * nothing if the transaction is not PREPARED here. If `id` names a reservation, ends that
  * reservation. */
-MUST_USE enum shard_refusal shard_settle(struct shard *s, const struct txn_id *id,
-                                         enum txn_end end,
+MUST_USE enum shard_refusal shard_settle(struct shard *s, const struct txn_id *id, enum txn_end end,
                                          struct shard_reply_condition *condition);
 /* Sets `state` to the transaction's state in this shard, for another shard that asks. The
  * result is valid once `condition` is met. `prepared` means that the asking shard is
  * PREPARED and will abort on TXN_NOTHING. After returning TXN_NOTHING to such a shard,
  * this shard never prepares the transaction. */
-MUST_USE enum shard_refusal shard_tell(struct shard *s, const struct txn_id *id,
-                                       bool prepared, enum txn_state *state,
+MUST_USE enum shard_refusal shard_tell(struct shard *s, const struct txn_id *id, bool prepared,
+                                       enum txn_state *state,
                                        struct shard_reply_condition *condition);
 /* Removes the records of those transactions in `ids` that this shard has committed (state
  * TXN_DONE). All removals go into one log entry. */
-MUST_USE enum shard_refusal shard_forget(struct shard *s, const struct txn_id *ids,
-                                         uint32_t n);
+MUST_USE enum shard_refusal shard_forget(struct shard *s, const struct txn_id *ids, uint32_t n);
 
 /* ---- transactions that have a record, whether committed or not ---- */
 struct txn_open {

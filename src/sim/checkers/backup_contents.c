@@ -37,8 +37,7 @@ static void take_record(struct backup_contents *c, const struct backup_record *r
     const size_t at = c->bytes.len;
     buf_put(&c->bytes, r->key.at, r->key.len);
     buf_put(&c->bytes, r->value.at, r->value.len);
-    c->keys[c->n++] = (struct backup_contents_key){at, r->key.len, at + r->key.len,
-                                                   r->value.len};
+    c->keys[c->n++] = (struct backup_contents_key){at, r->key.len, at + r->key.len, r->value.len};
 }
 
 void backup_contents_take(struct backup_contents *c, struct bytes piece)
@@ -66,18 +65,15 @@ void backup_contents_end(struct backup_contents *c)
     if (!c->reader.ended || omitted < 0 ||
         (omitted > 0 && c->world->report.marks[MARK_adoptions] == 0))
         world_fail(c->world,
-                   "a backup announced %" PRId64 " keys but ended normally after %" PRIu32
-                   " (B1)",
+                   "a backup announced %" PRId64 " keys but ended normally after %" PRIu32 " (B1)",
                    c->told, c->n - c->before);
 }
 
-bool backup_contents_value(const struct backup_contents *c, struct bytes key,
-                           struct bytes *value)
+bool backup_contents_value(const struct backup_contents *c, struct bytes key, struct bytes *value)
 {
     for (uint32_t i = 0; i < c->n; i++) {
         const struct backup_contents_key *k = &c->keys[i];
-        if (!bytes_equal(key, (struct bytes){c->bytes.at + k->key_at, k->key_len}))
-            continue;
+        if (!bytes_equal(key, (struct bytes){c->bytes.at + k->key_at, k->key_len})) continue;
         *value = (struct bytes){c->bytes.at + k->value_at, k->value_len};
         return true;
     }

@@ -38,5 +38,4 @@ void backup_contents_take(struct backup_contents *c, struct bytes piece);
  * BACKUP BEGIN announced (rule B1 in the file header). */
 void backup_contents_end(struct backup_contents *c);
 /* Stores the key's value in `value`. Returns false if the backup lacks the key. */
-bool backup_contents_value(const struct backup_contents *c, struct bytes key,
-                           struct bytes *value);
+bool backup_contents_value(const struct backup_contents *c, struct bytes key, struct bytes *value);

@@ -32,8 +32,7 @@ static uint32_t group_of(struct world *w, uint32_t machine, struct group_id grou
             (!c->groups[i].is_lost || w->machines[machine].outcast))
             return i;
     check(c->n_groups < GROUPS_MAX);
-    c->groups[c->n_groups] = (struct group_check){.group = group,
-                                                  .leaders = hmap_new(&w->mem)};
+    c->groups[c->n_groups] = (struct group_check){.group = group, .leaders = hmap_new(&w->mem)};
     return c->n_groups++;
 }
 
@@ -79,10 +78,8 @@ void checks_log_line(struct world *w, uint32_t machine, const char *text)
 {
     /* The server recovers with a full snapshot, so no other rule would notice. A
      * receiver with a changed byte may reuse that record, and then must fail. */
-    if (strstr(text, "failed verification") != NULL &&
-        !w->machines[machine].has_flipped_byte)
-        world_fail(w, "s%u: a differential snapshot failed verification (CU1)",
-                   machine + 1);
+    if (strstr(text, "failed verification") != NULL && !w->machines[machine].has_flipped_byte)
+        world_fail(w, "s%u: a differential snapshot failed verification (CU1)", machine + 1);
     if (strstr(text, "not written whole") != NULL) w->report.marks[MARK_torn_tails]++;
     if (strstr(text, "they are not in rollback/") != NULL) w->report.marks[MARK_untold]++;
 }
@@ -101,10 +98,9 @@ static void check_level(struct world *w, uint32_t machine)
         const struct machine *m = &w->machines[i];
         if (!m->started || m->feature >= level) continue;
         if (w->time.now_ns < m->put_back_until_ns) continue;
-        world_fail(w,
-                   "the feature level is %" PRIu32 ", but s%" PRIu32
-                   " supports only %" PRIu32 " (K8)",
-                   level, i + 1, m->feature);
+        world_fail(
+            w, "the feature level is %" PRIu32 ", but s%" PRIu32 " supports only %" PRIu32 " (K8)",
+            level, i + 1, m->feature);
     }
 }
 
@@ -124,8 +120,8 @@ static void check_identity(struct world *w, uint32_t machine)
                    machine + 1, ids[machine].v, self.v);
     for (uint32_t i = 0; i < w->plan->machines; i++)
         if (ids[i].v == self.v)
-            world_fail(w, "s%u and s%u both have server id %" PRIu32 " (K11)", i + 1,
-                       machine + 1, self.v);
+            world_fail(w, "s%u and s%u both have server id %" PRIu32 " (K11)", i + 1, machine + 1,
+                       self.v);
     ids[machine] = self;
     if (machine > 0) w->report.marks[MARK_joins]++;
 }
@@ -145,13 +141,10 @@ static void check_replica(struct world *w, uint32_t machine, struct shard *s)
      * again. */
     if (info.last.v == 0) *r = (struct replica_check){0};
     if (r->seen && info.commit.v < r->commit.v)
-        world_fail(
-            w, "s%u, group %" PRIu32 ": commit went from %" PRIu64 " to %" PRIu64 " (K4)",
-            machine + 1, g->group.v, r->commit.v, info.commit.v);
+        world_fail(w, "s%u, group %" PRIu32 ": commit went from %" PRIu64 " to %" PRIu64 " (K4)",
+                   machine + 1, g->group.v, r->commit.v, info.commit.v);
     if (info.applied.v > info.commit.v)
-        world_fail(w,
-                   "s%u, group %" PRIu32 ": applied %" PRIu64 " beyond commit %" PRIu64
-                   " (K4)",
+        world_fail(w, "s%u, group %" PRIu32 ": applied %" PRIu64 " beyond commit %" PRIu64 " (K4)",
                    machine + 1, g->group.v, info.applied.v, info.commit.v);
     coverage_note_replica(w, machine, g, r, &info);
     coverage_report_checkpoint(w, machine, r, s);
@@ -165,9 +158,8 @@ static void check_replica(struct world *w, uint32_t machine, struct shard *s)
     committed_log_check_leases(w, machine, g, &info);
     if (!r->seen) r->checked = info.base;
     for (uint64_t i = r->checked.v + 1; i <= info.commit.v; i++)
-        committed_log_check_entry(w, machine, g,
-                                  committed_log_for_entry(g, r, raft, &info, i), raft,
-                                  info.term, i);
+        committed_log_check_entry(w, machine, g, committed_log_for_entry(g, r, raft, &info, i),
+                                  raft, info.term, i);
     if (info.commit.v > r->checked.v) r->checked = info.commit;
     if (g->group.v != META_GROUP && plan_has_feed_reader(w->plan, w->seed))
         feed_log_record(w, &g->feed_log, raft, &info);
@@ -175,8 +167,7 @@ static void check_replica(struct world *w, uint32_t machine, struct shard *s)
     replica_check_lag(w, machine, g, s);
     replica_check_shown(w, machine, r, s, &info);
     replica_check_ahead(w, machine, s);
-    if (info.role == RAFT_LEADER && g->group.v != 0)
-        coverage_report_moments(w, machine, r, &info);
+    if (info.role == RAFT_LEADER && g->group.v != 0) coverage_report_moments(w, machine, r, &info);
     replica_check_snapshots(w, machine, g, r, raft, &info);
     r->joint = info.joint;
     r->commit = info.commit;
@@ -192,8 +183,7 @@ static void check_totals(struct world *w, const struct machine *m, struct shard 
                              w->report.marks[MARK_hidden_records];
 
     if (damages == 0 && store_count_corrections(shard_store(s)) > 0)
-        world_fail(w,
-                   "group %" PRIu32 ": the totals of %s did not match its records (K17)",
+        world_fail(w, "group %" PRIu32 ": the totals of %s did not match its records (K17)",
                    shard_group(s).v, m->name);
 }
 
@@ -212,8 +202,7 @@ void checks_after_iteration(struct world *w, uint32_t machine)
         if (shard_is_site(s)) hmap_put(&c->leaderless_groups, shard_group(s).v, c);
         const bool is_raft = shard_group(s).v == META_GROUP ||
                              hmap_find(&c->leaderless_groups, shard_group(s).v) == NULL;
-        if (!sites_after_iteration(w, machine, s) && is_raft)
-            check_replica(w, machine, s);
+        if (!sites_after_iteration(w, machine, s) && is_raft) check_replica(w, machine, s);
     }
     paxos_members_check_switch(w, machine);
     check_level(w, machine);

@@ -57,7 +57,7 @@ struct group_check {
     struct group_id group;
     /* The group did not survive `sennit recover`. The new cluster may reuse its id. */
     bool is_lost;
-    struct hmap leaders; /* Maps each term to the leader's machine index + 1. */
+    struct hmap leaders;               /* Maps each term to the leader's machine index + 1. */
     struct history epochs[EPOCHS_MAX]; /* The epochs that had a leader, oldest first. */
     uint32_t n_epochs;
     /* A ring buffer of the times at which the commit index recently advanced. Only tests
@@ -80,7 +80,7 @@ struct replica_check {
     uint32_t epoch;           /* The replica's epoch at the previous check. */
     struct log_end last;      /* The end of the replica's log at the previous check. */
     struct term led;          /* The newest term in which the replica was leader. */
-    struct term committed; /* The newest term in which the replica committed as leader. */
+    struct term committed;    /* The newest term in which the replica committed as leader. */
     bool joint;
     struct log_index config_index;
     /* Log index of a checkpoint that is only partly written, or 0 if there is none. */
@@ -113,7 +113,7 @@ struct checks {
     struct server_id ids[PLAN_MACHINES_MAX];
     uint64_t turns[PLAN_MACHINES_MAX];
     struct buf discarded; /* The entries for rule K19 (rollback_check.h). */
-    uint32_t level; /* The highest cluster feature level that any server has seen. */
+    uint32_t level;       /* The highest cluster feature level that any server has seen. */
     /* Each server's versions of the metadata and of the MODE paxos member list, at the
      * previous check of the rule M2 (paxos_members.h). */
     struct paxos_versions {
@@ -129,14 +129,13 @@ const struct machine *checks_machine_of(const struct world *w, struct server_id 
 /* Returns the recorded log of the group's newest epoch, which may be empty. */
 const struct history *committed_log_newest(const struct group_check *g);
 /* Returns the recorded log with which to compare the replica's entry at `index`. */
-struct history *committed_log_for_entry(struct group_check *g,
-                                        const struct replica_check *r,
-                                        const struct raft *raft,
-                                        const struct raft_info *info, uint64_t index);
+struct history *committed_log_for_entry(struct group_check *g, const struct replica_check *r,
+                                        const struct raft *raft, const struct raft_info *info,
+                                        uint64_t index);
 /* Records a committed entry, or compares it with the recorded entry (K2). */
-void committed_log_check_entry(struct world *w, uint32_t machine,
-                               const struct group_check *g, struct history *h,
-                               const struct raft *raft, struct term in, uint64_t index);
+void committed_log_check_entry(struct world *w, uint32_t machine, const struct group_check *g,
+                               struct history *h, const struct raft *raft, struct term in,
+                               uint64_t index);
 /* Checks that the leader is the only one of its term and has all committed entries (K1
  * and K3). */
 void committed_log_check_leader(struct world *w, uint32_t machine, struct group_check *g,
@@ -144,8 +143,7 @@ void committed_log_check_leader(struct world *w, uint32_t machine, struct group_
                                 const struct raft_info *info);
 /* Checks that the replica accepts no stale entry of an older epoch (K12). */
 void committed_log_check_fence(struct world *w, uint32_t machine, struct group_check *g,
-                               const struct replica_check *r,
-                               const struct raft_info *info);
+                               const struct replica_check *r, const struct raft_info *info);
 /* Checks that no leader of an older epoch has a lease (K13). */
 void committed_log_check_leases(struct world *w, uint32_t machine, struct group_check *g,
                                 const struct raft_info *info);
@@ -159,11 +157,11 @@ void coverage_note_replica(struct world *w, uint32_t machine, const struct group
 void coverage_report_moments(struct world *w, uint32_t machine, struct replica_check *r,
                              const struct raft_info *info);
 /* Triggers the faults that wait for a partly written checkpoint. */
-void coverage_report_checkpoint(struct world *w, uint32_t machine,
-                                struct replica_check *r, struct shard *s);
+void coverage_report_checkpoint(struct world *w, uint32_t machine, struct replica_check *r,
+                                struct shard *s);
 /* Triggers the faults that wait until a replica learns of a new epoch. */
-void coverage_report_fence(struct world *w, struct group_id group,
-                           const struct replica_check *r, const struct raft_info *info);
+void coverage_report_fence(struct world *w, struct group_id group, const struct replica_check *r,
+                           const struct raft_info *info);
 
 /* ---- replica_rules.c ---- */
 /* Checks that an idle replica has a leader (K7). */
@@ -175,9 +173,9 @@ void replica_note_commit(const struct world *w, struct group_check *g);
 void replica_check_lag(struct world *w, uint32_t machine, const struct group_check *g,
                        const struct shard *s);
 /* Checks that a leader sends no unnecessary snapshot (K10). */
-void replica_check_snapshots(struct world *w, uint32_t machine,
-                             const struct group_check *g, struct replica_check *r,
-                             const struct raft *raft, const struct raft_info *info);
+void replica_check_snapshots(struct world *w, uint32_t machine, const struct group_check *g,
+                             struct replica_check *r, const struct raft *raft,
+                             const struct raft_info *info);
 /* Checks the new voters of a membership change that a leader has just begun (K18). */
 void replica_check_promotions(struct world *w, uint32_t machine, struct group_id group,
                               const struct replica_check *r, const struct raft *raft,

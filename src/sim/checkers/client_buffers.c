@@ -12,8 +12,7 @@ struct client_buffers_figures client_buffers_measure(const struct server *s)
 
     for (const struct client *c = s->client->first; c != NULL; c = c->next) {
         uint64_t bytes = 0;
-        for (const struct pending_reply *a = c->client_ctx.answers; a != NULL;
-             a = a->next)
+        for (const struct pending_reply *a = c->client_ctx.answers; a != NULL; a = a->next)
             bytes += answer_len(a);
         f.others_bytes += bytes;
         if (bytes > largest) largest = bytes;

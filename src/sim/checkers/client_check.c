@@ -13,17 +13,15 @@ enum { CHECK_BUDGET = 400000 };
 
 /* ---- linearizability ---- */
 
-static void tell_history(struct world *w, const struct object *o, struct linear_op *ops,
-                         uint32_t n, uint32_t placed)
+static void tell_history(struct world *w, const struct object *o, struct linear_op *ops, uint32_t n,
+                         uint32_t placed)
 {
     struct buf text = buf_new(&w->mem);
 
     for (uint32_t i = 0; i < n; i++)
         linear_describe(&text, &w->clients->values, &ops[i]);
-    world_fail(w,
-               "the history of %s is not linearizable (at most %u of %u placed):\n%.*s",
-               o->key, placed, n, (int)(text.len < 5200 ? text.len : 5200),
-               (const char *)text.at);
+    world_fail(w, "the history of %s is not linearizable (at most %u of %u placed):\n%.*s", o->key,
+               placed, n, (int)(text.len < 5200 ? text.len : 5200), (const char *)text.at);
 }
 
 /* Moves the start of each read back by `lag_ns`. A read may then return any value that
@@ -47,14 +45,13 @@ static void check_copy(struct world *w, struct object *o, const struct linear_op
         struct linear_op op = o->ops[i];
         const bool told = o->states[i] == OP_TOLD && op.done < copy->call;
         const bool reads = op.kind == LINEAR_READ || op.kind == LINEAR_TOUCH;
-        if (o->states[i] >= OP_DROPPED || op.call > copy->done || (reads && !told))
-            continue;
+        if (o->states[i] >= OP_DROPPED || op.call > copy->done || (reads && !told)) continue;
         op.unknown = !told;
         ops[n++] = op;
     }
     ops[n++] = *copy;
-    const enum linear_result r = linear_check(&w->clients->values, ops, n, 0,
-                                              CHECK_BUDGET, &placed);
+    const enum linear_result r = linear_check(&w->clients->values, ops, n, 0, CHECK_BUDGET,
+                                              &placed);
     if (r == LINEAR_NO) tell_history(w, o, ops, n, placed);
     mem_free(&w->mem, ops, o->n_ops * sizeof *ops);
 }
@@ -67,8 +64,7 @@ static void check_results(struct world *w, struct object *o)
 
     for (uint32_t i = 0; i < o->n_ops; i++) {
         const bool read = o->ops[i].kind == LINEAR_READ;
-        if (o->states[i] == OP_TOLD || (o->states[i] == OP_UNKNOWN && !read))
-            ops[n++] = o->ops[i];
+        if (o->states[i] == OP_TOLD || (o->states[i] == OP_UNKNOWN && !read)) ops[n++] = o->ops[i];
     }
     enum linear_result r = linear_check(&cs->values, ops, n, 0, CHECK_BUDGET, &placed);
     if (r == LINEAR_NO && w->plan->maxlag_ms > 0) {
@@ -107,8 +103,7 @@ struct saved_change {
 };
 
 /* Returns whether any server has saved a write of `value` in its rollback/ directory. */
-static bool is_kept_aside(const struct world *w, struct bytes value,
-                          struct saved_change *out)
+static bool is_kept_aside(const struct world *w, struct bytes value, struct saved_change *out)
 {
     const struct bytes all = buf_bytes(&w->rolled_back);
 
@@ -129,8 +124,7 @@ static const struct linear_op *last_write(const struct object *o)
     uint32_t value = 0;
 
     for (uint32_t i = 0; i < o->n_ops; i++)
-        if (o->ops[i].kind == LINEAR_READ && o->states[i] == OP_TOLD)
-            value = o->ops[i].out;
+        if (o->ops[i].kind == LINEAR_READ && o->states[i] == OP_TOLD) value = o->ops[i].out;
     for (uint32_t i = 0; i < o->n_ops; i++)
         if (o->ops[i].kind == LINEAR_WRITE && o->ops[i].a == value) return &o->ops[i];
     return NULL;
@@ -173,23 +167,20 @@ static bool was_given_up(struct world *w, struct bytes value)
  * directory, which holds discarded log entries. The check is skipped once any replica has
  * installed a snapshot. That replica cannot know which of its log entries the snapshot
  * contains, and so may also save writes in rollback/ that were not lost. */
-static void check_wait(struct world *w, const struct object *o,
-                       const struct linear_op *op)
+static void check_wait(struct world *w, const struct object *o, const struct linear_op *op)
 {
     const struct bytes value = linear_value_bytes(&w->clients->values, op->a);
     struct saved_change saved;
 
-    if (!op->held || w->report.marks[MARK_snapshots] > w->clients->snapshots_before)
-        return;
+    if (!op->held || w->report.marks[MARK_snapshots] > w->clients->snapshots_before) return;
     if (is_kept_aside(w, value, &saved))
-        world_fail(w, "%s: WAIT confirmed SET %.*s on a majority, but the write is lost",
-                   o->key, (int)value.len, (const char *)value.at);
+        world_fail(w, "%s: WAIT confirmed SET %.*s on a majority, but the write is lost", o->key,
+                   (int)value.len, (const char *)value.at);
 }
 
 /* Checks that a read returned the value of a write that a client had sent and that no
  * server rejected. The check passes even if that write was lost after the read. */
-static void check_sight(struct world *w, const struct object *o,
-                        const struct linear_op *read)
+static void check_sight(struct world *w, const struct object *o, const struct linear_op *read)
 {
     for (uint32_t i = 0; i < o->n_ops; i++) {
         const struct linear_op *op = &o->ops[i];
@@ -198,8 +189,8 @@ static void check_sight(struct world *w, const struct object *o,
             return;
     }
     const struct bytes value = linear_value_bytes(&w->clients->values, read->out);
-    world_fail(w, "%s: a read at %.3f ms returned %.*s, which no write can have produced",
-               o->key, (double)read->call / 1e6, (int)value.len, (const char *)value.at);
+    world_fail(w, "%s: a read at %.3f ms returned %.*s, which no write can have produced", o->key,
+               (double)read->call / 1e6, (int)value.len, (const char *)value.at);
 }
 
 /* Checks that each acknowledged write to the key `o` either took effect or was saved in a
@@ -220,14 +211,11 @@ static void check_lossy(struct world *w, const struct object *o)
         /* The loss of any acknowledged write is allowed once a server has logged that it
          * discarded writes without saving them in its rollback/ directory. */
         const bool told = w->report.marks[MARK_untold] > 0;
-        const bool given_up = told || was_given_up(w, value) ||
-                              disaster_lost(w, value, op->done);
+        const bool given_up = told || was_given_up(w, value) || disaster_lost(w, value, op->done);
         if (last != NULL && (last->unknown || last->done >= op->call)) continue;
         if (given_up || may_have_expired(o, op)) continue;
-        world_fail(
-            w,
-            "%s: SET %.*s at %.3f ms was acknowledged, is lost, and is not in rollback/",
-            o->key, (int)value.len, (const char *)value.at, (double)op->call / 1e6);
+        world_fail(w, "%s: SET %.*s at %.3f ms was acknowledged, is lost, and is not in rollback/",
+                   o->key, (int)value.len, (const char *)value.at, (double)op->call / 1e6);
     }
     w->report.marks[MARK_histories]++;
 }
@@ -246,7 +234,6 @@ void clients_check(struct world *w)
 
     for (uint32_t i = 0; i < cs->n_objects; i++) {
         if (clients_are_lossy(cs)) check_lossy(w, cs->objects[i]);
-        if (!may_lose && !spans_disaster(w, cs->objects[i]))
-            check_results(w, cs->objects[i]);
+        if (!may_lose && !spans_disaster(w, cs->objects[i])) check_results(w, cs->objects[i]);
     }
 }

@@ -24,9 +24,9 @@ enum { PERIOD = 89 };
 
 const char *model_key_name(enum model_kind kind, uint32_t key)
 {
-    static const char *const names[MODEL_KEYS + 1] = {
-        "own:{a}0", "own:{a}1", "own:{b}2", "own:{b}3",
-        "own:{c}4", "own:{c}5", "own:{a}6", "own:{b}fleeting"};
+    static const char *const names[MODEL_KEYS + 1] = {"own:{a}0", "own:{a}1",       "own:{b}2",
+                                                      "own:{b}3", "own:{c}4",       "own:{c}5",
+                                                      "own:{a}6", "own:{b}fleeting"};
     static const char *const in_one_slot[MODEL_KEYS + 1] = {
         "own:{a}0", "own:{a}1", "own:{a}2", "own:{a}3",
         "own:{a}4", "own:{a}5", "own:{a}6", "own:{a}fleeting"};
@@ -70,18 +70,18 @@ static struct model_piece piece_of(const struct model_step *step, uint32_t from)
 
 /* Stores in `out` the `n` bytes at offset `from` of the string that results from writing
  * `pieces` in order. */
-static void paint(const struct model_piece *pieces, uint32_t n_pieces, uint32_t from,
-                  uint32_t n, uint8_t *out)
+static void paint(const struct model_piece *pieces, uint32_t n_pieces, uint32_t from, uint32_t n,
+                  uint8_t *out)
 {
     memset(out, 0, n);
     for (const struct model_piece *p = pieces; p < pieces + n_pieces; p++)
-        for (uint32_t at = p->from > from ? p->from : from;
-             at < p->from + p->n && at < from + n; at++)
+        for (uint32_t at = p->from > from ? p->from : from; at < p->from + p->n && at < from + n;
+             at++)
             out[at - from] = (uint8_t)(p->first + (at - p->from) % PERIOD);
 }
 
-static void put_pieces(struct reply *r, const struct model_piece *pieces,
-                       uint32_t n_pieces, uint32_t from, uint32_t n)
+static void put_pieces(struct reply *r, const struct model_piece *pieces, uint32_t n_pieces,
+                       uint32_t from, uint32_t n)
 {
     reply_bulk_begin(r, n);
     if (n > 0) paint(pieces, n_pieces, from, n, buf_extend(r->out, n));
@@ -174,8 +174,7 @@ static void rank(const struct model_key *key, uint32_t names[MODEL_NAMES])
 {
     for (uint32_t score = 0, n = 0; n < key->count; score++)
         for (uint32_t name = 0; name < MODEL_NAMES; name++)
-            if (key->values[name] != 0 && key->values[name] % SCORES == score)
-                names[n++] = name;
+            if (key->values[name] != 0 && key->values[name] % SCORES == score) names[n++] = name;
 }
 
 static void read_ranks(const struct run *r)
@@ -292,8 +291,7 @@ static void read_entries(const struct run *r)
 
 static void set_string(const struct run *r)
 {
-    *r->key = (struct model_key){
-        .type = ITEM_STRING, .count = 1, .values = {r->step->value}};
+    *r->key = (struct model_key){.type = ITEM_STRING, .count = 1, .values = {r->step->value}};
     reply_ok(r->reply);
 }
 
@@ -354,8 +352,7 @@ static void read_field_deadlines(const struct run *r)
 {
     reply_array(r->reply, r->step->n);
     for (uint32_t i = 0, name = r->step->from; i < r->step->n; i++, name++)
-        reply_int(r->reply,
-                  deadline_told(r->key->values[name] != 0, r->key->deadlines[name]));
+        reply_int(r->reply, deadline_told(r->key->values[name] != 0, r->key->deadlines[name]));
 }
 
 /* ---- commands on long strings ---- */
@@ -499,12 +496,10 @@ static const struct verb {
 };
 enum { VERBS = sizeof verbs / sizeof verbs[0], OFTEN_MAX = 16 };
 
-void model_run(struct collection_model *model, const struct model_step *step,
-               struct reply *reply)
+void model_run(struct collection_model *model, const struct model_step *step, struct reply *reply)
 {
     const struct verb *verb = &verbs[step->verb];
-    const struct run r = {&model->keys[step->key], &model->keys[step->other], step,
-                          reply};
+    const struct run r = {&model->keys[step->key], &model->keys[step->other], step, reply};
 
     if (step->key == MODEL_FLEETING) return;
     if (r.key->type == ITEM_NONE) r.key->type = verb->type;
@@ -533,9 +528,7 @@ static uint32_t put_argument(struct reply *r, enum model_kind kind, char letter,
     case 'v': put_value(r, step->value); return 1;
     case 'b': reply_bulk_int(r, 8 * (int64_t)step->from + step->n % 8); return 1;
     case 'y': reply_bulk_int(r, step->value % 2); return 1;
-    case 'x':
-        put_pieces(r, (struct model_piece[]){piece_of(step, 0)}, 1, 0, step->n);
-        return 1;
+    case 'x': put_pieces(r, (struct model_piece[]){piece_of(step, 0)}, 1, 0, step->n); return 1;
     /* The remaining placeholder letters expand to several arguments: m to element names,
      * w to values, p to name-value pairs, and z to score-name pairs. */
     default: break;
@@ -581,9 +574,8 @@ struct span {
 static struct span span_of(enum model_kind kind)
 {
     if (kind == MODEL_SMALL_HASHES) return (struct span){verb_named("HGETALL "), VERBS};
-    return kind == MODEL_STRINGS
-               ? (struct span){verb_named("DEL "), verb_named("HGETALL ")}
-               : (struct span){0, verb_named("SETRANGE ")};
+    return kind == MODEL_STRINGS ? (struct span){verb_named("DEL "), verb_named("HGETALL ")}
+                                 : (struct span){0, verb_named("SETRANGE ")};
 }
 
 static bool is_supported(enum model_kind kind, uint32_t verb)
@@ -609,8 +601,7 @@ static uint32_t draw_key(struct prng *p, const struct verb *verb)
 {
     if (verb->run == NULL) return MODEL_FLEETING;
     if (!item_has_fields(verb->type)) return (uint32_t)prng_below(p, MODEL_KEYS);
-    return prng_chance(p, 700) ? verb->type - ITEM_HASH
-                               : (uint32_t)prng_below(p, MODEL_KEYS + 1);
+    return prng_chance(p, 700) ? verb->type - ITEM_HASH : (uint32_t)prng_below(p, MODEL_KEYS + 1);
 }
 
 /* Returns a random length or offset of at most about `most` bytes. The result is often
@@ -655,8 +646,7 @@ uint32_t model_draw(struct prng *p, enum model_kind kind, bool may_write,
     while (strchr(verb->words, 'o') != NULL && step.other == step.key)
         step.other = (uint32_t)prng_below(p, MODEL_KEYS + 1);
     step.n = (uint32_t)prng_range(p, 1, prng_chance(p, 400) ? 2 : AT_ONCE);
-    step.from = (uint32_t)prng_below(p, prng_chance(p, 300) ? AT_ONCE
-                                                            : MODEL_NAMES - step.n + 1);
+    step.from = (uint32_t)prng_below(p, prng_chance(p, 300) ? AT_ONCE : MODEL_NAMES - step.n + 1);
     step.value = (uint32_t)prng_range(p, 1, 1000000);
     /* Often remove enough members of a sorted set for a batch effect (batch.h). */
     if (verb->run == remove_ranks && step.value % 2 == 0) {
@@ -675,24 +665,19 @@ uint32_t model_draw(struct prng *p, enum model_kind kind, bool may_write,
 
     step.key = step.other;
     if (verb->run == push_left || verb->run == push_right)
-        out[n++] = (struct model_step){.verb = verb_named("LTRIM "),
-                                       .key = step.key,
-                                       .other = step.key,
-                                       .n = LIST_KEPT};
+        out[n++] = (struct model_step){
+            .verb = verb_named("LTRIM "), .key = step.key, .other = step.key, .n = LIST_KEPT};
     step.verb = verb_named("PEXPIRE ");
     if (writes && verb->run != NULL && step.key == MODEL_FLEETING) out[n++] = step;
     return n;
 }
 
-bool model_survey(enum model_kind kind, uint32_t key, uint32_t nth,
-                  struct model_step *out)
+bool model_survey(enum model_kind kind, uint32_t key, uint32_t nth, struct model_step *out)
 {
     const struct span span = span_of(kind);
 
-    *out = (struct model_step){
-        .verb = span.first, .key = key, .other = key, .n = MODEL_NAMES};
+    *out = (struct model_step){.verb = span.first, .key = key, .other = key, .n = MODEL_NAMES};
     for (; out->verb < span.end; out->verb++)
-        if (verbs[out->verb].often == 0 && is_supported(kind, out->verb) && nth-- == 0)
-            return true;
+        if (verbs[out->verb].often == 0 && is_supported(kind, out->verb) && nth-- == 0) return true;
     return false;
 }

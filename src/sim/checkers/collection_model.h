@@ -17,12 +17,7 @@
 #include "data/effect.h"
 #include "resp/reply.h"
 
-enum {
-    MODEL_KEYS = 7,
-    MODEL_FLEETING = MODEL_KEYS,
-    MODEL_NAMES = 160,
-    MODEL_DRAWN_MAX = 3
-};
+enum { MODEL_KEYS = 7, MODEL_FLEETING = MODEL_KEYS, MODEL_NAMES = 160, MODEL_DRAWN_MAX = 3 };
 
 /* Selects the set of commands from which a test draws at random: commands on collections,
  * commands on parts of long strings, or commands on small hashes. MODEL_PAXOS is like
@@ -74,16 +69,13 @@ uint32_t model_draw(struct prng *p, enum model_kind kind, bool may_write,
 /* Enumerates the read commands that together return the whole content of `key`. Stores
  * command number `nth`, counting from 0, in `out`. Returns false if there is no such
  * command. */
-bool model_survey(enum model_kind kind, uint32_t key, uint32_t nth,
-                  struct model_step *out);
+bool model_survey(enum model_kind kind, uint32_t key, uint32_t nth, struct model_step *out);
 /* Returns the name of the key with this number. */
 const char *model_key_name(enum model_kind kind, uint32_t key);
 /* Appends the name and arguments of the command `step` to `out` as RESP bulk strings.
  * Returns the number of strings. */
-uint32_t model_words(enum model_kind kind, const struct model_step *step,
-                     struct buf *out);
+uint32_t model_words(enum model_kind kind, const struct model_step *step, struct buf *out);
 /* Applies the command `step` to the model, and writes the reply that a server must give.
  * Writes no reply for the key MODEL_FLEETING, which has short TTLs that the model does
  * not track. */
-void model_run(struct collection_model *model, const struct model_step *step,
-               struct reply *reply);
+void model_run(struct collection_model *model, const struct model_step *step, struct reply *reply);

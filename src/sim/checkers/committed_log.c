@@ -72,8 +72,7 @@ static const struct history *history_before(const struct group_check *g, uint32_
     const uint32_t newest = term_epoch(before.term);
 
     for (uint32_t i = 0; i < g->n_epochs; i++)
-        if (g->epochs[i].epoch < epoch && g->epochs[i].epoch <= newest)
-            found = &g->epochs[i];
+        if (g->epochs[i].epoch < epoch && g->epochs[i].epoch <= newest) found = &g->epochs[i];
     return found;
 }
 
@@ -110,8 +109,7 @@ static void epoch_begins(struct world *w, uint32_t machine, struct group_check *
          * term of the new epoch. Record the leader's term for that entry instead of the
          * original term. */
         if (i == info->base.v)
-            *committed_at(w, h,
-                          i) = (struct committed){.term = term, .in = c->in, .by = c->by};
+            *committed_at(w, h, i) = (struct committed){.term = term, .in = c->in, .by = c->by};
     }
     if (epoch == 0 || g->group.v == 0) return;
     w->report.marks[MARK_epochs]++;
@@ -142,10 +140,9 @@ uint32_t checks_epoch(const struct world *w, struct group_id group)
  * If the replica's log ends in an older epoch, and the replica has no leader or has just
  * installed a snapshot, that older epoch is used. Such a replica may still commit old
  * entries as the only voter, or install a snapshot that was already received. */
-struct history *committed_log_for_entry(struct group_check *g,
-                                        const struct replica_check *r,
-                                        const struct raft *raft,
-                                        const struct raft_info *info, uint64_t index)
+struct history *committed_log_for_entry(struct group_check *g, const struct replica_check *r,
+                                        const struct raft *raft, const struct raft_info *info,
+                                        uint64_t index)
 {
     const uint32_t epoch = term_epoch(info->term);
     struct history *h = history_of(g, epoch);
@@ -160,9 +157,9 @@ struct history *committed_log_for_entry(struct group_check *g,
     return before != NULL ? before : h;
 }
 
-void committed_log_check_entry(struct world *w, uint32_t machine,
-                               const struct group_check *g, struct history *h,
-                               const struct raft *raft, struct term in, uint64_t index)
+void committed_log_check_entry(struct world *w, uint32_t machine, const struct group_check *g,
+                               struct history *h, const struct raft *raft, struct term in,
+                               uint64_t index)
 {
     struct raft_entry e;
     const struct log_index at = {index};
@@ -174,8 +171,7 @@ void committed_log_check_entry(struct world *w, uint32_t machine,
     if (term.v == 0) return;
     if (h == NULL)
         world_fail(w,
-                   "group %" PRIu32 ", index %" PRIu64
-                   ": s%u committed the entry in epoch %u, "
+                   "group %" PRIu32 ", index %" PRIu64 ": s%u committed the entry in epoch %u, "
                    "which has had no leader (K2)",
                    g->group.v, index, machine + 1, term_epoch(in));
     struct committed *c = committed_at(w, h, index);
@@ -194,14 +190,13 @@ void committed_log_check_entry(struct world *w, uint32_t machine,
     }
     if (c->term.v != term.v)
         world_fail(w,
-                   "group %" PRIu32 ", index %" PRIu64
-                   ": s%u committed an entry of term %" PRIu64 ", "
+                   "group %" PRIu32 ", index %" PRIu64 ": s%u committed an entry of term %" PRIu64
+                   ", "
                    "but s%u committed one of term %" PRIu64 " (K2)",
                    g->group.v, index, machine + 1, term.v, c->by + 1, c->term.v);
     if (c->hash != 0 && hash != 0 && c->hash != hash)
         world_fail(w,
-                   "group %" PRIu32 ", index %" PRIu64
-                   ": s%u and s%u committed different "
+                   "group %" PRIu32 ", index %" PRIu64 ": s%u and s%u committed different "
                    "entries in term %" PRIu64 " (K2)",
                    g->group.v, index, machine + 1, c->by + 1, term.v);
     if (c->hash == 0) c->hash = hash;
@@ -225,8 +220,7 @@ static void check_complete(struct world *w, uint32_t machine, struct group_check
     const struct term term = raft_term_at(raft, (struct log_index){index});
     if (info->last.v < index || term.v != h->entries[index - 1].term.v)
         world_fail(w,
-                   "group %" PRIu32 ": s%u leads term %" PRIu64
-                   " without the entry that was "
+                   "group %" PRIu32 ": s%u leads term %" PRIu64 " without the entry that was "
                    "committed at %" PRIu64 " (its log ends at %" PRIu64 ") (K3)",
                    g->group.v, machine + 1, info->term.v, index, info->last.v);
 }
@@ -240,15 +234,15 @@ void committed_log_check_leader(struct world *w, uint32_t machine, struct group_
     if (found == NULL)
         (void)hmap_put(&g->leaders, info->term.v, (void *)(uintptr_t)(machine + 1));
     else if ((uintptr_t)found != machine + 1)
-        world_fail(w, "group %" PRIu32 ": s%u and s%u both lead term %" PRIu64 " (K1)",
-                   g->group.v, machine + 1, (unsigned)(uintptr_t)found, info->term.v);
+        world_fail(w, "group %" PRIu32 ": s%u and s%u both lead term %" PRIu64 " (K1)", g->group.v,
+                   machine + 1, (unsigned)(uintptr_t)found, info->term.v);
     if (r->led.v == info->term.v) return;
     r->led = info->term;
     epoch_begins(w, machine, g, raft, info);
     if (g->group.v != 0) faults_moment(w, MOMENT_LEADS, machine);
     w->report.marks[MARK_elections]++;
-    world_log(w, "     s%u leads group %" PRIu32 " in term %" PRIu64 ", last %" PRIu64,
-              machine + 1, g->group.v, info->term.v, info->last.v);
+    world_log(w, "     s%u leads group %" PRIu32 " in term %" PRIu64 ", last %" PRIu64, machine + 1,
+              g->group.v, info->term.v, info->last.v);
     check_complete(w, machine, g, raft, info);
 }
 
@@ -260,8 +254,7 @@ void committed_log_check_leader(struct world *w, uint32_t machine, struct group_
  * already received, because a snapshot holds only committed entries and counts towards no
  * quorum. */
 void committed_log_check_fence(struct world *w, uint32_t machine, struct group_check *g,
-                               const struct replica_check *r,
-                               const struct raft_info *info)
+                               const struct replica_check *r, const struct raft_info *info)
 {
     const uint32_t epoch = term_epoch(info->term);
     const struct log_end last = {info->last_term, info->last};
@@ -271,8 +264,7 @@ void committed_log_check_fence(struct world *w, uint32_t machine, struct group_c
     if (last.index.v == info->base.v) return;
     if (!is_longer(last, r->last) || (h != NULL && !is_longer(last, h->before))) return;
     world_fail(w,
-               "group %" PRIu32 ": s%u is in epoch %" PRIu32
-               " and accepted entry %" PRIu64 " of "
+               "group %" PRIu32 ": s%u is in epoch %" PRIu32 " and accepted entry %" PRIu64 " of "
                "term %" PRIu64 ", which that epoch's first leader never had (K12)",
                g->group.v, machine + 1, epoch, last.index.v, last.term.v);
 }
@@ -307,10 +299,10 @@ void committed_log_check_leases(struct world *w, uint32_t machine, struct group_
 
     if (!info->ready || h == NULL || h->served) return;
     h->served = true;
-    const struct meta_shard *record = meta_shard(
-        &w->machines[machine].process->server->meta, g->group);
-    const bool has_warned = record != NULL && record->epoch == epoch &&
-                            record->heard > 0 && (record->heard & META_HEARD_ENOUGH) == 0;
+    const struct meta_shard *record = meta_shard(&w->machines[machine].process->server->meta,
+                                                 g->group);
+    const bool has_warned = record != NULL && record->epoch == epoch && record->heard > 0 &&
+                            (record->heard & META_HEARD_ENOUGH) == 0;
     const uint32_t n_reported = has_warned ? record->heard : META_REPLICAS_MAX;
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
@@ -321,8 +313,7 @@ void committed_log_check_leases(struct world *w, uint32_t machine, struct group_
         struct history *past = history_of(g, term_epoch(old.term));
         if (past == NULL || past->epoch >= epoch) continue;
         past->outlives = past->outlives || may_lead_on(w, g->group, n_reported, &old);
-        if (past->outlives || !raft_lease_valid(shard_raft(s), world_instant(m)))
-            continue;
+        if (past->outlives || !raft_lease_valid(shard_raft(s), world_instant(m))) continue;
         world_fail(w,
                    "group %" PRIu32 ": s%u leads epoch %" PRIu32
                    ", and s%u has a lease of epoch %" PRIu32 " (K13)",

@@ -36,8 +36,7 @@ static bool member_is_up(struct world *w, struct group_id group, struct server_i
     const struct shard *s = world_replica(m, group);
     if (s == NULL) return tell(why, "group %u: %s has no replica", group.v, m->name);
     const struct raft_info info = shard_status(s);
-    if (info.needs_repair)
-        return tell(why, "group %u: %s is awaiting repair", group.v, m->name);
+    if (info.needs_repair) return tell(why, "group %u: %s is awaiting repair", group.v, m->name);
     if (info.applied.v != leader->commit.v)
         return tell(why, "group %u: %s applied %" PRIu64 " of %" PRIu64, group.v, m->name,
                     info.applied.v, leader->commit.v);
@@ -50,16 +49,16 @@ static bool member_is_up(struct world *w, struct group_id group, struct server_i
  * reason to `why`. A server must delete its replica once the replica has moved to another
  * server, or FAILOVER FORCE has excluded the server. The server may first save discarded
  * entries in rollback/. */
-static bool strangers_gone(struct world *w, struct group_id group,
-                           const struct raft_info *leader, struct buf *why)
+static bool strangers_gone(struct world *w, struct group_id group, const struct raft_info *leader,
+                           struct buf *why)
 {
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
         if (world_replica(m, group) == NULL ||
             raft_members_has(&leader->config, server_self(m->process->server)))
             continue;
-        return tell(why, "group %u: %s still has a replica that should be removed",
-                    group.v, m->name);
+        return tell(why, "group %u: %s still has a replica that should be removed", group.v,
+                    m->name);
     }
     return true;
 }
@@ -101,17 +100,14 @@ static bool is_under_test(struct world *w, int leader, struct group_id group)
 }
 
 /* A former shard keeps the members that it had, even those that have left the cluster. */
-static bool former_converged(struct world *w, const struct meta *meta,
-                             struct group_id group, const struct raft_info *info,
-                             struct buf *why)
+static bool former_converged(struct world *w, const struct meta *meta, struct group_id group,
+                             const struct raft_info *info, struct buf *why)
 {
     const struct raft_members *c = &info->config;
 
     for (uint32_t i = 0; i < (uint32_t)c->n_voters + c->n_learners; i++) {
-        const struct server_id id = i < c->n_voters ? c->voters[i]
-                                                    : c->learners[i - c->n_voters];
-        if (meta_server(meta, id) != NULL && !member_is_up(w, group, id, info, why))
-            return false;
+        const struct server_id id = i < c->n_voters ? c->voters[i] : c->learners[i - c->n_voters];
+        if (meta_server(meta, id) != NULL && !member_is_up(w, group, id, info, why)) return false;
     }
     return true;
 }
@@ -131,8 +127,8 @@ static bool group_converged(struct world *w, struct group_id group, struct buf *
     if (info.joint || !info.config_committed)
         return tell(why, "group %u: a membership change is unfinished", group.v);
     if (info.commit.v != info.last.v || info.applied.v != info.last.v)
-        return tell(why, "group %u: the leader has committed %" PRIu64 " of %" PRIu64,
-                    group.v, info.commit.v, info.last.v);
+        return tell(why, "group %u: the leader has committed %" PRIu64 " of %" PRIu64, group.v,
+                    info.commit.v, info.last.v);
     const struct meta *meta = &w->machines[leader].process->server->meta;
     const struct meta_shard *record = meta_shard(meta, group);
     if (record != NULL && meta_is_former(record))
@@ -162,8 +158,8 @@ static bool level_converged(const struct world *w, struct buf *why)
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
         if (!m->started || server_feature(m->process->server) == spoken) continue;
-        return tell(why, "all servers support feature level %u, but %s is at level %u",
-                    spoken, m->name, server_feature(m->process->server));
+        return tell(why, "all servers support feature level %u, but %s is at level %u", spoken,
+                    m->name, server_feature(m->process->server));
     }
     return true;
 }
@@ -175,8 +171,7 @@ static bool has_corrupt_site_log(const struct machine *m)
     const struct shard *s;
 
     for (uint32_t at = 0; (s = server_shard(m->process->server, &at)) != NULL;)
-        if (shard_is_site(s) &&
-            (raft_is_damaged(shard_raft(s)) || shard_is_recovering(s)))
+        if (shard_is_site(s) && (raft_is_damaged(shard_raft(s)) || shard_is_recovering(s)))
             return true;
     return false;
 }
@@ -190,13 +185,11 @@ bool checks_converged(struct world *w, struct buf *why)
         if (!m->started) continue;
         if (m->process == NULL) return tell(why, "%s is down", m->name);
         if (!m->process->ready) return tell(why, "%s is not ready", m->name);
-        if (server_self(m->process->server).v == 0)
-            return tell(why, "%s has not joined", m->name);
+        if (server_self(m->process->server).v == 0) return tell(why, "%s has not joined", m->name);
         if (has_corrupt_site_log(m))
             return tell(why, "%s has not repaired a replica with a corrupt log", m->name);
         if (server_unsettled(m->process->server))
-            return tell(why, "%s sees a keyspace whose creation or removal is unfinished",
-                        m->name);
+            return tell(why, "%s sees a keyspace whose creation or removal is unfinished", m->name);
     }
     if (c->n_groups < 2) return tell(why, "no shard has been seen yet");
     for (uint32_t i = 0; i < c->n_groups; i++)
@@ -213,8 +206,7 @@ bool checks_holds_nothing(struct world *w, uint32_t machine)
         struct raft_info info;
         if (c->groups[i].group.v == 0) continue;
         if (leader < 0) return false;
-        raft_info(shard_raft(world_replica(&w->machines[leader], c->groups[i].group)),
-                  &info);
+        raft_info(shard_raft(world_replica(&w->machines[leader], c->groups[i].group)), &info);
         if (raft_members_has(&info.config, c->ids[machine])) return false;
     }
     return true;

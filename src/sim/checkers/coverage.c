@@ -24,9 +24,8 @@ static void tell_config(struct world *w, uint32_t machine, const struct group_ch
     buf_putf(&text, "; learners");
     put_ids(&text, c->learners, c->n_learners);
     buf_putf(&text, "; early %d ack %u", c->rules.early, c->rules.ack);
-    world_log(w, "     s%u: group %" PRIu32 " membership at %" PRIu64 ":%.*s",
-              machine + 1, g->group.v, info->config_index.v, (int)text.len,
-              (const char *)text.at);
+    world_log(w, "     s%u: group %" PRIu32 " membership at %" PRIu64 ":%.*s", machine + 1,
+              g->group.v, info->config_index.v, (int)text.len, (const char *)text.at);
     buf_free(&text);
 }
 
@@ -38,8 +37,8 @@ void coverage_note_replica(struct world *w, uint32_t machine, const struct group
     if (r->seen && info->base.v > 1 && info->base.v > r->commit.v) {
         marks[MARK_snapshots]++;
         if (g->group.v != 0) faults_moment(w, MOMENT_INSTALLED, machine);
-        world_log(w, "     s%u installed a snapshot of group %" PRIu32 " at %" PRIu64,
-                  machine + 1, g->group.v, info->base.v);
+        world_log(w, "     s%u installed a snapshot of group %" PRIu32 " at %" PRIu64, machine + 1,
+                  g->group.v, info->base.v);
     }
     if (r->seen && info->config_index.v > r->config_index.v) {
         marks[MARK_config_changes]++;
@@ -79,8 +78,8 @@ void coverage_report_moments(struct world *w, uint32_t machine, struct replica_c
     }
 }
 
-void coverage_report_checkpoint(struct world *w, uint32_t machine,
-                                struct replica_check *r, struct shard *s)
+void coverage_report_checkpoint(struct world *w, uint32_t machine, struct replica_check *r,
+                                struct shard *s)
 {
     struct term term;
     const struct log_index at = store_mixed(shard_store(s), &term);
@@ -90,8 +89,8 @@ void coverage_report_checkpoint(struct world *w, uint32_t machine,
     r->halved = at;
 }
 
-void coverage_report_fence(struct world *w, struct group_id group,
-                           const struct replica_check *r, const struct raft_info *info)
+void coverage_report_fence(struct world *w, struct group_id group, const struct replica_check *r,
+                           const struct raft_info *info)
 {
     if (!r->seen || r->epoch == term_epoch(info->term) || info->leader.v != 0) return;
     const int leader = world_leader(w, group);

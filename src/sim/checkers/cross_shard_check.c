@@ -18,21 +18,19 @@ enum { CIRCLE_TOLD = 6 };
 
 static const char *tell(const struct cross_shard *x, uint32_t number, char out[400])
 {
-    static const char *const forms[FORMS] = {
-        [FORM_EXEC] = "EXEC",     [FORM_MGET] = "MGET",
-        [FORM_MSET] = "MSET",     [FORM_APPEND] = "APPEND",
-        [FORM_WATCH] = "WATCH",   [FORM_MSETNX] = "MSETNX",
-        [FORM_RENAME] = "RENAME", [FORM_RENAMENX] = "RENAMENX",
-        [FORM_COPY] = "COPY",     [FORM_KEYSPACE] = "KEYSPACE",
-        [FORM_END] = "end"};
+    static const char *const forms[FORMS] = {[FORM_EXEC] = "EXEC",     [FORM_MGET] = "MGET",
+                                             [FORM_MSET] = "MSET",     [FORM_APPEND] = "APPEND",
+                                             [FORM_WATCH] = "WATCH",   [FORM_MSETNX] = "MSETNX",
+                                             [FORM_RENAME] = "RENAME", [FORM_RENAMENX] = "RENAMENX",
+                                             [FORM_COPY] = "COPY",     [FORM_KEYSPACE] = "KEYSPACE",
+                                             [FORM_END] = "end"};
     static const char *const ends[] = {[DEED_OPEN] = "open",
                                        [DEED_DONE] = "done",
                                        [DEED_REFUSED] = "refused",
                                        [DEED_UNKNOWN] = "unknown"};
     const struct deed *d = &x->deeds[number];
     int at = snprintf(out, 400, "%s %" PRIu32 " (client %" PRIu32 " at %.3f ms, %s)",
-                      forms[d->form], number, d->client, (double)d->call / 1e6,
-                      ends[d->state]);
+                      forms[d->form], number, d->client, (double)d->call / 1e6, ends[d->state]);
 
     for (uint32_t i = 0; i < d->n; i++)
         at += snprintf(out + at, 400 - (size_t)at, " k%" PRIu32 "%s%s%s", d->of[i].key,
@@ -83,8 +81,7 @@ static void check_key(struct cross_shard *x, uint32_t number)
             odd = "returned a length that differs from the log";
         t->version = i + 1;
         if (odd != NULL)
-            world_fail(x->world, "k%" PRIu32 ": %s %s (A1)", number,
-                       tell(x, v->deed, text), odd);
+            world_fail(x->world, "k%" PRIu32 ": %s %s (A1)", number, tell(x, v->deed, text), odd);
     }
 }
 
@@ -101,8 +98,7 @@ static void check_deed(struct cross_shard *x, uint32_t number)
     }
     const bool refused = d->state == DEED_REFUSED || d->declined;
     const bool whole = there == writes;
-    const bool right = refused ? there == 0
-                               : whole || (there == 0 && d->state != DEED_DONE);
+    const bool right = refused ? there == 0 : whole || (there == 0 && d->state != DEED_DONE);
     if (!right)
         world_fail(x->world, "%s: %" PRIu32 " of %" PRIu32 " writes are in the logs (A1)",
                    tell(x, number, text), there, writes);
@@ -135,11 +131,9 @@ static bool put_read(struct cross_shard *x, uint32_t deed, uint32_t key, uint64_
     const struct touch *t = touch_of(&x->deeds[deed], key);
     char text[400];
 
-    *out = (struct serial_access){
-        .txn = deed, .key = key, .version = version_of(k, hash)};
+    *out = (struct serial_access){.txn = deed, .key = key, .version = version_of(k, hash)};
     if (out->version == UINT32_MAX)
-        world_fail(x->world,
-                   "k%" PRIu32 ": %s read a value that was never committed (A2)", key,
+        world_fail(x->world, "k%" PRIu32 ": %s read a value that was never committed (A2)", key,
                    tell(x, deed, text));
     if (hash != 0 || !k->ended) return true;
     if (t->version > 0 && is_end(x, k, t->version - 1)) out->version = t->version - 1;
@@ -148,16 +142,14 @@ static bool put_read(struct cross_shard *x, uint32_t deed, uint32_t key, uint64_
 
 /* Stores the reads and writes of a transaction in `out`, and returns their number. An
  * APPEND counts as a read of the old value, even if the client got no reply. */
-static uint32_t put_accesses(struct cross_shard *x, uint32_t number,
-                             struct serial_access *out)
+static uint32_t put_accesses(struct cross_shard *x, uint32_t number, struct serial_access *out)
 {
     const struct deed *d = &x->deeds[number];
     uint32_t n = 0;
 
     for (uint32_t i = 0; i < d->n; i++) {
         const struct touch *t = &d->of[i];
-        if (t->reads && d->state == DEED_DONE)
-            n += put_read(x, number, t->key, t->read, &out[n]);
+        if (t->reads && d->state == DEED_DONE) n += put_read(x, number, t->key, t->read, &out[n]);
         if (t->version == 0) continue;
         const uint64_t before = x->keys[t->key].versions[t->version - 1].before;
         if (t->under != NO_KEY) n += put_read(x, number, t->under, before, &out[n]);
@@ -179,15 +171,14 @@ static void check_order(struct cross_shard *x)
         txns[i] = (struct serial_txn){x->deeds[i].call, x->deeds[i].done};
         n += put_accesses(x, i, accesses + n);
     }
-    const uint32_t found = serial_check(mem, txns, x->n_deeds, accesses, n, circle,
-                                        CIRCLE_TOLD);
+    const uint32_t found = serial_check(mem, txns, x->n_deeds, accesses, n, circle, CIRCLE_TOLD);
     if (found == 0) return;
     struct buf text = buf_new(mem);
     char one[400];
     for (uint32_t i = 0; i < found && i < CIRCLE_TOLD; i++)
         buf_putf(&text, "\n  %s", tell(x, circle[i], one));
-    world_fail(x->world, "%" PRIu32 " transactions form a dependency cycle (A3):%.*s",
-               found, (int)text.len, (const char *)text.at);
+    world_fail(x->world, "%" PRIu32 " transactions form a dependency cycle (A3):%.*s", found,
+               (int)text.len, (const char *)text.at);
 }
 
 /* ---- backups ---- */
@@ -206,8 +197,7 @@ void cross_shard_record_backup(struct world *w, const struct backup_contents *co
     b->hashes = mem_zero(&w->mem, (b->n + 1) * sizeof *b->hashes);
     for (uint32_t i = 0; i < b->n; i++) {
         snprintf(name, sizeof name, "own:k%" PRIu32, i);
-        if (backup_contents_value(copy, bytes_of_str(name), &value))
-            b->hashes[i] = hash64(value);
+        if (backup_contents_value(copy, bytes_of_str(name), &value)) b->hashes[i] = hash64(value);
     }
 }
 
@@ -231,8 +221,7 @@ static void check_copied(struct cross_shard *x, const struct backup *b, uint32_t
             missing++;
     }
     if (missing == 0 || (there == 0 && d->done >= b->begun)) return;
-    world_fail(x->world,
-               "%s: a backup has %" PRIu32 " of its writes and lacks %" PRIu32 " (B4)",
+    world_fail(x->world, "%s: a backup has %" PRIu32 " of its writes and lacks %" PRIu32 " (B4)",
                tell(x, number, text), there, missing);
 }
 

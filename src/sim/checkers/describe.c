@@ -6,14 +6,13 @@
 
 static void tell_replica(struct buf *out, const struct machine *m, const struct shard *s)
 {
-    static const char *const roles[] = {"follower", "pre-candidate", "candidate",
-                                        "leader"};
+    static const char *const roles[] = {"follower", "pre-candidate", "candidate", "leader"};
     const struct raft_info i = shard_status(s);
     buf_putf(out,
              "  %s group %" PRIu32 " %s term %" PRIu64 " base %" PRIu64 " last %" PRIu64
              " commit %" PRIu64 " applied %" PRIu64 " durable %" PRIu64 "%s%s; voters",
-             m->name, shard_group(s).v, roles[i.role], i.term.v, i.base.v, i.last.v,
-             i.commit.v, i.applied.v, i.durable.v, i.ready ? " ready" : "",
+             m->name, shard_group(s).v, roles[i.role], i.term.v, i.base.v, i.last.v, i.commit.v,
+             i.applied.v, i.durable.v, i.ready ? " ready" : "",
              i.needs_repair ? " awaiting repair" : "");
     for (uint32_t k = 0; k < i.config.n_voters; k++)
         buf_putf(out, " %" PRIu32, i.config.voters[k].v);
@@ -27,8 +26,7 @@ static void tell_replica(struct buf *out, const struct machine *m, const struct 
     for (uint32_t k = 0; raft_peer(shard_raft(s), k, &peer); k++)
         buf_putf(out, "; %" PRIu32 " has %" PRIu64 " next %" PRIu64 "%s%s%s", peer.id.v,
                  peer.match.v, peer.next.v, peer.active ? "" : " unreachable",
-                 peer.probing ? " probing" : "",
-                 peer.snapshotting ? " snapshotting" : "");
+                 peer.probing ? " probing" : "", peer.snapshotting ? " snapshotting" : "");
     buf_putf(out, "\n");
 }
 
@@ -40,8 +38,8 @@ void checks_describe(struct world *w, struct buf *out)
             buf_putf(out, "  %s is down\n", m->name);
             continue;
         }
-        buf_putf(out, "  %s is server %" PRIu32 "%s\n", m->name,
-                 server_self(m->process->server).v, m->process->ready ? ", ready" : "");
+        buf_putf(out, "  %s is server %" PRIu32 "%s\n", m->name, server_self(m->process->server).v,
+                 m->process->ready ? ", ready" : "");
         for (uint32_t k = 0;;) {
             const struct shard *s = server_shard(m->process->server, &k);
             if (s == NULL) break;

@@ -25,8 +25,8 @@ static uint64_t digest_from(struct world *w, struct store *store, struct key_pla
             item.value = buf_bytes(&whole);
         }
         const uint64_t of_value = hash64_seed(item.value, (uint64_t)item.type);
-        const uint64_t parts[5] = {digest, hash64(key), of_value,
-                                   (uint64_t)item.deadline_ms, item.change.v};
+        const uint64_t parts[5] = {digest, hash64(key), of_value, (uint64_t)item.deadline_ms,
+                                   item.change.v};
         digest = hash64((struct bytes){(const uint8_t *)parts, sizeof parts});
         skip = *keys > 0 && place.v == from.v ? skip + 1 : 1;
         from = place;
@@ -51,8 +51,7 @@ void checks_digests(struct world *w)
 
     for (uint32_t i = 0; i < c->n_groups; i++) {
         const struct group_id group = c->groups[i].group;
-        uint64_t at[PLAN_MACHINES_MAX], digests[PLAN_MACHINES_MAX],
-            keys[PLAN_MACHINES_MAX];
+        uint64_t at[PLAN_MACHINES_MAX], digests[PLAN_MACHINES_MAX], keys[PLAN_MACHINES_MAX];
         for (uint32_t k = 0; k < w->plan->machines; k++) {
             struct shard *s = world_replica(&w->machines[k], group);
             at[k] = 0;
@@ -65,8 +64,7 @@ void checks_digests(struct world *w)
                 if (at[j] == at[k] && at[j] != 0 && digests[j] != digests[k])
                     world_fail(w,
                                "group %" PRIu32 ": s%u and s%u applied %" PRIu64
-                               " and hold different states, %" PRIu64 " and %" PRIu64
-                               " keys (K5)",
+                               " and hold different states, %" PRIu64 " and %" PRIu64 " keys (K5)",
                                group.v, j + 1, k + 1, at[k], keys[j], keys[k]);
         }
     }

@@ -60,8 +60,7 @@ struct eviction_check {
     uint32_t n_models;
 };
 
-struct eviction_check *eviction_check_new(struct world *w,
-                                          struct eviction_listener listener)
+struct eviction_check *eviction_check_new(struct world *w, struct eviction_listener listener)
 {
     struct eviction_check *c = mem_zero(&w->mem, sizeof *c);
 
@@ -78,13 +77,10 @@ static struct model *model_of(struct eviction_check *c, struct group_id group)
     for (uint32_t i = 0; i < c->n_models; i++)
         if (c->models[i].group.v == group.v) return &c->models[i];
     check(c->n_models < SHARDS_MAX);
-    const struct store_config config = {.kv = kv_memory_kv(kv_memory_new(mem)),
-                                        .mem = mem};
+    const struct store_config config = {.kv = kv_memory_kv(kv_memory_new(mem)), .mem = mem};
     /* A new shard starts with an empty checkpoint at index 1. */
-    c->models[c->n_models] = (struct model){.group = group,
-                                            .store = store_open(&config, &found),
-                                            .applied = {1},
-                                            .log = buf_new(mem)};
+    c->models[c->n_models] = (struct model){
+        .group = group, .store = store_open(&config, &found), .applied = {1}, .log = buf_new(mem)};
     return &c->models[c->n_models++];
 }
 
@@ -183,9 +179,8 @@ static void check_eviction(struct eviction_check *c, struct model *model,
         fail(w, model, "EV3", "is evicted, but does not exist", key);
     if (is_locked(model, key))
         fail(w, model, "EV3", "is evicted, but a transaction has locked it", key);
-    if (options != NULL &&
-        (options->policy == EVICT_NONE ||
-         (evict_is_volatile(options->policy) && item.deadline_ms == 0)))
+    if (options != NULL && (options->policy == EVICT_NONE ||
+                            (evict_is_volatile(options->policy) && item.deadline_ms == 0)))
         fail(w, model, "EV3", "is evicted, but the policy does not allow that", key);
     if (options != NULL && (options->limit == 0 || model->size.bytes <= options->limit))
         fail(w, model, "EV4", "is evicted, but the size is within the limit", key);
@@ -198,8 +193,7 @@ static void check_eviction(struct eviction_check *c, struct model *model,
 
 static bool is_system(const struct effect *e, uint8_t kind)
 {
-    return (e->flags & EFFECT_SYSTEM) != 0 && e->kind != EFFECT_SWEEP &&
-           e->key.at[0] == kind;
+    return (e->flags & EFFECT_SYSTEM) != 0 && e->kind != EFFECT_SWEEP && e->key.at[0] == kind;
 }
 
 static void check_admission(struct world *w, const struct model *model, uint64_t limit,
@@ -210,13 +204,10 @@ static void check_admission(struct world *w, const struct model *model, uint64_t
     struct effect e;
 
     if (limit == 0 || !model->size.is_complete) return;
-    if (model->size.bytes * 100 <= limit * 105 ||
-        model->bytes_before * 100 <= limit * 105)
-        return;
+    if (model->size.bytes * 100 <= limit * 105 || model->bytes_before * 100 <= limit * 105) return;
     while (effect_decode(&in, &e) == EFFECT_OK) {
         if (is_system(&e, SYSTEM_TXN)) return;
-        if (e.kind == EFFECT_PUT &&
-            (e.flags & (EFFECT_CREATED | EFFECT_SYSTEM)) == EFFECT_CREATED)
+        if (e.kind == EFFECT_PUT && (e.flags & (EFFECT_CREATED | EFFECT_SYSTEM)) == EFFECT_CREATED)
             created = e.key;
     }
     /* The client of workloads/reshard_writer.h creates keys with RENAME, which may not wait. */
@@ -263,8 +254,7 @@ static void skip_setup(struct model *model, struct shard *s)
     struct store *store = shard_store(s);
     struct item item;
 
-    if (model->applied.v != 1 || shard_status(s).base.v <= 1 || store_count(store) > 0)
-        return;
+    if (model->applied.v != 1 || shard_status(s).base.v <= 1 || store_count(store) > 0) return;
     model->applied = shard_applied(s);
     if (!store_find_system(store, key, &item)) return;
     stage(model, item.change,
@@ -276,8 +266,8 @@ static void skip_setup(struct model *model, struct shard *s)
     store_commit(model->store, item.change);
 }
 
-static void follow_log(struct eviction_check *c, struct model *model,
-                       const struct shard *s, struct log_index commit)
+static void follow_log(struct eviction_check *c, struct model *model, const struct shard *s,
+                       struct log_index commit)
 {
     struct raft_entry entry;
 
@@ -295,8 +285,8 @@ static void follow_log(struct eviction_check *c, struct model *model,
 /* ---- replicas ---- */
 
 /* Records the options under which a leader has created its new entries. */
-static void note_options(struct model *model, const struct machine *m,
-                         const struct shard *s, const struct raft_info *info)
+static void note_options(struct model *model, const struct machine *m, const struct shard *s,
+                         const struct raft_info *info)
 {
     const struct options now = {shard_data_limit(s), shard_evict_policy(s)};
     const struct options before = model->replicas[m->index].options;
@@ -304,8 +294,7 @@ static void note_options(struct model *model, const struct machine *m,
 
     for (struct log_index i = {model->replicas[m->index].last.v + 1};
          info->role == RAFT_LEADER && i.v <= info->last.v; i.v++) {
-        if (i.v <= model->applied.v || raft_term_at(shard_raft(s), i).v != info->term.v)
-            continue;
+        if (i.v <= model->applied.v || raft_term_at(shard_raft(s), i).v != info->term.v) continue;
         logged_at(model, i)->term.v = is_certain ? info->term.v : 0;
         logged_at(model, i)->options = now;
     }
@@ -313,8 +302,7 @@ static void note_options(struct model *model, const struct machine *m,
     model->replicas[m->index].last = info->last;
 }
 
-static void compare(struct world *w, struct model *model, const struct machine *m,
-                    struct shard *s)
+static void compare(struct world *w, struct model *model, const struct machine *m, struct shard *s)
 {
     struct store *store = shard_store(s);
     const struct log_index applied = shard_applied(s);
@@ -322,17 +310,14 @@ static void compare(struct world *w, struct model *model, const struct machine *
     uint64_t keys;
 
     /* These states hold changes after the applied index. */
-    if (store_has_staged(store) || shard_is_applying(s) ||
-        store_mixed(store, &term).v > applied.v)
+    if (store_has_staged(store) || shard_is_applying(s) || store_mixed(store, &term).v > applied.v)
         return;
     const bool is_due = applied.v == model->applied.v &&
                         ++model->replicas[m->index].inspections % COMPARE_EVERY == 0;
     if (store_count(store) != logged_at(model, applied)->keys ||
-        (is_due &&
-         checks_digest_of(w, store, &keys) != checks_digest_of(w, model->store, &keys)))
+        (is_due && checks_digest_of(w, store, &keys) != checks_digest_of(w, model->store, &keys)))
         world_fail(w,
-                   "group %" PRIu32 ", index %" PRIu64
-                   ": the data of %s differs from the "
+                   "group %" PRIu32 ", index %" PRIu64 ": the data of %s differs from the "
                    "log, with %" PRIu64 " and %" PRIu64 " keys (EV1)",
                    model->group.v, applied.v, m->name, store_count(store),
                    logged_at(model, applied)->keys);

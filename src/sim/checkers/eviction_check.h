@@ -25,8 +25,7 @@ struct eviction_listener {
 };
 
 /* Returns a checker for the shards of the keyspace "own". */
-struct eviction_check *eviction_check_new(struct world *w,
-                                          struct eviction_listener listener);
+struct eviction_check *eviction_check_new(struct world *w, struct eviction_listener listener);
 /* Checks the machine's replicas. Call this after each of its event loop iterations. */
 void eviction_check_inspect(struct eviction_check *c, const struct machine *m);
 /* Recounts all models, and returns whether the sizes are counted and their total is at most

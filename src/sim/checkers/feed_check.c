@@ -23,17 +23,16 @@ struct received {
     bool begins_snapshot, ends_snapshot;
 };
 
-static _Noreturn void fail(const struct received *r, const char *rule,
-                           const char *problem, struct bytes detail)
+static _Noreturn void fail(const struct received *r, const char *rule, const char *problem,
+                           struct bytes detail)
 {
-    world_fail(r->world, "feed of group %u, entry %.*s after %s: %s%s%.*s (%s)",
-               r->group.v, (int)r->entry->id.len, r->entry->id.at, r->position->id,
-               problem, detail.len > 0 ? ": " : "", (int)detail.len,
+    world_fail(r->world, "feed of group %u, entry %.*s after %s: %s%s%.*s (%s)", r->group.v,
+               (int)r->entry->id.len, r->entry->id.at, r->position->id, problem,
+               detail.len > 0 ? ": " : "", (int)detail.len,
                detail.len > 0 ? (const char *)detail.at : "", rule);
 }
 
-static void require(const struct received *r, bool holds, const char *rule,
-                    const char *problem)
+static void require(const struct received *r, bool holds, const char *rule, const char *problem)
 {
     if (!holds) fail(r, rule, problem, BYTES_OF(""));
 }
@@ -47,8 +46,7 @@ static void apply_changes(struct received *r)
 
     for (; json_next(&in, NULL, &change); r->n_changes++) {
         require(r, !r->ends_snapshot, "FD4", "a change follows snapshot_end");
-        r->ends_snapshot = r->entry->snapshot.len > 0 &&
-                           json_get_is(change, "op", "snapshot_end");
+        r->ends_snapshot = r->entry->snapshot.len > 0 && json_get_is(change, "op", "snapshot_end");
         if (r->n_changes == 0) r->begins_snapshot = json_get_is(change, "op", "flush");
         const char *problem = feed_map_apply(&r->position->map, change);
         if (change.len > SHOWN_BYTES) change.len = SHOWN_BYTES;
@@ -62,8 +60,7 @@ static void check_chunk(const struct received *r)
     const bool begins = bytes_equal(r->entry->snapshot, BYTES_OF("begin"));
     uint64_t term, chunk = 0;
 
-    if (p->kind == FEED_IN_SNAPSHOT)
-        feed_reply_split_id(bytes_of_str(p->id), &term, &chunk);
+    if (p->kind == FEED_IN_SNAPSHOT) feed_reply_split_id(bytes_of_str(p->id), &term, &chunk);
     require(r, p->kind == FEED_IN_SNAPSHOT || (p->kind == FEED_AT_ZERO && begins), "FD4",
             "the reader expects no chunk of a snapshot");
     require(r, !begins || r->begins_snapshot, "FD4", "the snapshot starts without flush");
@@ -76,19 +73,18 @@ static void check_sequence(const struct received *r, const struct feed_log_entry
     const struct feed_log_entry *cursor = r->position->entry;
     uint64_t *marks = r->world->report.marks;
 
-    require(r, cursor == NULL || e->index.v > cursor->index.v, "FD2",
-            "the id does not increase");
+    require(r, cursor == NULL || e->index.v > cursor->index.v, "FD2", "the id does not increase");
     require(r, cursor == NULL || feed_log_descends_from(e, cursor), "FD2",
             "the entry belongs to another history than the cursor");
-    for (const struct feed_log_entry *skipped = e->previous;
-         skipped != cursor && skipped != NULL; skipped = skipped->previous)
+    for (const struct feed_log_entry *skipped = e->previous; skipped != cursor && skipped != NULL;
+         skipped = skipped->previous)
         require(r, !skipped->has_changes, "FD2", "an entry with changes was skipped");
     require(r, r->n_changes == 0 || e->has_changes || e->has_stream_head, "FD2",
             "the entry has changes, but the log entry changes no data");
     require(r, r->n_changes > 0 || !e->has_changes, "FD2",
             "the changes of the log entry are missing");
-    require(r, r->n_changes == 0 || (r->entry->txn.len > 0) == e->commits_transaction,
-            "FD5", "the field txn does not match the log entry");
+    require(r, r->n_changes == 0 || (r->entry->txn.len > 0) == e->commits_transaction, "FD5",
+            "the field txn does not match the log entry");
     marks[MARK_feed_changes] += r->n_changes > 0;
     marks[MARK_feed_transactions] += r->n_changes > 0 && e->commits_transaction;
     marks[MARK_feed_failovers] += cursor != NULL && e->term.v > cursor->term.v;
@@ -143,8 +139,8 @@ void feed_check_entry(struct world *w, struct group_id group, struct feed_positi
 
 /* ---- the end of a run ---- */
 
-bool feed_check_is_current(struct world *w, struct group_id group,
-                           const struct feed_position *p, struct buf *why)
+bool feed_check_is_current(struct world *w, struct group_id group, const struct feed_position *p,
+                           struct buf *why)
 {
     const int leader = world_leader(w, group);
     struct feed_map stored = feed_map_new(&w->mem);

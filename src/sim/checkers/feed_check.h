@@ -40,5 +40,5 @@ void feed_check_entry(struct world *w, struct group_id group, struct feed_positi
                       const struct feed_reply_entry *e);
 /* Returns whether the map equals the store of the group's leader (FD7). If not, appends the
  * reason to `why`, which may be NULL. */
-bool feed_check_is_current(struct world *w, struct group_id group,
-                           const struct feed_position *p, struct buf *why);
+bool feed_check_is_current(struct world *w, struct group_id group, const struct feed_position *p,
+                           struct buf *why);

@@ -22,8 +22,7 @@ struct logs {
 };
 
 /* Finds the log index that the cursor names. Returns false if the replica does not know it. */
-static bool find_cursor(struct shard *s, const struct feed_position *p,
-                        struct log_index *out)
+static bool find_cursor(struct shard *s, const struct feed_position *p, struct log_index *out)
 {
     if (p->kind == FEED_AT_SUCCESSOR) return shard_reshard_start(s, out);
     if (p->kind == FEED_IN_LOG) *out = p->entry->index;
@@ -43,13 +42,11 @@ static struct logs inspect_logs(const struct world *w, const struct feed_request
         logs.replicas |= 1u << i;
         /* A damaged write-ahead log may fail to return the entries. */
         if (m->damaged || m->outcast || m->process->number > q->last_process ||
-            !find_cursor(s, p, &cursor) ||
-            shard_log_start(s, m->process->server->wal).v > cursor.v)
+            !find_cursor(s, p, &cursor) || shard_log_start(s, m->process->server->wal).v > cursor.v)
             continue;
         logs.long_enough |= 1u << i;
         if (m->process->ready && cursor.v < shard_applied(s).v &&
-            (p->kind != FEED_IN_LOG ||
-             raft_term_at(shard_raft(s), cursor).v == p->entry->term.v))
+            (p->kind != FEED_IN_LOG || raft_term_at(shard_raft(s), cursor).v == p->entry->term.v))
             logs.sources |= 1u << i;
     }
     return logs;
@@ -60,15 +57,13 @@ static struct logs inspect_logs(const struct world *w, const struct feed_request
 static uint32_t listed_machines(const struct world *w, const struct feed_request *q)
 {
     const struct process *asked = q->asked->process;
-    const struct meta_shard *shard = asked == NULL
-                                         ? NULL
-                                         : meta_shard(&asked->server->meta, q->group);
+    const struct meta_shard *shard = asked == NULL ? NULL
+                                                   : meta_shard(&asked->server->meta, q->group);
     uint32_t listed = 0;
 
     for (uint32_t i = 0; shard != NULL && i < w->plan->machines; i++) {
         const struct process *p = w->machines[i].process;
-        if (p != NULL && meta_server_has(shard, p->server->identity.server))
-            listed |= 1u << i;
+        if (p != NULL && meta_server_has(shard, p->server->identity.server)) listed |= 1u << i;
     }
     return listed;
 }
@@ -133,12 +128,10 @@ static bool may_be_gone(const struct world *w, const struct feed_request *q)
     const enum feed_position_kind kind = q->position->kind;
 
     if (is_dropped(w, q->group)) return true;
-    if (kind != FEED_IN_LOG && kind != FEED_AT_SUCCESSOR)
-        return reshard_has_replaced(w, q->group);
+    if (kind != FEED_IN_LOG && kind != FEED_AT_SUCCESSOR) return reshard_has_replaced(w, q->group);
     const struct logs now = inspect_logs(w, q);
     if ((q->replicas | now.replicas) == now.long_enough) return false;
-    return (q->sources & now.sources & listed_machines(w, q)) == 0 ||
-           may_have_timed_out(w, q);
+    return (q->sources & now.sources & listed_machines(w, q)) == 0 || may_have_timed_out(w, q);
 }
 
 static bool may_be_lost(const struct world *w, const struct feed_request *q)
@@ -154,8 +147,7 @@ static bool is_temporary(const struct world *w, struct bytes error)
 {
     if (reply_begins(error, "-CORRUPT"))
         return flipped_byte_is_planned(w->plan) ||
-               (w->plan->workload == &workload_flipped_bytes &&
-                w->report.marks[MARK_flips] > 0);
+               (w->plan->workload == &workload_flipped_bytes && w->report.marks[MARK_flips] > 0);
     return reply_begins(error, "-NOLEADER") || reply_begins(error, "-TRYAGAIN") ||
            reply_begins(error, "-FULL") || reply_begins(error, "-LOADING");
 }
@@ -184,7 +176,6 @@ bool feed_check_error(struct world *w, const struct feed_request *q, struct byte
     if (has_cause) return is_final;
     struct buf state = buf_new(&w->mem);
     checks_describe(w, &state);
-    world_fail(w, "feed of group %u, cursor %s: no fault explains %.*s (FD6)\n%.*s",
-               q->group.v, q->position->id, (int)error.len - 2, error.at, (int)state.len,
-               state.at);
+    world_fail(w, "feed of group %u, cursor %s: no fault explains %.*s (FD6)\n%.*s", q->group.v,
+               q->position->id, (int)error.len - 2, error.at, (int)state.len, state.at);
 }

@@ -24,8 +24,8 @@ static uint64_t entry_key(struct term term, struct log_index index)
 
 /* ---- recording ---- */
 
-static struct feed_log_entry *entry_of(const struct feed_log *log,
-                                       const struct raft *raft, struct log_index index)
+static struct feed_log_entry *entry_of(const struct feed_log *log, const struct raft *raft,
+                                       struct log_index index)
 {
     return hmap_find(&log->entries, entry_key(raft_term_at(raft, index), index));
 }
@@ -34,8 +34,7 @@ static struct feed_log_entry *entry_of(const struct feed_log *log,
 static bool is_done_record(const struct effect *e)
 {
     return e->kind == EFFECT_PUT && e->key.at[0] == SYSTEM_TXN &&
-           load_u32le(e->key.at + e->key.len - sizeof(uint32_t)) == 0 &&
-           e->value.at[1] == TXN_DONE;
+           load_u32le(e->key.at + e->key.len - sizeof(uint32_t)) == 0 && e->value.at[1] == TXN_DONE;
 }
 
 static void classify_effect(struct feed_log_entry *entry, const struct effect *e)
@@ -79,8 +78,7 @@ static bool is_final(struct bytes payload)
            e.key.len == 2 && e.key.at[0] == SYSTEM_RESHARD;
 }
 
-static void add_entry(struct feed_log *log, const struct raft *raft,
-                      struct log_index index)
+static void add_entry(struct feed_log *log, const struct raft *raft, struct log_index index)
 {
     struct feed_log_entry *e = mem_zero(log->entries.mem, sizeof *e);
     struct raft_entry logged;
@@ -121,8 +119,8 @@ void feed_log_record(struct world *w, struct feed_log **log, const struct raft *
 
 /* ---- queries ---- */
 
-struct feed_log_entry *feed_log_find(const struct world *w, struct group_id group,
-                                     struct term term, struct log_index index)
+struct feed_log_entry *feed_log_find(const struct world *w, struct group_id group, struct term term,
+                                     struct log_index index)
 {
     struct feed_log_entry *e = NULL;
 
@@ -135,8 +133,7 @@ struct feed_log_entry *feed_log_find(const struct world *w, struct group_id grou
     return e;
 }
 
-bool feed_log_descends_from(const struct feed_log_entry *e,
-                            const struct feed_log_entry *ancestor)
+bool feed_log_descends_from(const struct feed_log_entry *e, const struct feed_log_entry *ancestor)
 {
     while (e != NULL && e->index.v > ancestor->index.v)
         e = e->previous;
@@ -167,8 +164,8 @@ static void start_over(struct feed_log *log)
 
     if (log->store != NULL) store_free(log->store);
     if (log->kv == NULL) log->kv = kv_memory_new(mem);
-    log->store = store_open(
-        &(struct store_config){.kv = kv_memory_kv(log->kv), .mem = mem}, &found);
+    log->store = store_open(&(struct store_config){.kv = kv_memory_kv(log->kv), .mem = mem},
+                            &found);
     log->applied = NULL;
 }
 
@@ -185,8 +182,7 @@ static void apply_entry(struct feed_log *log, const struct feed_log_entry *entry
 
 static void reload_once(struct feed_log *log, struct hmap *loaded, struct bytes key)
 {
-    if (hmap_put(loaded, hash64(key), log) == NULL)
-        feed_map_load_key(&log->map, log->store, key);
+    if (hmap_put(loaded, hash64(key), log) == NULL) feed_map_load_key(&log->map, log->store, key);
 }
 
 /* Loads the keys that the entry names into the map, except those in the set `loaded`. */
@@ -211,8 +207,7 @@ const struct feed_map *feed_log_state(struct feed_log_entry *e)
     struct feed_log *log = e->log;
     struct buf path = buf_new(log->entries.mem);
     struct hmap loaded = hmap_new(log->entries.mem);
-    const bool continues = log->applied != NULL &&
-                           feed_log_descends_from(e, log->applied);
+    const bool continues = log->applied != NULL && feed_log_descends_from(e, log->applied);
 
     check(e->has_state);
     if (!continues) start_over(log);

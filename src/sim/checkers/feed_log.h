@@ -38,11 +38,10 @@ struct feed_log_entry {
 void feed_log_record(struct world *w, struct feed_log **log, const struct raft *raft,
                      const struct raft_info *info);
 /* Returns the group's entry with this id, or NULL if no replica has held that entry. */
-struct feed_log_entry *feed_log_find(const struct world *w, struct group_id group,
-                                     struct term term, struct log_index index);
+struct feed_log_entry *feed_log_find(const struct world *w, struct group_id group, struct term term,
+                                     struct log_index index);
 /* Returns whether `e` is `ancestor` or comes after `ancestor` in the same branch. */
-bool feed_log_descends_from(const struct feed_log_entry *e,
-                            const struct feed_log_entry *ancestor);
+bool feed_log_descends_from(const struct feed_log_entry *e, const struct feed_log_entry *ancestor);
 /* Returns whether the committed log of one of the group's epochs has replaced the entry. */
 bool feed_log_is_replaced(const struct world *w, struct group_id group,
                           const struct feed_log_entry *e);

@@ -36,17 +36,16 @@ static uint64_t element_hash(const struct feed_element *e)
     uint8_t score[SCORE_BYTES];
 
     score_store(score, e->score + 0.0); /* The addition turns -0 into 0. */
-    return hash64_pair(
-        buf_bytes(&e->field), buf_bytes(&e->value),
-        hash64_seed((struct bytes){score, sizeof score}, (uint64_t)e->expire_at_ms));
+    return hash64_pair(buf_bytes(&e->field), buf_bytes(&e->value),
+                       hash64_seed((struct bytes){score, sizeof score}, (uint64_t)e->expire_at_ms));
 }
 
 static uint64_t key_hash(const struct feed_key *k)
 {
     const uint64_t parts[] = {k->type, (uint64_t)k->expire_at_ms, k->content_hash};
 
-    return hash64_pair(buf_bytes(&k->name),
-                       (struct bytes){(const uint8_t *)parts, sizeof parts}, 0);
+    return hash64_pair(buf_bytes(&k->name), (struct bytes){(const uint8_t *)parts, sizeof parts},
+                       0);
 }
 
 static struct feed_element *element_new(struct mem *mem)
@@ -198,8 +197,7 @@ static double read_score(struct bytes object)
 static void read_stream_value(struct bytes change, struct buf *out)
 {
     const struct bytes plain = json_get(change, "value");
-    struct cursor in = json_children(plain.len > 0 ? plain
-                                                   : json_get(change, "value_base64"));
+    struct cursor in = json_children(plain.len > 0 ? plain : json_get(change, "value_base64"));
     struct buf text = buf_new(out->mem);
     struct bytes string;
 
@@ -290,8 +288,8 @@ static bool is_before(const struct feed_element *a, const struct feed_element *b
 
 static void remove_range(struct feed_key *k, struct bytes change)
 {
-    struct feed_element *from = read_bound(k, change, "from"),
-                        *to = read_bound(k, change, "to"), *e;
+    struct feed_element *from = read_bound(k, change, "from"), *to = read_bound(k, change, "to"),
+                        *e;
     struct hmap old = k->elements;
 
     k->elements = hmap_new(old.mem);
@@ -332,20 +330,17 @@ static const char *edit_key(struct feed_key *k, struct bytes change, struct buf 
     return NULL;
 }
 
-static const char *apply_to_key(struct feed_map *map, struct bytes change,
-                                struct buf *scratch)
+static const char *apply_to_key(struct feed_map *map, struct bytes change, struct buf *scratch)
 {
     if (!json_get_bytes(change, "key", scratch)) return "the change has no key";
-    if (json_get_is(change, "op", "put"))
-        return apply_put(map, buf_bytes(scratch), change);
+    if (json_get_is(change, "op", "put")) return apply_put(map, buf_bytes(scratch), change);
 
     struct feed_key *k = key_take(map, buf_bytes(scratch));
     if (json_get_is(change, "op", "delete")) {
         key_free(k);
         return NULL;
     }
-    if (k == NULL)
-        return json_get_is(change, "op", "remove") ? NULL : "the key does not exist";
+    if (k == NULL) return json_get_is(change, "op", "remove") ? NULL : "the key does not exist";
     const char *problem = edit_key(k, change, scratch);
     key_put(map, k);
     return problem;
@@ -439,8 +434,7 @@ static void load_elements(struct feed_key *k, const struct stored *s)
             buf_put(&e->field, member.at, member.len);
         }
         if (part == PART_SCORES) e->score = part_score(at.key);
-        if (k->type == ITEM_HASH)
-            e->expire_at_ms = field_ttl_deadline_ms(&s->collection, at.key);
+        if (k->type == ITEM_HASH) e->expire_at_ms = field_ttl_deadline_ms(&s->collection, at.key);
         element_put(k, e);
     }
     tree_walk_end(&walk);
@@ -507,8 +501,7 @@ static int shown(const struct buf *text)
 }
 
 /* Describes `k`, and one element that the key `other` lacks or has with another value. */
-static void describe_key(const struct feed_key *k, const struct feed_key *other,
-                         struct buf *out)
+static void describe_key(const struct feed_key *k, const struct feed_key *other, struct buf *out)
 {
     const struct feed_element *e;
 
@@ -516,15 +509,14 @@ static void describe_key(const struct feed_key *k, const struct feed_key *other,
         buf_putf(out, "absent");
         return;
     }
-    buf_putf(out, "a %s of size %" PRIu64 " with expiry time %" PRId64,
-             type_names[k->type], k->value.len + k->elements.count, k->expire_at_ms);
+    buf_putf(out, "a %s of size %" PRIu64 " with expiry time %" PRId64, type_names[k->type],
+             k->value.len + k->elements.count, k->expire_at_ms);
     if (k->value.len > 0) buf_putf(out, ", '%.*s'", shown(&k->value), k->value.at);
     for (uint64_t at = 0; other != NULL && (e = next_value(&k->elements, &at)) != NULL;) {
-        const struct feed_element *twin = hmap_find(&other->elements,
-                                                    hash64(buf_bytes(&e->field)));
+        const struct feed_element *twin = hmap_find(&other->elements, hash64(buf_bytes(&e->field)));
         if (twin != NULL && element_hash(twin) == element_hash(e)) continue;
-        buf_putf(out, ", field '%.*s' (score %g, expiry time %" PRId64 ")",
-                 shown(&e->field), e->field.at, e->score, e->expire_at_ms);
+        buf_putf(out, ", field '%.*s' (score %g, expiry time %" PRId64 ")", shown(&e->field),
+                 e->field.at, e->score, e->expire_at_ms);
         if (e->value.len > 0) buf_putf(out, " = '%.*s'", shown(&e->value), e->value.at);
         return;
     }
@@ -537,15 +529,14 @@ static const struct feed_key *find_difference(const struct feed_map *map,
     const struct feed_key *k;
 
     for (uint64_t at = 0; (k = next_value(&map->keys, &at)) != NULL;) {
-        const struct feed_key *twin = hmap_find(&other->keys,
-                                                hash64(buf_bytes(&k->name)));
+        const struct feed_key *twin = hmap_find(&other->keys, hash64(buf_bytes(&k->name)));
         if (twin == NULL || key_hash(twin) != key_hash(k)) break;
     }
     return k;
 }
 
-void feed_map_describe_difference(const struct feed_map *map,
-                                  const struct feed_map *expected, struct buf *out)
+void feed_map_describe_difference(const struct feed_map *map, const struct feed_map *expected,
+                                  struct buf *out)
 {
     const struct feed_key *k = find_difference(map, expected);
 

@@ -49,5 +49,5 @@ void feed_map_load_key(struct feed_map *map, struct store *store, struct bytes n
 /* Replaces all keys with those of the store of a shard of MODE raft or primary. */
 void feed_map_load(struct feed_map *map, struct store *store);
 /* Appends a description of a key that differs between the two maps. */
-void feed_map_describe_difference(const struct feed_map *map,
-                                  const struct feed_map *expected, struct buf *out);
+void feed_map_describe_difference(const struct feed_map *map, const struct feed_map *expected,
+                                  struct buf *out);

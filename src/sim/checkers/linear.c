@@ -11,8 +11,7 @@
 
 void linear_values_init(struct linear_values *v, struct mem *mem)
 {
-    *v = (struct linear_values){
-        .mem = mem, .store = buf_new(mem), .by_hash = hmap_new(mem)};
+    *v = (struct linear_values){.mem = mem, .store = buf_new(mem), .by_hash = hmap_new(mem)};
 }
 
 void linear_values_free(struct linear_values *v)
@@ -35,8 +34,7 @@ static void values_grow(struct linear_values *v)
 {
     const uint32_t cap = v->cap > 0 ? v->cap * 2 : 64;
 
-    v->starts = mem_resize(v->mem, v->starts, v->cap * sizeof *v->starts,
-                           cap * sizeof *v->starts);
+    v->starts = mem_resize(v->mem, v->starts, v->cap * sizeof *v->starts, cap * sizeof *v->starts);
     v->cap = cap;
     if (v->count > 0) return;
     v->starts[0] = 0;
@@ -91,8 +89,8 @@ static uint32_t appended(struct linear_values *v, uint32_t value, uint32_t tail)
     return out;
 }
 
-static bool transferred(struct linear_values *v, const struct linear_op *op,
-                        uint32_t value, uint32_t *out)
+static bool transferred(struct linear_values *v, const struct linear_op *op, uint32_t value,
+                        uint32_t *out)
 {
     int64_t balances[LINEAR_ACCOUNTS];
     const struct bytes b = linear_value_bytes(v, value);
@@ -115,20 +113,17 @@ static bool added(struct linear_values *v, const struct linear_op *op, struct st
 {
     int64_t before = 0;
 
-    if (s->value != 0 && !parse_i64(linear_value_bytes(v, s->value), &before))
-        return false;
+    if (s->value != 0 && !parse_i64(linear_value_bytes(v, s->value), &before)) return false;
     if (!op->unknown && op->number != before + op->n) return false;
     s->value = linear_value_of_int(v, before + op->n);
     return true;
 }
 
-static bool append_done(struct linear_values *v, const struct linear_op *op,
-                        struct state *s)
+static bool append_done(struct linear_values *v, const struct linear_op *op, struct state *s)
 {
     const uint32_t whole = appended(v, s->value, op->a);
 
-    if (!op->unknown && op->number != (int64_t)linear_value_bytes(v, whole).len)
-        return false;
+    if (!op->unknown && op->number != (int64_t)linear_value_bytes(v, whole).len) return false;
     s->value = whole;
     return true;
 }
@@ -136,8 +131,7 @@ static bool append_done(struct linear_values *v, const struct linear_op *op,
 /* Applies the conditional write `op` to state `s`: sets the key to `value` if `holds` is
  * true. Returns false if the reply that the client recorded contradicts `holds`. An
  * operation without a known outcome contradicts nothing. */
-static bool conditional(const struct linear_op *op, struct state *s, bool holds,
-                        uint32_t value)
+static bool conditional(const struct linear_op *op, struct state *s, bool holds, uint32_t value)
 {
     if (!op->unknown && op->yes != holds) return false;
     if (holds) return wrote(s, value, op->lapses);
@@ -154,8 +148,7 @@ static bool apply(struct linear_values *v, const struct linear_op *op, struct st
     case LINEAR_READ: return op->out == s->value;
     case LINEAR_WRITE: return wrote(s, op->a, op->lapses);
     case LINEAR_WRITE_NEW: return conditional(op, s, s->value == 0, op->a);
-    case LINEAR_WRITE_EQUAL:
-        return conditional(op, s, s->value != 0 && s->value == op->a, op->b);
+    case LINEAR_WRITE_EQUAL: return conditional(op, s, s->value != 0 && s->value == op->a, op->b);
     case LINEAR_WRITE_WATCHED:
         /* An EXEC that WATCH aborted is consistent with any value of the key, because the
          * watched value may have changed and then changed back. */
@@ -299,8 +292,7 @@ static void moments_sort(struct mem *mem, struct moment *at, uint32_t n)
             const uint32_t hi = lo + 2 * width < n ? lo + 2 * width : n;
             uint32_t a = lo, b = mid;
             for (uint32_t i = lo; i < hi; i++) {
-                const bool left = a < mid &&
-                                  (b >= hi || moment_order(&at[a], &at[b]) <= 0);
+                const bool left = a < mid && (b >= hi || moment_order(&at[a], &at[b]) <= 0);
                 spare[i] = left ? at[a++] : at[b++];
             }
         }
@@ -346,15 +338,14 @@ static void search_order(struct search *s)
         if (s->ops[i].unknown || s->ops[i].conn == 0) continue;
         for (uint32_t k = 0; k < s->n; k++) {
             if (s->ops[k].unknown || s->ops[k].conn != s->ops[i].conn) continue;
-            if (is_before(s->ops, k, i) &&
-                (*before == none || is_before(s->ops, *before, k)))
+            if (is_before(s->ops, k, i) && (*before == none || is_before(s->ops, *before, k)))
                 *before = k;
         }
     }
 }
 
-static void search_open(struct search *s, struct linear_values *values,
-                        const struct linear_op *ops, uint32_t n, uint32_t initial)
+static void search_open(struct search *s, struct linear_values *values, const struct linear_op *ops,
+                        uint32_t n, uint32_t initial)
 {
     struct mem *mem = values->mem;
     struct prng prng = prng_seed(n);
@@ -539,9 +530,8 @@ static enum linear_result search_run(struct search *s, uint64_t budget)
     return LINEAR_YES;
 }
 
-enum linear_result linear_check(struct linear_values *values, struct linear_op *ops,
-                                uint32_t n, uint32_t initial, uint64_t budget,
-                                uint32_t *stuck_at)
+enum linear_result linear_check(struct linear_values *values, struct linear_op *ops, uint32_t n,
+                                uint32_t initial, uint64_t budget, uint32_t *stuck_at)
 {
     struct search s;
 
@@ -600,8 +590,7 @@ static const char *kind_name(enum linear_kind kind)
     return "";
 }
 
-static void log_reply(struct buf *out, const struct linear_values *v,
-                      const struct linear_op *op)
+static void log_reply(struct buf *out, const struct linear_values *v, const struct linear_op *op)
 {
     switch (op->kind) {
     case LINEAR_READ:

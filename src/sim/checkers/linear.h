@@ -113,9 +113,8 @@ enum linear_result { LINEAR_YES = 1, LINEAR_NO, LINEAR_UNDECIDED };
  * linearizable. Returns LINEAR_UNDECIDED after visiting `budget` search states without a
  * result. `initial` is the id of the value before the first operation. `stuck_at`, if not
  * NULL, receives the length of the longest valid order found. */
-enum linear_result linear_check(struct linear_values *values, struct linear_op *ops,
-                                uint32_t n, uint32_t initial, uint64_t budget,
-                                uint32_t *stuck_at);
+enum linear_result linear_check(struct linear_values *values, struct linear_op *ops, uint32_t n,
+                                uint32_t initial, uint64_t budget, uint32_t *stuck_at);
 /* Appends a line that describes the operation. */
 void linear_describe(struct buf *out, const struct linear_values *values,
                      const struct linear_op *op);

@@ -45,8 +45,7 @@ void multi_feed_copy_set(struct multi_feed_copy *to, const struct multi_feed_cop
         (void)hmap_put(&to->rereads, key, time);
 }
 
-static void note_reread(struct multi_feed_copy *copy, struct bytes change,
-                        struct buf *key)
+static void note_reread(struct multi_feed_copy *copy, struct bytes change, struct buf *key)
 {
     const int64_t reread_at_ms = json_get_int(change, "reread_at_ms", 0);
 
@@ -57,8 +56,7 @@ static void note_reread(struct multi_feed_copy *copy, struct bytes change,
     if (reread_at_ms == 0)
         (void)hmap_remove(&copy->rereads, hash64(buf_bytes(key)));
     else
-        (void)hmap_put(&copy->rereads, hash64(buf_bytes(key)),
-                       (void *)(uintptr_t)reread_at_ms);
+        (void)hmap_put(&copy->rereads, hash64(buf_bytes(key)), (void *)(uintptr_t)reread_at_ms);
 }
 
 void multi_feed_copy_apply(struct multi_feed_copy *copy, struct bytes changes)
@@ -118,8 +116,8 @@ static bool may_have_corrupt_records(const struct world *w)
              workload == &workload_sole_copy));
 }
 
-void multi_feed_check_record(void *world, struct shard *site,
-                             const struct site_feed_entry *entry, struct wall now)
+void multi_feed_check_record(void *world, struct shard *site, const struct site_feed_entry *entry,
+                             struct wall now)
 {
     struct world *w = world;
     struct multi_feed_check *c = check_of(w);
@@ -185,8 +183,7 @@ static void compare(struct world *w, const struct multi_feed_copy *copy,
 }
 
 /* The state of an entry that a stalled reader receives late may no longer be known. */
-void multi_feed_check_current(struct world *w, const struct multi_feed_copy *copy,
-                              struct bytes id)
+void multi_feed_check_current(struct world *w, const struct multi_feed_copy *copy, struct bytes id)
 {
     const struct multi_feed_check *c = check_of(w);
 
@@ -268,8 +265,7 @@ static bool has_vector(const struct shard *s, const struct vector *v)
 {
     const struct vector *own = causal_vector(s->site->causal);
 
-    return !site_is_applying(s) && !s->open && vector_covers(own, v) &&
-           vector_covers(v, own);
+    return !site_is_applying(s) && !s->open && vector_covers(own, v) && vector_covers(v, own);
 }
 
 bool multi_feed_check_final(struct world *w, struct group_id group,

@@ -30,11 +30,10 @@ void multi_feed_copy_apply(struct multi_feed_copy *copy, struct bytes changes);
 
 /* Records the state of the site that has just built `entry`. This implements
  * server_config.on_multi_feed. */
-void multi_feed_check_record(void *world, struct shard *site,
-                             const struct site_feed_entry *entry, struct wall now);
+void multi_feed_check_record(void *world, struct shard *site, const struct site_feed_entry *entry,
+                             struct wall now);
 /* Checks FM1 for the entry with this id. */
-void multi_feed_check_current(struct world *w, const struct multi_feed_copy *copy,
-                              struct bytes id);
+void multi_feed_check_current(struct world *w, const struct multi_feed_copy *copy, struct bytes id);
 /* Checks FM2 for an error reply. Returns whether the reader must start again from 0. */
 bool multi_feed_check_error(struct world *w, struct bytes reply);
 /* Returns false unless `id` has the version vector of every site of the shard. Otherwise

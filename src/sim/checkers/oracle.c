@@ -69,8 +69,8 @@ uint32_t oracle_tell(struct oracle *o, const struct oracle_write *write)
     struct sight *past = mem_alloc(o->mem, sizeof *past);
 
     *past = *write->past;
-    o->entries = rows_open(o->mem, o->entries, &o->n_entries, &o->entries_cap,
-                           o->n_entries, sizeof *o->entries);
+    o->entries = rows_open(o->mem, o->entries, &o->n_entries, &o->entries_cap, o->n_entries,
+                           sizeof *o->entries);
     struct entry *e = &o->entries[o->n_entries - 1];
     *e = (struct entry){.write = *write};
     e->write.past = past;
@@ -192,16 +192,14 @@ static int64_t own_until(const struct look *l, uint32_t part)
 
     for (uint32_t i = 0; i < l->key->n; i++) {
         const struct done *d = deed_at(l, i);
-        bool replaced = d->deed.kind != DEED_DEADLINE || d->part != part ||
-                        !is_seen(l, d);
+        bool replaced = d->deed.kind != DEED_DEADLINE || d->part != part || !is_seen(l, d);
         for (uint32_t k = 0; k < l->key->n && !replaced; k++) {
             const struct done *by = deed_at(l, k);
-            replaced = by->deed.kind == DEED_DEADLINE && by->part == part &&
-                       is_seen(l, by) && knew(l, by, d);
+            replaced = by->deed.kind == DEED_DEADLINE && by->part == part && is_seen(l, by) &&
+                       knew(l, by, d);
         }
         if (replaced) continue;
-        if (last == NULL ||
-            (l->o->lww ? is_later(l, d, last) : last_ms(d) > last_ms(last)))
+        if (last == NULL || (l->o->lww ? is_later(l, d, last) : last_ms(d) > last_ms(last)))
             last = d;
     }
     return last_ms(last != NULL ? last : &l->o->deeds[part]);
@@ -217,9 +215,8 @@ static bool is_old_row(const struct look *l, const struct done *d)
 
     for (uint32_t i = 0; i < l->key->n; i++) {
         const struct done *other = deed_at(l, i);
-        if (other->deed.kind == DEED_ADD && other->part > d->part &&
-            other->part == l->key->at[i] && is_seen(l, other) &&
-            l->o->entries[other->entry].write.writer == writer &&
+        if (other->deed.kind == DEED_ADD && other->part > d->part && other->part == l->key->at[i] &&
+            is_seen(l, other) && l->o->entries[other->entry].write.writer == writer &&
             !write_names(other->deed.write, dot_of(l, &l->o->deeds[d->part])))
             return true;
     }
@@ -271,8 +268,7 @@ static int64_t until(const struct look *l, uint32_t part)
     for (uint32_t i = 0; i < n; i++) {
         const uint32_t other = part_of(l, all[i]);
 
-        if (dot_equal(dot_of(l, &l->o->deeds[other]), follows) &&
-            own_until(l, other) > last)
+        if (dot_equal(dot_of(l, &l->o->deeds[other]), follows) && own_until(l, other) > last)
             last = own_until(l, other);
     }
     return last;
@@ -291,8 +287,8 @@ static struct look look_at(const struct oracle *o, uint32_t key, const struct si
     return (struct look){o, key < o->n_keys ? &o->keys[key] : &none, seen, now_ms};
 }
 
-bool oracle_item(const struct oracle *o, uint32_t key, const struct sight *seen,
-                 int64_t now_ms, struct oracle_item *out)
+bool oracle_item(const struct oracle *o, uint32_t key, const struct sight *seen, int64_t now_ms,
+                 struct oracle_item *out)
 {
     const struct look l = look_at(o, key, seen, now_ms);
     const struct done *all[ORACLE_DEEDS_MAX];
@@ -323,11 +319,9 @@ static void put(struct oracle *o, const struct deed *deed, uint32_t part)
 {
     const uint32_t number = o->n_deeds;
 
-    o->deeds = rows_open(o->mem, o->deeds, &o->n_deeds, &o->deeds_cap, number,
-                         sizeof *o->deeds);
-    o->deeds[number] = (struct done){.deed = *deed,
-                                     .entry = o->n_entries - 1,
-                                     .part = part == NOWHERE ? number : part};
+    o->deeds = rows_open(o->mem, o->deeds, &o->n_deeds, &o->deeds_cap, number, sizeof *o->deeds);
+    o->deeds[number] = (struct done){
+        .deed = *deed, .entry = o->n_entries - 1, .part = part == NOWHERE ? number : part};
     struct key_deeds *key = &o->keys[deed->key];
     check(key->n < ORACLE_DEEDS_MAX);
     key->at[key->n++] = number;
@@ -345,8 +339,7 @@ static uint32_t row_of(const struct look *l, uint32_t writer)
 
     for (uint32_t i = 0; i < n; i++)
         if (all[i]->deed.kind == DEED_ADD && (row == NOWHERE || all[i]->part > row) &&
-            l->o->entries[all[i]->entry].write.writer == writer &&
-            is_alive(l, all[i]->part))
+            l->o->entries[all[i]->entry].write.writer == writer && is_alive(l, all[i]->part))
             row = all[i]->part;
     return row;
 }
@@ -399,8 +392,7 @@ bool oracle_deed(struct oracle *o, const struct deed *deed, int64_t now_ms)
     struct sight seen = *w->past;
 
     while (o->n_keys <= deed->key) {
-        o->keys = rows_open(o->mem, o->keys, &o->n_keys, &o->keys_cap, o->n_keys,
-                            sizeof *o->keys);
+        o->keys = rows_open(o->mem, o->keys, &o->n_keys, &o->keys_cap, o->n_keys, sizeof *o->keys);
         o->keys[o->n_keys - 1].n = 0;
     }
     /* The change also depends on the earlier changes in the same log entry, so add that

@@ -118,5 +118,5 @@ bool oracle_sees(const struct oracle *o, const struct sight *seen, uint32_t entr
 
 /* Computes in `out` the value that `key` must have at time `now_ms`, on a replica with
  * the version vector `seen`. Returns false if the key must not exist there. */
-bool oracle_item(const struct oracle *o, uint32_t key, const struct sight *seen,
-                 int64_t now_ms, struct oracle_item *out);
+bool oracle_item(const struct oracle *o, uint32_t key, const struct sight *seen, int64_t now_ms,
+                 struct oracle_item *out);

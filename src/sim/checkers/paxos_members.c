@@ -39,8 +39,7 @@ static struct shard *acceptor_of(const struct machine *m)
 /* Returns the replica of server `id`, or NULL if the replica cannot be inspected now. */
 static const struct paxos *member(const struct world *w, struct server_id id)
 {
-    for (const struct machine *m = w->machines; m < w->machines + w->plan->machines;
-         m++) {
+    for (const struct machine *m = w->machines; m < w->machines + w->plan->machines; m++) {
         const struct shard *s = acceptor_of(m);
         if (s != NULL && s->ready && server_self(m->process->server).v == id.v)
             return s->acceptor->core;
@@ -105,8 +104,8 @@ static void on_look(void *ctx, uint64_t unused, uint64_t unused_too)
     timeline_at(&w->time, w->time.now_ns + LOOK_MS * MS_NS, on_look, c, 0, 0);
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         struct shard *s = acceptor_of(&w->machines[i]);
-        if (s != NULL && (newest == NULL || paxos_epoch(s->acceptor->core) >
-                                                paxos_epoch(newest->acceptor->core)))
+        if (s != NULL && (newest == NULL ||
+                          paxos_epoch(s->acceptor->core) > paxos_epoch(newest->acceptor->core)))
             newest = s;
     }
     const uint32_t n = newest == NULL ? 0 : shard_members_now(newest, ids);
@@ -136,13 +135,11 @@ void paxos_members_check_switch(struct world *w, uint32_t machine)
     const struct machine *m = &w->machines[machine];
     const struct shard *s = acceptor_of_key(m, BYTES_OF("paxos:"));
     const struct paxos_versions before = w->checks->paxos_versions[machine];
-    const struct paxos_versions now = {
-        .metadata = m->process->server->meta.version,
-        .members = s == NULL ? 0 : paxos_epoch(s->acceptor->core)};
+    const struct paxos_versions now = {.metadata = m->process->server->meta.version,
+                                       .members = s == NULL ? 0 : paxos_epoch(s->acceptor->core)};
 
     w->checks->paxos_versions[machine] = now;
     if (now.metadata != before.metadata && now.members > before.members &&
         shard_has_pending_writes(s))
-        world_fail(w, "%s switched to a new member list while writes were pending (M2)",
-                   m->name);
+        world_fail(w, "%s switched to a new member list while writes were pending (M2)", m->name);
 }

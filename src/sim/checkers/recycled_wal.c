@@ -24,8 +24,8 @@ static bool head_read(struct machine *m, const struct wal_segment *segment, uint
            got == WAL_RECORD_HEAD;
 }
 
-static void check_segment(struct world *w, struct machine *m,
-                          const struct wal_segment *segment, uint64_t upto)
+static void check_segment(struct world *w, struct machine *m, const struct wal_segment *segment,
+                          uint64_t upto)
 {
     uint8_t head[WAL_RECORD_HEAD];
     uint64_t lsn = segment->base;
@@ -33,12 +33,10 @@ static void check_segment(struct world *w, struct machine *m,
     while (lsn < upto && head_read(m, segment, lsn, head)) {
         const uint32_t seq = load_u32le(head + AT_KIND) >> 8;
         if (seq != (segment->seq & INCARNATION_MASK))
-            world_fail(
-                w,
-                "%s read a stale record from wal-%08" PRIx32 " at %" PRIu64
-                ": it is from "
-                "segment %" PRIu32 ", but the file now holds segment %" PRIu64 " (K16)",
-                m->name, segment->file, wal_offset_of(segment, lsn), seq, segment->seq);
+            world_fail(w,
+                       "%s read a stale record from wal-%08" PRIx32 " at %" PRIu64 ": it is from "
+                       "segment %" PRIu32 ", but the file now holds segment %" PRIu64 " (K16)",
+                       m->name, segment->file, wal_offset_of(segment, lsn), seq, segment->seq);
         lsn += wal_record_size(load_u32le(head + AT_LENGTH));
     }
 }
@@ -46,16 +44,15 @@ static void check_segment(struct world *w, struct machine *m,
 /* Returns whether a stale record, left from an earlier use of the WAL file, starts
  * exactly at `end`, the end of the log. The server could have mistaken such a record for
  * a new record. */
-static bool has_leftover(struct machine *m, const struct wal_segment *segment,
-                         uint64_t end)
+static bool has_leftover(struct machine *m, const struct wal_segment *segment, uint64_t end)
 {
     uint8_t head[WAL_RECORD_HEAD];
     struct wal_stand stand;
     uint64_t size;
 
     return head_read(m, segment, end, head) &&
-           wal_record_probe((struct bytes){head, sizeof head}, segment->length,
-                            segment->seq, &stand, &size) &&
+           wal_record_probe((struct bytes){head, sizeof head}, segment->length, segment->seq,
+                            &stand, &size) &&
            stand.seq < segment->seq;
 }
 

@@ -61,9 +61,8 @@ static bool may_vote(const struct policy *p, const char *region)
 {
     const bool has_leader = p->mode == MODE_RAFT || p->mode == MODE_PRIMARY;
 
-    return has_leader && p->survive == SURVIVE_ZONE
-               ? strcmp(p->regions[0].name, region) == 0
-               : quota_of(p, region) > 0;
+    return has_leader && p->survive == SURVIVE_ZONE ? strcmp(p->regions[0].name, region) == 0
+                                                    : quota_of(p, region) > 0;
 }
 
 static bool votes(const struct meta_shard *s, struct server_id id)
@@ -106,13 +105,11 @@ static void inspect(struct workload_run *run, const struct machine *m)
         for (uint32_t i = 0; i < w->plan->machines; i++)
             if (quota_of(v.policy, w->machines[i].region) > 0) all->listed |= 1u << i;
         /* After several changes, the options that each one was based on are unknown. */
-        if (seen->group.v != 0 && v.shard->version == seen->version + 1)
-            check_change(w, &v, seen);
+        if (seen->group.v != 0 && v.shard->version == seen->version + 1) check_change(w, &v, seen);
         *seen = *v.shard;
     }
     if ((all->listed & 1u << m->index) == 0 && world_replica(m, v.shard->group) != NULL)
-        world_fail(w, "%s has a replica, but region %s was never listed (RG1)", m->name,
-                   m->region);
+        world_fail(w, "%s has a replica, but region %s was never listed (RG1)", m->name, m->region);
 }
 
 /* ---- during the outage of a region ---- */
@@ -128,8 +125,7 @@ static const struct fault *stable_outage(const struct world *w)
         if (only != NULL) return NULL;
         only = &w->schedule.faults[i];
     }
-    if (only == NULL || only->kind != FAULT_REGION || w->faults_began_ns == 0)
-        return NULL;
+    if (only == NULL || only->kind != FAULT_REGION || w->faults_began_ns == 0) return NULL;
     const uint64_t began_ns = w->faults_began_ns + only->at_ns;
     return w->time.now_ns >= began_ns + STABLE_MS * MS_NS &&
                    w->time.now_ns < began_ns + only->lasts_ns
@@ -154,8 +150,7 @@ static void check_outage(struct world *w, const struct fault *f)
     if (meta_leader < 0 || strcmp(w->machines[meta_leader].region, lost) == 0 ||
         !placement_of(&w->machines[meta_leader], &v))
         world_fail(w, "the meta shard has no leader without region %s (RG3)", lost);
-    const char *home = v.policy->regions[0].name,
-               *leads = leader_region(w, v.shard->group);
+    const char *home = v.policy->regions[0].name, *leads = leader_region(w, v.shard->group);
     if (f->n == REGION_LOST_FORCE || f->n == REGION_CUT_FORCE) {
         const char *to = region_outage_successor(lost);
         if (strcmp(home, to) != 0 || strcmp(leads, to) != 0)
@@ -172,8 +167,7 @@ static void check_outage(struct world *w, const struct fault *f)
 
 /* Returns whether `region` has the replicas that it should have. A draining server may or
  * may not have given up its replica. */
-static bool region_is_placed(const struct world *w, const struct placement *v,
-                             const char *region)
+static bool region_is_placed(const struct world *w, const struct placement *v, const char *region)
 {
     uint32_t active = 0, replicas = 0;
 
@@ -191,8 +185,7 @@ static bool region_is_placed(const struct world *w, const struct placement *v,
 
 /* Returns whether the shard's leader knows a voter in `region` whose clock is right. A server
  * with a wrong clock is never given the leadership. */
-static bool has_right_clock(struct world *w, const struct placement *v,
-                            const char *region)
+static bool has_right_clock(struct world *w, const struct placement *v, const char *region)
 {
     const int leader = world_leader(w, v->shard->group);
 
@@ -245,9 +238,8 @@ static void on_check(void *ctx, uint64_t unused, uint64_t unused_too)
         run->done = region == NULL;
         if (run->done) return;
         if (w->time.now_ns > all->ends_ns + PLACED_MS * MS_NS)
-            world_fail(
-                w, "the replicas or the leader in region %s do not follow REGIONS (RG6)",
-                region);
+            world_fail(w, "the replicas or the leader in region %s do not follow REGIONS (RG6)",
+                       region);
     }
     timeline_at(&w->time, w->time.now_ns + CHECK_MS * MS_NS, on_check, run, 0, 0);
 }

@@ -30,8 +30,7 @@ static bool is_deposed(const struct world *w, struct group_id group, struct term
         const struct shard *s = world_replica(&w->machines[i], group);
         if (s == NULL || shard_term(s).v <= term.v) continue;
         const struct raft_info info = shard_status(s);
-        if (info.role == RAFT_LEADER && term_epoch(info.term) == term_epoch(term))
-            return true;
+        if (info.role == RAFT_LEADER && term_epoch(info.term) == term_epoch(term)) return true;
     }
     return false;
 }
@@ -53,11 +52,9 @@ void replica_check_idle(struct world *w, uint32_t machine, struct group_id group
         return;
     }
     if (r->orphan_ns == 0) r->orphan_ns = w->time.now_ns;
-    if (w->time.now_ns >
-        r->orphan_ns + ORPHAN_MS * MS_NS + ORPHAN_ROUND_TRIPS * distance_rtt_ns(w))
+    if (w->time.now_ns > r->orphan_ns + ORPHAN_MS * MS_NS + ORPHAN_ROUND_TRIPS * distance_rtt_ns(w))
         world_fail(w,
-                   "group %" PRIu32 ": s%u is idle, but server %" PRIu32
-                   " no longer leads term "
+                   "group %" PRIu32 ": s%u is idle, but server %" PRIu32 " no longer leads term "
                    "%" PRIu64 " (K7)",
                    group.v, machine + 1, info->leader.v, info->term.v);
 }
@@ -66,9 +63,7 @@ void replica_check_idle(struct world *w, uint32_t machine, struct group_id group
 
 void replica_note_commit(const struct world *w, struct group_check *g)
 {
-    const uint64_t known = g->n_recent > 0
-                               ? g->recent[(g->n_recent - 1) % RECENT_MAX].index
-                               : 0;
+    const uint64_t known = g->n_recent > 0 ? g->recent[(g->n_recent - 1) % RECENT_MAX].index : 0;
 
     const uint64_t n = committed_log_newest(g)->n;
     if (w->plan->maxlag_ms == 0 || n == known) return;
@@ -99,13 +94,11 @@ void replica_check_lag(struct world *w, uint32_t machine, const struct group_che
     if (!shard_is_fresh(s, world_instant(m), lag_ns)) return;
     const uint64_t committed = committed_by(g, w->time.now_ns - lag_ns);
     if (shard_applied(s).v < committed)
-        world_fail(
-            w,
-            "group %" PRIu32 ": s%u considers itself within MAXLAG, but has applied "
-            "only %" PRIu64 " of %" PRIu64 " entries that were committed %" PRIu32
-            " ms ago "
-            "(K9)",
-            g->group.v, machine + 1, shard_applied(s).v, committed, w->plan->maxlag_ms);
+        world_fail(w,
+                   "group %" PRIu32 ": s%u considers itself within MAXLAG, but has applied "
+                   "only %" PRIu64 " of %" PRIu64 " entries that were committed %" PRIu32 " ms ago "
+                   "(K9)",
+                   g->group.v, machine + 1, shard_applied(s).v, committed, w->plan->maxlag_ms);
 }
 
 /* ---- K10: no unnecessary snapshots ---- */
@@ -148,9 +141,9 @@ static void check_snapshot(struct world *w, uint32_t machine, const struct group
                g->group.v, machine + 1, to->name, held.v, bytes, keeps);
 }
 
-void replica_check_snapshots(struct world *w, uint32_t machine,
-                             const struct group_check *g, struct replica_check *r,
-                             const struct raft *raft, const struct raft_info *info)
+void replica_check_snapshots(struct world *w, uint32_t machine, const struct group_check *g,
+                             struct replica_check *r, const struct raft *raft,
+                             const struct raft_info *info)
 {
     const struct machine *m = &w->machines[machine];
     const struct wal *wal = m->process->server->wal;
@@ -177,15 +170,13 @@ void replica_check_snapshots(struct world *w, uint32_t machine,
 void replica_check_shown(struct world *w, uint32_t machine, struct replica_check *r,
                          const struct shard *s, const struct raft_info *info)
 {
-    const struct log_index upto = info->applied.v < info->durable.v ? info->applied
-                                                                    : info->durable;
+    const struct log_index upto = info->applied.v < info->durable.v ? info->applied : info->durable;
     struct raft_entry e;
 
     if (info->rebooted || r->epoch != term_epoch(info->term)) r->shown.v = 0;
     if (info->applied.v < r->shown.v && shard_regained(s))
         world_fail(w,
-                   "group %" PRIu32 ": s%u would serve reads at index %" PRIu64
-                   ", but had "
+                   "group %" PRIu32 ": s%u would serve reads at index %" PRIu64 ", but had "
                    "applied %" PRIu64 " before its restart (K14)",
                    shard_group(s).v, machine + 1, info->applied.v, r->shown.v);
     for (uint64_t i = upto.v; i > r->shown.v; i--) {
@@ -209,8 +200,7 @@ static bool is_shown(struct shard *s, const struct raft_entry *entry)
     while (effect_decode(&in, &e) == EFFECT_OK)
         last = e;
     if (last.kind != EFFECT_PUT || (last.flags & EFFECT_SYSTEM) != 0) return true;
-    return store_find(shard_store(s), last.key, &item) &&
-           item.change.v == entry->index.v &&
+    return store_find(shard_store(s), last.key, &item) && item.change.v == entry->index.v &&
            (last.field.len > 0 || bytes_equal(item.value, last.value));
 }
 
@@ -223,8 +213,7 @@ void replica_check_ahead(struct world *w, uint32_t machine, struct shard *s)
     w->report.marks[MARK_ahead]++;
     if (!raft_entry_at(shard_raft(s), shown, &e) || !is_shown(s, &e))
         world_fail(w,
-                   "group %" PRIu32
-                   ": the data that s%u shows differs from its log entry "
+                   "group %" PRIu32 ": the data that s%u shows differs from its log entry "
                    "%" PRIu64 " (K15)",
                    shard_group(s).v, machine + 1, shown.v);
 }
@@ -238,8 +227,7 @@ void replica_check_promotions(struct world *w, uint32_t machine, struct group_id
     const struct raft_members *c = &info->config;
     struct raft_peer peer;
 
-    if (!info->joint || r->joint ||
-        raft_term_at(raft, info->config_index).v != info->term.v)
+    if (!info->joint || r->joint || raft_term_at(raft, info->config_index).v != info->term.v)
         return;
     for (uint32_t i = 0; i < c->n_voters; i++) {
         bool is_new = true;

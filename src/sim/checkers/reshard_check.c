@@ -61,7 +61,7 @@ struct reshard_check {
     struct hmap shards;          /* Maps a group id to its struct shard_check. */
     struct log_index meta_index; /* The newest index that any server has applied. */
     struct meta_reshard record;  /* The record at that index. */
-    uint64_t recovered_ns; /* The last `sennit recover` that the checker has seen. */
+    uint64_t recovered_ns;       /* The last `sennit recover` that the checker has seen. */
     struct lsn wal_synced[PLAN_MACHINES_MAX]; /* As of the previous iteration. */
     /* The remaining fields describe the current attempt. */
     struct shard_list sources, destinations;
@@ -106,17 +106,15 @@ static void check_synced(const struct reshard_check *c, const struct observation
     uint32_t n = 0;
 
     if (seen->round != c->record.round || seen->marker.v > seen->applied.v)
-        world_fail(
-            w, "at the cutover, group %u has not committed the round's seal or END (RS1)",
-            seen->content.group.v);
+        world_fail(w, "at the cutover, group %u has not committed the round's seal or END (RS1)",
+                   seen->content.group.v);
     for (uint32_t i = 0; i < w->plan->machines; i++)
         n += seen->synced[i].v >= seen->marker.v;
     if (n <= seen->n_voters / 2)
-        world_fail(
-            w,
-            "at the cutover, only %u of %u voters of group %u have synced the seal "
-            "or END at index %" PRIu64 " (RS1)",
-            n, seen->n_voters, seen->content.group.v, seen->marker.v);
+        world_fail(w,
+                   "at the cutover, only %u of %u voters of group %u have synced the seal "
+                   "or END at index %" PRIu64 " (RS1)",
+                   n, seen->n_voters, seen->content.group.v, seen->marker.v);
 }
 
 static void check_cutover(struct reshard_check *c)
@@ -127,8 +125,7 @@ static void check_cutover(struct reshard_check *c)
         const struct observation *seen = &c->sources.at[i]->seen;
         check_synced(c, seen);
         if (seen->n_prepared > 0 && c->prefix.len == 0)
-            world_fail(c->world,
-                       "at the cutover, group %u has a prepared transaction (RS4)",
+            world_fail(c->world, "at the cutover, group %u has a prepared transaction (RS4)",
                        seen->content.group.v);
         sources[i] = &seen->content;
     }
@@ -167,8 +164,8 @@ static void cut_over(struct reshard_check *c)
 
 /* ---- following the metadata ---- */
 
-static void list_shards(struct reshard_check *c, const struct meta *meta,
-                        uint32_t keyspace, struct shard_list *list)
+static void list_shards(struct reshard_check *c, const struct meta *meta, uint32_t keyspace,
+                        struct shard_list *list)
 {
     struct mem *mem = &c->world->mem;
     const struct meta_shard *record;
@@ -209,8 +206,7 @@ static void follow_metadata(struct reshard_check *c, const struct meta *meta)
     uint64_t *marks = c->world->report.marks;
 
     c->record = now;
-    if (now.phase == old.phase && now.staging == old.staging && now.round == old.round)
-        return;
+    if (now.phase == old.phase && now.staging == old.staging && now.round == old.round) return;
     world_log(c->world, "==== resharding of keyspace %u: %s, attempt %u, round %" PRIu64,
               now.keyspace, reshard_phase_name(now.phase), now.attempt, now.round);
     if (meta_reshard_is_copying(meta) && !is_same) begin_attempt(c, meta);
@@ -267,9 +263,7 @@ static void check_departure(const struct machine *m, struct shard *s, struct dep
     const struct bytes prefix = text_bytes(&d->prefix);
     struct bytes key;
 
-    if (d->is_verified || shard_term(s).v < d->term.v ||
-        !accepts(m, s, "SET", &d->prefix))
-        return;
+    if (d->is_verified || shard_term(s).v < d->term.v || !accepts(m, s, "SET", &d->prefix)) return;
     if (!d->has_ended)
         world_fail(m->world, "group %u: %s accepts writes for keys that have moved (RS1)",
                    shard_group(s).v, m->name);
@@ -306,15 +300,14 @@ static void observe(struct reshard_check *c, const struct machine *m, struct sha
 
     /* The log indexes of different epochs cannot be compared. A replica that a forced
      * failover has replaced may have applied more entries than the new leader. */
-    if (epoch > seen->epoch)
-        *seen = (struct observation){.content = seen->content, .epoch = epoch};
+    if (epoch > seen->epoch) *seen = (struct observation){.content = seen->content, .epoch = epoch};
     if (term_epoch(info.last_term) < seen->epoch) return;
     /* With DURABILITY memory, info.durable also advances without a sync. */
     if (wal_durable(m->process->server->wal).v != c->wal_synced[m->index].v &&
         info.durable.v > seen->synced[m->index].v)
         seen->synced[m->index] = info.durable;
-    if (epoch < seen->epoch || info.applied.v <= seen->applied.v ||
-        shard_is_applying(s) || store_mixed(shard_store(s), &term).v > info.applied.v)
+    if (epoch < seen->epoch || info.applied.v <= seen->applied.v || shard_is_applying(s) ||
+        store_mixed(shard_store(s), &term).v > info.applied.v)
         return;
     seen->applied = info.applied;
     seen->term = info.term;
@@ -325,8 +318,7 @@ static void observe(struct reshard_check *c, const struct machine *m, struct sha
     reshard_content_read(&seen->content, s, text_bytes(&c->prefix));
 }
 
-static void check_replica(struct reshard_check *c, const struct machine *m,
-                          struct shard *s)
+static void check_replica(struct reshard_check *c, const struct machine *m, struct shard *s)
 {
     struct shard_check *shard = hmap_find(&c->shards, shard_group(s).v);
     struct departure *d;
@@ -372,8 +364,7 @@ void reshard_check_iteration(struct world *w, const struct machine *m)
     struct reshard_check *c = w->reshard_check;
     struct shard *s;
 
-    if (c == NULL || (s = world_replica(m, (struct group_id){META_GROUP})) == NULL)
-        return;
+    if (c == NULL || (s = world_replica(m, (struct group_id){META_GROUP})) == NULL) return;
     if (m->recovering || m->outcast || !m->process->server->wal_open) return;
     if (c->recovered_ns != w->recovered_ns) follow_recovery(c, m);
     if (shard_applied(s).v > c->meta_index.v) {
@@ -400,8 +391,7 @@ static bool resumes_a_copy(struct bytes payload)
            record.position.next_place != ALL_PLACES;
 }
 
-void reshard_check_entry(struct world *w, struct group_id group,
-                         const struct raft_entry *e)
+void reshard_check_entry(struct world *w, struct group_id group, const struct raft_entry *e)
 {
     const struct reshard_check *c = w->reshard_check;
     const struct shard_check *shard = c == NULL ? NULL : hmap_find(&c->shards, group.v);
@@ -417,15 +407,12 @@ void reshard_check_entry(struct world *w, struct group_id group,
          * Those writes are lost with or without a cutover, and must reach rollback/. */
         if (term_epoch(e->term) < term_epoch(d->term)) continue;
         while (!d->has_ended && effect_decode(&in, &effect) == EFFECT_OK) {
-            const bool is_cleanup = d->prefix.len > 0
-                                        ? effect.kind == EFFECT_CLEAR
-                                        : is_final && effect.kind == EFFECT_WIPE;
-            is_final = (effect.flags & EFFECT_SYSTEM) != 0 &&
-                       effect.key.at[0] == SYSTEM_RESHARD;
+            const bool is_cleanup = d->prefix.len > 0 ? effect.kind == EFFECT_CLEAR
+                                                      : is_final && effect.kind == EFFECT_WIPE;
+            is_final = (effect.flags & EFFECT_SYSTEM) != 0 && effect.key.at[0] == SYSTEM_RESHARD;
             if ((effect.flags & EFFECT_SYSTEM) == 0 && !is_cleanup &&
                 reshard_key_moves(effect.key, text_bytes(&d->prefix)))
-                world_fail(w,
-                           "group %u commits a change of '%.*s' after the cutover (RS1)",
+                world_fail(w, "group %u commits a change of '%.*s' after the cutover (RS1)",
                            group.v, (int)effect.key.len, (const char *)effect.key.at);
         }
     }
@@ -434,8 +421,8 @@ void reshard_check_entry(struct world *w, struct group_id group,
 void reshard_check_error(struct world *w, struct bytes text)
 {
     if (w->reshard_check != NULL && w->schedule.n == 0 && !w->plan->is_swarm)
-        world_fail(w, "a client received an error without any fault: %.*s (RS6)",
-                   (int)text.len, (const char *)text.at);
+        world_fail(w, "a client received an error without any fault: %.*s (RS6)", (int)text.len,
+                   (const char *)text.at);
 }
 
 /* ---- the quiet period ---- */
@@ -454,8 +441,7 @@ static bool is_clean(const struct machine *m, struct buf *why)
     for (uint32_t at = 0; (s = server_shard(m->process->server, &at)) != NULL;) {
         const struct meta_shard *record = meta_shard(meta, shard_group(s));
         if (shard_group(s).v == META_GROUP) continue;
-        if (record == NULL ||
-            (meta_reshard_is_staged(meta, record) && !meta_is_former(record)))
+        if (record == NULL || (meta_reshard_is_staged(meta, record) && !meta_is_former(record)))
             buf_putf(why, "%s still has group %u", m->name, shard_group(s).v);
         else if (reshard_find_stray_key(s, meta, &key))
             buf_putf(why, "%s still has %.*s in group %u", m->name, (int)key.len,
@@ -515,12 +501,11 @@ bool reshard_has_replaced(const struct world *w, struct group_id group)
 bool reshard_is_importing(const struct world *w, const struct shard *s)
 {
     const struct reshard_check *c = w->reshard_check;
-    const struct shard_check *shard = c == NULL ? NULL
-                                                : hmap_find(&c->shards, shard_group(s).v);
+    const struct shard_check *shard = c == NULL ? NULL : hmap_find(&c->shards, shard_group(s).v);
 
     /* A forced failover after the cutover may have discarded END. */
-    return shard != NULL && (shard->is_importing || (shard_shown(s).v < shard->end.v &&
-                                                     term_epoch(shard_term(s)) == 0));
+    return shard != NULL && (shard->is_importing ||
+                             (shard_shown(s).v < shard->end.v && term_epoch(shard_term(s)) == 0));
 }
 
 const struct meta *reshard_newest_meta(const struct world *w)

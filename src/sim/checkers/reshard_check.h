@@ -35,8 +35,7 @@ struct reshard_check *reshard_check_new(struct world *w);
  * iteration, before the other checkers. */
 void reshard_check_iteration(struct world *w, const struct machine *m);
 /* Checks a newly committed entry (RS1). */
-void reshard_check_entry(struct world *w, struct group_id group,
-                         const struct raft_entry *e);
+void reshard_check_entry(struct world *w, struct group_id group, const struct raft_entry *e);
 /* Reports that a client has received this error, which fails a run without faults (RS6). */
 void reshard_check_error(struct world *w, struct bytes text);
 /* Returns whether no resharding is running and nothing remains of earlier ones (RS8). If

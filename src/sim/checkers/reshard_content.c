@@ -28,8 +28,7 @@ static bool walk_next(struct shard *s, struct walk *x)
 {
     const struct key_place from = x->at;
 
-    if (!store_walk(shard_store(s), from, x->skip, &x->at, &x->key, &x->item))
-        return false;
+    if (!store_walk(shard_store(s), from, x->skip, &x->at, &x->key, &x->item)) return false;
     x->skip = x->at.v == from.v ? x->skip + 1 : 1;
     return true;
 }
@@ -104,8 +103,7 @@ static uint64_t hash_collection(struct reader *r, const struct item *item)
     uint64_t hash = hash64_seed(c.head, c.timed.count + (uint64_t)c.timed.first_ms);
     for (tree_seek_rank(&walk, &c.tree, 0); tree_next(&walk, &e);) {
         r->value.len = 0;
-        if (e.apart != 0)
-            store_read_page(shard_store(r->shard), c.id, e.apart, &r->value);
+        if (e.apart != 0) store_read_page(shard_store(r->shard), c.id, e.apart, &r->value);
         hash = hash64_pair(e.key, e.apart != 0 ? buf_bytes(&r->value) : e.value, hash);
     }
     tree_walk_end(&walk);
@@ -134,21 +132,19 @@ static struct summary *add_summary(struct buf *list, struct bytes name)
 /* Adds a system item to the summary. In the value of a lock and of the last fencing token,
  * the token follows one format byte. The source of an ADOPT keeps serving its other keys, so
  * the request ids and tokens from after its seal need not move. */
-static void read_system_item(struct reshard_content *c, const struct walk *x,
-                             struct bytes prefix, struct log_index sealed)
+static void read_system_item(struct reshard_content *c, const struct walk *x, struct bytes prefix,
+                             struct log_index sealed)
 {
     const struct bytes name = {x->key.at + 1, x->key.len - 1};
     const bool moves = prefix.len == 0 || x->item.change.v < sealed.v;
 
     if (x->key.at[0] == SYSTEM_REQUEST && moves) (void)add_summary(&c->requests, name);
-    if (x->key.at[0] == SYSTEM_TOKEN && moves)
-        c->token = load_u64le(x->item.value.at + 1);
+    if (x->key.at[0] == SYSTEM_TOKEN && moves) c->token = load_u64le(x->item.value.at + 1);
     if (x->key.at[0] == SYSTEM_LOCK && reshard_key_moves(name, prefix))
         add_summary(&c->locks, name)->value_hash = load_u64le(x->item.value.at + 1);
 }
 
-struct reshard_content reshard_content_new(struct mem *mem,
-                                           const struct meta_shard *shard)
+struct reshard_content reshard_content_new(struct mem *mem, const struct meta_shard *shard)
 {
     return (struct reshard_content){.group = shard->group,
                                     .slot_first = shard->slot_first,
@@ -160,10 +156,8 @@ struct reshard_content reshard_content_new(struct mem *mem,
 
 void reshard_content_read(struct reshard_content *c, struct shard *s, struct bytes prefix)
 {
-    struct reader r = {.shard = s,
-                       .content = c,
-                       .ids = hmap_new(c->keys.mem),
-                       .value = buf_new(c->keys.mem)};
+    struct reader r = {
+        .shard = s, .content = c, .ids = hmap_new(c->keys.mem), .value = buf_new(c->keys.mem)};
     struct shard_seal seal;
 
     if (!shard_reshard_seal(s, &seal)) seal.index.v = UINT64_MAX;
@@ -190,8 +184,7 @@ static const struct summary *summary_at(const struct buf *list, size_t i)
     return i < list->len / sizeof *all ? &all[i] : NULL;
 }
 
-static const struct summary *summary_like(const struct buf *list,
-                                          const struct summary *like)
+static const struct summary *summary_like(const struct buf *list, const struct summary *like)
 {
     const struct summary *s;
 
@@ -200,8 +193,7 @@ static const struct summary *summary_like(const struct buf *list,
     return NULL;
 }
 
-static const struct reshard_content *owner_of(struct reshard_contents shards,
-                                              uint16_t slot)
+static const struct reshard_content *owner_of(struct reshard_contents shards, uint16_t slot)
 {
     uint32_t i = 0;
 
@@ -218,8 +210,7 @@ static void check_included(struct world *w, const struct reshard_content *shard,
 
     for (size_t i = 0; (s = summary_at(locks ? &shard->locks : &shard->keys, i)); i++) {
         const struct reshard_content *other = owner_of(others, s->slot);
-        const struct summary *copy = summary_like(locks ? &other->locks : &other->keys,
-                                                  s);
+        const struct summary *copy = summary_like(locks ? &other->locks : &other->keys, s);
         const char *problem = NULL;
         if (s->slot < shard->slot_first || s->slot > shard->slot_last)
             problem = "is in the wrong shard, and is compared with";
@@ -231,8 +222,8 @@ static void check_included(struct world *w, const struct reshard_content *shard,
             problem = "has another expiry time in";
         if (problem != NULL)
             world_fail(w, "at the cutover, the %s %s of group %u %s group %u (%s)",
-                       locks ? "lock" : "key", s->name, shard->group.v, problem,
-                       other->group.v, locks ? "RS5" : "RS2");
+                       locks ? "lock" : "key", s->name, shard->group.v, problem, other->group.v,
+                       locks ? "RS5" : "RS2");
     }
 }
 
@@ -245,15 +236,13 @@ static void check_inherited(struct world *w, const struct reshard_content *sourc
     if (!reshard_content_overlaps(source, destination)) return;
     for (size_t i = 0; (s = summary_at(&source->requests, i)) != NULL; i++)
         if (summary_like(&destination->requests, s) == NULL)
-            world_fail(
-                w, "at the cutover, group %u lacks the request id %s of group %u (RS5)",
-                destination->group.v, s->name, source->group.v);
+            world_fail(w, "at the cutover, group %u lacks the request id %s of group %u (RS5)",
+                       destination->group.v, s->name, source->group.v);
     if (has_locks && destination->token < source->token)
         world_fail(w,
-                   "at the cutover, the last fencing token is %" PRIu64
-                   " in group %u, but %" PRIu64 " in its source %u (RS5)",
-                   destination->token, destination->group.v, source->token,
-                   source->group.v);
+                   "at the cutover, the last fencing token is %" PRIu64 " in group %u, but %" PRIu64
+                   " in its source %u (RS5)",
+                   destination->token, destination->group.v, source->token, source->group.v);
 }
 
 void reshard_content_compare(struct world *w, struct reshard_contents sources,

@@ -33,12 +33,10 @@ static inline bool reshard_content_overlaps(const struct reshard_content *a,
  * key. */
 bool reshard_key_moves(struct bytes key, struct bytes prefix);
 /* Returns an empty summary of the shard. */
-struct reshard_content reshard_content_new(struct mem *mem,
-                                           const struct meta_shard *shard);
+struct reshard_content reshard_content_new(struct mem *mem, const struct meta_shard *shard);
 /* Replaces the summary with that of the replica's keys and locks that match `prefix`,
  * including uncommitted changes. */
-void reshard_content_read(struct reshard_content *c, struct shard *s,
-                          struct bytes prefix);
+void reshard_content_read(struct reshard_content *c, struct shard *s, struct bytes prefix);
 /* Fails the run unless the destinations hold the content of the sources. The locks are
  * compared only if `has_locks` is set. */
 void reshard_content_compare(struct world *w, struct reshard_contents sources,

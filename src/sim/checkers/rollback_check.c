@@ -17,8 +17,8 @@ struct listed {
 void rollback_check_note(struct world *w, uint32_t machine, struct group_id group,
                          struct cursor entries)
 {
-    const struct group_state *gs = server_group_state_find(
-        w->machines[machine].process->server, group);
+    const struct group_state *gs = server_group_state_find(w->machines[machine].process->server,
+                                                           group);
     struct buf *all = &w->checks->discarded;
     struct rollback_entry e;
 

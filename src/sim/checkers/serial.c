@@ -137,8 +137,7 @@ static void place(struct graph *g, struct mem *mem)
     for (uint32_t i = 0; i < g->n; i++)
         if (g->before[i] == 0) ready[n++] = i;
     for (uint32_t at = 0; at < n; at++)
-        for (uint32_t i = first[ready[at]];
-             i < g->n_edges && g->edges[i].from == ready[at]; i++)
+        for (uint32_t i = first[ready[at]]; i < g->n_edges && g->edges[i].from == ready[at]; i++)
             if (--g->before[g->edges[i].to] == 0) ready[n++] = g->edges[i].to;
     mem_free(mem, ready, (g->n + 1) * sizeof *ready);
     mem_free(mem, first, (g->n + 1) * sizeof *first);
@@ -157,8 +156,7 @@ static uint32_t one_before(const struct graph *g, uint32_t node)
 /* Finds a cycle by walking backwards from a node that the topological sort could not
  * remove. Stores at most `max` of the cycle's transactions in `circle`. Returns the
  * number of transactions in the cycle, or 0 if there is no cycle. */
-static uint32_t find_circle(const struct graph *g, uint32_t n_txns, uint32_t *circle,
-                            uint32_t max)
+static uint32_t find_circle(const struct graph *g, uint32_t n_txns, uint32_t *circle, uint32_t max)
 {
     uint32_t node = 0, n = 0, from = 0;
 
@@ -180,11 +178,10 @@ static uint32_t find_circle(const struct graph *g, uint32_t n_txns, uint32_t *ci
 }
 
 uint32_t serial_check(struct mem *mem, const struct serial_txn *txns, uint32_t n,
-                      struct serial_access *accesses, uint32_t n_accesses,
-                      uint32_t *circle, uint32_t max)
+                      struct serial_access *accesses, uint32_t n_accesses, uint32_t *circle,
+                      uint32_t max)
 {
-    const size_t room = (2 * (size_t)n_accesses + 3 * (size_t)n + 1) *
-                        sizeof(struct edge);
+    const size_t room = (2 * (size_t)n_accesses + 3 * (size_t)n + 1) * sizeof(struct edge);
     struct graph g = {.n = 2 * n};
 
     g.edges = mem_alloc(mem, room);

@@ -32,5 +32,5 @@ struct serial_access {
  * dependency cycle, and stores at most `max` of the cycle's transactions in `circle`, in
  * order. Sorts `accesses`. */
 uint32_t serial_check(struct mem *mem, const struct serial_txn *txns, uint32_t n,
-                      struct serial_access *accesses, uint32_t n_accesses,
-                      uint32_t *circle, uint32_t max);
+                      struct serial_access *accesses, uint32_t n_accesses, uint32_t *circle,
+                      uint32_t max);

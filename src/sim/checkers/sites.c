@@ -60,8 +60,7 @@ void sites_tell_sight(const struct sites *s, const struct sight *seen, struct bu
 {
     for (uint32_t i = 0; i < ORACLE_WRITERS_MAX; i++)
         if (seen->n[i] > 0)
-            buf_putf(out, " %" PRIx64 ":%" PRIu16, oracle_writer_id(s->oracle, i),
-                     seen->n[i]);
+            buf_putf(out, " %" PRIx64 ":%" PRIu16, oracle_writer_id(s->oracle, i), seen->n[i]);
 }
 
 /* ---- log entries ---- */
@@ -87,8 +86,8 @@ static bool read_entry(struct sites *s, const struct raft_entry *e, struct came 
     out->effects = entry_effects(e->payload, &meta);
     if (e->kind != RAFT_COMMAND || meta.len == 0) return false;
     struct cursor in = cursor_of(meta);
-    const bool ok = get_u16(&in, &out->changes) && get_u64(&in, &writer) &&
-                    get_varint(&in, &n) && get_u64(&in, &time_us);
+    const bool ok = get_u16(&in, &out->changes) && get_u64(&in, &writer) && get_varint(&in, &n) &&
+                    get_u64(&in, &time_us);
     check(ok && n + out->changes <= UINT16_MAX);
     hash = hash64(meta);
     /* Hash the entry's changes (effects) without their flags, because the flags of the
@@ -115,8 +114,7 @@ static uint64_t name_of(uint32_t writer, uint32_t n)
     return (uint64_t)(writer + 1) << 32 | n;
 }
 
-const struct write *sites_write_of(struct sites *s, uint32_t entry,
-                                   const struct effect *e)
+const struct write *sites_write_of(struct sites *s, uint32_t entry, const struct effect *e)
 {
     const struct oracle_write *of = oracle_write(s->oracle, entry);
     const struct stamp stamp = {.dot = {oracle_writer_id(s->oracle, of->writer), of->n},
@@ -133,8 +131,7 @@ const struct write *sites_write_of(struct sites *s, uint32_t entry,
 
 /* Checks that the logged change `e` uses no format of feature level (data format version)
  * 4 while some server supports only an older level (rule Y15 in sites.h). */
-static void check_level(struct sites *s, uint32_t machine, uint32_t entry,
-                        const struct effect *e)
+static void check_level(struct sites *s, uint32_t machine, uint32_t entry, const struct effect *e)
 {
     struct dot kept[CELL_KEPT_MAX], follows;
     bool too_early = false;
@@ -147,12 +144,11 @@ static void check_level(struct sites *s, uint32_t machine, uint32_t entry,
         (w->kind == WRITE_DEADLINE && e->field.len > 0) ||
         (w->kind == WRITE_ADD &&
          (e->value.len > 0 || write_kept_rows(w, kept, &follows) > 0 || follows.n > 0)))
-        world_fail(s->world, "s%" PRIu32 " has used feature level 4 too early (Y15)",
-                   machine + 1);
+        world_fail(s->world, "s%" PRIu32 " has used feature level 4 too early (Y15)", machine + 1);
 }
 
-static void tell_effect(struct sites *s, uint32_t machine, uint32_t entry,
-                        const struct effect *e, int64_t now_ms)
+static void tell_effect(struct sites *s, uint32_t machine, uint32_t entry, const struct effect *e,
+                        int64_t now_ms)
 {
     static const enum deed_kind kinds[] = {[EFFECT_PUT] = DEED_PUT,
                                            [EFFECT_ADD] = DEED_ADD,
@@ -194,8 +190,7 @@ static void tell_effect(struct sites *s, uint32_t machine, uint32_t entry,
         .write = write,
     };
     if (!oracle_deed(s->oracle, &deed, now_ms))
-        sites_fail_effect(s, machine, e,
-                          "which sets a TTL on a key that does not exist (Y3)");
+        sites_fail_effect(s, machine, e, "which sets a TTL on a key that does not exist (Y3)");
     if (e->kind == EFFECT_ADD && s->world->plan->first_feature == 0 &&
         oracle_dropped_row(s->oracle, s->most_settled_ms))
         sites_fail_effect(s, machine, e, "which drops a row that may be extended (Y13)");
@@ -209,16 +204,14 @@ static bool is_sweep(struct cursor in)
     struct effect e;
 
     while (effect_decode(&in, &e) == EFFECT_OK)
-        if (e.field.len == 0 || (e.meta.at[0] & (SITE_ONLY_SEEN | SITE_EXPIRY)) == 0)
-            return false;
+        if (e.field.len == 0 || (e.meta.at[0] & (SITE_ONLY_SEEN | SITE_EXPIRY)) == 0) return false;
     return true;
 }
 
 /* Records a new write in the reference model, when the write first appears in the log of
  * the replica that accepted it from a client. Returns the write's entry number in the
  * model. */
-static uint32_t learn(struct sites *s, uint32_t machine, const struct came *c,
-                      int64_t now_ms)
+static uint32_t learn(struct sites *s, uint32_t machine, const struct came *c, int64_t now_ms)
 {
     const struct site_log *log = &s->logs[machine];
     const uint32_t last = c->n + c->changes - 1;
@@ -228,13 +221,12 @@ static uint32_t learn(struct sites *s, uint32_t machine, const struct came *c,
 
     if (c->time_us <= log->time_us)
         world_fail(s->world,
-                   "s%" PRIu32 " stamped a write with %" PRId64
-                   " us, after seeing a write "
+                   "s%" PRIu32 " stamped a write with %" PRId64 " us, after seeing a write "
                    "stamped %" PRId64 " us (Y6)",
                    machine + 1, c->time_us, log->time_us);
     const uint32_t entry = oracle_tell(s->oracle, &write);
-    s->entries = rows_open(&s->world->mem, s->entries, &s->n_entries, &s->entries_cap,
-                           entry, sizeof *s->entries);
+    s->entries = rows_open(&s->world->mem, s->entries, &s->n_entries, &s->entries_cap, entry,
+                           sizeof *s->entries);
     s->entries[entry] = (struct site_entry){
         .hash = c->hash, .machine = machine, .index = log->n + 1};
     (void)hmap_put(&s->names, name_of(c->writer, c->n), (void *)(uintptr_t)(entry + 1));
@@ -268,8 +260,8 @@ static void check_order(struct sites *s, uint32_t machine, uint32_t entry)
                        "s%" PRIu32 " accepted write %" PRIu32 " of %" PRIx64
                        " before its dependency, "
                        "write %" PRIu16 " of %" PRIx64 " (Y1)",
-                       machine + 1, w->n, oracle_writer_id(s->oracle, w->writer),
-                       w->past->n[i], oracle_writer_id(s->oracle, i));
+                       machine + 1, w->n, oracle_writer_id(s->oracle, w->writer), w->past->n[i],
+                       oracle_writer_id(s->oracle, i));
 }
 
 /* Checks a write that the machine's replica has received against the replica's causally
@@ -293,14 +285,13 @@ static void check_late(struct sites *s, uint32_t machine, uint32_t entry)
                "s%" PRIu32 " accepted write %" PRIu32 " of %" PRIx64 ", stamped %" PRId64
                " ms, after "
                "declaring %" PRId64 " ms causally stable (Y9)",
-               machine + 1, w->n, oracle_writer_id(s->oracle, w->writer),
-               w->time_us / 1000, log->settled.time_ms);
+               machine + 1, w->n, oracle_writer_id(s->oracle, w->writer), w->time_us / 1000,
+               log->settled.time_ms);
 }
 
 static void push(struct sites *s, struct site_log *log, uint32_t entry_or_0)
 {
-    log->at = rows_open(&s->world->mem, log->at, &log->n, &log->cap, log->n,
-                        sizeof *log->at);
+    log->at = rows_open(&s->world->mem, log->at, &log->n, &log->cap, log->n, sizeof *log->at);
     log->at[log->n - 1] = entry_or_0;
     if (entry_or_0 == 0) return;
     const struct oracle_write *w = oracle_write(s->oracle, entry_or_0 - 1);
@@ -308,8 +299,7 @@ static void push(struct sites *s, struct site_log *log, uint32_t entry_or_0)
     if (w->time_us > log->time_us) log->time_us = w->time_us;
 }
 
-static void touch_keys(struct sites *s, uint32_t machine, uint32_t entry,
-                       struct cursor effects)
+static void touch_keys(struct sites *s, uint32_t machine, uint32_t entry, struct cursor effects)
 {
     struct effect e;
 
@@ -320,8 +310,7 @@ static void touch_keys(struct sites *s, uint32_t machine, uint32_t entry,
     }
 }
 
-static void take(struct sites *s, uint32_t machine, const struct raft_entry *e,
-                 int64_t now_ms)
+static void take(struct sites *s, uint32_t machine, const struct raft_entry *e, int64_t now_ms)
 {
     const struct server *server = s->world->machines[machine].process->server;
     struct site_log *log = &s->logs[machine];
@@ -348,11 +337,9 @@ static void take(struct sites *s, uint32_t machine, const struct raft_entry *e,
                    machine + 1, c.n, id);
     if (!same) entry = learn(s, machine, &c, now_ms);
     const struct site_entry *known_as = &s->entries[entry];
-    if (known_as->machine != machine &&
-        known_as->index > s->logs[known_as->machine].durable)
+    if (known_as->machine != machine && known_as->index > s->logs[known_as->machine].durable)
         world_fail(s->world,
-                   "s%" PRIu32 " has write %" PRIu32 " of %" PRIx64
-                   ", which is not yet on that "
+                   "s%" PRIu32 " has write %" PRIu32 " of %" PRIx64 ", which is not yet on that "
                    "writer's disk (Y2)",
                    machine + 1, c.n, id);
     oracle_lose(s->oracle, entry, false);
@@ -381,12 +368,10 @@ static bool is_leaving(const struct sites *s, uint32_t machine)
     return record != NULL && !meta_server_has(record, s->logs[machine].server);
 }
 
-static bool has_another_that_stays(const struct sites *s, uint32_t machine,
-                                   uint32_t entry)
+static bool has_another_that_stays(const struct sites *s, uint32_t machine, uint32_t entry)
 {
     for (uint32_t i = 0; i < PLAN_MACHINES_MAX; i++)
-        if (i != machine && oracle_sees(s->oracle, &s->logs[i].seen, entry) &&
-            !is_leaving(s, i))
+        if (i != machine && oracle_sees(s->oracle, &s->logs[i].seen, entry) && !is_leaving(s, i))
             return true;
     return false;
 }
@@ -409,8 +394,7 @@ static void cut(struct sites *s, uint32_t machine, uint32_t upto, bool gone)
     for (uint32_t i = upto; i < n; i++) {
         const uint32_t entry = log->at[i] - 1;
         if (log->at[i] == 0) continue;
-        if (gone && !has_another_that_stays(s, machine, entry))
-            s->entries[entry].gone = true;
+        if (gone && !has_another_that_stays(s, machine, entry)) s->entries[entry].gone = true;
         if (!has_another(s, machine, entry)) oracle_lose(s->oracle, entry, true);
     }
 }
@@ -468,8 +452,7 @@ static bool is_whole(const struct sites *s, const struct sight *seen)
         if (seen->n[i] == 0) continue;
         const uintptr_t last = (uintptr_t)hmap_find(&s->names, name_of(i, seen->n[i]));
         if (last == 0) return false;
-        if (!sight_covers(seen, oracle_write(s->oracle, (uint32_t)last - 1)->past))
-            return false;
+        if (!sight_covers(seen, oracle_write(s->oracle, (uint32_t)last - 1)->past)) return false;
     }
     return true;
 }
@@ -484,8 +467,7 @@ static void find_again(struct sites *s, const struct sight *seen)
         const struct oracle_write *w = oracle_write(s->oracle, entry);
         const uintptr_t named = (uintptr_t)hmap_find(&s->names, name_of(w->writer, w->n));
 
-        if (s->entries[entry].gone && named == entry + 1 &&
-            w->last <= seen->n[w->writer] &&
+        if (s->entries[entry].gone && named == entry + 1 && w->last <= seen->n[w->writer] &&
             s->logs[s->entries[entry].machine].seen.n[w->writer] < w->n)
             oracle_lose(s->oracle, entry, false);
     }
@@ -511,13 +493,11 @@ static void check_vector(struct sites *s, uint32_t machine, const struct shard *
         sites_tell_sight(s, &says, &text);
         buf_putf(&text, "\n");
         sites_describe(s->world, &text);
-        world_fail(s->world,
-                   "the version vector of s%" PRIu32 " does not match its log:%.*s (Y1)",
+        world_fail(s->world, "the version vector of s%" PRIu32 " does not match its log:%.*s (Y1)",
                    machine + 1, (int)text.len, (const char *)text.at);
     }
     s->world->report.marks[MARK_states]++;
-    world_log(s->world,
-              "     s%" PRIu32 " received a state transfer; its log ends at %" PRIu32,
+    world_log(s->world, "     s%" PRIu32 " received a state transfer; its log ends at %" PRIu32,
               machine + 1, log->n);
     log->taken = log->seen = says;
     find_again(s, &says);
@@ -554,8 +534,8 @@ static void note_lately(struct sites *s, struct site_log *log)
     log->lately[0] = log->seen;
 }
 
-static void begin_incarnation(struct sites *s, uint32_t machine,
-                              const struct shard *shard, const struct raft_info *info)
+static void begin_incarnation(struct sites *s, uint32_t machine, const struct shard *shard,
+                              const struct raft_info *info)
 {
     struct site_log *log = &s->logs[machine];
     const uint64_t process = s->world->machines[machine].process->number;
@@ -642,8 +622,7 @@ static void look_halved(struct sites *s, uint32_t machine, struct shard *shard)
     const struct log_index at = store_mixed(shard_store(shard), &term);
 
     if (at.v != 0 && log->core == NULL) s->world->report.marks[MARK_halves]++;
-    if (at.v != 0 && at.v != log->halved.v)
-        faults_moment(s->world, MOMENT_HALVED, machine);
+    if (at.v != 0 && at.v != log->halved.v) faults_moment(s->world, MOMENT_HALVED, machine);
     log->halved = at;
 }
 
@@ -663,17 +642,15 @@ static void look_serving(struct sites *s, uint32_t machine)
     log->serves_ns = s->world->time.now_ns;
     if (!sight_covers(&log->seen, &log->birth))
         world_fail(s->world,
-                   "s%" PRIu32
-                   " serves requests, but lacks writes that all other replicas "
+                   "s%" PRIu32 " serves requests, but lacks writes that all other replicas "
                    "had when it joined (Y11)",
                    machine + 1);
     if (shard_service(log->shard) != SERVICE_LAST_RESORT &&
         !sight_covers(&log->seen, &log->before_corruption))
-        world_fail(
-            s->world,
-            "s%" PRIu32
-            " serves requests, but lacks writes that its corrupt log has lost (Y18)",
-            machine + 1);
+        world_fail(s->world,
+                   "s%" PRIu32
+                   " serves requests, but lacks writes that its corrupt log has lost (Y18)",
+                   machine + 1);
 }
 
 void sites_after_job(struct world *w, uint32_t machine)
@@ -681,8 +658,7 @@ void sites_after_job(struct world *w, uint32_t machine)
     const struct shard *shard = w->sites != NULL ? sites_replica(w, machine) : NULL;
 
     if (shard == NULL || !shard_is_site(shard) || !shard_leads(shard)) return;
-    if (w->sites->logs[machine].core != shard->site->causal)
-        check_vector(w->sites, machine, shard);
+    if (w->sites->logs[machine].core != shard->site->causal) check_vector(w->sites, machine, shard);
 }
 
 bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shard)
@@ -722,8 +698,7 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
     /* A replica cannot find the conflicts of a key whose record is corrupt. */
     if (s->overruled && clashes == log->clashes && log->core == shard->site->causal &&
         !shard_is_corrupt(shard))
-        world_fail(w, "s%" PRIu32 " has not recorded an overruled delete (Y14)",
-                   machine + 1);
+        world_fail(w, "s%" PRIu32 " has not recorded an overruled delete (Y14)", machine + 1);
     /* A partly applied entry is in the version vector and has recorded some conflicts,
      * but is not in the log yet. Clients cannot see the replica meanwhile. */
     const bool is_applying = site_is_applying(shard);
@@ -743,14 +718,12 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
     if (shard->open || is_applying || w->machines[machine].has_flipped_byte) return true;
     for (uint32_t i = 0; i < s->n_touched; i++)
         sites_look_at(s, machine, shard, s->touched[i]);
-    if (s->n_keys > 0)
-        sites_look_at(s, machine, shard, (uint32_t)(log->turns++ % s->n_keys));
+    if (s->n_keys > 0) sites_look_at(s, machine, shard, (uint32_t)(log->turns++ % s->n_keys));
     return true;
 }
 
 /* Returns whether a member other than `machine` has the write `c`. */
-static bool is_held_by_member(const struct sites *s, uint32_t machine,
-                              const struct came *c)
+static bool is_held_by_member(const struct sites *s, uint32_t machine, const struct came *c)
 {
     for (uint32_t i = 0; i < s->world->plan->machines; i++) {
         const struct machine *m = &s->world->machines[i];
@@ -815,8 +788,7 @@ static void tell_due(struct shard *shard, struct buf *out)
 
     if (!store_next_deadline(shard_store(shard), &due)) return;
     if (!store_due(shard_store(shard), due, &steps, &key)) return;
-    buf_putf(out, "; %.*s was due at %" PRId64, (int)key.len, (const char *)key.at,
-             due.ms);
+    buf_putf(out, "; %.*s was due at %" PRId64, (int)key.len, (const char *)key.at, due.ms);
 }
 
 void sites_describe(struct world *w, struct buf *out)
@@ -828,11 +800,9 @@ void sites_describe(struct world *w, struct buf *out)
         if (shard == NULL) continue;
         const struct settled settled = causal_settled(shard->site->causal);
         buf_putf(out,
-                 "  s%" PRIu32 " is at %" PRId64 " ms, causally stable at %" PRId64
-                 ", waits for "
+                 "  s%" PRIu32 " is at %" PRId64 " ms, causally stable at %" PRId64 ", waits for "
                  "server %" PRIu32 ", and has seen",
-                 i + 1, shard->wall.ms, settled.time_ms,
-                 causal_waits_for(shard->site->causal).v);
+                 i + 1, shard->wall.ms, settled.time_ms, causal_waits_for(shard->site->causal).v);
         sites_tell_sight(s, &s->logs[i].seen, out);
         tell_due(shard, out);
         buf_putf(out, "\n");

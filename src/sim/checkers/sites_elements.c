@@ -61,8 +61,8 @@ struct site_element {
  * record if needed. `type` is the collection's type, and `field` is the element's storage
  * name, such as a hash field. k->elements is kept sorted by `field`. For a Redis list,
  * `field` encodes the element's position, so list elements are stored in list order. */
-static struct site_element *element_of(struct mem *mem, struct site_key *k,
-                                       enum item_type type, struct bytes field)
+static struct site_element *element_of(struct mem *mem, struct site_key *k, enum item_type type,
+                                       struct bytes field)
 {
     uint32_t i = 0;
 
@@ -92,13 +92,11 @@ static bool names(const struct site_element *x, uint32_t write, uint32_t named)
     const uint32_t part = x->at[named].part;
 
     if (w->mass == NULL) return write_names(w->write, x->at[part].write->dot);
-    return part < write && w->saw[part] &&
-           !vector_sees(&w->mass->after, x->at[part].write->dot);
+    return part < write && w->saw[part] && !vector_sees(&w->mass->after, x->at[part].write->dot);
 }
 
 /* Returns the sequence number up to which the write `w` resets the row of x->at[i]. */
-static uint64_t reset_upto(const struct site_element *x, const struct write *w,
-                           uint32_t i)
+static uint64_t reset_upto(const struct site_element *x, const struct write *w, uint32_t i)
 {
     if (w->kind != WRITE_PUT && w->kind != WRITE_REMOVE) return 0;
     return write_reset_upto(w, x->at[x->at[i].part].write->dot);
@@ -107,8 +105,8 @@ static uint64_t reset_upto(const struct site_element *x, const struct write *w,
 /* Returns whether the removal `w` in the entry `entry` only repeats an earlier reset of
  * the row of x->at[i]. Such a write omits increments that its replica had seen. The model
  * ignores the write, so it must not reset more than the earlier removal did. */
-static bool repeats_reset(const struct oracle *o, const struct site_element *x,
-                          uint32_t entry, const struct write *w, uint32_t i)
+static bool repeats_reset(const struct oracle *o, const struct site_element *x, uint32_t entry,
+                          const struct write *w, uint32_t i)
 {
     const uint64_t upto = x->at[i].kind == EFFECT_ADD ? reset_upto(x, w, i) : 0;
 
@@ -146,8 +144,7 @@ static void tell_mass(struct sites *s, uint32_t entry, const struct effect *e)
                                         .saw = mem_alloc(mem, x->n * sizeof *w.saw)};
         for (uint32_t i = 0; i < x->n; i++)
             w.saw[i] = x->at[i].entry == entry ||
-                       oracle_sees(s->oracle, oracle_write(s->oracle, entry)->past,
-                                   x->at[i].entry);
+                       oracle_sees(s->oracle, oracle_write(s->oracle, entry)->past, x->at[i].entry);
         x->at = rows_open(mem, x->at, &x->n, &x->cap, x->n, sizeof w);
         x->at[x->n - 1] = w;
     }
@@ -169,8 +166,7 @@ static void tell_write(struct sites *s, uint32_t entry, const struct effect *e)
     struct site_element *x = element_written(s, e);
     const struct write *write = sites_write_of(s, entry, e);
     struct element_write w = {.entry = entry,
-                              .kind = write->kind == WRITE_DEADLINE ? EFFECT_DEADLINE
-                                                                    : e->kind,
+                              .kind = write->kind == WRITE_DEADLINE ? EFFECT_DEADLINE : e->kind,
                               .only_seen = write->only_seen,
                               .text = buf_new(mem),
                               .number = e->delta,
@@ -246,17 +242,15 @@ static bool counts(const struct look *l, const struct site_element *x, uint32_t 
         if (x->at[k].only_seen &&
             (!names(x, k, i) || repeats_reset(o, x, other, x->at[k].write, i)))
             continue;
-        if (other == entry ? k > i
-            : by_time && !x->at[k].only_seen
-                ? oracle_is_later(o, other, entry)
-                : oracle_sees(o, oracle_write(o, other)->past, entry))
+        if (other == entry                   ? k > i
+            : by_time && !x->at[k].only_seen ? oracle_is_later(o, other, entry)
+                                             : oracle_sees(o, oracle_write(o, other)->past, entry))
             return false;
     }
     return true;
 }
 
-static bool sets_expiry(const struct look *l, const struct site_element *x, uint32_t k,
-                        uint32_t i)
+static bool sets_expiry(const struct look *l, const struct site_element *x, uint32_t k, uint32_t i)
 {
     return x->at[k].kind == EFFECT_DEADLINE && names(x, k, i) &&
            oracle_sees(l->s->oracle, &l->s->logs[l->machine].seen, x->at[k].entry);
@@ -266,8 +260,7 @@ static bool sets_expiry(const struct look *l, const struct site_element *x, uint
  * expired. Returns NULL if the replica has seen no such write, or if the expiry was
  * undone because of a TTL extension. Of concurrent expiry times, the latest time wins.
  * Under last-writer-wins, the most recently written one wins instead. */
-static const struct write *hidden_by(const struct look *l, const struct site_element *x,
-                                     uint32_t i)
+static const struct write *hidden_by(const struct look *l, const struct site_element *x, uint32_t i)
 {
     const struct oracle *o = l->s->oracle;
     const struct write *longest = NULL;
@@ -282,7 +275,7 @@ static const struct write *hidden_by(const struct look *l, const struct site_ele
             if (!sets_expiry(l, x, by, i)) continue;
             holds = !(other == entry ? by > k
                       : l->s->lww    ? oracle_is_later(o, other, entry)
-                                  : oracle_sees(o, oracle_write(o, other)->past, entry));
+                                     : oracle_sees(o, oracle_write(o, other)->past, entry));
         }
         if (!holds) continue;
         if (x->at[k].write->deadline_ms == 0) return NULL;
@@ -295,8 +288,7 @@ static const struct write *hidden_by(const struct look *l, const struct site_ele
 /* Returns a mass removal whose reset the replica may not know yet, or NULL. That is the
  * case if the removal had seen only some increments of a row, and the replica has no
  * ordinary write that resets those increments. */
-static const struct element_write *unsent_reset(const struct look *l,
-                                                const struct site_element *x)
+static const struct element_write *unsent_reset(const struct look *l, const struct site_element *x)
 {
     const struct sight *seen = &l->s->logs[l->machine].seen;
 
@@ -311,8 +303,7 @@ static const struct element_write *unsent_reset(const struct look *l,
             if (!oracle_sees(l->s->oracle, seen, w->entry)) continue;
             has_grown = has_grown || (w->part == x->at[i].part && counts(l, x, k));
             is_known = is_known || reset_upto(x, w->write, i) >= x->at[i].write->dot.n;
-            if (w->mass != NULL && w->kind == EFFECT_REMOVE && w->saw[i] &&
-                names(x, k, i))
+            if (w->mass != NULL && w->kind == EFFECT_REMOVE && w->saw[i] && names(x, k, i))
                 removal = w;
         }
         if (removal != NULL && has_grown && !is_known) return removal;
@@ -356,23 +347,20 @@ static int64_t begun_us(const struct element_write *head)
  * which an expired element should become visible again. `hides` is the write that marked
  * the element as expired. The extension counts only if the extended TTL had not ended at
  * the time of that write. */
-static bool is_extended(const struct look *l, enum item_type type,
-                        const struct write *hides)
+static bool is_extended(const struct look *l, enum item_type type, const struct write *hides)
 {
     for (uint32_t e = 0; e < l->key->n_elements; e++) {
         const struct site_element *x = &l->key->elements[e];
 
         for (uint32_t i = 0; x->type == type && is_head(x) && i < x->n; i++)
             if (begun_us(&x->at[i]) / 1000 <= hides->deadline_ms &&
-                (x->at[i].number == 0 || x->at[i].number >= hides->time / 1000) &&
-                counts(l, x, i))
+                (x->at[i].number == 0 || x->at[i].number >= hides->time / 1000) && counts(l, x, i))
                 return true;
     }
     return false;
 }
 
-void sites_check_sweep(struct sites *s, uint32_t machine, uint32_t entry,
-                       const struct effect *e)
+void sites_check_sweep(struct sites *s, uint32_t machine, uint32_t entry, const struct effect *e)
 {
     const struct write *w = sites_write_of(s, entry, e);
     const struct site_element *x = element_written(s, e);
@@ -387,14 +375,12 @@ void sites_check_sweep(struct sites *s, uint32_t machine, uint32_t entry,
         if (hides != NULL && write_names(w, x->at[x->at[i].part].write->dot) && !s->lww &&
             !repeats_reset(s->oracle, x, entry, w, i) && is_extended(&l, x->type, hides))
             world_fail(s->world,
-                       "s%" PRIu32
-                       " removes an element of %s whose TTL was extended (Y13)",
+                       "s%" PRIu32 " removes an element of %s whose TTL was extended (Y13)",
                        machine + 1, l.key->name);
     }
 }
 
-bool sites_is_overruled(struct sites *s, uint32_t machine, uint32_t entry,
-                        const struct effect *e)
+bool sites_is_overruled(struct sites *s, uint32_t machine, uint32_t entry, const struct effect *e)
 {
     const uint32_t key = sites_key(s, e->key);
     const struct look l = {s, &s->keys[key], machine, NULL};
@@ -470,8 +456,7 @@ void sites_check_cleared(struct sites *s, uint32_t machine, uint32_t key)
             for (uint32_t i = 0; x->field.len > 0 && i < x->n; i++)
                 if (oracle_is_later(s->oracle, del, x->at[i].entry) && counts(&l, x, i))
                     world_fail(s->world,
-                               "at s%" PRIu32
-                               " an element of %s outlives a later DEL (Y12)",
+                               "at s%" PRIu32 " an element of %s outlives a later DEL (Y12)",
                                machine + 1, l.key->name);
     }
 }
@@ -529,8 +514,7 @@ void sites_check_pages(struct sites *s, uint32_t machine, struct store *store)
     for (uint32_t i = 0; i < 2; i++) {
         struct key_place from = {(uint64_t)kinds[i] << KEY_PLACE_BITS}, at;
 
-        for (uint32_t skip = 0; store_walk_all(store, from, skip, &at, &key, &item);
-             from = at) {
+        for (uint32_t skip = 0; store_walk_all(store, from, skip, &at, &key, &item); from = at) {
             skip = at.v == from.v ? skip + 1 : 1;
             if (kinds[i] == PLACE_KEY && meta_is_crdt_collection(item.meta))
                 list_trees(store, &item, &live);
@@ -549,8 +533,7 @@ static bool is_scanning(struct store *store, const char *key)
     struct store_crdt_collection sb;
     struct item item;
 
-    if (!store_find(store, bytes_of_str(key), &item) ||
-        !meta_is_crdt_collection(item.meta))
+    if (!store_find(store, bytes_of_str(key), &item) || !meta_is_crdt_collection(item.meta))
         return false;
     store_crdt_collection_read(&sb, store, &item);
     const bool scans = sb.crdt.mass.scan != NULL;
@@ -567,16 +550,14 @@ static void expect_text(const struct look *l, enum command_id id, struct bytes a
         sites_fail_look(l->s, l->machine, l->key->name, command_row(id)->name, &got);
 }
 
-static void expect_number(const struct look *l, enum command_id id, struct bytes arg,
-                          int64_t n)
+static void expect_number(const struct look *l, enum command_id id, struct bytes arg, int64_t n)
 {
     l->s->text.len = 0;
     buf_putf(&l->s->text, "%" PRId64, n);
     expect_text(l, id, arg);
 }
 
-bool sites_look_at_elements(struct sites *s, uint32_t machine, struct shard *shard,
-                            uint32_t key)
+bool sites_look_at_elements(struct sites *s, uint32_t machine, struct shard *shard, uint32_t key)
 {
     static const struct {
         enum command_id count, get;

@@ -42,8 +42,8 @@ static bool bit_at(const struct buf *b, size_t bit)
     return bit / 8 < b->len && (b->at[bit / 8] & 0x80 >> bit % 8) != 0;
 }
 
-static bool expected_bit(const struct sites *s, const struct site_key *k,
-                         const struct sight *seen, size_t bit)
+static bool expected_bit(const struct sites *s, const struct site_key *k, const struct sight *seen,
+                         size_t bit)
 {
     const struct merge_write *last = NULL;
 
@@ -69,8 +69,7 @@ static bool expect(struct sites *s, const struct site_key *k, const struct sight
         if (!oracle_sees(s->oracle, seen, k->merges[i].entry)) continue;
         if (value->len > len) len = value->len;
         if (letter_of(k) == 's') check(hll_merge(&sketch, buf_bytes(value)));
-        if (letter_of(k) == 'z' && score_load(value->at) > score)
-            score = score_load(value->at);
+        if (letter_of(k) == 'z' && score_load(value->at) > score) score = score_load(value->at);
     }
     if (len == 0) return false;
     if (letter_of(k) == 's') {
@@ -80,14 +79,13 @@ static bool expect(struct sites *s, const struct site_key *k, const struct sight
     } else {
         memset(buf_extend(&s->text, len), 0, len);
         for (size_t bit = 0; bit < len * 8; bit++)
-            s->text.at[bit / 8] |= (uint8_t)(expected_bit(s, k, seen, bit)
-                                             << (7 - bit % 8));
+            s->text.at[bit / 8] |= (uint8_t)(expected_bit(s, k, seen, bit) << (7 - bit % 8));
     }
     return true;
 }
 
-void sites_tell_merge(struct sites *s, uint32_t key, uint32_t entry,
-                      const struct sight *seen, const struct effect *e)
+void sites_tell_merge(struct sites *s, uint32_t key, uint32_t entry, const struct sight *seen,
+                      const struct effect *e)
 {
     struct site_key *k = &s->keys[key];
     struct mem *mem = &s->world->mem;
@@ -106,8 +104,7 @@ void sites_tell_merge(struct sites *s, uint32_t key, uint32_t entry,
     (void)expect(s, k, seen);
     for (size_t i = 0; i < w.changed.len && i < s->text.len; i++)
         w.changed.at[i] ^= s->text.at[i];
-    k->merges = rows_open(mem, k->merges, &k->n_merges, &k->merges_cap, k->n_merges,
-                          sizeof w);
+    k->merges = rows_open(mem, k->merges, &k->n_merges, &k->merges_cap, k->n_merges, sizeof w);
     k->merges[k->n_merges - 1] = w;
     s->world->report.marks[MARK_merged] += has_rule;
 }
@@ -124,8 +121,7 @@ static bool read_key(struct sites *s, struct shard *shard, const struct site_key
                           letter == 'z' ? BYTES_OF("a") : (struct bytes){NULL, 0}, got);
 }
 
-bool sites_look_at_merges(struct sites *s, uint32_t machine, struct shard *shard,
-                          uint32_t key)
+bool sites_look_at_merges(struct sites *s, uint32_t machine, struct shard *shard, uint32_t key)
 {
     const struct site_key *k = &s->keys[key];
     struct parsed_reply got;
@@ -150,7 +146,7 @@ void sites_check_merges(struct sites *s, uint32_t machine, uint32_t key)
 
         if (other != NULL && read_key(s, other, k, &got) &&
             !bytes_equal(got.parts[0].b, buf_bytes(&s->text)))
-            world_fail(s->world, "s%" PRIu32 " and s%" PRIu32 " disagree about %s (Y10)",
-                       i + 1, machine + 1, k->name);
+            world_fail(s->world, "s%" PRIu32 " and s%" PRIu32 " disagree about %s (Y10)", i + 1,
+                       machine + 1, k->name);
     }
 }

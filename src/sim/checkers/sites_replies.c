@@ -7,8 +7,8 @@
 #include "sim/checkers/sites_state.h"
 #include "sim/workloads/reply.h"
 
-bool sites_shown(const struct sites *s, uint32_t key, const struct sight *seen,
-                 int64_t now_ms, struct oracle_item *item, struct buf *out)
+bool sites_shown(const struct sites *s, uint32_t key, const struct sight *seen, int64_t now_ms,
+                 struct oracle_item *item, struct buf *out)
 {
     int64_t base = 0;
 
@@ -24,8 +24,8 @@ bool sites_shown(const struct sites *s, uint32_t key, const struct sight *seen,
 
 /* ---- comparing replies with the reference model (Y3) ---- */
 
-bool sites_ask_site(struct sites *s, struct shard *shard, enum command_id id,
-                    const char *key, struct bytes arg, struct parsed_reply *out)
+bool sites_ask_site(struct sites *s, struct shard *shard, enum command_id id, const char *key,
+                    struct bytes arg, struct parsed_reply *out)
 {
     const struct command *command = command_row(id);
     const struct bytes args[] = {bytes_of_str(command->name), bytes_of_str(key), arg};
@@ -71,8 +71,8 @@ static bool same_values(const struct oracle_item *item, const struct parsed_repl
     return n == different;
 }
 
-void sites_fail_look(struct sites *s, uint32_t machine, const char *key,
-                     const char *command, const struct parsed_reply *got)
+void sites_fail_look(struct sites *s, uint32_t machine, const char *key, const char *command,
+                     const struct parsed_reply *got)
 {
     const struct parsed_part *p = &got->parts[got->n - 1];
 
@@ -99,8 +99,7 @@ void sites_look_at(struct sites *s, uint32_t machine, struct shard *shard, uint3
     const char *const name = s->keys[key].name;
     struct oracle_item item;
     struct parsed_reply got;
-    const bool there = sites_shown(s, key, &s->logs[machine].seen, shard->wall.ms, &item,
-                                   &s->text);
+    const bool there = sites_shown(s, key, &s->logs[machine].seen, shard->wall.ms, &item, &s->text);
     const int64_t until_ms = !there ? -2 : item.deadline_ms == 0 ? -1 : item.deadline_ms;
 
     if (!sites_ask_site(s, shard, COMMAND_GET, name, none, &got)) return;
@@ -111,8 +110,7 @@ void sites_look_at(struct sites *s, uint32_t machine, struct shard *shard, uint3
     if (!sites_ask_site(s, shard, COMMAND_PEXPIRETIME, name, none, &got)) return;
     s->text.len = 0;
     buf_putf(&s->text, "%" PRId64, until_ms);
-    if (got.parts[0].n != until_ms)
-        sites_fail_look(s, machine, name, "PEXPIRETIME", &got);
+    if (got.parts[0].n != until_ms) sites_fail_look(s, machine, name, "PEXPIRETIME", &got);
     if (s->lww || s->merges || s->keys[key].counts || !there) return;
     if (!sites_ask_site(s, shard, COMMAND_VGET, name, none, &got)) return;
     s->text.len = 0;
@@ -163,8 +161,7 @@ static bool may_be_lost(const struct world *w, uint32_t entry)
     const struct site_entry *e = &s->entries[entry];
 
     for (uint32_t i = 0; i < w->plan->machines; i++)
-        if (sites_replica(w, i) != NULL &&
-            oracle_sees(s->oracle, &s->logs[i].seen, entry))
+        if (sites_replica(w, i) != NULL && oracle_sees(s->oracle, &s->logs[i].seen, entry))
             return false;
     return e->gone || s->logs[e->machine].given_up;
 }
@@ -188,10 +185,9 @@ static void check_answers(struct world *w, uint32_t machine)
         const struct ask *a = &s->asks[i];
         if (a->end != ASK_DONE || may_be_lost(w, a->entry - 1)) continue;
         if (!oracle_sees(s->oracle, &s->logs[machine].seen, a->entry - 1))
-            world_fail(w,
-                       "write %" PRIu32
-                       " of %s was acknowledged, but never reaches s%" PRIu32 " (Y10)",
-                       i + 1, a->key, machine + 1);
+            world_fail(
+                w, "write %" PRIu32 " of %s was acknowledged, but never reaches s%" PRIu32 " (Y10)",
+                i + 1, a->key, machine + 1);
     }
 }
 
@@ -212,13 +208,11 @@ void sites_check(struct world *w)
             there += s->keys[k].has_rules ? sites_look_at_merges(s, i, shard, k)
                      : s->keys[k].has_elements
                          ? sites_look_at_elements(s, i, shard, k)
-                         : oracle_item(s->oracle, k, &s->logs[i].seen, shard->wall.ms,
-                                       &item);
+                         : oracle_item(s->oracle, k, &s->logs[i].seen, shard->wall.ms, &item);
         }
         if (store_count(shard_store(shard)) != there)
-            world_fail(w,
-                       "s%" PRIu32 " counts %" PRIu64 " keys and has %" PRIu64 " (Y10)",
-                       i + 1, store_count(shard_store(shard)), there);
+            world_fail(w, "s%" PRIu32 " counts %" PRIu64 " keys and has %" PRIu64 " (Y10)", i + 1,
+                       store_count(shard_store(shard)), there);
         sites_check_pages(s, i, shard_store(shard));
         check_answers(w, i);
     }

@@ -46,17 +46,16 @@ static int64_t unnumbered(const struct sites *s, const char *key, uint32_t machi
         const struct ask *a = &s->asks[i];
         if (a->entry != 0 || strcmp(a->key, key) != 0) continue;
         if (a->machine != machine && a->machine != ASK_ANY) continue;
-        if (e->kind == EFFECT_CLEAR
-                ? may_remove(a)
-                : a->deadline_ms == e->deadline_ms &&
-                      a->kind == (persists ? ASK_PERSIST : ASK_DEADLINE))
+        if (e->kind == EFFECT_CLEAR ? may_remove(a)
+                                    : a->deadline_ms == e->deadline_ms &&
+                                          a->kind == (persists ? ASK_PERSIST : ASK_DEADLINE))
             return i + 1;
     }
     return 0;
 }
 
-static int64_t number_of(const struct sites *s, const struct site_key *key,
-                         uint32_t machine, const struct effect *e, struct bytes old)
+static int64_t number_of(const struct sites *s, const struct site_key *key, uint32_t machine,
+                         const struct effect *e, struct bytes old)
 {
     int64_t v, before = 0;
 
@@ -91,13 +90,12 @@ static bool is_as_asked(const struct ask *a, int64_t number, const struct effect
     if (e->kind != EFFECT_PUT || a->kind == ASK_ADD) return true;
     if (a->kind == ASK_SET && e->deadline_ms != a->deadline_ms) return false;
     const bool counts = strncmp(a->key, "own:n", 5) == 0;
-    const int len = counts ? snprintf(piece, sizeof piece, "%" PRId64, number * ASK_SETS)
-                           : snprintf(piece, sizeof piece, "%s%" PRId64 ".",
-                                      far ? "." : "", number);
+    const int len = counts
+                        ? snprintf(piece, sizeof piece, "%" PRId64, number * ASK_SETS)
+                        : snprintf(piece, sizeof piece, "%s%" PRId64 ".", far ? "." : "", number);
     return e->value.len == at + (size_t)len &&
            bytes_equal((struct bytes){e->value.at, kept}, (struct bytes){old.at, kept}) &&
-           has_zeros(e->value, kept, at) &&
-           memcmp(e->value.at + at, piece, (size_t)len) == 0;
+           has_zeros(e->value, kept, at) && memcmp(e->value.at + at, piece, (size_t)len) == 0;
 }
 
 static void put_effect(struct buf *out, const struct effect *e)
@@ -109,9 +107,8 @@ static void put_effect(struct buf *out, const struct effect *e)
     const size_t most = 100;
     const size_t from = e->value.len > most ? e->value.len - most : 0;
 
-    buf_putf(out, "%s %.*s %.*s", names[e->kind], (int)e->key.len,
-             (const char *)e->key.at, (int)(e->value.len - from),
-             (const char *)e->value.at + from);
+    buf_putf(out, "%s %.*s %.*s", names[e->kind], (int)e->key.len, (const char *)e->key.at,
+             (int)(e->value.len - from), (const char *)e->value.at + from);
     if (e->delta != 0) buf_putf(out, "%" PRId64, e->delta);
     if (e->deadline_ms != 0) buf_putf(out, " until %" PRId64, e->deadline_ms);
 }
@@ -126,18 +123,17 @@ void sites_say(struct sites *s, uint32_t machine, const struct effect *e)
     buf_free(&text);
 }
 
-_Noreturn void sites_fail_effect(struct sites *s, uint32_t machine,
-                                 const struct effect *e, const char *why)
+_Noreturn void sites_fail_effect(struct sites *s, uint32_t machine, const struct effect *e,
+                                 const char *why)
 {
     struct buf text = buf_new(&s->world->mem);
 
     put_effect(&text, e);
-    world_fail(s->world, "s%" PRIu32 " has written \"%.*s\", %s", machine + 1,
-               (int)text.len, (const char *)text.at, why);
+    world_fail(s->world, "s%" PRIu32 " has written \"%.*s\", %s", machine + 1, (int)text.len,
+               (const char *)text.at, why);
 }
 
-bool sites_is_rewrite(const struct sites *s, const struct write *w,
-                      const struct effect *e)
+bool sites_is_rewrite(const struct sites *s, const struct write *w, const struct effect *e)
 {
     const int64_t number = write_rule(w).len > 0 ? last_number(e->value) : 0;
 
@@ -174,8 +170,7 @@ uint32_t sites_ask(struct world *w, const struct ask *ask)
 {
     struct sites *s = w->sites;
 
-    s->asks = rows_open(&w->mem, s->asks, &s->n_asks, &s->asks_cap, s->n_asks,
-                        sizeof *s->asks);
+    s->asks = rows_open(&w->mem, s->asks, &s->n_asks, &s->asks_cap, s->n_asks, sizeof *s->asks);
     s->asks[s->n_asks - 1] = *ask;
     return s->n_asks;
 }
@@ -183,9 +178,8 @@ uint32_t sites_ask(struct world *w, const struct ask *ask)
 void sites_end(struct world *w, uint32_t number, enum ask_end end)
 {
     struct ask *a = &w->sites->asks[number - 1];
-    static const enum mark marks[] = {[ASK_DONE] = MARK_answered,
-                                      [ASK_UNKNOWN] = MARK_unknown,
-                                      [ASK_REFUSED] = MARK_refused};
+    static const enum mark marks[] = {
+        [ASK_DONE] = MARK_answered, [ASK_UNKNOWN] = MARK_unknown, [ASK_REFUSED] = MARK_refused};
 
     w->report.marks[marks[end]]++;
     /* PERSIST returns 0 if the key has no TTL on this replica. The replica may still log
@@ -196,11 +190,10 @@ void sites_end(struct world *w, uint32_t number, enum ask_end end)
     if (end == ASK_DONE && a->kind == ASK_REMOVE && a->by_context && a->entry == 0)
         end = ASK_REFUSED;
     if (end == ASK_DONE && a->entry == 0)
-        world_fail(w, "write %" PRIu32 " of %s was acknowledged, but is in no log (Y4)",
-                   number, a->key);
+        world_fail(w, "write %" PRIu32 " of %s was acknowledged, but is in no log (Y4)", number,
+                   a->key);
     if (end == ASK_REFUSED && a->entry != 0)
-        world_fail(w, "write %" PRIu32 " of %s was rejected, but is in a log (Y4)",
-                   number, a->key);
+        world_fail(w, "write %" PRIu32 " of %s was rejected, but is in a log (Y4)", number, a->key);
     a->end = end;
 }
 
@@ -216,8 +209,7 @@ bool sites_can_tell(const struct world *w, const struct ask *ask)
         const struct ask *a = &s->asks[i];
         if (a->entry != 0 || a->end == ASK_DONE || a->end == ASK_REFUSED) continue;
         if (strcmp(a->key, ask->key) != 0) continue;
-        if (a->machine != ask->machine && a->machine != ASK_ANY &&
-            ask->machine != ASK_ANY)
+        if (a->machine != ask->machine && a->machine != ASK_ANY && ask->machine != ASK_ANY)
             continue;
         if (persists ? a->kind == ASK_PERSIST : may_remove(a)) return false;
     }
@@ -242,8 +234,8 @@ void sites_context(struct world *w, struct bytes text, struct ask *out)
         struct dot d;
         const bool read = get_u64(&in, &d.writer) && get_varint(&in, &d.n);
         check(read);
-        out->context = rows_open(&w->mem, out->context, &out->n_context, &cap,
-                                 out->n_context, sizeof d);
+        out->context = rows_open(&w->mem, out->context, &out->n_context, &cap, out->n_context,
+                                 sizeof d);
         out->context[out->n_context - 1] = d;
     }
     buf_free(&bytes);
@@ -257,16 +249,14 @@ void sites_note(const struct world *w, struct sight *session, uint32_t number)
     if (a->entry == 0) return;
     const struct oracle_write *write = oracle_write(s->oracle, a->entry - 1);
     sight_add(session, write->past);
-    if (write->last > session->n[write->writer])
-        session->n[write->writer] = (uint16_t)write->last;
+    if (write->last > session->n[write->writer]) session->n[write->writer] = (uint16_t)write->last;
 }
 
 void sites_note_value(struct world *w, struct sight *session, struct bytes value)
 {
     const int64_t number = last_number(value);
 
-    if (number > 0 && number <= w->sites->n_asks)
-        sites_note(w, session, (uint32_t)number);
+    if (number > 0 && number <= w->sites->n_asks) sites_note(w, session, (uint32_t)number);
 }
 
 void sites_check_session(struct world *w, const struct sight *session, uint32_t machine,
@@ -288,8 +278,7 @@ void sites_check_session(struct world *w, const struct sight *session, uint32_t 
                        "s%" PRIu32 " replies to a session that has seen write %" PRIu16
                        " of %" PRIx64 ", "
                        "but has only write %" PRIu16 " (Y7)",
-                       machine + 1, session->n[i], oracle_writer_id(s->oracle, i),
-                       seen->n[i]);
+                       machine + 1, session->n[i], oracle_writer_id(s->oracle, i), seen->n[i]);
 }
 
 void sites_check_wait(struct world *w, uint32_t number, uint32_t machine, int64_t n)
@@ -305,8 +294,7 @@ void sites_check_wait(struct world *w, uint32_t number, uint32_t machine, int64_
         have += i != machine && oracle_sees(s->oracle, &s->logs[i].ever, entry);
     if (n > have)
         world_fail(w,
-                   "WAIT counts %" PRId64 " other sites with write %" PRIu32
-                   " of %s, and "
+                   "WAIT counts %" PRId64 " other sites with write %" PRIu32 " of %s, and "
                    "%" PRId64 " have it (Y8)",
                    n, number, s->asks[number - 1].key, have);
 }

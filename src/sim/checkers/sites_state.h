@@ -123,8 +123,7 @@ uint32_t sites_key(struct sites *s, struct bytes name);
 /* Converts the logged change `e` into the struct write that the CRDT code (src/crdt)
  * uses. `entry` is the number that the change's log entry has in the reference model
  * (oracle.h). The result is allocated and is never freed. */
-const struct write *sites_write_of(struct sites *s, uint32_t entry,
-                                   const struct effect *e);
+const struct write *sites_write_of(struct sites *s, uint32_t entry, const struct effect *e);
 /* Appends a version vector as text. */
 void sites_tell_sight(const struct sites *s, const struct sight *seen, struct buf *out);
 
@@ -154,31 +153,30 @@ const struct ask *sites_claim(struct sites *s, uint32_t machine, uint32_t entry,
  * request. This happens if a SETRANGE was concurrent with an extension of the key's TTL.
  * The replica then writes the SETRANGE's value again, so that the extension applies to
  * that value (site_extend.c). */
-bool sites_is_rewrite(const struct sites *s, const struct write *w,
-                      const struct effect *e);
+bool sites_is_rewrite(const struct sites *s, const struct write *w, const struct effect *e);
 /* Prints the logged change `e` if --verbose is set. */
 void sites_say(struct sites *s, uint32_t machine, const struct effect *e);
 /* Fails the run with a message that shows the logged change `e`, followed by `why`. */
-_Noreturn void sites_fail_effect(struct sites *s, uint32_t machine,
-                                 const struct effect *e, const char *why);
+_Noreturn void sites_fail_effect(struct sites *s, uint32_t machine, const struct effect *e,
+                                 const char *why);
 
 /* ---- sites_replies.c ---- */
 /* Stores in `out` the expected reply to GET at a replica with the version vector `seen`,
  * and stores the key's full expected state in `item`. Returns false if the key must not
  * exist there. */
-bool sites_shown(const struct sites *s, uint32_t key, const struct sight *seen,
-                 int64_t now_ms, struct oracle_item *item, struct buf *out);
+bool sites_shown(const struct sites *s, uint32_t key, const struct sight *seen, int64_t now_ms,
+                 struct oracle_item *item, struct buf *out);
 /* Reads a key from the machine's replica, and fails the run if the replies differ from
  * the reference model (rule Y3 in sites.h). */
 void sites_look_at(struct sites *s, uint32_t machine, struct shard *shard, uint32_t key);
 /* Runs the read command `id` on `key` directly on a replica, without the network, and
  * parses the reply into `out`. `arg` is an extra argument after the key, or is empty.
  * Returns false if the replica cannot serve the read now. */
-bool sites_ask_site(struct sites *s, struct shard *shard, enum command_id id,
-                    const char *key, struct bytes arg, struct parsed_reply *out);
+bool sites_ask_site(struct sites *s, struct shard *shard, enum command_id id, const char *key,
+                    struct bytes arg, struct parsed_reply *out);
 /* Fails the run because the reply `got` differs from the expected reply in s->text. */
-void sites_fail_look(struct sites *s, uint32_t machine, const char *key,
-                     const char *command, const struct parsed_reply *got);
+void sites_fail_look(struct sites *s, uint32_t machine, const char *key, const char *command,
+                     const struct parsed_reply *got);
 
 /* ---- sites_elements.c ---- */
 /* Records the logged change `e` to a collection, as part of the model's entry number
@@ -187,12 +185,10 @@ void sites_tell_element(struct sites *s, uint32_t entry, const struct effect *e)
 /* Checks a change from a cleanup entry, which a replica writes without a client request.
  * The change must not remove an expired element whose TTL another replica has extended
  * (rule Y13 in sites.h). */
-void sites_check_sweep(struct sites *s, uint32_t machine, uint32_t entry,
-                       const struct effect *e);
+void sites_check_sweep(struct sites *s, uint32_t machine, uint32_t entry, const struct effect *e);
 /* Returns whether `e` is the removal of a collection element that still exists on this
  * replica afterwards, because of a concurrent write. */
-bool sites_is_overruled(struct sites *s, uint32_t machine, uint32_t entry,
-                        const struct effect *e);
+bool sites_is_overruled(struct sites *s, uint32_t machine, uint32_t entry, const struct effect *e);
 /* Checks that no element of the collection is older than a DEL of the key that the
  * replica has seen (rule Y12 in sites.h). */
 void sites_check_cleared(struct sites *s, uint32_t machine, uint32_t key);
@@ -204,19 +200,17 @@ void sites_check_resets(struct sites *s, uint32_t machine, uint32_t key);
 void sites_check_pages(struct sites *s, uint32_t machine, struct store *store);
 /* Reads a collection from the machine's replica and checks the replies against the model.
  * Returns whether the key exists there. */
-bool sites_look_at_elements(struct sites *s, uint32_t machine, struct shard *shard,
-                            uint32_t key);
+bool sites_look_at_elements(struct sites *s, uint32_t machine, struct shard *shard, uint32_t key);
 
 /* ---- sites_merges.c ---- */
 /* Records the logged change `e` to a key whose concurrent writes are merged instead of
  * overwritten (PFADD, SETBIT or ZADD GT). `seen` is the writing replica's version vector,
  * including the earlier writes in the same log entry. */
-void sites_tell_merge(struct sites *s, uint32_t key, uint32_t entry,
-                      const struct sight *seen, const struct effect *e);
+void sites_tell_merge(struct sites *s, uint32_t key, uint32_t entry, const struct sight *seen,
+                      const struct effect *e);
 /* Reads a key that has a merge rule from the machine's replica, and checks the reply.
  * Returns whether the key exists there. */
-bool sites_look_at_merges(struct sites *s, uint32_t machine, struct shard *shard,
-                          uint32_t key);
+bool sites_look_at_merges(struct sites *s, uint32_t machine, struct shard *shard, uint32_t key);
 /* Checks that all replicas agree on a key whose concurrent writes are merged, such as a
  * HyperLogLog. Call this at the end of a run for each machine in order. The machine's
  * replica is compared with the replicas on lower-numbered machines. */

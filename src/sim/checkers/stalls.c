@@ -38,8 +38,7 @@ void stalls_charged(struct machine *m)
 void stalls_log_line(struct machine *m, const char *text)
 {
     if (is_healthy_now(m->world) &&
-        (strstr(text, "unreachable") != NULL ||
-         strstr(text, "lost the connection") != NULL ||
+        (strstr(text, "unreachable") != NULL || strstr(text, "lost the connection") != NULL ||
          strstr(text, "broken link") != NULL || strstr(text, "clock") != NULL))
         world_fail(m->world, "%s logs in a healthy cluster: %s (ST1)", m->name, text);
 }
@@ -66,8 +65,7 @@ static uint64_t noticed_ns(const struct machine *m)
 static bool is_hung(const struct machine *m)
 {
     return m->paused > 0 ||
-           (work_is_busy(m) &&
-            m->world->time.now_ns > noticed_ns(m) + m->limits.busy_timeout_ns);
+           (work_is_busy(m) && m->world->time.now_ns > noticed_ns(m) + m->limits.busy_timeout_ns);
 }
 
 static bool is_idle(const struct machine *m)
@@ -92,8 +90,7 @@ static const struct machine *hung_alone(const struct world *w)
 
 static void check_checkpoint(struct machine *m, struct shard *s)
 {
-    struct log_index *unfrozen =
-        &m->process->unfrozen[shard_group(s).v % WORK_GROUPS_MAX];
+    struct log_index *unfrozen = &m->process->unfrozen[shard_group(s).v % WORK_GROUPS_MAX];
     const bool is_frozen = store_is_frozen(shard_store(s));
     const uint64_t within = shard_is_applying(s) ? shard_applied(s).v + 1 : 0;
 
@@ -110,8 +107,7 @@ void stalls_after_iteration(struct machine *m)
     const struct machine *hung = hung_alone(w);
     if (hung == NULL || hung != w->hung) w->hung_since_ns = w->time.now_ns;
     w->hung = hung;
-    const bool is_overdue = w->time.now_ns >
-                            w->hung_since_ns + REPLACED_WITHIN_MS * MS_NS;
+    const bool is_overdue = w->time.now_ns > w->hung_since_ns + REPLACED_WITHIN_MS * MS_NS;
     w->report.marks[MARK_hung] += is_overdue;
     uint32_t at = 0;
     for (struct shard *s; (s = server_shard(m->process->server, &at)) != NULL;) {
@@ -119,10 +115,10 @@ void stalls_after_iteration(struct machine *m)
         check_checkpoint(m, s);
         w->report.marks[MARK_apply_steps] += shard_is_applying(s);
         if (is_healthy_now(w) && info.role == RAFT_PRECANDIDATE)
-            world_fail(w, "%s starts an election of shard %u in a healthy cluster (ST1)",
-                       m->name, shard_group(s).v);
+            world_fail(w, "%s starts an election of shard %u in a healthy cluster (ST1)", m->name,
+                       shard_group(s).v);
         if (is_overdue && info.leader.v == server_self(hung->process->server).v)
-            world_fail(w, "%s still follows the hung server %s in shard %u (ST3)",
-                       m->name, hung->name, shard_group(s).v);
+            world_fail(w, "%s still follows the hung server %s in shard %u (ST3)", m->name,
+                       hung->name, shard_group(s).v);
     }
 }

@@ -41,8 +41,7 @@ static _Noreturn void fail(const struct checker *j, uint64_t id, const struct er
                            const char *what)
 {
     world_fail(j->world,
-               "entry " ID_FORMAT " %s\n  seen by request %d, of g%u, asked at %" PRIu64
-               " ms",
+               "entry " ID_FORMAT " %s\n  seen by request %d, of g%u, asked at %" PRIu64 " ms",
                ID_PARTS(id), what, (int)(e - j->errands), e->group, e->asked_ns / MS_NS);
 }
 
@@ -79,8 +78,7 @@ static bool names(const struct checker *j, const struct errand *e, uint64_t id)
     return at < e->n && j->mentions[e->first + at].id == id;
 }
 
-static struct course *course_of(const struct checker *j, const struct errand *e,
-                                uint32_t nth)
+static struct course *course_of(const struct checker *j, const struct errand *e, uint32_t nth)
 {
     const struct mention *m = &j->mentions[e->first + nth];
     const uint32_t at = place_of(j->entries, j->n_entries, m->id);
@@ -101,8 +99,8 @@ static struct course *course_of(const struct checker *j, const struct errand *e,
 static void find_entries(struct checker *j)
 {
     const struct errand *range = j->end - 1;
-    struct mention *all = mem_zero(
-        &j->world->mem, (range->n + (size_t)(j->end - j->errands)) * sizeof *all);
+    struct mention *all = mem_zero(&j->world->mem,
+                                   (range->n + (size_t)(j->end - j->errands)) * sizeof *all);
     uint32_t n = range->n;
 
     memcpy(all, j->mentions + range->first, n * sizeof *all);
@@ -193,8 +191,7 @@ static bool may_be_skipped(const struct course *c)
 static void note_unacked(struct course *c, bool open_noack)
 {
     lower(&c->acked_from_ns, c->deleted_from_ns);
-    if (c->noack || may_be_skipped(c) || (c->n_reads == 0 && open_noack))
-        c->acked_from_ns = 0;
+    if (c->noack || may_be_skipped(c) || (c->n_reads == 0 && open_noack)) c->acked_from_ns = 0;
 }
 
 static void find_bounds(const struct checker *j)
@@ -209,8 +206,7 @@ static void find_bounds(const struct checker *j)
     for (const struct errand *e = j->errands; e < j->end; e++) {
         if (!is_of_group(j, e)) continue;
         open_noack |= e->noack && e->fate == FATE_OPEN;
-        if (errand_reads(e) && e->n < ENTRIES_AT_ONCE &&
-            (e->n > 0 || e->kind == ERRAND_READ))
+        if (errand_reads(e) && e->n < ENTRIES_AT_ONCE && (e->n > 0 || e->kind == ERRAND_READ))
             note_dry(j, e);
         for (uint32_t i = 0; i < e->n; i++) {
             struct course *c = course_of(j, e, i);
@@ -234,16 +230,14 @@ static void check_owner(const struct checker *j, const struct errand *pending,
     int64_t least = 1, most = 1;
     bool owned = false;
 
-    for (const struct errand *e = j->errands;
-         e < j->end && e->asked_ns <= pending->told_ns; e++) {
+    for (const struct errand *e = j->errands; e < j->end && e->asked_ns <= pending->told_ns; e++) {
         if (!is_of_group(j, e) || (!errand_reads(e) && e->kind != ERRAND_CLAIM)) continue;
         if (e->fate == FATE_DONE && !names(j, e, m->id)) continue;
         owned |= e->consumer == m->owner;
         most += !errand_reads(e);
         least += !errand_reads(e) && e->told_ns < pending->asked_ns;
     }
-    if (!owned)
-        fail(j, m->id, pending, "is owned by a consumer that never received it (G5)");
+    if (!owned) fail(j, m->id, pending, "is owned by a consumer that never received it (G5)");
     if (m->deliveries < least || m->deliveries > most)
         fail(j, m->id, pending, "has a wrong delivery count (G5)");
 }
@@ -260,8 +254,7 @@ static void check_mention(const struct checker *j, const struct errand *e, uint3
     if (errand_reads(e) && nth > 0)
         for (const struct course *over = course_of(j, e, nth - 1) + 1; over < c; over++)
             if (over->deleted_from_ns > e->told_ns)
-                fail(j, m->id, e,
-                     "is delivered, but the entry before it is skipped (G2)");
+                fail(j, m->id, e, "is delivered, but the entry before it is skipped (G2)");
     if (c->noack && !errand_reads(e) && (e->kind != ERRAND_ACK || e->removed))
         fail(j, m->id, e, "is pending after a read with NOACK (G7)");
     if ((e->kind != ERRAND_ACK || e->removed) && c->acked_by_ns < e->asked_ns)
@@ -276,10 +269,9 @@ static void check_absent(const struct checker *j, const struct errand *pending)
 {
     for (uint32_t i = 0; i < j->n_entries; i++) {
         const struct course *c = &j->courses[i];
-        if (c->delivered_by_ns < pending->asked_ns &&
-            pending->told_ns < c->acked_from_ns && !names(j, pending, j->entries[i].id))
-            fail(j, j->entries[i].id, pending,
-                 "is not pending, and no XACK has removed it (G3)");
+        if (c->delivered_by_ns < pending->asked_ns && pending->told_ns < c->acked_from_ns &&
+            !names(j, pending, j->entries[i].id))
+            fail(j, j->entries[i].id, pending, "is not pending, and no XACK has removed it (G3)");
     }
 }
 
@@ -307,12 +299,10 @@ static void check_unheard(const struct checker *j)
             left = c->n_reads > 0 ? 0 : left - 1;
             continue;
         }
-        while (e < j->end &&
-               !(is_of_group(j, e) && errand_reads(e) && e->fate == FATE_OPEN))
+        while (e < j->end && !(is_of_group(j, e) && errand_reads(e) && e->fate == FATE_OPEN))
             e++;
         if (e == j->end || e->asked_ns > c->delivered_by_ns)
-            world_fail(j->world,
-                       "entry " ID_FORMAT " was delivered to no consumer of g%u (G3)",
+            world_fail(j->world, "entry " ID_FORMAT " was delivered to no consumer of g%u (G3)",
                        ID_PARTS(j->entries[i].id), j->group);
         e++;
         left = ENTRIES_AT_ONCE - 1;

@@ -55,8 +55,7 @@ static bool is_indexed(struct store *store, const struct timed *timed)
     return store_next_deadline(store, &next) && next.ms <= timed->first_ms;
 }
 
-static void compare(const struct audit *a, uint64_t state, uint64_t digest,
-                    const char *what)
+static void compare(const struct audit *a, uint64_t state, uint64_t digest, const char *what)
 {
     /* NOLINT: the map stores pointers, so the hash is cast to a pointer that is never
      * dereferenced. */
@@ -115,18 +114,15 @@ static void visit_key(struct audit *a, struct bytes key, const struct item *item
     a->id = c.id;
     a->world->report.marks[MARK_chunked] += item->type == ITEM_CHUNKS;
     for (tree_seek(&walk, &c.tree, buf_bytes(&last)); tree_next(&walk, &e); n++) {
-        if (bytes_compare(buf_bytes(&last), e.key) >= 0)
-            fail(a, "elements out of order (E4)");
+        if (bytes_compare(buf_bytes(&last), e.key) >= 0) fail(a, "elements out of order (E4)");
         last.len = 0;
         buf_put(&last, e.key.at, e.key.len);
-        a->digest = hash64_pair(e.key, e.apart != 0 ? find_page(a, e.apart) : e.value,
-                                a->digest);
+        a->digest = hash64_pair(e.key, e.apart != 0 ? find_page(a, e.apart) : e.value, a->digest);
     }
     if (n != c.tree.count) fail(a, "a tree miscounts its elements (E4)");
     if (item->type == ITEM_HASH && !hash_order_is_sound(item->value))
         fail(a, "the order of a hash does not match its fields (E4)");
-    if (c.both && !has_equal_indexes(&c))
-        fail(a, "the two indexes of a sorted set differ (E4)");
+    if (c.both && !has_equal_indexes(&c)) fail(a, "the two indexes of a sorted set differ (E4)");
     if (!is_indexed(shard_store(a->shard), &c.timed))
         fail(a, "the TTL of a field is missing from the expiry index (E7)");
     tree_walk_end(&walk);
@@ -145,8 +141,7 @@ static void visit_system(struct audit *a, struct bytes key, const struct item *i
 static void visit_page(struct audit *a, struct bytes key, const struct item *item)
 {
     const bool reached = hmap_find(&a->reached, hash64(key)) != NULL;
-    const bool dead = hmap_find(&a->dead, hash64((struct bytes){key.at, ID_BYTES})) !=
-                      NULL;
+    const bool dead = hmap_find(&a->dead, hash64((struct bytes){key.at, ID_BYTES})) != NULL;
 
     if (!reached && !dead) fail(a, "a page is leaked (E5)");
     if (reached && dead) fail(a, "the tree of a live key is listed for sweeping (E5)");
@@ -155,15 +150,14 @@ static void visit_page(struct audit *a, struct bytes key, const struct item *ite
 }
 
 static void visit_all(struct audit *a, enum place_kind kind,
-                      void (*visit)(struct audit *a, struct bytes key,
-                                    const struct item *item))
+                      void (*visit)(struct audit *a, struct bytes key, const struct item *item))
 {
     struct key_place from = {(uint64_t)kind << KEY_PLACE_BITS}, at;
     struct bytes key;
     struct item item;
 
-    for (uint32_t skip = 0;
-         store_walk(shard_store(a->shard), from, skip, &at, &key, &item); from = at) {
+    for (uint32_t skip = 0; store_walk(shard_store(a->shard), from, skip, &at, &key, &item);
+         from = at) {
         skip = at.v == from.v ? skip + 1 : 1;
         visit(a, key, &item);
     }

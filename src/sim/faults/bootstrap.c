@@ -60,8 +60,8 @@ static void on_init(void *ctx, uint64_t unused, uint64_t unused_too)
         bootstrap_request_init(m->process->server);
         world_wake(m);
     }
-    timeline_at(&w->time, w->time.now_ns + prng_range(&run->prng, MS_NS, 2 * SEC_NS),
-                on_init, w, 0, 0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&run->prng, MS_NS, 2 * SEC_NS), on_init, w, 0,
+                0);
 }
 
 void bootstrap_run_begin(struct world *w)
@@ -178,8 +178,8 @@ static void take_disk(struct world *w, struct machine *m)
     m->kv = kv_memory_new(&w->mem);
     world_wipe(w, m->index);
     m->away++;
-    timeline_at(&w->time, w->time.now_ns + MAJORITY_OFF_MS * MS_NS, on_power_returns, w,
-                m->index, 0);
+    timeline_at(&w->time, w->time.now_ns + MAJORITY_OFF_MS * MS_NS, on_power_returns, w, m->index,
+                0);
 }
 
 static void return_disk(struct world *w, struct machine *m)
@@ -216,8 +216,7 @@ static void run_twin(struct world *w, const struct machine *m, bool runs)
 bool bootstrap_fault_begin(struct world *w, const struct fault *f, struct machine *m)
 {
     if (f->n == EMPTY_BEFORE_FORMING) return wipe_before_forming(w, m);
-    if (f->n == EMPTY_TWIN)
-        run_twin(w, &w->machines[m->index % w->bootstrap->n_listed], true);
+    if (f->n == EMPTY_TWIN) run_twin(w, &w->machines[m->index % w->bootstrap->n_listed], true);
     for (uint32_t i = 0; i < w->plan->machines && f->n == EMPTY_MAJORITY; i++)
         if (i != m->index) take_disk(w, &w->machines[i]);
     return true;
@@ -241,12 +240,10 @@ static void check_new_cluster(struct world *w, uint32_t machine, struct cluster_
     if (!run->init_was_sent)
         world_fail(w, "s%u has created a cluster without SERVER INIT (I2)", machine + 1);
     if (run->formed)
-        world_fail(w, "s%u is in a second cluster, after the first has served (I1)",
-                   machine + 1);
+        world_fail(w, "s%u is in a second cluster, after the first has served (I1)", machine + 1);
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         if (run->machines[i].cluster.v != 0)
-            world_fail(w, "s%u and s%u are in different clusters (I1)", machine + 1,
-                       i + 1);
+            world_fail(w, "s%u and s%u are in different clusters (I1)", machine + 1, i + 1);
         w->machines[i].lost_id.v = 0;
     }
     w->report.marks[MARK_inits]++;
@@ -261,14 +258,12 @@ static void check_new_identity(struct world *w, uint32_t machine, const struct s
     struct bootstrap_machine *b = &run->machines[machine];
     const uint32_t id = s->identity.server.v;
 
-    if (s->identity.cluster.v != run->cluster.v)
-        check_new_cluster(w, machine, s->identity.cluster);
+    if (s->identity.cluster.v != run->cluster.v) check_new_cluster(w, machine, s->identity.cluster);
     if (b->must_not_join)
         world_fail(w, "the empty server on machine %u was admitted (I5)", machine + 1);
     check(id < 64);
     if (b->was_empty && (run->used_ids >> id & 1) != 0)
-        world_fail(w, "s%u has an empty disk, but got the used id %u (I4)", machine + 1,
-                   id);
+        world_fail(w, "s%u has an empty disk, but got the used id %u (I4)", machine + 1, id);
     run->used_ids |= UINT64_C(1) << id;
     b->cluster = s->identity.cluster;
     b->id = s->identity.server;
@@ -292,6 +287,5 @@ void bootstrap_check(struct world *w, uint32_t machine)
     if (run->formed || s->phase != PHASE_RUNNING || s->waits_for != NULL) return;
     run->formed = true;
     if ((uint32_t)__builtin_popcountll(run->used_ids) < run->n_listed)
-        world_fail(w, "s%u serves clients before all listed servers have joined (I3)",
-                   machine + 1);
+        world_fail(w, "s%u serves clients before all listed servers have joined (I3)", machine + 1);
 }

@@ -3,8 +3,7 @@
  * describes the fields. */
 #include "sim/faults/plan.h"
 
-#define LATENCIES                                                                        \
-    .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000
+#define LATENCIES .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000
 
 /* clang-format off */
 static const struct plan plans[] = {

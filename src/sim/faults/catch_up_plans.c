@@ -3,10 +3,10 @@
  * with PLAN_SNAPSHOTS test such snapshots under faults. */
 #include "sim/workloads/workload.h"
 
-#define CATCH_UP                                                                         \
-    .machines = 3, .shards = 1, .net_us_low = 100, .net_us_high = 100,                   \
-    .sync_us_low = 100, .sync_us_high = 2000, .faults_ms = 40000, .regions = "aab",      \
-    .link = {.rtt_ms = 250, .mbit = 10}, .workload = &workload_catch_up,                 \
+#define CATCH_UP                                                                                   \
+    .machines = 3, .shards = 1, .net_us_low = 100, .net_us_high = 100, .sync_us_low = 100,         \
+    .sync_us_high = 2000, .faults_ms = 40000, .regions = "aab",                                    \
+    .link = {.rtt_ms = 250, .mbit = 10}, .workload = &workload_catch_up,                           \
     .marks = {MARK_snapshots}, .n_marks = 1
 
 /* clang-format off */

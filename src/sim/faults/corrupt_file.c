@@ -35,8 +35,8 @@ void corrupt_file_inject(struct world *w, struct machine *m)
     (void)find_record(kv, first, &from);
     (void)find_record(kv, first + prng_below(&w->faults, RANGE_RECORDS_MAX), &to);
     kv_memory_corrupt_range(m->kv, ekey_bytes(&from), ekey_bytes(&to));
-    world_log(w, "%s: the records from %c%u to %c%u become unreadable", m->name,
-              from.at[0], load_u32be(from.at + 1), to.at[0], load_u32be(to.at + 1));
+    world_log(w, "%s: the records from %c%u to %c%u become unreadable", m->name, from.at[0],
+              load_u32be(from.at + 1), to.at[0], load_u32be(to.at + 1));
     flipped_byte_await_repair(m);
 }
 
@@ -62,8 +62,7 @@ void corrupt_file_salvage(struct world *w, struct machine *m)
     check(engine_copy_run(&copy) == 0);
     kv_memory_free(m->kv);
     m->kv = copy.to.engine;
-    world_log(w, "%s: the salvage skips %u ranges", m->name,
-              (unsigned)copy.n_lost_ranges);
+    world_log(w, "%s: the salvage skips %u ranges", m->name, (unsigned)copy.n_lost_ranges);
 }
 
 void corrupt_file_lose_store(struct world *w, struct machine *m)

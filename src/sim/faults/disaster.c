@@ -62,8 +62,7 @@ void disaster_begins(struct world *w, uint64_t number)
     w->survivor = some_survivor(w);
     w->old_returning = (uint32_t)w->schedule.faults[number].n;
     uint64_t cut_mask = cuts ? (1u << DISASTER_MEMBERS) - 1 : 0;
-    const bool changes_metadata = plan_reshards(w->plan) ||
-                                  (w->plan->traits & PLAN_KEYSPACES) != 0;
+    const bool changes_metadata = plan_reshards(w->plan) || (w->plan->traits & PLAN_KEYSPACES) != 0;
     if (changes_metadata && w->seed % 3 == 2 && leader >= 0) {
         cut_mask = UINT64_C(1) << leader;
         wait_ns = BEFORE_RELAY_MS * MS_NS;
@@ -95,8 +94,7 @@ static void note_shard(struct world *w, struct shard *s)
 
     for (uint32_t skip = 0; store_walk(store, from, skip, &place, &key, &item); keys++) {
         if (item.value.at != NULL) buf_put(&w->survived, item.value.at, item.value.len);
-        if (item.value.at == NULL)
-            store_read(store, key, 0, item.value.len, &w->survived);
+        if (item.value.at == NULL) store_read(store, key, 0, item.value.len, &w->survived);
         buf_put_u8(&w->survived, 0);
         skip = keys > 0 && place.v == from.v ? skip + 1 : 1;
         from = place;
@@ -120,9 +118,9 @@ static bool has_final_entry(struct shard *s)
             entry.kind != RAFT_COMMAND)
             continue;
         struct cursor in = entry_effects(entry.payload, NULL);
-        if (effect_decode(&in, &first) == EFFECT_OK &&
-            (first.flags & EFFECT_SYSTEM) != 0 && first.key.at[0] == SYSTEM_RESHARD &&
-            effect_decode(&in, &second) == EFFECT_OK && second.kind == EFFECT_WIPE)
+        if (effect_decode(&in, &first) == EFFECT_OK && (first.flags & EFFECT_SYSTEM) != 0 &&
+            first.key.at[0] == SYSTEM_RESHARD && effect_decode(&in, &second) == EFFECT_OK &&
+            second.kind == EFFECT_WIPE)
             return true;
     }
     return shard_reshard_final(s).v != 0;
@@ -136,8 +134,7 @@ static uint64_t cleanup_round(const struct meta *meta, struct shard *source)
     struct shard_seal seal;
 
     if (prefix.len == 0)
-        return has_final_entry(source) && shard_reshard_seal(source, &seal) ? seal.round
-                                                                            : 0;
+        return has_final_entry(source) && shard_reshard_seal(source, &seal) ? seal.round : 0;
     return shard_closed(source, prefix, &closed) && closed.keyspace == meta->planned.id
                ? shard_reshard_ended(source, shard_group(source))
                : 0;
@@ -145,8 +142,7 @@ static uint64_t cleanup_round(const struct meta *meta, struct shard *source)
 
 /* Iterates over the destinations that have received the keys which `source` deletes,
  * although the machine's metadata has no cutover. */
-static struct shard *next_destination(const struct machine *m, struct shard *source,
-                                      uint32_t *at)
+static struct shard *next_destination(const struct machine *m, struct shard *source, uint32_t *at)
 {
     const struct meta *meta = &m->process->server->meta;
     const uint64_t round = cleanup_round(meta, source);
@@ -169,8 +165,7 @@ static uint32_t note_missed_cutover(struct world *w, const struct machine *m)
     for (uint32_t i = 0; i < meta->n_shards; i++) {
         const struct meta_shard *record = meta->shards[i];
         struct shard *s = world_replica(m, record->group);
-        if (s == NULL || meta_reshard_is_staged(meta, record) || !has_final_entry(s))
-            continue;
+        if (s == NULL || meta_reshard_is_staged(meta, record) || !has_final_entry(s)) continue;
         world_log(w, "     %s lacks the cutover of group %u", m->name, record->group.v);
         struct shard *destination;
         for (uint32_t at = 0; (destination = next_destination(m, s, &at)) != NULL;)
@@ -193,8 +188,7 @@ static bool note_survived(struct world *w, const struct machine *m)
     const uint32_t moved = note_missed_cutover(w, m);
     for (uint32_t i = 0; i < meta->n_shards; i++) {
         const struct meta_shard *record = meta->shards[i];
-        if (record->group.v == META_GROUP || meta_reshard_is_staged(meta, record))
-            continue;
+        if (record->group.v == META_GROUP || meta_reshard_is_staged(meta, record)) continue;
         s = world_replica(m, record->group);
         if (s != NULL && shard_status(s).last.v > 0 && record->keyspace != moved)
             note_shard(w, s);
@@ -259,8 +253,8 @@ void disaster_recovers(struct world *w)
     m->recovering = true;
     world_start(w, m->index);
     if (prng_chance(&w->faults, 600))
-        timeline_at(&w->time, w->time.now_ns + prng_below(&w->faults, 60 * MS_NS),
-                    on_interrupted, w, m->index, prng_below(&w->faults, 2));
+        timeline_at(&w->time, w->time.now_ns + prng_below(&w->faults, 60 * MS_NS), on_interrupted,
+                    w, m->index, prng_below(&w->faults, 2));
 }
 
 /* ---- after the recovery ---- */
@@ -291,8 +285,7 @@ static void on_old_machine(void *ctx, uint64_t machine, uint64_t unused)
 
     (void)unused;
     if (there == NULL || !there->ready) {
-        timeline_at(&w->time, w->time.now_ns + 200 * MS_NS, on_old_machine, w, machine,
-                    0);
+        timeline_at(&w->time, w->time.now_ns + 200 * MS_NS, on_old_machine, w, machine, 0);
         return;
     }
     m->away = 0;
@@ -309,8 +302,8 @@ static void goes_on(struct world *w, struct machine *m)
         const uint64_t soon = w->time.now_ns + prng_below(&w->faults, 3 * SEC_NS);
         const bool old = i < DISASTER_MEMBERS && w->old_returning > 0;
         if (i == w->survivor) continue;
-        timeline_at(&w->time, old ? soon + 3 * SEC_NS : soon,
-                    old ? on_old_machine : on_new_machine, w, i, 0);
+        timeline_at(&w->time, old ? soon + 3 * SEC_NS : soon, old ? on_old_machine : on_new_machine,
+                    w, i, 0);
         if (old) w->old_returning--;
     }
 }
@@ -322,8 +315,7 @@ static void check_destinations_kept(struct machine *m)
     for (uint32_t i = 0; (source = server_shard(m->process->server, &i)) != NULL;) {
         uint32_t at = 0;
         if (next_destination(m, source, &at) != NULL)
-            world_fail(m->world,
-                       "sennit recover drops the only copy of the keys of group %u",
+            world_fail(m->world, "sennit recover drops the only copy of the keys of group %u",
                        shard_group(source).v);
     }
 }
@@ -340,8 +332,7 @@ static void check_closed_prefixes(struct machine *m)
         struct bytes name;
         for (uint32_t skip = 0; shard_closed_next(s, &place, &skip, &name, &closed);)
             if (closed.keyspace >= server->meta.cluster.next_keyspace)
-                world_fail(m->world,
-                           "after sennit recover, the prefix '%.*s' stays closed",
+                world_fail(m->world, "after sennit recover, the prefix '%.*s' stays closed",
                            (int)name.len, (const char *)name.at);
     }
 }
@@ -357,8 +348,7 @@ static void recovery_ended(struct machine *m, int code, const char *why)
     const bool whole = prng_chance(&w->faults, 700);
     const uint32_t upto = whole ? n : (uint32_t)prng_below(&w->faults, n + 1);
 
-    if (code != 0)
-        world_fail(w, "recovery of %s exited with code %d: %s", m->name, code, why);
+    if (code != 0) world_fail(w, "recovery of %s exited with code %d: %s", m->name, code, why);
     check_destinations_kept(m);
     check_closed_prefixes(m);
     world_kill(w, m->index, false);

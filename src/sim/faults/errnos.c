@@ -26,8 +26,7 @@ _Static_assert(PAIRS % STRIDE != 0, "the stride would skip some pairs");
 static const int errnos[N_ERRNOS] = {ENOSPC, EDQUOT, EFBIG, EMFILE, ENFILE, ENOMEM,
                                      EINTR,  EAGAIN, EIO,   EROFS,  ENXIO,  EUCLEAN};
 
-static void draw(const struct world *w, const struct fault *f, enum errno_place *place,
-                 int *error)
+static void draw(const struct world *w, const struct fault *f, enum errno_place *place, int *error)
 {
     const uint64_t at = (w->seed * FAULTS_PER_SEED + (uint64_t)f->n) * STRIDE % PAIRS;
 
@@ -77,8 +76,7 @@ int errnos_at(struct machine *m, enum errno_place place)
     if (l->broken_ns != 0 && w->time.now_ns > l->broken_ns + GOES_ON_MS * MS_NS)
         world_fail(w, "%s keeps running after a permanent disk error", m->name);
     if (error == 0 || place / 2 == WAL_OP_READ) return 0;
-    w->report.marks[file_error_is_transient(error) ? MARK_writes_lacked
-                                                   : MARK_writes_broken]++;
+    w->report.marks[file_error_is_transient(error) ? MARK_writes_lacked : MARK_writes_broken]++;
     if (file_error_is_transient(error) && l->server->wal_open) return error;
     if (!errnos_ends_server(m, place, error) || l->broken_ns != 0) return error;
     l->broken_ns = w->time.now_ns;

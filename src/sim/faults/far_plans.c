@@ -4,13 +4,11 @@
 #include "sim/faults/plan.h"
 #include "sim/workloads/far_clients.h"
 
-#define COMMON                                                                           \
-    .shards = 1, .measures_speed = true, .net_us_low = 100, .net_us_high = 500,          \
-    .no_feed_reader = "the plan measures throughput", .sync_us_low = 100,                \
-    .sync_us_high = 2000
-#define THREE_REGIONS                                                                    \
-    .machines = 3, .regions = "abc",                                                     \
-    .policies = {"MODE raft REGIONS eu:1,us:1,ap:1 SURVIVE region"}
+#define COMMON                                                                                     \
+    .shards = 1, .measures_speed = true, .net_us_low = 100, .net_us_high = 500,                    \
+    .no_feed_reader = "the plan measures throughput", .sync_us_low = 100, .sync_us_high = 2000
+#define THREE_REGIONS                                                                              \
+    .machines = 3, .regions = "abc", .policies = {"MODE raft REGIONS eu:1,us:1,ap:1 SURVIVE region"}
 #define OVERLAPS .marks = {MARK_overlapped}, .n_marks = 1
 
 /* clang-format off */

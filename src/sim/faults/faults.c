@@ -19,8 +19,7 @@ static void ends_later(struct world *w, uint64_t number, uint32_t machine)
 {
     const struct fault *f = &w->schedule.faults[number];
 
-    timeline_at(&w->time, w->time.now_ns + f->lasts_ns, on_fault_ends, w, number,
-                machine);
+    timeline_at(&w->time, w->time.now_ns + f->lasts_ns, on_fault_ends, w, number, machine);
 }
 
 static void begin_again(struct world *w, uint32_t index)
@@ -190,13 +189,12 @@ static void power_all(struct world *w, uint64_t number)
         if (!w->machines[i].power) continue;
         w->report.marks[MARK_power_cuts]++;
         world_kill(w, i, true);
-        timeline_at(&w->time, w->time.now_ns + f->lasts_ns + i * 37 * MS_NS,
-                    on_fault_ends, w, number, i);
+        timeline_at(&w->time, w->time.now_ns + f->lasts_ns + i * 37 * MS_NS, on_fault_ends, w,
+                    number, i);
     }
 }
 
-static void kill_for_a_while(struct world *w, uint64_t number, struct machine *m,
-                             bool power)
+static void kill_for_a_while(struct world *w, uint64_t number, struct machine *m, bool power)
 {
     enum { WELL_MS = 500 }; /* Time for the servers to reconnect after a restart. */
     const struct fault *f = &w->schedule.faults[number];
@@ -305,8 +303,8 @@ static void begin_trouble(struct world *w, uint64_t number, uint32_t leader)
     if (is_cut_off(f)) cut(w, f, true, false);
     if (f->n == TROUBLE_RETURNS) w->waiting[MOMENT_EPOCH] = number + 1;
     if (f->n == TROUBLE_LATE) w->waiting[MOMENT_FENCE] = number + 1;
-    timeline_at(&w->time, w->time.now_ns + prng_below(&w->faults, 2500 * MS_NS), on_force,
-                w, number, 0);
+    timeline_at(&w->time, w->time.now_ns + prng_below(&w->faults, 2500 * MS_NS), on_force, w,
+                number, 0);
 }
 
 /* Extends a partition that isolates the old leader, just after FAILOVER FORCE has elected
@@ -432,8 +430,8 @@ void faults_moment(struct world *w, enum moment moment, uint32_t leader)
                               : unheard                ? MS_NS / 10
                               : moment == MOMENT_LEADS ? 6 * MS_NS
                                                        : MS_NS;
-        timeline_at(&w->time, w->time.now_ns + prng_below(&w->faults, most), on_moment, w,
-                    number, leader);
+        timeline_at(&w->time, w->time.now_ns + prng_below(&w->faults, most), on_moment, w, number,
+                    leader);
         return;
     }
     case MOMENT_END: check(false);
@@ -479,9 +477,7 @@ static bool begin_fault(struct world *w, uint64_t number, struct machine *m)
     case FAULT_SPOIL: spoil(w, m, f, true); return true;
     case FAULT_SPOIL_LIVE: spoil(w, m, f, false); return true;
     case FAULT_WRONG_SECRET: change_secret(w, m, true); return true;
-    case FAULT_UPGRADE:
-        change_version(w, m, world_first_feature(w) + 1);
-        return f->n == 1;
+    case FAULT_UPGRADE: change_version(w, m, world_first_feature(w) + 1); return f->n == 1;
     case FAULT_ENGINE_ERROR: m->engine_error_next = m->process != NULL; return false;
     case FAULT_FLIP_LIVE: flip(w, m, f, false); return false;
     case FAULT_FLIP_STORED: flipped_byte_inject(w, m, (uint32_t)f->n); return false;
@@ -503,8 +499,7 @@ static bool begin_fault(struct world *w, uint64_t number, struct machine *m)
     case FAULT_KILL_HALVED:
     case FAULT_CUT_AT_JOINT: w->waiting[moment_of(f)] = number + 1; return false;
     case FAULT_SERVER:
-        if (!strands_joiner(w, f))
-            clients_server(w, (enum server_meta_command)f->n, f->a, f->b);
+        if (!strands_joiner(w, f)) clients_server(w, (enum server_meta_command)f->n, f->a, f->b);
         return false;
     case FAULT_REPLICAS: clients_replicas(w, (uint32_t)f->n); return false;
     case FAULT_ALTER: clients_alter(w, (uint32_t)f->n); return false;
@@ -619,12 +614,10 @@ static bool waits_for_its_moment(struct world *w, uint64_t number, uint64_t trie
     enum { TRIES_MAX = 60 };
     const struct fault *f = &w->schedule.faults[number];
 
-    if (f->kind != FAULT_KILL && f->kind != FAULT_POWER && f->kind != FAULT_POWER_ALL)
-        return false;
+    if (f->kind != FAULT_KILL && f->kind != FAULT_POWER && f->kind != FAULT_POWER_ALL) return false;
     if (number % 4 == 0 || tries >= TRIES_MAX) return false;
     const struct machine *m =
-        &w->machines[f->kind == FAULT_POWER_ALL ? number % w->plan->machines
-                                                : machine_of(w, f)];
+        &w->machines[f->kind == FAULT_POWER_ALL ? number % w->plan->machines : machine_of(w, f)];
     if (m->process == NULL || m->disk.n_writes > 0) return false;
     const uint64_t later = prng_range(&w->faults, 100000, 4 * MS_NS);
     timeline_at(&w->time, w->time.now_ns + later, on_fault, w, number, tries + 1);
@@ -639,9 +632,9 @@ static void on_fault(void *ctx, uint64_t number, uint64_t tries)
 void faults_begin_now(struct world *w, uint64_t number)
 {
     const struct fault *f = &w->schedule.faults[number];
-    const bool one = f->kind != FAULT_CUT && f->kind != FAULT_CUT_BOTH &&
-                     f->kind != FAULT_FRAMES && f->kind != FAULT_POWER_ALL &&
-                     f->kind != FAULT_REPLICAS && f->kind != FAULT_ALTER;
+    const bool one = f->kind != FAULT_CUT && f->kind != FAULT_CUT_BOTH && f->kind != FAULT_FRAMES &&
+                     f->kind != FAULT_POWER_ALL && f->kind != FAULT_REPLICAS &&
+                     f->kind != FAULT_ALTER;
     const uint32_t machine = one ? machine_of(w, f) : 0;
     world_trace(w, 91, number);
     say_fault(w, number, "begins");
@@ -669,8 +662,8 @@ void faults_plan(struct world *w)
     w->faults_began_ns = w->time.now_ns;
     for (uint32_t i = 0; i < w->schedule.n; i++)
         if (!w->schedule.left_out[i])
-            timeline_at(&w->time, w->faults_began_ns + w->schedule.faults[i].at_ns,
-                        on_fault, w, i, 0);
+            timeline_at(&w->time, w->faults_began_ns + w->schedule.faults[i].at_ns, on_fault, w, i,
+                        0);
     timeline_at(&w->time, w->faults_began_ns + 5 * SEC_NS, on_supervisor, w, 0, 0);
 }
 

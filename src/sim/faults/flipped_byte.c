@@ -22,17 +22,15 @@ bool flipped_byte_is_planned(const struct plan *plan)
 {
     for (uint32_t i = 0; i < PLAN_FAULTS_MAX; i++)
         if (plan->faults[i].kind == FAULT_FLIP_STORED ||
-            plan->faults[i].kind == FAULT_CORRUPT_FILE ||
-            plan->faults[i].kind == FAULT_LOST_STORE)
+            plan->faults[i].kind == FAULT_CORRUPT_FILE || plan->faults[i].kind == FAULT_LOST_STORE)
             return true;
     return false;
 }
 
 bool flipped_byte_explains(const struct world *w, struct bytes text)
 {
-    return flipped_byte_is_planned(w->plan) &&
-           (reply_begins(text, "TRYAGAIN a stored record") ||
-            reply_begins(text, "CORRUPT a stored record"));
+    return flipped_byte_is_planned(w->plan) && (reply_begins(text, "TRYAGAIN a stored record") ||
+                                                reply_begins(text, "CORRUPT a stored record"));
 }
 
 /* Counts the records that hold the data of the machine's shards. */
@@ -75,8 +73,7 @@ static void on_look(void *ctx, uint64_t unused, uint64_t unused_too)
     (void)unused;
     (void)unused_too;
     m->has_flipped_byte = !is_repaired(m);
-    if (m->has_flipped_byte)
-        timeline_at(time, time->now_ns + LOOK_MS * MS_NS, on_look, m, 0, 0);
+    if (m->has_flipped_byte) timeline_at(time, time->now_ns + LOOK_MS * MS_NS, on_look, m, 0, 0);
 }
 
 void flipped_byte_await_repair(struct machine *m)
@@ -109,8 +106,7 @@ static bool has_sole_copy(struct world *w, const struct shard *s)
 
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct shard *other = world_replica(&w->machines[i], shard_group(s));
-        if (other != NULL && other != s &&
-            vector_covers(causal_vector(other->site->causal), own))
+        if (other != NULL && other != s && vector_covers(causal_vector(other->site->causal), own))
             return false;
     }
     return true;
@@ -123,8 +119,7 @@ static bool reports_stranded(struct world *w, const struct machine *m)
 
     if (problem == NULL || strstr(problem, INTEGRITY_STRANDED) == NULL) return false;
     if (!has_sole_copy(w, s))
-        world_fail(w, "%s reports writes that no other replica has, but has none (RP5)",
-                   m->name);
+        world_fail(w, "%s reports writes that no other replica has, but has none (RP5)", m->name);
     return true;
 }
 
@@ -132,8 +127,7 @@ bool flipped_byte_replace_stranded(struct world *w)
 {
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         if (!reports_stranded(w, &w->machines[i])) continue;
-        world_log(w, "the operator replaces %s, whose replica is stranded",
-                  w->machines[i].name);
+        world_log(w, "the operator replaces %s, whose replica is stranded", w->machines[i].name);
         lost_disk_replace(w, &w->machines[i]);
         return true;
     }

@@ -2,11 +2,10 @@
 /* The plans for backpressure on the links between regions. See workloads/slow_link.c. */
 #include "sim/workloads/workload.h"
 
-#define BURST                                                                            \
-    .machines = 3, .shards = 1, .net_us_low = 100, .net_us_high = 100,                   \
-    .sync_us_low = 100, .sync_us_high = 2000, .workload = &workload_slow_link,           \
-    .log_cache_bytes = 64 << 20, .log_bytes_checkpoint = 1 << 20,                        \
-    .marks = {MARK_bulk_writes}, .n_marks = 1
+#define BURST                                                                                      \
+    .machines = 3, .shards = 1, .net_us_low = 100, .net_us_high = 100, .sync_us_low = 100,         \
+    .sync_us_high = 2000, .workload = &workload_slow_link, .log_cache_bytes = 64 << 20,            \
+    .log_bytes_checkpoint = 1 << 20, .marks = {MARK_bulk_writes}, .n_marks = 1
 
 /* clang-format off */
 static const struct plan plans[] = {

@@ -29,8 +29,7 @@ static bool is_whole(struct world *w, struct group_id group)
     const int leader = world_leader(w, group);
 
     if (leader < 0) return false;
-    const struct raft_info info = shard_status(
-        world_replica(&w->machines[leader], group));
+    const struct raft_info info = shard_status(world_replica(&w->machines[leader], group));
     if (!info.ready || info.joint || !info.config_committed) return false;
     for (uint32_t i = 0; i < info.config.n_voters; i++)
         if (was_lost(w, info.config.voters[i])) return false;
@@ -145,8 +144,7 @@ static void give_up_server(struct world *w, struct machine *m)
     w->disks_lost++;
     w->report.marks[MARK_power_cuts]++;
     world_kill(w, m->index, true);
-    if (w->founder == m->index || w->machines[w->founder].removal_asked)
-        replace_founder(w, m);
+    if (w->founder == m->index || w->machines[w->founder].removal_asked) replace_founder(w, m);
 }
 
 static void lose(struct world *w, uint64_t number, struct machine *m)
@@ -179,8 +177,8 @@ static void on_look(void *ctx, uint64_t number, uint64_t unused)
         w->report.marks[MARK_renewed]++;
         w->disks_lost--;
         if (finder(w) != NULL && finder(w)->lost_number == number + 1)
-            timeline_at(&w->time, w->time.now_ns + prng_below(&w->faults, 2 * SEC_NS),
-                        on_found, w, finder(w)->index, number + 1);
+            timeline_at(&w->time, w->time.now_ns + prng_below(&w->faults, 2 * SEC_NS), on_found, w,
+                        finder(w)->index, number + 1);
         return;
     } else if (w->bootstrap == NULL && prng_chance(&w->faults, 150)) {
         clients_server(w, META_COMMAND_RENEW, f->a, 0);

@@ -3,8 +3,7 @@
 #include "sim/faults/plan.h"
 #include "sim/workloads/workload.h"
 
-#define LATENCIES                                                                        \
-    .net_us_low = 100, .net_us_high = 1000, .sync_us_low = 100, .sync_us_high = 2000
+#define LATENCIES .net_us_low = 100, .net_us_high = 1000, .sync_us_low = 100, .sync_us_high = 2000
 #define CONTENDED .shards = 1, .marks = {MARK_overlapped}, .n_marks = 1, LATENCIES
 
 /* clang-format off */

@@ -4,8 +4,8 @@
 #include "sim/faults/plan.h"
 #include "sim/workloads/workload.h"
 
-#define COMMON                                                                           \
-    .shards = 1, .workload = &workload_regions, .net_us_low = 100, .net_us_high = 6000,  \
+#define COMMON                                                                                     \
+    .shards = 1, .workload = &workload_regions, .net_us_low = 100, .net_us_high = 6000,            \
     .sync_us_low = 100, .sync_us_high = 5000
 
 /* clang-format off */

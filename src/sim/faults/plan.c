@@ -32,13 +32,12 @@ extern const struct plan_table feed_plans;
 extern const struct plan_table swarm_plans;
 
 static const struct plan_table *const tables[] = {
-    &raft_plans,       &storage_plans,   &cluster_plans,   &primary_plans,
-    &collection_plans, &client_plans,    &load_plans,      &paxos_fault_plans,
-    &multi_plans,      &txn_plans,       &bootstrap_plans, &paxos_plans,
-    &link_plans,       &placement_plans, &region_plans,    &far_plans,
-    &repair_plans,     &checksum_plans,  &catch_up_plans,  &eviction_plans,
-    &mirror_plans,     &reshard_plans,   &restore_plans,   &scale_plans,
-    &feed_plans,       &swarm_plans,
+    &raft_plans,      &storage_plans, &cluster_plans,     &primary_plans,   &collection_plans,
+    &client_plans,    &load_plans,    &paxos_fault_plans, &multi_plans,     &txn_plans,
+    &bootstrap_plans, &paxos_plans,   &link_plans,        &placement_plans, &region_plans,
+    &far_plans,       &repair_plans,  &checksum_plans,    &catch_up_plans,  &eviction_plans,
+    &mirror_plans,    &reshard_plans, &restore_plans,     &scale_plans,     &feed_plans,
+    &swarm_plans,
 };
 
 uint32_t plan_count(void)
@@ -80,8 +79,7 @@ bool plan_has_feed_reader(const struct plan *plan, uint64_t seed)
     const uint64_t base = seed % DISTANT_SEEDS;
 
     if (plan_is_scale(plan) || plan->no_feed_reader != NULL) return false;
-    return plan->feed_reader ||
-           (base >= FEED_SEEDS_FIRST && base < FEED_SEEDS_FIRST + FEED_SEEDS);
+    return plan->feed_reader || (base >= FEED_SEEDS_FIRST && base < FEED_SEEDS_FIRST + FEED_SEEDS);
 }
 
 const struct plan *plan_named(const char *name)

@@ -190,9 +190,8 @@ enum empty_disk {
 
 /* How the cluster is created. */
 enum plan_start {
-    START_WITH_FOUNDER =
-        0,      /* One server starts without --join, and the others join it. */
-    START_INIT, /* All servers have the same --join list and wait for SERVER INIT. */
+    START_WITH_FOUNDER = 0, /* One server starts without --join, and the others join it. */
+    START_INIT,             /* All servers have the same --join list and wait for SERVER INIT. */
     /* Like START_INIT, but the faults and the clients start before the cluster exists.
      * FAULT_START starts all machines but the first. */
     START_INIT_DURING_FAULTS,
@@ -267,7 +266,7 @@ enum plan_trait {
      * in their rollback/ directory. */
     PLAN_LOSSY = 1 << 10,
     PLAN_SINGLE_ENTRIES = 1 << 11, /* Each log entry is sent in a separate message. */
-    PLAN_SECRET = 1 << 12, /* Servers authenticate each other with a shared secret. */
+    PLAN_SECRET = 1 << 12,         /* Servers authenticate each other with a shared secret. */
     /* The operator creates and drops keyspaces that hold one key each. */
     PLAN_KEYSPACES = 1 << 13,
     /* Adds clients that retry requests and resume sessions elsewhere. See sessions.h. */
@@ -314,9 +313,8 @@ struct workload;
 /* The link between two regions. See world/distance.h. */
 struct plan_link {
     uint32_t rtt_ms;
-    uint32_t mbit; /* The rate in each direction, or 0 if unlimited. */
-    const char
-        *between; /* In plan.links, the letters of the two regions, such as "ac". */
+    uint32_t mbit;       /* The rate in each direction, or 0 if unlimited. */
+    const char *between; /* In plan.links, the letters of the two regions, such as "ac". */
 };
 
 enum { PLAN_RESHARD_KEYSPACES_MAX = 3 };
@@ -406,7 +404,7 @@ struct plan {
     uint32_t work_us;
     /* Some commands of the workload in heavy.c take longer than busy-timeout. */
     bool endless_commands;
-    bool contended_reads; /* One client of the workload in contention.c only reads. */
+    bool contended_reads;         /* One client of the workload in contention.c only reads. */
     uint32_t client_memory_bytes; /* maxmemory-clients, or 0 for the default. */
     struct plan_reshard reshard;
     bool feed_reader; /* All seeds have a reader of the change feed. */
@@ -433,9 +431,9 @@ struct plan_table {
     const struct plan *plans;
     uint32_t n;
 };
-#define PLAN_TABLE(plans)                                                                \
-    {                                                                                    \
-        plans, sizeof(plans) / sizeof *(plans)                                           \
+#define PLAN_TABLE(plans)                                                                          \
+    {                                                                                              \
+        plans, sizeof(plans) / sizeof *(plans)                                                     \
     }
 
 /* Returns the bit mask of all machines of the plan. */

@@ -41,8 +41,7 @@ static void on_force(void *ctx, uint64_t number, uint64_t unused)
     (void)unused;
     while (is_hit(w, f, asked))
         asked = (asked + 1) % w->plan->machines;
-    clients_failover_to_region(w, asked,
-                               region_outage_successor(w->machines[f->a].region), true);
+    clients_failover_to_region(w, asked, region_outage_successor(w->machines[f->a].region), true);
 }
 
 void region_outage_begin(struct world *w, uint64_t number, const struct machine *m)
@@ -65,8 +64,7 @@ void region_outage_begin(struct world *w, uint64_t number, const struct machine 
         world_kill(w, i, true);
     }
     if (f->n == REGION_LOST_FORCE || f->n == REGION_CUT_FORCE)
-        timeline_at(&w->time,
-                    w->time.now_ns + prng_below(&w->faults, REACTION_MS * MS_NS),
+        timeline_at(&w->time, w->time.now_ns + prng_below(&w->faults, REACTION_MS * MS_NS),
                     on_force, w, number, 0);
 }
 

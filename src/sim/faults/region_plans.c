@@ -3,15 +3,13 @@
 #include "sim/faults/plan.h"
 #include "sim/workloads/workload.h"
 
-#define LATENCIES                                                                        \
-    .net_us_low = 100, .net_us_high = 1000, .sync_us_low = 100, .sync_us_high = 3000
+#define LATENCIES .net_us_low = 100, .net_us_high = 1000, .sync_us_low = 100, .sync_us_high = 3000
 
 /* A cluster without faults on three continents, with the rules O1 to O3 of open_loop.c. */
-#define HEALTHY                                                                          \
-    .machines = 4, .regions = "abca", .link = {.rtt_ms = 250, .mbit = 100},              \
-    .links = {{80, 100, "ab"}}, .shards = 1, .faults_ms = 3000,                          \
-    .workload = &workload_open_loop, .traits = PLAN_ANY_POLICY,                          \
-    .marks = {MARK_overlapped}, .n_marks = 1, LATENCIES
+#define HEALTHY                                                                                    \
+    .machines = 4, .regions = "abca", .link = {.rtt_ms = 250, .mbit = 100},                        \
+    .links = {{80, 100, "ab"}}, .shards = 1, .faults_ms = 3000, .workload = &workload_open_loop,   \
+    .traits = PLAN_ANY_POLICY, .marks = {MARK_overlapped}, .n_marks = 1, LATENCIES
 
 /* clang-format off */
 static const struct plan plans[] = {

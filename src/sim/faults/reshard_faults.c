@@ -71,8 +71,7 @@ static uint32_t machines_of(struct world *w, struct group_id group, bool leads)
 }
 
 /* Returns the fault for an action that partitions the network. */
-static struct fault partition(struct world *w, enum reshard_action action,
-                              uint32_t victim)
+static struct fault partition(struct world *w, enum reshard_action action, uint32_t victim)
 {
     const struct reshard_faults *r = w->reshard_faults;
     const uint32_t n = w->plan->machines, all = plan_all_machines(w->plan);
@@ -85,9 +84,8 @@ static struct fault partition(struct world *w, enum reshard_action action,
     if (action == ACTION_ISOLATE)
         return (struct fault){.kind = FAULT_CUT_BOTH, .a = 1u << victim, .b = all};
     if (action == ACTION_NO_META_MAJORITY)
-        return (struct fault){.kind = FAULT_CUT_BOTH,
-                              .a = all & ~leader & ~(followers & -followers),
-                              .b = all};
+        return (struct fault){
+            .kind = FAULT_CUT_BOTH, .a = all & ~leader & ~(followers & -followers), .b = all};
     if (action == ACTION_CUT_REPLIES)
         return (struct fault){
             .kind = FAULT_CUT, .a = machines_of(w, r->destination, true), .b = leader};
@@ -106,8 +104,7 @@ static struct fault ordinary_fault(struct world *w, enum reshard_action action)
         [ACTION_FORCE] = FAULT_FORCE,         [ACTION_DISASTER] = FAULT_DISASTER};
     struct fault f = {.kind = kinds[action], .a = draw_victim(w)};
 
-    if (action == ACTION_FORCE)
-        f.n = (int64_t)prng_below(&w->faults, TROUBLE_CUT_TWO + 1);
+    if (action == ACTION_FORCE) f.n = (int64_t)prng_below(&w->faults, TROUBLE_CUT_TWO + 1);
     return f.kind != 0 ? f : partition(w, action, f.a);
 }
 
@@ -172,15 +169,12 @@ static bool shows(const struct machine *m, const struct meta_reshard *newest,
     struct shard_seal seal;
 
     if (step == STEP_CLEANUP) return newest->phase == RESHARD_CLEANING;
-    if (step == STEP_COPY)
-        return destination != NULL && reshard_last_marker(destination).v != 0;
+    if (step == STEP_COPY) return destination != NULL && reshard_last_marker(destination).v != 0;
     if (newest->phase != RESHARD_SEALING) return false;
     if (step == STEP_SEALED)
-        return source != NULL && shard_reshard_seal(source, &seal) &&
-               seal.round == newest->round;
+        return source != NULL && shard_reshard_seal(source, &seal) && seal.round == newest->round;
     if (step == STEP_END_SENT)
-        return destination != NULL &&
-               shard_reshard_ended(destination, r->source) == newest->round;
+        return destination != NULL && shard_reshard_ended(destination, r->source) == newest->round;
     return step == STEP_REPORTED && shard_leads(meta) &&
            shard_status(meta).last.v > shard_applied(meta).v;
 }

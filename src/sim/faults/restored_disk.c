@@ -25,8 +25,7 @@ static void copy_files(struct world *w, const struct disk *from, struct disk *to
         uint8_t *all = mem_alloc(&w->mem, f->length + 1);
         uint64_t got = 0;
         /* Plans with this fault have no unreadable sectors, so the read succeeds. */
-        int error = disk_read((struct disk *)(uintptr_t)from, f->file, 0, all, f->length,
-                              &got);
+        int error = disk_read((struct disk *)(uintptr_t)from, f->file, 0, all, f->length, &got);
         if (error == 0) error = disk_create(to, f->file, f->length);
         if (error == 0) error = disk_write(to, f->file, 0, (struct bytes){all, got});
         if (error == 0) error = disk_sync(to, f->file, UINT64_MAX);
@@ -50,8 +49,7 @@ static int copy_keys(struct kv_job *job, struct kv_txn *txn)
 
     for (bool more = from->ops->seek(reader, (struct bytes){NULL, 0}, &key, &value);
          more && error == 0; more = from->ops->next(reader, &key, &value))
-        error = job->ops->put(txn, key,
-                              kv_is_corrupt(value) ? checksum_corrupt_value() : value);
+        error = job->ops->put(txn, key, kv_is_corrupt(value) ? checksum_corrupt_value() : value);
     from->ops->reader_close(from->engine, reader);
     return error;
 }

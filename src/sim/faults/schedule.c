@@ -42,8 +42,7 @@ static uint32_t draw_step(const struct plan *plan, struct prng *p)
 {
     for (;;) {
         const uint32_t step = (uint32_t)prng_below(p, STEP_COUNT);
-        if (plan->reshard.steps == 0 || (plan->reshard.steps & 1u << step) != 0)
-            return step;
+        if (plan->reshard.steps == 0 || (plan->reshard.steps & 1u << step) != 0) return step;
     }
 }
 
@@ -209,8 +208,7 @@ static const char *fault_name(enum fault_kind kind)
     case FAULT_PAUSE: return "paused";
     case FAULT_STOP: return "stopped by the operator";
     case FAULT_FAILOVER: return "leadership transfer";
-    case FAULT_DEAF_AT_FAILOVER:
-        return "leadership transfer, old leader receives nothing";
+    case FAULT_DEAF_AT_FAILOVER: return "leadership transfer, old leader receives nothing";
     case FAULT_REPLICAS: return "number of replicas";
     case FAULT_ALTER: return "policy change";
     case FAULT_START: return "first start";
@@ -255,17 +253,15 @@ void fault_describe(struct buf *out, uint32_t number, const struct fault *f)
 {
     buf_putf(out, "  %3" PRIu32 "  at %9.3f ms  %s", number, (double)f->at_ns / 1e6,
              fault_name(f->kind));
-    if (f->kind == FAULT_CUT || f->kind == FAULT_CUT_BOTH ||
-        f->kind == FAULT_CUT_AT_JOINT) {
+    if (f->kind == FAULT_CUT || f->kind == FAULT_CUT_BOTH || f->kind == FAULT_CUT_AT_JOINT) {
         buf_putf(out, " ");
         tell_mask(out, f->a);
         buf_putf(out, f->kind == FAULT_CUT ? " -> " : " <-> ");
         tell_mask(out, f->b);
     } else if (f->kind == FAULT_RESHARD) {
         buf_putf(out, " at step %" PRIu32, f->b);
-    } else if (f->kind != FAULT_POWER_ALL && f->kind != FAULT_FRAMES &&
-               f->kind != FAULT_REPLICAS && f->kind != FAULT_ALTER &&
-               f->kind != FAULT_FORCE && f->kind != FAULT_DISASTER) {
+    } else if (f->kind != FAULT_POWER_ALL && f->kind != FAULT_FRAMES && f->kind != FAULT_REPLICAS &&
+               f->kind != FAULT_ALTER && f->kind != FAULT_FORCE && f->kind != FAULT_DISASTER) {
         if (f->a == MACHINE_LEADER)
             buf_putf(out, " of the leader");
         else

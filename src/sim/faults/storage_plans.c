@@ -5,12 +5,11 @@
 #include "sim/workloads/workload.h"
 
 /* The fourth server has no replica of some shards, and forwards their requests. */
-#define ONE_DISK(fault, clients)                                                         \
-    .machines = 4, .shards = 1, .faults_ms = 20000, .traits = PLAN_ANY_POLICY,           \
-    .net_us_low = 100, .net_us_high = 1000, .sync_us_low = 100, .sync_us_high = 3000,    \
-    .segment_bytes = 64 << 10, .workload = &(clients),                                   \
-    .faults = {{fault, 1, 1, 12000, 16000, 0, 0}}, .marks = {MARK_disk_failovers},       \
-    .n_marks = 1
+#define ONE_DISK(fault, clients)                                                                   \
+    .machines = 4, .shards = 1, .faults_ms = 20000, .traits = PLAN_ANY_POLICY, .net_us_low = 100,  \
+    .net_us_high = 1000, .sync_us_low = 100, .sync_us_high = 3000, .segment_bytes = 64 << 10,      \
+    .workload = &(clients), .faults = {{fault, 1, 1, 12000, 16000, 0, 0}},                         \
+    .marks = {MARK_disk_failovers}, .n_marks = 1
 
 /* clang-format off */
 static const struct plan plans[] = {

@@ -11,15 +11,13 @@ enum { FAULTS_MIN_MS = 3000, FAULTS_MAX_MS = 9000, LINE_BYTES = 1024 };
 
 static const struct plan plans[] = {{
     .name = "swarm",
-    .about =
-        "the seed chooses the cluster, the modes, the settings, the workloads and the "
-        "faults",
+    .about = "the seed chooses the cluster, the modes, the settings, the workloads and the "
+             "faults",
     .is_swarm = true,
     .feed_reader = true, /* The seed chooses, so the plan needs no seeds for the feed. */
     /* A batch has only a few dozen seeds, so each of these marks is common. */
-    .marks = {MARK_histories, MARK_transactions, MARK_cutovers, MARK_feed_changes,
-              MARK_clashes, MARK_power_cuts, MARK_links_cut, MARK_failovers,
-              MARK_config_changes, MARK_snapshots},
+    .marks = {MARK_histories, MARK_transactions, MARK_cutovers, MARK_feed_changes, MARK_clashes,
+              MARK_power_cuts, MARK_links_cut, MARK_failovers, MARK_config_changes, MARK_snapshots},
     .n_marks = 10,
 }};
 
@@ -91,8 +89,7 @@ static bool fits(const struct swarm *s, const struct swarm_choice *choice)
 {
     if (choice->needs != NULL && !has_chosen_any(s, choice->needs)) return false;
     if (choice->fault.kind != 0 && s->n_faults == PLAN_FAULTS_MAX) return false;
-    if (choice->workload != NULL && s->n_workloads > PLAN_MORE_WORKLOADS_MAX)
-        return false;
+    if (choice->workload != NULL && s->n_workloads > PLAN_MORE_WORKLOADS_MAX) return false;
     for (const struct swarm_conflict *c = swarm_conflicts; c->a != NULL; c++)
         if ((is_listed(choice, c->a) && has_chosen_any(s, c->b)) ||
             (is_listed(choice, c->b) && has_chosen_any(s, c->a)))
@@ -114,8 +111,7 @@ static void add_options(struct swarm *s, const char *options)
     const size_t len = strlen(s->options);
 
     check(len + 1 + strlen(options) < sizeof s->options);
-    snprintf(s->options + len, sizeof s->options - len, "%s%s", len > 0 ? " " : "",
-             options);
+    snprintf(s->options + len, sizeof s->options - len, "%s%s", len > 0 ? " " : "", options);
     s->plan.policies[0] = s->options;
 }
 
@@ -190,8 +186,7 @@ static void draw(struct swarm *s, uint64_t seed)
     if (!s->plan.feed_reader) s->plan.no_feed_reader = "the seed has not chosen one";
 }
 
-const struct plan *swarm_resolve(const struct plan *plan, uint64_t seed,
-                                 struct swarm *swarm)
+const struct plan *swarm_resolve(const struct plan *plan, uint64_t seed, struct swarm *swarm)
 {
     if (!plan->is_swarm) return plan;
     draw(swarm, seed);
@@ -204,8 +199,7 @@ void swarm_describe(uint64_t seed, char *text, size_t size)
     struct swarm s;
 
     draw(&s, seed);
-    size_t len = (size_t)snprintf(line, sizeof line,
-                                  "%sthe seed chose:", text[0] != 0 ? "\n" : "");
+    size_t len = (size_t)snprintf(line, sizeof line, "%sthe seed chose:", text[0] != 0 ? "\n" : "");
     for (uint32_t i = 0; i < s.n_choices; i++) {
         len += (size_t)snprintf(line + len, sizeof line - len, " %s", s.choices[i]->name);
         check(len < sizeof line);

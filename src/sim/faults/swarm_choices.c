@@ -128,8 +128,7 @@ static void add_policies(struct plan *plan)
     plan->policies[1] = "MODE raft READ lease";
     plan->policies[3] = "MODE primary ACK all READ lease";
     /* ACK 1 refuses all writes on a single server, and KEYSPACE ALTER warns of that. */
-    plan->policies[2] = plan->machines > 1 ? "MODE primary ACK 1 READ lease"
-                                           : plan->policies[3];
+    plan->policies[2] = plan->machines > 1 ? "MODE primary ACK 1 READ lease" : plan->policies[3];
 }
 
 static void prolong_for_operations(struct plan *plan)

@@ -15,12 +15,11 @@ struct swarm_choice {
     /* A list of which the seed must have chosen at least one in an earlier table, or NULL. */
     const char *needs;
     uint32_t traits;
-    size_t flag; /* The offset of a bool in struct plan that becomes true, or 0. */
+    size_t flag;         /* The offset of a bool in struct plan that becomes true, or 0. */
     const char *options; /* Options of the keyspace "own". */
     const struct workload *workload;
     struct plan_fault fault;
-    void (*apply)(
-        struct plan *plan); /* Makes any other change to the plan, or is NULL. */
+    void (*apply)(struct plan *plan); /* Makes any other change to the plan, or is NULL. */
 };
 
 struct swarm_table {

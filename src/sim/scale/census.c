@@ -14,8 +14,7 @@ enum {
 struct shard_census {
     struct shard *leader; /* The leader with the highest term, or NULL. */
     struct raft_info info;
-    uint32_t
-        caught_up; /* The running voters that follow that leader, including itself. */
+    uint32_t caught_up; /* The running voters that follow that leader, including itself. */
 };
 
 struct census {
@@ -45,8 +44,8 @@ static void note_leader(struct census *c, const struct machine *m, struct shard 
 
     if (info.role != RAFT_LEADER || info.term.v < shard->info.term.v) return;
     if (info.term.v == shard->info.term.v)
-        world_fail(c->world, "%s is a second leader of shard %u in its term (SC1)",
-                   m->name, shard_group(replica).v);
+        world_fail(c->world, "%s is a second leader of shard %u in its term (SC1)", m->name,
+                   shard_group(replica).v);
     *shard = (struct shard_census){.leader = replica, .info = info};
 }
 
@@ -143,13 +142,11 @@ static bool are_connected(const struct world *w)
     uint32_t n = 0;
 
     for (uint32_t i = 0; i < w->plan->machines; i++)
-        if (w->machines[i].process != NULL)
-            ids[n++] = server_self(w->machines[i].process->server);
+        if (w->machines[i].process != NULL) ids[n++] = server_self(w->machines[i].process->server);
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct process *l = w->machines[i].process;
         for (uint32_t k = 0; l != NULL && k < n; k++)
-            if (ids[k].v != server_self(l->server).v &&
-                !peer_reachable(l->server, ids[k]))
+            if (ids[k].v != server_self(l->server).v && !peer_reachable(l->server, ids[k]))
                 return false;
     }
     return true;
@@ -169,8 +166,7 @@ bool census_is_idle(struct world *w)
 {
     const struct machine *leader = census_meta_leader(w);
 
-    if (leader == NULL || !leader->process->server->controller->planner.rests)
-        return false;
+    if (leader == NULL || !leader->process->server->controller->planner.rests) return false;
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct process *l = w->machines[i].process;
         uint32_t at = 0;
@@ -180,8 +176,7 @@ bool census_is_idle(struct world *w)
     return true;
 }
 
-static void compare_with_leader(struct census *c, const struct machine *m,
-                                struct shard *replica)
+static void compare_with_leader(struct census *c, const struct machine *m, struct shard *replica)
 {
     const struct shard_census *shard = &c->shards[shard_group(replica).v];
     uint64_t keys;

@@ -11,7 +11,7 @@ static const struct figure_row {
     const char *text;
     uint64_t constant, per_server, per_1000_shards;
 } rows[FIGURE_END] = {
-#define FIGURE(name, text, constant, per_server, per_1000_shards)                        \
+#define FIGURE(name, text, constant, per_server, per_1000_shards)                                  \
     {text, constant, per_server, per_1000_shards},
     SCALE_FIGURES
 #undef FIGURE
@@ -25,8 +25,8 @@ static void verify(const struct figures *f, enum figure figure)
                            row->per_1000_shards * plan->scale.shards / 1000;
 
     if (f->values[figure] > limit)
-        world_fail(f->world, "%s: %" PRIu64 ", but the limit is %" PRIu64 " (SC4)",
-                   row->text, f->values[figure], limit);
+        world_fail(f->world, "%s: %" PRIu64 ", but the limit is %" PRIu64 " (SC4)", row->text,
+                   f->values[figure], limit);
 }
 
 void figure_record(struct figures *f, enum figure figure, uint64_t value)

@@ -158,8 +158,7 @@ static void measure_idle(struct world *w, struct figures *f)
     const struct load all_now = load_of_all(w), own_now = load_of(leader);
     figure_record(f, FIGURE_idle_sends, (all_now.sends - all.sends) / n / seconds);
     figure_record(f, FIGURE_idle_bytes, (all_now.bytes - all.bytes) / n / seconds);
-    figure_record(f, FIGURE_idle_iterations,
-                  (all_now.iterations - all.iterations) / n / seconds);
+    figure_record(f, FIGURE_idle_iterations, (all_now.iterations - all.iterations) / n / seconds);
     figure_record(f, FIGURE_idle_visits, (all_now.visits - all.visits) / n / seconds);
     figure_record(f, FIGURE_idle_groups, all_now.groups / n);
     figure_record(f, FIGURE_idle_memory, all_now.memory / n / 1024);
@@ -205,8 +204,7 @@ static void restart(struct world *w, struct figures *f)
 }
 
 /* Waits for the cluster to recover from the power cuts that have just happened. */
-static void recover(struct world *w, struct figures *f, enum figure writable,
-                    enum figure rebuilt)
+static void recover(struct world *w, struct figures *f, enum figure writable, enum figure rebuilt)
 {
     const uint64_t began_ms = now_ms(w);
 
@@ -220,8 +218,7 @@ static void recover(struct world *w, struct figures *f, enum figure writable,
     const uint64_t ms = now_ms(w) - began_ms - SCALE_REPLACE_AFTER_MS;
     figure_record(f, rebuilt, ms);
     if (rebuilt != FIGURE_zone_rebuilt_ms || ms == 0) return;
-    figure_record(f, FIGURE_zone_leader_sends,
-                  (leader->sends - before.sends) * 1000 / ms);
+    figure_record(f, FIGURE_zone_leader_sends, (leader->sends - before.sends) * 1000 / ms);
     figure_record(f, FIGURE_zone_leader_bytes,
                   (leader->sent_bytes - before.bytes) / ms / w->plan->machines);
 }

@@ -61,8 +61,8 @@ static void ask(struct workload_client *m)
     if (all->job == WRITERS_CREATE && next_keyspace(all, m->number) < keyspaces(w))
         ask_create(m, next_keyspace(all, m->number));
     else if (writes || (all->job == WRITERS_READ_BACK && me->read_back < COUNTERS))
-        workload_send(m, "%s k%u:%u-%u", writes ? "INCR" : "GET", me->at % keyspaces(w),
-                      m->number, me->at);
+        workload_send(m, "%s k%u:%u-%u", writes ? "INCR" : "GET", me->at % keyspaces(w), m->number,
+                      me->at);
 }
 
 /* Checks that `value` is the counter's lowest value plus some unknown increments. */
@@ -70,8 +70,8 @@ static void check_value(struct workload_client *m, struct counter *c, int64_t va
 {
     if (value < c->least || value > c->least + c->unknown)
         world_fail(m->run->world,
-                   "client %u read %" PRId64 " from a counter with %" PRId64
-                   " certain and %" PRId64 " uncertain increments (SC3)",
+                   "client %u read %" PRId64 " from a counter with %" PRId64 " certain and %" PRId64
+                   " uncertain increments (SC3)",
                    m->number, value, c->least, c->unknown);
     c->unknown -= value - c->least;
     c->least = value;

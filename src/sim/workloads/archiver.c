@@ -30,8 +30,7 @@ static int64_t number_of(struct bytes text)
 
 static void set_text(char out[ARCHIVER_TEXT_MAX], struct bytes text, const char *suffix)
 {
-    snprintf(out, ARCHIVER_TEXT_MAX, "%.*s%s", (int)text.len, (const char *)text.at,
-             suffix);
+    snprintf(out, ARCHIVER_TEXT_MAX, "%.*s%s", (int)text.len, (const char *)text.at, suffix);
 }
 
 static void gone(void *ctx)
@@ -40,15 +39,13 @@ static void gone(void *ctx)
 }
 
 /* Returns NULL and stops the archiver if it has too many streams. */
-static struct archiver_stream *add_stream(struct archiver *a, struct bytes name,
-                                          bool has_snapshot)
+static struct archiver_stream *add_stream(struct archiver *a, struct bytes name, bool has_snapshot)
 {
     a->has_stopped |= a->n_streams == ARCHIVER_STREAMS_MAX;
     if (a->has_stopped) return NULL;
     struct archiver_stream *s = &a->streams[a->n_streams++];
 
-    *s = (struct archiver_stream){
-        .archiver = a, .shard = feed_reply_group_of(name), .id = "0"};
+    *s = (struct archiver_stream){.archiver = a, .shard = feed_reply_group_of(name), .id = "0"};
     set_text(s->name, name, has_snapshot ? "" : ":raw");
     caller_attach(&s->caller, a->world);
     s->caller.replied = replied;
@@ -76,22 +73,20 @@ static void add_successor(struct archiver *a, uint32_t source, struct bytes json
             s->n_sources++;
     }
     if (s != NULL) s->n_sources--;
-    put_record(
-        a, (struct archiver_record){ARCHIVED_SOURCE, {.shard = source}, .number = shard});
+    put_record(a, (struct archiver_record){ARCHIVED_SOURCE, {.shard = source}, .number = shard});
     buf_free(&text);
 }
 
 static void take_entry(struct archiver_stream *s, const struct feed_reply_entry *e)
 {
     struct archiver *a = s->archiver;
-    struct archiver_record r = {
-        .entry = {.shard = s->shard,
-                  .time_ms = number_of(e->time),
-                  .txn = e->txn.len > 0 ? hash64(e->txn) | 1 : 0,
-                  .prepared_index = (uint64_t)number_of(e->prepared_index),
-                  .prepared_ms = number_of(e->prepared)},
-        .effects_at = a->effects.len,
-        .effects_len = e->effects.len};
+    struct archiver_record r = {.entry = {.shard = s->shard,
+                                          .time_ms = number_of(e->time),
+                                          .txn = e->txn.len > 0 ? hash64(e->txn) | 1 : 0,
+                                          .prepared_index = (uint64_t)number_of(e->prepared_index),
+                                          .prepared_ms = number_of(e->prepared)},
+                                .effects_at = a->effects.len,
+                                .effects_len = e->effects.len};
     struct bytes successor;
     uint64_t term;
 
@@ -100,8 +95,7 @@ static void take_entry(struct archiver_stream *s, const struct feed_reply_entry 
     r.kind = term == 0 || e->snapshot.len > 0 ? ARCHIVED_SNAPSHOT : ARCHIVED_ENTRY;
     buf_put(&a->effects, e->effects.at, e->effects.len);
     if (e->effects.len > 0 || e->txn.len > 0) put_record(a, r);
-    if (term != 0)
-        horizon_note_entry(&a->horizon, s->shard, r.entry.index, r.entry.time_ms);
+    if (term != 0) horizon_note_entry(&a->horizon, s->shard, r.entry.index, r.entry.time_ms);
     if (e->next.len == 0) return;
     for (struct cursor in = json_children(e->next); json_next(&in, NULL, &successor);)
         add_successor(a, s->shard, successor);
@@ -120,12 +114,10 @@ static void take_info(struct archiver_stream *s, struct bytes reply)
     check(reply_read_head(&in, '*', &n));
     while (reply_read_bulk(&in, &name) && reply_read_whole(&in, &value)) {
         struct cursor text = cursor_of(value);
-        if (bytes_equal(name, BYTES_OF("time")))
-            info.time_ms = workload_counter_value(value);
+        if (bytes_equal(name, BYTES_OF("time"))) info.time_ms = workload_counter_value(value);
         if (bytes_equal(name, BYTES_OF("prepared-index")))
             info.prepared_index = (uint64_t)workload_counter_value(value);
-        if (bytes_equal(name, BYTES_OF("last-generated-id")) &&
-            reply_read_bulk(&text, &value))
+        if (bytes_equal(name, BYTES_OF("last-generated-id")) && reply_read_bulk(&text, &value))
             feed_reply_split_id(value, &term, &info.last_index);
         if (bytes_equal(name, BYTES_OF("first-id")) && reply_read_bulk(&text, &value))
             feed_reply_split_id(value, &term, &first_index);
@@ -139,8 +131,7 @@ static void replied(void *ctx, struct bytes reply)
     struct archiver_stream *s = ctx;
     struct archiver *a = s->archiver;
     struct feed_reply_entry entry;
-    const uint32_t pause_ms = prng_chance(&a->prng, STALL_PER_MILLE) ? STALL_MS
-                                                                     : PAUSE_MS;
+    const uint32_t pause_ms = prng_chance(&a->prng, STALL_PER_MILLE) ? STALL_MS : PAUSE_MS;
 
     s->waits = false;
     s->next_ns = a->world->time.now_ns + prng_below(&a->prng, pause_ms * MS_NS);
@@ -173,13 +164,12 @@ static void ask(struct archiver_stream *s)
 static void put_horizon(struct archiver *a)
 {
     for (uint32_t i = 0; i < a->n_streams; i++) {
-        const struct horizon_stream *s = hmap_find(&a->horizon.streams,
-                                                   a->streams[i].shard);
-        put_record(a, (struct archiver_record){
-                          ARCHIVED_LIMIT, {.shard = s->shard}, .number = s->limit});
+        const struct horizon_stream *s = hmap_find(&a->horizon.streams, a->streams[i].shard);
+        put_record(
+            a, (struct archiver_record){ARCHIVED_LIMIT, {.shard = s->shard}, .number = s->limit});
     }
-    put_record(a, (struct archiver_record){.kind = ARCHIVED_HORIZON,
-                                           .entry.time_ms = a->horizon.to_ms});
+    put_record(
+        a, (struct archiver_record){.kind = ARCHIVED_HORIZON, .entry.time_ms = a->horizon.to_ms});
 }
 
 static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)

@@ -37,13 +37,7 @@ enum {
     KEYS = 4, /* Few keys are used, so that most shards stay idle. */
 };
 
-enum request {
-    REQUEST_SET = 0,
-    REQUEST_GET,
-    REQUEST_PUBLISH,
-    REQUEST_SENTINEL,
-    REQUESTS
-};
+enum request { REQUEST_SET = 0, REQUEST_GET, REQUEST_PUBLISH, REQUEST_SENTINEL, REQUESTS };
 
 struct links_state {
     enum request last[WORKLOAD_CLIENTS];
@@ -67,8 +61,7 @@ static uint64_t last_change_ns(const struct world *w)
         const uint64_t begin_ns = w->faults_began_ns + w->schedule.faults[i].at_ns;
         const uint64_t end_ns = begin_ns + w->schedule.faults[i].lasts_ns;
         const uint64_t at_ns = end_ns <= w->time.now_ns ? end_ns : begin_ns;
-        if (!w->schedule.left_out[i] && at_ns <= w->time.now_ns && at_ns > last_ns)
-            last_ns = at_ns;
+        if (!w->schedule.left_out[i] && at_ns <= w->time.now_ns && at_ns > last_ns) last_ns = at_ns;
     }
     return last_ns;
 }
@@ -121,8 +114,7 @@ static void check_leaders(struct world *w, struct links_state *all)
 
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct shard *shard;
-        for (uint32_t at = 0;
-             (shard = server_shard(w->machines[i].process->server, &at));) {
+        for (uint32_t at = 0; (shard = server_shard(w->machines[i].process->server, &at));) {
             if (shard_leader(shard).v == 0)
                 world_fail(w, "a replica on s%u knows no leader (B3)", i + 1);
             terms += shard_term(shard).v;
@@ -141,11 +133,10 @@ static void check_waiting(const struct workload_client *m)
 
     if (!m->waits || m->caller.asked_ns + limit_ns > w->time.now_ns) return;
     if (m->sleeps && is_isolated_since(w, m->caller.target, since_ns))
-        world_fail(w, "s%u is isolated and keeps client %u waiting (B6)",
-                   m->caller.target + 1, m->number);
-    if (!m->sleeps && is_connected_since(w, m->caller.asked_ns))
-        world_fail(w, "s%u does not reply to client %u (B1)", m->caller.target + 1,
+        world_fail(w, "s%u is isolated and keeps client %u waiting (B6)", m->caller.target + 1,
                    m->number);
+    if (!m->sleeps && is_connected_since(w, m->caller.asked_ns))
+        world_fail(w, "s%u does not reply to client %u (B1)", m->caller.target + 1, m->number);
 }
 
 static void on_check(void *ctx, uint64_t unused, uint64_t unused_too)
@@ -166,8 +157,7 @@ static void on_check(void *ctx, uint64_t unused, uint64_t unused_too)
             world_fail(w, "the subscriber misses a published message (B2)");
         all->owed_ns = 0;
     }
-    if (is_connected_since(w, now_ns) &&
-        now_ns >= last_change_ns(w) + BALANCED_MS * MS_NS)
+    if (is_connected_since(w, now_ns) && now_ns >= last_change_ns(w) + BALANCED_MS * MS_NS)
         check_leaders(w, all);
     else
         all->terms = 0;
@@ -227,8 +217,7 @@ static void check_reply(struct workload_client *m, struct bytes reply)
         is_isolated_since(w, m->caller.target, asked_ns)) {
         w->report.marks[MARK_steered]++;
         if (!no_master)
-            world_fail(w, "s%u is isolated and names a master (B5)",
-                       m->caller.target + 1);
+            world_fail(w, "s%u is isolated and names a master (B5)", m->caller.target + 1);
     }
 }
 
@@ -244,9 +233,8 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
         check_reply(m, reply);
     } else {
         if (is_connected_since(w, sleeps ? w->time.now_ns : m->caller.asked_ns))
-            world_fail(w, "s%u fails the request of client %u: %.*s (B1)",
-                       m->caller.target + 1, m->number, (int)reply.len,
-                       (const char *)reply.at);
+            world_fail(w, "s%u fails the request of client %u: %.*s (B1)", m->caller.target + 1,
+                       m->number, (int)reply.len, (const char *)reply.at);
         if (m->number == SUBSCRIBER) all->subscribed_ns = 0;
     }
 }

@@ -104,15 +104,13 @@ bool caller_tick(struct caller *c, bool waits)
     struct world *w = c->world;
     const uint64_t most_ns = (c->up ? PATIENCE_MS : DIAL_MS) * MS_NS;
 
-    if (c->stream != NULL && (!c->up || waits) &&
-        w->time.now_ns > c->asked_ns + most_ns) {
+    if (c->stream != NULL && (!c->up || waits) && w->time.now_ns > c->asked_ns + most_ns) {
         caller_next(c);
         caller_give_up(c);
     }
     if (c->stream != NULL) return c->up;
     c->asked_ns = w->time.now_ns;
-    c->stream = net_dial(&w->net, c->node, 0, (struct conn_id){++c->conns}, c->target,
-                         false);
+    c->stream = net_dial(&w->net, c->node, 0, (struct conn_id){++c->conns}, c->target, false);
     c->stream->caller = c;
     return false;
 }

@@ -137,8 +137,7 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
     struct catch_up_run *c = m->run->state;
 
     (void)reply;
-    if (fate == FATE_DONE && ++c->n_done == commands[c->phase])
-        enter(m->run, c->phase + 1);
+    if (fate == FATE_DONE && ++c->n_done == commands[c->phase]) enter(m->run, c->phase + 1);
 }
 
 static void inspect(struct workload_run *run, const struct machine *m)
@@ -154,14 +153,12 @@ static void inspect(struct workload_run *run, const struct machine *m)
     const uint64_t took_ns = w->time.now_ns - c->began_ns;
 
     if (traffic > data / TRAFFIC_PART)
-        world_fail(w, "%s transferred %" PRIu64 " bytes to catch up (CU2)", m->name,
-                   traffic);
+        world_fail(w, "%s transferred %" PRIu64 " bytes to catch up (CU2)", m->name, traffic);
     if (counts.snapshots_installed == 0 || counts.snapshot_bytes_reused < data) return;
-    world_log(w, "%s caught up in %" PRIu64 " ms, with %" PRIu64 " bytes", m->name,
-              took_ns / MS_NS, traffic);
+    world_log(w, "%s caught up in %" PRIu64 " ms, with %" PRIu64 " bytes", m->name, took_ns / MS_NS,
+              traffic);
     if (took_ns > ROUND_TRIPS_MAX * distance_rtt_ns(w) + LOCAL_MS * MS_NS)
-        world_fail(w, "%s took %" PRIu64 " ms to catch up (CU3)", m->name,
-                   took_ns / MS_NS);
+        world_fail(w, "%s took %" PRIu64 " ms to catch up (CU3)", m->name, took_ns / MS_NS);
     enter(run, ENDED);
 }
 

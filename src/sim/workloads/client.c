@@ -51,8 +51,8 @@ void client_send_output(struct client *c)
     buf_cut_front(&c->out, taken);
 }
 
-void client_expect(struct client *c, enum pending_kind kind, struct object *o,
-                   uint32_t op, uint32_t replies)
+void client_expect(struct client *c, enum pending_kind kind, struct object *o, uint32_t op,
+                   uint32_t replies)
 {
     const struct process *target = c->all->world->machines[c->target].process;
 
@@ -79,9 +79,8 @@ static void check_latency(const struct client *c, const struct pending *p)
      * hash slot. A sealing round of a resharding may take 16 more. */
     const uint64_t trips = 4 * WORLD_CLIENTS_MAX + (plan_reshards(w->plan) ? 16 : 0);
     if (ms != 0 && !p->awaits_start && ns > ms * MS_NS + distance_rtt_ns(w) * trips)
-        world_fail(w, "client %u waited %" PRIu64 " ms for a reply from s%u about %s",
-                   c->index, ns / MS_NS, c->target + 1,
-                   p->object == NULL ? "" : p->object->key);
+        world_fail(w, "client %u waited %" PRIu64 " ms for a reply from s%u about %s", c->index,
+                   ns / MS_NS, c->target + 1, p->object == NULL ? "" : p->object->key);
 }
 
 static void handle_reply(struct client *c, const struct parsed_reply *a)
@@ -118,8 +117,7 @@ static void take_bytes(struct client *c)
     for (;;) {
         const enum parse_reply_result r = parse_reply(buf_bytes(&c->in), &a);
         if (r == PARSED_MORE) break;
-        if (r == PARSED_BROKEN)
-            world_fail(c->all->world, "a client cannot parse a reply");
+        if (r == PARSED_BROKEN) world_fail(c->all->world, "a client cannot parse a reply");
         handle_reply(c, &a);
         buf_cut_front(&c->in, a.used);
     }
@@ -136,8 +134,7 @@ void client_give_up(struct client *c)
             const bool read = p->object->ops[p->op].kind == LINEAR_READ;
             client_op_end(cs, p->object, p->op, read ? OP_DROPPED : OP_UNKNOWN);
         }
-        if (p->kind != PENDING_META_COMMAND || cs->orders == NULL || !cs->orders->once)
-            continue;
+        if (p->kind != PENDING_META_COMMAND || cs->orders == NULL || !cs->orders->once) continue;
         if (cs->orders->object != NULL)
             client_op_end(cs, cs->orders->object, cs->orders->op, OP_UNKNOWN);
         cs->may_lose = cs->may_lose || cs->orders->is_force;
@@ -192,8 +189,8 @@ void client_dial(struct client *c, uint32_t target)
 
     c->target = target;
     c->dialed_ns = w->time.now_ns;
-    c->stream = net_dial(&w->net, CLIENT_NODE + c->index, 0, (struct conn_id){++c->conns},
-                         target, false);
+    c->stream = net_dial(&w->net, CLIENT_NODE + c->index, 0, (struct conn_id){++c->conns}, target,
+                         false);
 }
 
 /* ---- timers ---- */
@@ -202,11 +199,10 @@ static void tick_later(struct client *c)
 {
     struct world *w = c->all->world;
     /* Most pauses are short, so that the operations of different clients overlap. */
-    const uint64_t gap = c->pace *
-                         prng_range(&c->prng, 1, prng_chance(&c->prng, 700) ? 60 : 400);
+    const uint64_t gap = c->pace * prng_range(&c->prng, 1, prng_chance(&c->prng, 700) ? 60 : 400);
 
-    timeline_at(&w->time, w->time.now_ns + gap * MS_NS + prng_below(&c->prng, MS_NS),
-                on_tick, w, c->index, 0);
+    timeline_at(&w->time, w->time.now_ns + gap * MS_NS + prng_below(&c->prng, MS_NS), on_tick, w,
+                c->index, 0);
 }
 
 static bool is_stuck(const struct client *c)
@@ -246,10 +242,8 @@ static void tick_client(struct client *c)
     } else if (cs->asking && (cs->world->plan->traits & PLAN_PIPELINES) != 0) {
         client_ask_pipeline(c);
     } else if (cs->asking) {
-        const uint64_t burst = prng_chance(&c->prng, 250) ? prng_range(&c->prng, 2, 4)
-                                                          : 1;
-        for (uint64_t i = 0; i < burst && c->n_pending < PENDING_MAX / 2 && !c->alone;
-             i++)
+        const uint64_t burst = prng_chance(&c->prng, 250) ? prng_range(&c->prng, 2, 4) : 1;
+        for (uint64_t i = 0; i < burst && c->n_pending < PENDING_MAX / 2 && !c->alone; i++)
             client_ask(c);
     }
     client_send_output(c);
@@ -288,9 +282,7 @@ struct clients *clients_new(struct world *w)
     struct prng p = prng_for(w->seed, PRNG_CLIENTS);
 
     cs->world = w;
-    cs->n = plan_reserves_keyspace(w->plan)
-                ? 1
-                : (uint32_t)prng_range(&p, 2, WORLD_CLIENTS_MAX);
+    cs->n = plan_reserves_keyspace(w->plan) ? 1 : (uint32_t)prng_range(&p, 2, WORLD_CLIENTS_MAX);
     cs->orders_end = &cs->orders;
     cs->policy = policy_of(w);
     linear_values_init(&cs->values, &w->mem);
@@ -367,8 +359,7 @@ void clients_describe(struct world *w, struct buf *out)
     for (uint32_t i = 0; i < cs->n_objects; i++)
         unread += cs->objects[i]->n_ops > 0 && !cs->objects[i]->read_finally;
     if (cs->finishing)
-        buf_putf(out,
-                 "%" PRIu32 " of %" PRIu32 " objects have not been read; last error: %s",
+        buf_putf(out, "%" PRIu32 " of %" PRIu32 " objects have not been read; last error: %s",
                  unread, cs->n_objects, cs->last_refusal);
     if (cs->orders == NULL) return;
     buf_putf(out, "the operator waits for \"%s\"", cs->orders->text);

@@ -36,8 +36,8 @@ bool clients_finished(struct world *w);
 bool clients_quiet(struct world *w);
 /* Adds the completed backup `copy` to the operation history of every tested key. The
  * backup counts as a read at some time between `from_ns` and `until_ns`. */
-void clients_record_backup(struct world *w, const struct backup_contents *copy,
-                           uint64_t from_ns, uint64_t until_ns);
+void clients_record_backup(struct world *w, const struct backup_contents *copy, uint64_t from_ns,
+                           uint64_t until_ns);
 /* Checks the recorded operations on every tested key, normally for linearizability. Fails
  * the run if a check fails. See client_check.c. */
 void clients_check(struct world *w);
@@ -50,8 +50,7 @@ void clients_failover(struct world *w, uint32_t machine);
 void clients_force(struct world *w, uint32_t machine);
 /* Queues FAILOVER own TO REGION, to be sent to `machine`. With `force`, the operator
  * repeats the command until it succeeds. */
-void clients_failover_to_region(struct world *w, uint32_t machine, const char *region,
-                                bool force);
+void clients_failover_to_region(struct world *w, uint32_t machine, const char *region, bool force);
 /* Queues the SERVER subcommand `order` (such as DRAIN or REMOVE) for the server on
  * `machine`. For META_COMMAND_REPLACE, `other` is the machine that replaces `machine`. */
 void clients_server(struct world *w, enum server_meta_command order, uint32_t machine,

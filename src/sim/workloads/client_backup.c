@@ -7,8 +7,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-static struct parsed_part part_of_copy(const struct backup_contents *copy,
-                                       const char *key)
+static struct parsed_part part_of_copy(const struct backup_contents *copy, const char *key)
 {
     struct parsed_part p = {.type = '$'};
 
@@ -38,8 +37,8 @@ static bool has_no_leader(const struct clients *cs)
     return cs->policy != NULL && strcmp(cs->policy, "MODE paxos") == 0;
 }
 
-void clients_record_backup(struct world *w, const struct backup_contents *copy,
-                           uint64_t from_ns, uint64_t until_ns)
+void clients_record_backup(struct world *w, const struct backup_contents *copy, uint64_t from_ns,
+                           uint64_t until_ns)
 {
     struct clients *cs = w->clients;
 

@@ -19,8 +19,8 @@ void client_put_account(struct buf *out, const struct object *o, uint32_t accoun
 
 static uint32_t bank_value(struct clients *cs, const int64_t balances[LINEAR_ACCOUNTS])
 {
-    return linear_value(&cs->values, (struct bytes){(const uint8_t *)balances,
-                                                    LINEAR_ACCOUNTS * sizeof(int64_t)});
+    return linear_value(
+        &cs->values, (struct bytes){(const uint8_t *)balances, LINEAR_ACCOUNTS * sizeof(int64_t)});
 }
 
 static void ask_open_bank(struct client *c, struct object *o)
@@ -44,8 +44,7 @@ static void ask_transfer(struct client *c, struct object *o)
     char text[I64_TEXT_MAX];
 
     op.from = (uint8_t)prng_below(&c->prng, LINEAR_ACCOUNTS);
-    op.to = (uint8_t)((op.from + prng_range(&c->prng, 1, LINEAR_ACCOUNTS - 1)) %
-                      LINEAR_ACCOUNTS);
+    op.to = (uint8_t)((op.from + prng_range(&c->prng, 1, LINEAR_ACCOUNTS - 1)) % LINEAR_ACCOUNTS);
     op.n = (int64_t)prng_range(&c->prng, 1, 20);
     client_put_words(&c->out, "MULTI");
     for (uint32_t i = 0; i < 2; i++) {
@@ -142,15 +141,13 @@ uint32_t client_bank_from_reply(struct clients *cs, const struct object *o,
             client_fail_on_reply(cs, o, &parts[i]);
     }
     if (nulls == LINEAR_ACCOUNTS) return 0;
-    if (nulls > 0)
-        world_fail(cs->world, "%s: only part of a transaction is visible", o->key);
+    if (nulls > 0) world_fail(cs->world, "%s: only part of a transaction is visible", o->key);
     return bank_value(cs, balances);
 }
 
 /* The reply to EXEC decides the outcome. Replies to the queued commands matter only if
  * they are errors. */
-void client_end_exec(struct client *c, const struct pending *p,
-                     const struct parsed_reply *a)
+void client_end_exec(struct client *c, const struct pending *p, const struct parsed_reply *a)
 {
     struct clients *cs = c->all;
     struct object *o = p->object;
@@ -164,8 +161,7 @@ void client_end_exec(struct client *c, const struct pending *p,
         return;
     }
     if (p->refused)
-        world_fail(cs->world, "%s: EXEC ran although a queued command was rejected",
-                   o->key);
+        world_fail(cs->world, "%s: EXEC ran although a queued command was rejected", o->key);
     if (first->type == '_' && op->kind == LINEAR_WRITE_WATCHED) {
         op->yes = false;
         cs->world->report.marks[MARK_watches_broken]++;
@@ -182,8 +178,7 @@ void client_end_exec(struct client *c, const struct pending *p,
     client_op_end(cs, o, p->op, OP_TOLD);
 }
 
-void client_end_watch(struct client *c, const struct pending *p,
-                      const struct parsed_reply *a)
+void client_end_watch(struct client *c, const struct pending *p, const struct parsed_reply *a)
 {
     const bool ok = a->parts[0].type != '-' && !p->refused;
 

@@ -59,8 +59,7 @@ struct caching_clients {
 
 static uint32_t key_now(const struct caching_clients *all)
 {
-    return (uint32_t)((all->world->time.now_ns - all->begun_ns) / (KEY_MS * MS_NS) %
-                      KEYS);
+    return (uint32_t)((all->world->time.now_ns - all->begun_ns) / (KEY_MS * MS_NS) % KEYS);
 }
 
 /* Parses the number after `prefix` into `n`. Returns false if the key does not have that
@@ -68,8 +67,7 @@ static uint32_t key_now(const struct caching_clients *all)
 static bool number_of(struct bytes key, const char *prefix, int64_t *n)
 {
     return key.len > KEY_PREFIX_BYTES && memcmp(key.at, prefix, KEY_PREFIX_BYTES) == 0 &&
-           parse_i64(
-               (struct bytes){key.at + KEY_PREFIX_BYTES, key.len - KEY_PREFIX_BYTES}, n);
+           parse_i64((struct bytes){key.at + KEY_PREFIX_BYTES, key.len - KEY_PREFIX_BYTES}, n);
 }
 
 /* ---- replies and push messages ---- */
@@ -82,8 +80,7 @@ static void pushed(struct caching_client *c, const struct parsed_reply *a)
 
     if (!bytes_equal(a->parts[1].b, BYTES_OF("invalidate"))) {
         if (!number_of(last->b, "own:E", &n)) return;
-        if (c->heard[n])
-            world_fail(w, "the keyspace event of write %d arrived twice (E1)", (int)n);
+        if (c->heard[n]) world_fail(w, "the keyspace event of write %d arrived twice (E1)", (int)n);
         c->heard[n] = c->all->announced[n] = true;
         w->report.marks[MARK_heard]++;
     } else if (last->type == '_') {
@@ -114,8 +111,7 @@ static void written(const struct caching_client *writer)
 
     for (uint32_t i = 0; i < CLIENTS && (w->plan->traits & PLAN_LOSSY) == 0; i++) {
         struct cached *at = &writer->all->list[i].cache[writer->key];
-        if (at->read_ns != 0 && at->read_ns < writer->caller.asked_ns &&
-            at->stale_ns == 0)
+        if (at->read_ns != 0 && at->read_ns < writer->caller.asked_ns && at->stale_ns == 0)
             at->stale_ns = w->time.now_ns;
     }
 }
@@ -130,8 +126,7 @@ static void check_results(const struct caching_client *c)
     for (uint32_t key = 0; key <= key_now(c->all); key++) {
         const uint64_t since_ns = c->cache[key].stale_ns;
         if (since_ns != 0 && w->time.now_ns > since_ns + STALE_MS * MS_NS)
-            world_fail(w, "own:C%u stays stale in a cache at s%u (E3)", key,
-                       c->caller.target + 1);
+            world_fail(w, "own:C%u stays stale in a cache at s%u (E3)", key, c->caller.target + 1);
     }
 }
 
@@ -169,8 +164,8 @@ static void write_next(struct caching_client *c)
     char text[80];
 
     if (all->ends || all->writes == WRITES || prng_chance(&c->prng, 700)) return;
-    snprintf(text, sizeof text, "SET own:C%u %u\r\nSET own:E%u x\r\n", key_now(all),
-             all->writes, all->writes);
+    snprintf(text, sizeof text, "SET own:C%u %u\r\nSET own:E%u x\r\n", key_now(all), all->writes,
+             all->writes);
     c->key = key_now(all);
     all->writes++;
     c->waits = 2;
@@ -220,8 +215,8 @@ static void on_tick(void *ctx, uint64_t number, uint64_t unused)
         else
             read_next(c);
     }
-    timeline_at(&w->time, w->time.now_ns + prng_range(&c->prng, MS_NS, most_ms * MS_NS),
-                on_tick, w, number, 0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&c->prng, MS_NS, most_ms * MS_NS), on_tick, w,
+                number, 0);
 }
 
 /* ---- lifecycle ---- */

@@ -14,19 +14,16 @@
 
 /* ---- objects ---- */
 
-static struct object *object_new(struct clients *cs, struct prng *p,
-                                 enum object_kind kind)
+static struct object *object_new(struct clients *cs, struct prng *p, enum object_kind kind)
 {
     struct world *w = cs->world;
     struct object *o = mem_zero(&w->mem, sizeof *o);
     char space[24];
 
     o->own_space = (w->plan->traits & PLAN_KEYSPACES) != 0 && kind != OBJECT_BANK;
-    o->n_space =
-        (uint32_t)(o->own_space
-                       ? snprintf(space, sizeof space, "x%u:", cs->n_objects) - 1
-                       : snprintf(space, sizeof space, "%s",
-                                  cs->keyspaces[prng_below(p, cs->n_keyspaces)]));
+    o->n_space = (uint32_t)(o->own_space ? snprintf(space, sizeof space, "x%u:", cs->n_objects) - 1
+                                         : snprintf(space, sizeof space, "%s",
+                                                    cs->keyspaces[prng_below(p, cs->n_keyspaces)]));
     static const char letters[] = {
         [OBJECT_REGISTER] = 'r', [OBJECT_COUNTER] = 'c', [OBJECT_BANK] = 'b'};
 
@@ -39,8 +36,7 @@ static struct object *object_new(struct clients *cs, struct prng *p,
     check(len > 0 && (size_t)len < sizeof o->key);
     if (cs->n_objects == cs->objects_cap) {
         const uint32_t cap = cs->objects_cap > 0 ? cs->objects_cap * 2 : 64;
-        cs->objects = mem_resize(&w->mem, cs->objects,
-                                 cs->objects_cap * sizeof(struct object *),
+        cs->objects = mem_resize(&w->mem, cs->objects, cs->objects_cap * sizeof(struct object *),
                                  cap * sizeof(struct object *));
         cs->objects_cap = cap;
     }
@@ -74,8 +70,7 @@ uint32_t client_op_add(struct clients *cs, struct object *o, const struct linear
     if (o->n_ops == o->cap) {
         const uint32_t cap = o->cap > 0 ? o->cap * 2 : 16;
         o->ops = mem_resize(mem, o->ops, o->cap * sizeof *o->ops, cap * sizeof *o->ops);
-        o->states = mem_resize(mem, o->states, o->cap * sizeof *o->states,
-                               cap * sizeof *o->states);
+        o->states = mem_resize(mem, o->states, o->cap * sizeof *o->states, cap * sizeof *o->states);
         o->cap = cap;
     }
     o->ops[o->n_ops] = *op;
@@ -104,12 +99,10 @@ static void draw_value(struct client *c, struct buf *out)
     const uint32_t traits = c->all->world->plan->traits;
 
     buf_putf(out, "%c%" PRIu64 ".", 'A' + (int)c->index, ++c->serial);
-    if ((traits & (PLAN_LARGE | PLAN_MIDDLING)) == 0 || prng_chance(&c->prng, 300))
-        return;
+    if ((traits & (PLAN_LARGE | PLAN_MIDDLING)) == 0 || prng_chance(&c->prng, 300)) return;
     size_t len = (size_t)prng_range(&c->prng, 60000, 160000);
     if ((traits & PLAN_LARGE) != 0)
-        len = (size_t)prng_range(&c->prng, 1000,
-                                 prng_chance(&c->prng, 150) ? 2500000 : 300000);
+        len = (size_t)prng_range(&c->prng, 1000, prng_chance(&c->prng, 150) ? 2500000 : 300000);
     uint8_t *at = buf_extend(out, len);
     for (size_t i = 0; i < LETTERS; i++)
         at[i] = (uint8_t)('a' + (i * 7 + c->serial) % LETTERS);
@@ -119,9 +112,8 @@ static void draw_value(struct client *c, struct buf *out)
 
 struct linear_op client_op_of(const struct client *c, enum linear_kind kind)
 {
-    return (struct linear_op){.kind = kind,
-                              .client = c->index,
-                              .conn = (uint64_t)(c->index + 1) << 32 | c->conns};
+    return (struct linear_op){
+        .kind = kind, .client = c->index, .conn = (uint64_t)(c->index + 1) << 32 | c->conns};
 }
 
 void client_ask_read(struct client *c, struct object *o)
@@ -157,8 +149,7 @@ static void ask_set(struct client *c, struct object *o, struct linear_op op,
          * write to the key. */
         uint32_t guess = written;
         for (uint32_t i = o->n_ops; i-- > 0 && guess == written;)
-            if (o->ops[i].kind == LINEAR_WRITE && prng_chance(&c->prng, 600))
-                guess = o->ops[i].a;
+            if (o->ops[i].kind == LINEAR_WRITE && prng_chance(&c->prng, 600)) guess = o->ops[i].a;
         op.a = guess;
         op.b = written;
     }
@@ -269,8 +260,8 @@ static void ask_of(struct client *c, struct object *o)
  * has the write. */
 static bool asks_for_copies(struct client *c)
 {
-    return clients_are_lossy(c->all) && c->all->world->plan->machines == 3 &&
-           c->wrote != NULL && prng_chance(&c->prng, 120);
+    return clients_are_lossy(c->all) && c->all->world->plan->machines == 3 && c->wrote != NULL &&
+           prng_chance(&c->prng, 120);
 }
 
 void client_ask(struct client *c)
@@ -303,9 +294,8 @@ bool client_text_begins(struct bytes b, const char *word)
 
 enum op_state client_state_of_error(struct clients *cs, struct bytes text)
 {
-    static const char *const no[] = {"NOLEADER ",  "NOQUORUM ", "FULL ",
-                                     "READONLY ",  "STALE ",    "LOADING ",
-                                     "EXECABORT ", "TRYAGAIN ", "TXNABORT "};
+    static const char *const no[] = {"NOLEADER ", "NOQUORUM ",  "FULL ",     "READONLY ", "STALE ",
+                                     "LOADING ",  "EXECABORT ", "TRYAGAIN ", "TXNABORT "};
 
     snprintf(cs->last_refusal, sizeof cs->last_refusal, "%.*s",
              (int)(text.len < 110 ? text.len : 110), (const char *)text.at);
@@ -323,9 +313,8 @@ enum op_state client_state_of_error(struct clients *cs, struct bytes text)
 void client_op_end(struct clients *cs, struct object *o, uint32_t op, enum op_state state)
 {
     struct world *w = cs->world;
-    static const enum mark marks[] = {[OP_TOLD] = MARK_answered,
-                                      [OP_UNKNOWN] = MARK_unknown,
-                                      [OP_DROPPED] = MARK_refused};
+    static const enum mark marks[] = {
+        [OP_TOLD] = MARK_answered, [OP_UNKNOWN] = MARK_unknown, [OP_DROPPED] = MARK_refused};
 
     check(o->states[op] == OP_OPEN);
     o->states[op] = state;
@@ -362,8 +351,7 @@ static void take_told(struct clients *cs, struct object *o, struct linear_op *op
     switch (op->kind) {
     case LINEAR_READ:
         if (o->kind == OBJECT_BANK) {
-            if (p->type != '*' || a->n != 1 + LINEAR_ACCOUNTS)
-                client_fail_on_reply(cs, o, p);
+            if (p->type != '*' || a->n != 1 + LINEAR_ACCOUNTS) client_fail_on_reply(cs, o, p);
             op->out = client_bank_from_reply(cs, o, p + 1);
             return;
         }
@@ -395,20 +383,17 @@ static void take_told(struct clients *cs, struct object *o, struct linear_op *op
     }
 }
 
-void client_log_reply(const struct client *c, const struct pending *p,
-                      const struct parsed_reply *a)
+void client_log_reply(const struct client *c, const struct pending *p, const struct parsed_reply *a)
 {
     struct world *w = c->all->world;
     const struct bytes b = a->parts[0].b;
 
-    world_log(w,
-              "     client %u, key %s, operation %u sent at %.3f ms: s%u replies %c%.*s",
+    world_log(w, "     client %u, key %s, operation %u sent at %.3f ms: s%u replies %c%.*s",
               c->index, p->object->key, p->op, (double)p->asked_ns / 1e6, c->target + 1,
               a->parts[0].type, (int)(b.len < 60 ? b.len : 60), (const char *)b.at);
 }
 
-void client_end_single(struct client *c, const struct pending *p,
-                       const struct parsed_reply *a)
+void client_end_single(struct client *c, const struct pending *p, const struct parsed_reply *a)
 {
     struct clients *cs = c->all;
 

@@ -99,7 +99,7 @@ struct client {
 /* An administrative command that the simulated operator has yet to complete. */
 struct operator_command {
     char text[META_COMMAND_BYTES_MAX]; /* The arguments, separated by spaces. */
-    int target; /* The machine to send the command to, or -1 for any. */
+    int target;                        /* The machine to send the command to, or -1 for any. */
     /* The operator must not retry this command after an error or a lost reply. */
     bool once;
     bool is_failover, is_force;
@@ -152,8 +152,8 @@ void client_put_words(struct buf *out, const char *text);
 void client_send_output(struct client *c);
 /* Records that the client waits for `replies` replies to the operation o->ops[op]. `o` is
  * the tested key or set of bank accounts. */
-void client_expect(struct client *c, enum pending_kind kind, struct object *o,
-                   uint32_t op, uint32_t replies);
+void client_expect(struct client *c, enum pending_kind kind, struct object *o, uint32_t op,
+                   uint32_t replies);
 /* Closes the connection. Writes without a reply are recorded as having an unknown
  * outcome. Reads without a reply are left out of the linearizability check. */
 void client_give_up(struct client *c);
@@ -185,8 +185,7 @@ bool client_text_begins(struct bytes b, const char *word);
 enum op_state client_state_of_error(struct clients *cs, struct bytes text);
 /* Records the outcome `state` and the end time of the operation o->ops[op], for the
  * linearizability check. */
-void client_op_end(struct clients *cs, struct object *o, uint32_t op,
-                   enum op_state state);
+void client_op_end(struct clients *cs, struct object *o, uint32_t op, enum op_state state);
 /* Fails the run because a reply has an unexpected type. */
 _Noreturn void client_fail_on_reply(struct clients *cs, const struct object *o,
                                     const struct parsed_part *p);
@@ -199,8 +198,7 @@ void client_log_reply(const struct client *c, const struct pending *p,
                       const struct parsed_reply *a);
 /* Records the reply `a` as the result of the pending operation `p`, which consists of a
  * single command. */
-void client_end_single(struct client *c, const struct pending *p,
-                       const struct parsed_reply *a);
+void client_end_single(struct client *c, const struct pending *p, const struct parsed_reply *a);
 /* Handles the reply to WAIT. If at least two replicas have the connection's last write,
  * marks that write as one that must never be lost. */
 void client_end_wait(struct client *c, const struct parsed_part *answer);
@@ -218,12 +216,10 @@ void client_ask_bank(struct client *c, struct object *o);
 uint32_t client_bank_from_reply(struct clients *cs, const struct object *o,
                                 const struct parsed_part *parts);
 /* Records the reply to EXEC as the result of the pending bank transaction `p`. */
-void client_end_exec(struct client *c, const struct pending *p,
-                     const struct parsed_reply *a);
+void client_end_exec(struct client *c, const struct pending *p, const struct parsed_reply *a);
 /* Handles the reply to the MGET that follows WATCH. Records the balances, and queues a
  * transaction that changes them. After an error, queues UNWATCH instead. */
-void client_end_watch(struct client *c, const struct pending *p,
-                      const struct parsed_reply *a);
+void client_end_watch(struct client *c, const struct pending *p, const struct parsed_reply *a);
 
 /* ---- operator.c ---- */
 

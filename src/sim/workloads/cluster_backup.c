@@ -108,8 +108,8 @@ static void check_unique(const struct backup_contents *c)
         const struct bytes key = {c->bytes.at + c->keys[i].key_at, c->keys[i].key_len};
         check(backup_contents_value(c, key, &first));
         if (first.at < c->bytes.at + c->keys[c->before].key_at)
-            world_fail(c->world, "the backups of two shards have the key %.*s (B6)",
-                       (int)key.len, (const char *)key.at);
+            world_fail(c->world, "the backups of two shards have the key %.*s (B6)", (int)key.len,
+                       (const char *)key.at);
     }
 }
 
@@ -125,8 +125,7 @@ static void take(struct cluster_backup_client *h)
     }
     if (h->server < h->world->plan->machines) {
         struct one *c = &h->list[h->server];
-        snprintf(text, sizeof text, "BACKUP BEGIN %" PRIu32 "\r\n",
-                 c->groups[h->group++]);
+        snprintf(text, sizeof text, "BACKUP BEGIN %" PRIu32 "\r\n", c->groups[h->group++]);
         h->copy.told = -1;
         ask(c, text);
         return;
@@ -153,8 +152,8 @@ static void refused(struct one *c, struct bytes text)
     for (uint32_t i = 0; i < sizeof may_be / sizeof *may_be; i++)
         known = known || (text.len > strlen(may_be[i]) &&
                           memcmp(text.at, may_be[i], strlen(may_be[i])) == 0);
-    world_log(w, "     cluster backup client at s%u: %.*s", c->caller.target + 1,
-              (int)text.len, (const char *)text.at);
+    world_log(w, "     cluster backup client at s%u: %.*s", c->caller.target + 1, (int)text.len,
+              (const char *)text.at);
     if (!known)
         world_fail(w, "the cluster backup client received an unexpected error: %.*s",
                    (int)(text.len < 200 ? text.len : 200), (const char *)text.at);
@@ -170,8 +169,7 @@ static bool is_outdated(const struct one *c)
     return p != NULL && cutover_adoption_round(&p->server->meta) > c->all->adoption_round;
 }
 
-static void take_piece(struct cluster_backup_client *h, struct one *c,
-                       const struct parsed_reply *a)
+static void take_piece(struct cluster_backup_client *h, struct one *c, const struct parsed_reply *a)
 {
     const struct parsed_part *p = &a->parts[0];
 
@@ -255,14 +253,13 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
         any = caller_tick(&h->list[i].caller, h->list[i].waits) || any;
     }
     if (any && h->phase == RESTS && !h->finished && !h->failed) hold(h);
-    timeline_at(&w->time, w->time.now_ns + prng_range(&h->prng, 5 * MS_NS, SEC_NS),
-                on_tick, w, 0, 0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&h->prng, 5 * MS_NS, SEC_NS), on_tick, w, 0,
+                0);
 }
 
 struct cluster_backup_client *cluster_backup_client_new(struct world *w)
 {
-    if ((w->plan->traits & PLAN_BACKUPS) == 0 ||
-        (w->plan->traits & PLAN_CROSS_SHARD) == 0)
+    if ((w->plan->traits & PLAN_BACKUPS) == 0 || (w->plan->traits & PLAN_CROSS_SHARD) == 0)
         return NULL;
 
     struct cluster_backup_client *h = mem_zero(&w->mem, sizeof *h);

@@ -39,8 +39,7 @@ static const struct {
     /* string.rep with this count makes the server stop the script immediately for
      * exceeding the instruction limit. Reaching the limit with a Lua loop would take 0.2
      * s. */
-    [ENDS_SPENT] = {"pcall(string.rep, '', 1e9) return told",
-                    "-ERR the script was stopped"},
+    [ENDS_SPENT] = {"pcall(string.rep, '', 1e9) return told", "-ERR the script was stopped"},
 };
 #define SCRIPT_OF_ONE "local told = redis.pcall(unpack(ARGV))"
 /* A Lua script that runs a whole transaction. ARGV holds the transaction number, followed
@@ -49,13 +48,13 @@ static const struct {
  * The script appends the five-digit transaction number to KEYS[1] in two steps: one digit
  * before the commands, and four digits after them. If only part of a script is applied,
  * the length of KEYS[1] is therefore not a multiple of five. */
-#define SCRIPT_OF_ALL                                                                    \
-    "local told, at = {redis.call('GET', KEYS[1])}, 2 "                                  \
-    "if ARGV[1] ~= '0' then redis.call('APPEND', KEYS[1], ARGV[1]:sub(1, 1)) end "       \
-    "while ARGV[at] do "                                                                 \
-    "  told[#told + 1] = redis.pcall(unpack(ARGV, at + 1, at + ARGV[at])) "              \
-    "  at = at + 1 + ARGV[at] "                                                          \
-    "end "                                                                               \
+#define SCRIPT_OF_ALL                                                                              \
+    "local told, at = {redis.call('GET', KEYS[1])}, 2 "                                            \
+    "if ARGV[1] ~= '0' then redis.call('APPEND', KEYS[1], ARGV[1]:sub(1, 1)) end "                 \
+    "while ARGV[at] do "                                                                           \
+    "  told[#told + 1] = redis.pcall(unpack(ARGV, at + 1, at + ARGV[at])) "                        \
+    "  at = at + 1 + ARGV[at] "                                                                    \
+    "end "                                                                                         \
     "if ARGV[1] ~= '0' then redis.call('APPEND', KEYS[1], ARGV[1]:sub(2)) end"
 
 /* One transaction of this workload: up to STEPS_MAX commands, sent as an EXEC or as one
@@ -114,8 +113,7 @@ static bool is_stopped(const struct deed *d)
 /* Appends the first two arguments of a script command: EVAL (or EVAL_RO if the
  * transaction `d` only reads), and the Lua text. The text is `script` followed by the
  * last line for `ending`. */
-static void put_eval(struct reply *r, const struct deed *d, const char *script,
-                     enum ending ending)
+static void put_eval(struct reply *r, const struct deed *d, const char *script, enum ending ending)
 {
     char text[SCRIPT_BYTES];
 
@@ -124,8 +122,7 @@ static void put_eval(struct reply *r, const struct deed *d, const char *script,
     reply_bulk_str(r, text);
 }
 
-static void put_step(struct collection_client *c, const struct model_step *step,
-                     enum ending ending)
+static void put_step(struct collection_client *c, const struct model_step *step, enum ending ending)
 {
     const bool scripted = ending != ENDS_WELL ||
                           (step->key == step->other && prng_chance(&c->prng, 200));
@@ -238,13 +235,11 @@ static void act(struct collection_client *c)
     if (writes && prng_chance(&c->prng, 180))
         d->ending = (enum ending)prng_range(&c->prng, ENDS_FAILING, ENDS_SPENT);
     /* Before an ADOPT, the key "elsewhere" may be in the script's own shard. */
-    if (d->ending == ENDS_ASTRAY && plan_reshards(c->all->world->plan))
-        d->ending = ENDS_WELL;
+    if (d->ending == ENDS_ASTRAY && plan_reshards(c->all->world->plan)) d->ending = ENDS_WELL;
     d->scripted = prng_chance(&c->prng, 350);
     for (uint64_t left = prng_range(&c->prng, 1, 4); left > 0;) {
         const uint32_t n = model_draw(&c->prng, c->all->kind, writes, d->steps + d->n);
-        if ((d->scripted || is_lossy) && !one_shard && !has_tag_of_trail(d->steps + d->n))
-            continue;
+        if ((d->scripted || is_lossy) && !one_shard && !has_tag_of_trail(d->steps + d->n)) continue;
         d->n += n;
         left--;
     }
@@ -281,8 +276,7 @@ static struct bytes run(struct collection_client *c, const struct model_step *st
 static void check_length(const struct collection_client *c, size_t len)
 {
     if (len % NUMBER_BYTES != 0)
-        world_fail(c->all->world, "s%u shows a partly applied script (E2)",
-                   c->caller.target + 1);
+        world_fail(c->all->world, "s%u shows a partly applied script (E2)", c->caller.target + 1);
 }
 
 static void follow(struct collection_client *c, struct bytes trail)
@@ -305,8 +299,7 @@ static void follow(struct collection_client *c, struct bytes trail)
         check(parse_i64(text, &number));
         const struct deed *d = &deeds[number - NUMBER_FIRST];
         if (is_stopped(d))
-            world_fail(c->all->world,
-                       "transaction %d was aborted, but its writes are visible (E2)",
+            world_fail(c->all->world, "transaction %d was aborted, but its writes are visible (E2)",
                        (int)number);
         for (uint32_t i = 0; i < d->n; i++)
             (void)run(c, &d->steps[i]);
@@ -316,8 +309,7 @@ static void follow(struct collection_client *c, struct bytes trail)
     }
     if (c->owed != 0)
         world_fail(c->all->world,
-                   "transaction %u was acknowledged, but its writes are missing (E4)",
-                   c->owed);
+                   "transaction %u was acknowledged, but its writes are missing (E4)", c->owed);
 }
 
 static void put_line(struct buf *out, const char *before, struct bytes resp, size_t from)
@@ -380,8 +372,7 @@ static void check_results(struct collection_client *c, struct cursor in)
  * then not distinguish a later KEYSPACE FLUSH from a lost write. */
 static void owe(struct collection_client *c)
 {
-    if (c->trail.len > 0 && !(c->all->world->plan->traits & PLAN_LOSSY))
-        c->owed = c->deed.number;
+    if (c->trail.len > 0 && !(c->all->world->plan->traits & PLAN_LOSSY)) c->owed = c->deed.number;
 }
 
 static void answered(void *ctx, struct bytes reply)
@@ -414,8 +405,8 @@ static void answered(void *ctx, struct bytes reply)
     if (reply.at[0] != '-' || reply_begins(reply, "-ERR "))
         world_fail(w, "a transaction received an unexpected reply: %.*s", (int)reply.len,
                    (const char *)reply.at);
-    world_log(w, "     collection client at s%u: %.*s", c->caller.target + 1,
-              (int)reply.len - 2, (const char *)reply.at);
+    world_log(w, "     collection client at s%u: %.*s", c->caller.target + 1, (int)reply.len - 2,
+              (const char *)reply.at);
     caller_next(&c->caller);
     caller_give_up(&c->caller);
 }
@@ -436,13 +427,12 @@ static void on_tick(void *ctx, uint64_t number, uint64_t unused)
 
     (void)unused;
     if (c->surveyed == MODEL_KEYS) return;
-    if (caller_tick(&c->caller, c->waits > 0) && c->waits == 0)
-        (c->all->ends ? survey : act)(c);
+    if (caller_tick(&c->caller, c->waits > 0) && c->waits == 0) (c->all->ends ? survey : act)(c);
     /* Send a burst of requests in the first 50 ms of each second, so that the leader has
      * several uncommitted log entries at the same time. */
     const uint64_t most_ms = w->time.now_ns % SEC_NS < 50 * MS_NS ? 5 : 200;
-    timeline_at(&w->time, w->time.now_ns + prng_range(&c->prng, MS_NS, most_ms * MS_NS),
-                on_tick, w, number, 0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&c->prng, MS_NS, most_ms * MS_NS), on_tick, w,
+                number, 0);
 }
 
 static void on_audit(void *ctx, uint64_t unused, uint64_t unused_too)
@@ -456,8 +446,7 @@ static void on_audit(void *ctx, uint64_t unused, uint64_t unused_too)
                             bytes_of_str(model_key_name(all->kind, MODEL_FLEETING)));
     for (uint32_t i = 0; i < CLIENTS; i++)
         all->tidy &= all->list[i].surveyed == MODEL_KEYS;
-    if (!all->tidy)
-        timeline_at(&w->time, w->time.now_ns + AUDIT_MS * MS_NS, on_audit, w, 0, 0);
+    if (!all->tidy) timeline_at(&w->time, w->time.now_ns + AUDIT_MS * MS_NS, on_audit, w, 0, 0);
 }
 
 struct collection_clients *collection_clients_new(struct world *w)

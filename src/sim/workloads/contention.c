@@ -34,15 +34,10 @@ static uint32_t send_transaction(struct workload_client *m)
 
     switch (prng_below(&m->prng, 12)) {
     case 0: workload_send(m, "SMOVE own:{%c}s own:{%c}s %u", x, y, member); return 1;
-    case 1:
-        workload_send(m, "SUNIONSTORE own:{%c}u own:{a}s own:{b}s own:{c}s", y);
-        return 1;
-    case 2:
-        workload_send(m, "MSET own:{d}n 1 own:{%c}n 2 own:{c}n 3 own:{%c}n 4", x, y);
-        return 1;
+    case 1: workload_send(m, "SUNIONSTORE own:{%c}u own:{a}s own:{b}s own:{c}s", y); return 1;
+    case 2: workload_send(m, "MSET own:{d}n 1 own:{%c}n 2 own:{c}n 3 own:{%c}n 4", x, y); return 1;
     case 3:
-        workload_send(m, "MULTI\r\nINCR own:{%c}n\r\nRENAME own:{%c}n own:{%c}n\r\nEXEC",
-                      x, x, y);
+        workload_send(m, "MULTI\r\nINCR own:{%c}n\r\nRENAME own:{%c}n own:{%c}n\r\nEXEC", x, x, y);
         return 4;
     case 4:
         workload_send(m,
@@ -72,8 +67,7 @@ static void ask(struct workload_client *m)
     c->sent_ns[m->number] = m->run->world->time.now_ns;
     if (c->filled < SHARDS) {
         if (m->number != 0) return;
-        workload_send(m, "SADD own:{%c}s 0 1\r\nRPUSH own:{%c}l 1 2 3 4 5 6 7 8", tag,
-                      tag);
+        workload_send(m, "SADD own:{%c}s 0 1\r\nRPUSH own:{%c}l 1 2 3 4 5 6 7 8", tag, tag);
         *replies = 2;
     } else if (!m->run->ends) {
         const bool reads = m->number == 0 && m->run->world->plan->contended_reads;
@@ -95,8 +89,7 @@ static void check_lengths(struct world *w, struct bytes reply)
     while (reply_read_head(&in, ':', &n))
         sum += n;
     if (sum != SHARDS * ELEMENTS)
-        world_fail(w, "the lists have %d elements, not %d (CO3)", (int)sum,
-                   SHARDS * ELEMENTS);
+        world_fail(w, "the lists have %d elements, not %d (CO3)", (int)sum, SHARDS * ELEMENTS);
 }
 
 static void told(struct workload_client *m, enum fate fate, struct bytes reply)
@@ -106,12 +99,10 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
     const uint64_t ms = (w->time.now_ns - c->sent_ns[m->number]) / MS_NS;
 
     if (fate != FATE_DONE)
-        world_fail(w,
-                   "a transaction of client %u failed in a healthy cluster (CO1): %.*s",
+        world_fail(w, "a transaction of client %u failed in a healthy cluster (CO1): %.*s",
                    m->number, (int)reply.len, (const char *)reply.at);
     if (ms > REPLY_MS + REPLY_ROUND_TRIPS * distance_rtt_ns(m->run->world) / MS_NS)
-        world_fail(w, "client %u waited %u ms for a transaction (CO2)", m->number,
-                   (unsigned)ms);
+        world_fail(w, "client %u waited %u ms for a transaction (CO2)", m->number, (unsigned)ms);
     m->waits = --c->replies_left[m->number] > 0;
     if (m->waits) return;
     w->report.marks[MARK_answered]++;

@@ -43,8 +43,7 @@ static void ask(struct workload_client *m)
         return;
     }
     if (r->finished) return;
-    if (r->connection != m->caller.conns)
-        *r = (struct reader){.connection = m->caller.conns};
+    if (r->connection != m->caller.conns) *r = (struct reader){.connection = m->caller.conns};
     r->finishing = m->run->ends;
     r->increments = dice < 2 && m->number < WRITERS;
     r->counter = r->increments ? m->number : (uint32_t)prng_below(&m->prng, WRITERS);
@@ -63,8 +62,7 @@ static int64_t value_of(struct bytes reply)
     int64_t n;
 
     if (reply_begins(reply, "$-1")) return 0;
-    check(reply_read_int(reply, &n) ||
-          (reply_read_bulk(&in, &text) && parse_i64(text, &n)));
+    check(reply_read_int(reply, &n) || (reply_read_bulk(&in, &text) && parse_i64(text, &n)));
     return n;
 }
 
@@ -83,9 +81,8 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
     if (fate != FATE_DONE) return;
     const int64_t value = value_of(reply);
     if (value < r->seen[r->counter] + r->increments)
-        world_fail(
-            w, "client %u got %d for counter %u after %d on the same connection (CR1)",
-            m->number, (int)value, r->counter, (int)r->seen[r->counter]);
+        world_fail(w, "client %u got %d for counter %u after %d on the same connection (CR1)",
+                   m->number, (int)value, r->counter, (int)r->seen[r->counter]);
     r->seen[r->counter] = value;
     r->finished = r->finishing;
     all->n_finished += r->finished;

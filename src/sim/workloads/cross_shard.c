@@ -28,8 +28,7 @@ static uint32_t key_at(struct cross_shard *x, uint32_t place)
     const uint32_t key = x->places[place];
 
     if (key < x->n_keys && x->keys[key].asked < WRITES_PER_KEY) return key;
-    x->keys = cross_shard_more(&x->world->mem, x->keys, x->n_keys, &x->keys_cap,
-                               sizeof *x->keys);
+    x->keys = cross_shard_more(&x->world->mem, x->keys, x->n_keys, &x->keys_cap, sizeof *x->keys);
     x->keys[x->n_keys] = (struct key){0};
     return x->places[place] = x->n_keys++;
 }
@@ -90,8 +89,7 @@ static void draw_touches(struct one *c, struct deed *d)
     const bool only_reads = exec && prng_chance(&c->prng, 150);
     const bool fresh = form_is_new(d->form) && prng_chance(&c->prng, 600);
 
-    d->in_multi = (d->form == FORM_MSETNX || form_moves(d->form)) &&
-                  prng_chance(&c->prng, 400);
+    d->in_multi = (d->form == FORM_MSETNX || form_moves(d->form)) && prng_chance(&c->prng, 400);
     d->n = (uint32_t)prng_range(&c->prng, 1, TOUCHED_MAX);
     if (d->form == FORM_APPEND || form_moves(d->form)) d->n = 1;
     for (uint32_t i = 0; i < d->n; i++) {
@@ -121,8 +119,7 @@ static void take_watched(struct one *c, struct deed *d, const struct deed *watch
     }
 }
 
-static void put_keys(struct buf *out, const char *name, const struct deed *d,
-                     uint32_t word)
+static void put_keys(struct buf *out, const char *name, const struct deed *d, uint32_t word)
 {
     buf_putf(out, "%s", name);
     for (uint32_t i = 0; i < d->n; i++) {
@@ -150,8 +147,8 @@ static void put_append(struct buf *out, const struct touch *t, uint32_t word, bo
                  key, key, word);
     else
         buf_putf(out,
-                 "EVAL return(redis.call([[APPEND]],KEYS[1],ARGV[1])) 1 own:k%" PRIu32
-                 " %" PRIu32 ".\r\n",
+                 "EVAL return(redis.call([[APPEND]],KEYS[1],ARGV[1])) 1 own:k%" PRIu32 " %" PRIu32
+                 ".\r\n",
                  key, word);
 }
 
@@ -162,9 +159,8 @@ static void put_moved(struct buf *out, const struct deed *d, uint32_t word)
 {
     const bool copies = d->moves == FORM_COPY;
 
-    buf_putf(out, "%s own:k%" PRIu32 " own:k%" PRIu32 "%s\r\n",
-             copies ? "COPY" : "RENAME", d->of[0].key, d->of[1].key,
-             copies ? " REPLACE" : "");
+    buf_putf(out, "%s own:k%" PRIu32 " own:k%" PRIu32 "%s\r\n", copies ? "COPY" : "RENAME",
+             d->of[0].key, d->of[1].key, copies ? " REPLACE" : "");
     if (!copies) put_append(out, &d->of[0], word, false);
 }
 
@@ -180,11 +176,9 @@ static void put_exec(struct buf *out, const struct deed *d, uint32_t word)
         else if (t->writes)
             put_append(out, t, word, false);
         if (i == 0 && d->lives_ms > 0)
-            buf_putf(out, "PEXPIRE own:k%" PRIu32 " %" PRIu32 "\r\n", t->key,
-                     d->lives_ms);
+            buf_putf(out, "PEXPIRE own:k%" PRIu32 " %" PRIu32 "\r\n", t->key, d->lives_ms);
     }
-    if (d->strays)
-        buf_putf(out, "SET stray:k%" PRIu32 " %" PRIu32 ".\r\n", word % 3, word);
+    if (d->strays) buf_putf(out, "SET stray:k%" PRIu32 " %" PRIu32 ".\r\n", word % 3, word);
     buf_putf(out, "EXEC\r\n");
 }
 
@@ -293,8 +287,7 @@ static void ask(struct one *c)
 
 /* Returns the outcome that an error reply implies. Fails the run if the error is neither
  * safe to retry nor uncertain. */
-static enum deed_state state_of_error(const struct one *c, const struct deed *d,
-                                      struct bytes text)
+static enum deed_state state_of_error(const struct one *c, const struct deed *d, struct bytes text)
 {
     if (d->form == FORM_KEYSPACE) return DEED_REFUSED;
     if (d->lacks && bytes_equal(text, bytes_of_str(error_row(ERROR_NO_SUCH_KEY)->text)))
@@ -303,8 +296,7 @@ static enum deed_state state_of_error(const struct one *c, const struct deed *d,
     for (enum error_code o = ERROR_NONE + 1; o < ERROR_END; o++) {
         const struct error_row *row = error_row(o);
         const size_t len = strlen(row->code);
-        if (text.len <= len || text.at[len] != ' ' ||
-            memcmp(text.at, row->code, len) != 0)
+        if (text.len <= len || text.at[len] != ' ' || memcmp(text.at, row->code, len) != 0)
             continue;
         if (row->retry == ERROR_uncertain) return DEED_UNKNOWN;
         if (row->retry == ERROR_safe || o == ERROR_EXECABORT) return DEED_REFUSED;
@@ -320,8 +312,7 @@ static void take_read(struct touch *t, const struct parsed_part *p)
 
 static uint64_t take_length(struct one *c, const struct parsed_part *p)
 {
-    if (p->type != ':')
-        world_fail(c->all->world, "APPEND returned a reply of type %c", p->type);
+    if (p->type != ':') world_fail(c->all->world, "APPEND returned a reply of type %c", p->type);
     return (uint64_t)p->n;
 }
 
@@ -355,12 +346,11 @@ static void take_exec(struct one *c, struct deed *d, const struct parsed_part *p
 
 static void take_replies(struct one *c, struct deed *d, const struct parsed_part *p)
 {
-    const bool array = d->form == FORM_EXEC || d->form == FORM_MGET ||
-                       d->form == FORM_WATCH || d->in_multi;
+    const bool array = d->form == FORM_EXEC || d->form == FORM_MGET || d->form == FORM_WATCH ||
+                       d->in_multi;
 
     if (array != (p->type == '*'))
-        world_fail(c->all->world,
-                   "a reply is an array where none is expected, or the reverse");
+        world_fail(c->all->world, "a reply is an array where none is expected, or the reverse");
     p += array;
     if (d->form == FORM_EXEC) {
         take_exec(c, d, p);
@@ -377,9 +367,8 @@ static void take_replies(struct one *c, struct deed *d, const struct parsed_part
 
 static void end_deed(struct one *c, enum deed_state state)
 {
-    static const enum mark marks[] = {[DEED_DONE] = MARK_answered,
-                                      [DEED_REFUSED] = MARK_refused,
-                                      [DEED_UNKNOWN] = MARK_unknown};
+    static const enum mark marks[] = {
+        [DEED_DONE] = MARK_answered, [DEED_REFUSED] = MARK_refused, [DEED_UNKNOWN] = MARK_unknown};
     struct deed *d = &c->all->deeds[c->deed];
 
     d->state = state;
@@ -406,8 +395,7 @@ static void handle_reply(void *ctx, const struct parsed_reply *a)
     const struct parsed_part *p = &a->parts[0];
 
     if (c->answers_left == 0) world_fail(w, "a reply arrived without a request");
-    if (d->form == FORM_WATCH && c->answers_left == 2 && p->type == '-')
-        c->watches = false;
+    if (d->form == FORM_WATCH && c->answers_left == 2 && p->type == '-') c->watches = false;
     if (--c->answers_left > 0) {
         /* This is not the last reply of the request. An error here may mean that the SET
          * that creates the source key of a RENAME or COPY failed, so allow a later "no
@@ -415,9 +403,7 @@ static void handle_reply(void *ctx, const struct parsed_reply *a)
         d->lacks |= p->type == '-';
         return;
     }
-    world_log(w,
-              "     client %" PRIu32 ", transaction %" PRIu32 ": s%" PRIu32
-              " replies %c%.*s",
+    world_log(w, "     client %" PRIu32 ", transaction %" PRIu32 ": s%" PRIu32 " replies %c%.*s",
               c->index, c->deed, c->caller.target + 1, p->type,
               (int)(p->b.len < 60 ? p->b.len : 60), (const char *)p->b.at);
     if (p->type == '-') {
@@ -456,8 +442,8 @@ static void on_tick(void *ctx, uint64_t index, uint64_t unused)
         w->cross_shard->asking)
         ask(c);
     const uint64_t most_ms = prng_chance(&c->prng, 700) ? 60 : 400;
-    timeline_at(&w->time, w->time.now_ns + prng_range(&c->prng, 2, most_ms) * MS_NS,
-                on_tick, w, index, 0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&c->prng, 2, most_ms) * MS_NS, on_tick, w,
+                index, 0);
 }
 
 struct cross_shard *cross_shard_new(struct world *w)
@@ -546,17 +532,15 @@ static void add_version(struct cross_shard *x, uint32_t number, struct version v
      * value. Replace the value (version) that was recorded for the first write.
      * Standalone APPEND commands can share a log entry too, but each is a separate
      * transaction and keeps its own version. */
-    if (k->n > 0 && k->versions[k->n - 1].index == v.index &&
-        k->versions[k->n - 1].hash != 0 && x->deeds[v.deed].form != FORM_APPEND)
+    if (k->n > 0 && k->versions[k->n - 1].index == v.index && k->versions[k->n - 1].hash != 0 &&
+        x->deeds[v.deed].form != FORM_APPEND)
         k->n--;
     v.nth = k->n;
-    k->versions = cross_shard_more(&x->world->mem, k->versions, k->n, &k->cap,
-                                   sizeof *k->versions);
+    k->versions = cross_shard_more(&x->world->mem, k->versions, k->n, &k->cap, sizeof *k->versions);
     k->versions[k->n++] = v;
 }
 
-static void note_version(struct cross_shard *x, uint32_t number, uint64_t index,
-                         struct bytes value)
+static void note_version(struct cross_shard *x, uint32_t number, uint64_t index, struct bytes value)
 {
     size_t before;
     const uint32_t deed = last_word(value, &before);

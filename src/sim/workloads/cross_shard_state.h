@@ -161,8 +161,7 @@ struct cross_shard {
 /* Makes room for one more element in the array `old`, which has `n` elements of `size`
  * bytes and the capacity `*cap`. Returns the array, which may have moved, and updates
  * `*cap`. */
-void *cross_shard_more(struct mem *mem, void *old, uint32_t n, uint32_t *cap,
-                       size_t size);
+void *cross_shard_more(struct mem *mem, void *old, uint32_t n, uint32_t *cap, size_t size);
 
 /* Returns whether this kind of command writes only to keys that do not exist yet. */
 static inline bool form_is_new(enum form f)

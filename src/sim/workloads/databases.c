@@ -95,8 +95,7 @@ static void add_case(struct buf *cases, struct possible p)
 {
     for (size_t i = 0; i < count_of(cases); i++) {
         const struct possible other = case_at(cases, i);
-        if (memcmp(other.values, p.values, sizeof p.values) == 0 &&
-            (other.spent & ~p.spent) == 0)
+        if (memcmp(other.values, p.values, sizeof p.values) == 0 && (other.spent & ~p.spent) == 0)
             return;
     }
     buf_put(cases, &p, sizeof p);
@@ -132,9 +131,8 @@ static uint32_t database_of(const struct workload_client *m, uint32_t side)
 
 static struct chore draw(struct workload_client *m, struct database_client *t)
 {
-    static const enum chore_kind kinds[] = {CHORE_SELECT, CHORE_SELECT, CHORE_GET,
-                                            CHORE_GET,    CHORE_SET,    CHORE_MOVE,
-                                            CHORE_MOVE,   CHORE_FLUSH};
+    static const enum chore_kind kinds[] = {CHORE_SELECT, CHORE_SELECT, CHORE_GET,  CHORE_GET,
+                                            CHORE_SET,    CHORE_MOVE,   CHORE_MOVE, CHORE_FLUSH};
     struct database_clients *all = m->run->state;
     enum chore_kind kind = kinds[prng_below(&m->prng, sizeof kinds / sizeof *kinds)];
     uint32_t side = kind == CHORE_SELECT ? 1 - t->side : t->side;
@@ -169,8 +167,7 @@ static int64_t number_of(struct bytes reply)
     int64_t n;
 
     if (reply_begins(reply, "+OK") || reply_begins(reply, "$-1")) return 0;
-    check(reply_read_int(reply, &n) ||
-          (reply_read_bulk(&in, &text) && parse_i64(text, &n)));
+    check(reply_read_int(reply, &n) || (reply_read_bulk(&in, &text) && parse_i64(text, &n)));
     return n;
 }
 
@@ -185,10 +182,8 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
     if (fate != FATE_DONE) return;
     const int64_t n = number_of(reply);
     if (!explain(t, n))
-        world_fail(
-            w,
-            "client %u received %d in database %u, which its writes do not explain (N1)",
-            m->number, (int)n, database_of(m, c->side));
+        world_fail(w, "client %u received %d in database %u, which its writes do not explain (N1)",
+                   m->number, (int)n, database_of(m, c->side));
     w->report.marks[MARK_moved] += c->kind == CHORE_MOVE && n == 1;
     t->side = c->side;
     t->selected_on = m->caller.conns;

@@ -29,8 +29,7 @@ static void check_unique(struct world *w, uint32_t machine, const struct event_l
 static uint64_t last_shared(const struct event_log *log, struct incarnation origin)
 {
     for (uint32_t i = log->n; i-- > 0;)
-        if (log->at[i]->origin.v == origin.v &&
-            cluster_event_type(log->at[i]->kind)->shared)
+        if (log->at[i]->origin.v == origin.v && cluster_event_type(log->at[i]->kind)->shared)
             return log->at[i]->origin_id;
     return 0;
 }
@@ -63,10 +62,8 @@ static bool is_healthy(struct world *w, const struct server *s, struct bytes doc
     buf_put_u8(&summary, 0);
     const char *text = (const char *)summary.at;
     const bool healthy = strstr(text, "every keyspace is writable") != NULL ||
-                         (has_ack_all(s) &&
-                          strstr(text, "the ACK option requires all") != NULL);
-    if (!healthy && w->calm)
-        world_log(w, "     server %u reports: %s", s->identity.server.v, text);
+                         (has_ack_all(s) && strstr(text, "the ACK option requires all") != NULL);
+    if (!healthy && w->calm) world_log(w, "     server %u reports: %s", s->identity.server.v, text);
     buf_free(&summary);
     return healthy;
 }
@@ -79,8 +76,7 @@ static bool poll_status(struct world *w, struct server *s)
     struct buf document = buf_new(&w->mem);
     bool healthy = false;
 
-    if (status_write(s, request, &document))
-        healthy = is_healthy(w, s, buf_bytes(&document));
+    if (status_write(s, request, &document)) healthy = is_healthy(w, s, buf_bytes(&document));
     status_close(s, request);
     buf_free(&document);
     return healthy;
@@ -104,14 +100,12 @@ static void on_poll(void *ctx, uint64_t polls, uint64_t unused)
         check_unique(w, i, event_log_of(s));
         complete = complete && has_all_events(w, event_log_of(s));
         /* Most servers have no dashboard open, so that they run checks of their own. */
-        if ((run->ends || polls / 32 % w->plan->machines == i) && poll_status(w, s) &&
-            run->ends)
+        if ((run->ends || polls / 32 % w->plan->machines == i) && poll_status(w, s) && run->ends)
             state->healthy |= 1u << i;
     }
     run->done = complete && state->healthy + 1 == 1u << w->plan->machines;
     if (!run->done)
-        timeline_at(&w->time, w->time.now_ns + POLL_MS * MS_NS, on_poll, run, polls + 1,
-                    0);
+        timeline_at(&w->time, w->time.now_ns + POLL_MS * MS_NS, on_poll, run, polls + 1, 0);
 }
 
 static void begin(struct workload_run *run)

@@ -30,8 +30,7 @@ enum {
     INVALIDATION_MS = 4000,
     TAGGED_KEYS = 12,
     TAGGED_BYTES = 900,
-    SAMPLE_MS =
-        3000, /* After this time, each leader knows the sizes of the other shards. */
+    SAMPLE_MS = 3000, /* After this time, each leader knows the sizes of the other shards. */
 };
 
 enum request {
@@ -78,8 +77,8 @@ static void evicted(void *ctx, struct bytes key)
     int64_t number;
 
     if (reply_begins(key, "own:{tag}"))
-        world_fail(r->world, "%.*s is evicted, but the keyspace has free space (EV8)",
-                   (int)key.len, (const char *)key.at);
+        world_fail(r->world, "%.*s is evicted, but the keyspace has free space (EV8)", (int)key.len,
+                   (const char *)key.at);
     if (cached_number(key, &number)) r->is_evicted[number] = true;
 }
 
@@ -94,8 +93,7 @@ static void send_alter(struct workload_client *m, bool is_last)
 {
     enum { N_ALL_KEYS = 4 }; /* The first policies can evict any key. */
     static const char *const policies[] = {
-        "lru",          "lfu", "random", "lrm", "volatile-lru", "volatile-random",
-        "volatile-ttl", "none"};
+        "lru", "lfu", "random", "lrm", "volatile-lru", "volatile-random", "volatile-ttl", "none"};
     const uint32_t limit = 12000 + draw(m, 20000);
     const char *policy =
         policies[draw(m, is_last ? N_ALL_KEYS : sizeof policies / sizeof *policies)];
@@ -112,8 +110,7 @@ static void send_collection_write(struct workload_client *m)
 {
     static const char *const calls[] = {"'RPUSH',KEYS[1],v", "'HSET',KEYS[1],i*n,v",
                                         "'SADD',KEYS[1],v..i*n", "'ZADD',KEYS[1],i,v..n"};
-    const uint32_t type = draw(m, sizeof calls / sizeof *calls),
-                   key = draw(m, COLLECTIONS);
+    const uint32_t type = draw(m, sizeof calls / sizeof *calls), key = draw(m, COLLECTIONS);
     const uint32_t seed = draw(m, 1000), len = prng_chance(&m->prng, 100) ? 1100 : 150;
 
     workload_send(m,
@@ -129,15 +126,14 @@ static void send_collection_write(struct workload_client *m)
 static uint32_t send_burst(struct workload_client *m)
 {
     const uint32_t tag = draw(m, 4), first = draw(m, 4), second = draw(m, 4);
-    const char *move =
-        "EVAL \"redis.call('DEL',KEYS[1]) return redis.call('SET',KEYS[2],1)\"";
+    const char *move = "EVAL \"redis.call('DEL',KEYS[1]) return redis.call('SET',KEYS[2],1)\"";
 
     workload_send(m,
                   "MULTI\r\nSETRANGE own:{%u}big 1500 x\r\nSET own:{%u}%u x EX 1000\r\n"
                   "PEXPIRE own:{%u}big 2000\r\nEXEC\r\n"
                   "%s 2 own:{%u}%u own:{%u}%u\r\n%s 2 own:{%u}%u own:{%u}%u",
-                  tag, tag, first, tag, move, tag, first, tag, second, move, tag, second,
-                  tag, first);
+                  tag, tag, first, tag, move, tag, first, tag, second, move, tag, second, tag,
+                  first);
     return 7;
 }
 
@@ -182,8 +178,7 @@ static void check_caches(const struct workload_run *run)
         if (!caller->up || caller->conns != c->connection) continue;
         for (uint32_t key = 0; key < r->n_cached; key++)
             if (c->is_cached[key] && r->is_evicted[key])
-                world_fail(run->world,
-                           "own:c%u is evicted, but stays in a cache at s%u (EV6)", key,
+                world_fail(run->world, "own:c%u is evicted, but stays in a cache at s%u (EV6)", key,
                            caller->target + 1);
     }
 }
@@ -252,8 +247,7 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
     m->waits = reply.len > 0 && --c->replies_left > 0;
     marks[MARK_evict_refusals] += reply_begins(reply, "-OOM");
     if (fate != FATE_DONE) return;
-    if (c->request == REQUEST_READ && reply_begins(reply, "$"))
-        c->is_cached[c->key] = true;
+    if (c->request == REQUEST_READ && reply_begins(reply, "$")) c->is_cached[c->key] = true;
     r->has_final_options |= c->request == REQUEST_LAST_ALTER;
     r->n_tagged += c->request == REQUEST_TAGGED;
     if (c->request == REQUEST_FLUSH) r->flushed_ns = m->run->world->time.now_ns;
@@ -282,8 +276,7 @@ static void inspect(struct workload_run *run, const struct machine *m)
     struct shard *s = world_replica(m, world_first_group(run->world));
 
     eviction_check_inspect(r->check, m);
-    if (s != NULL)
-        run->world->report.marks[MARK_evict_waits] += shard_evicting_since(s).ns != 0;
+    if (s != NULL) run->world->report.marks[MARK_evict_waits] += shard_evicting_since(s).ns != 0;
 }
 
 static void begin(struct workload_run *run)
@@ -304,6 +297,5 @@ const struct workload workload_eviction = {
     .inspect = inspect,
     .pause_ms = 30,
     .owns_keyspace = true,
-    .stuck =
-        "a shard refuses writes or stays above its limit after the faults (EV7, EV8)",
+    .stuck = "a shard refuses writes or stays above its limit after the faults (EV7, EV8)",
 };

@@ -133,8 +133,7 @@ static struct op draw_write(struct workload_client *m, struct client_model *t)
 
     for (uint32_t i = 0; i < t->n_keys; i++) {
         const struct key *k = &t->keys[i];
-        if (k->state != KEY_PRESENT || k->del_sent || (one_tag && k->tag != t->tag))
-            continue;
+        if (k->state != KEY_PRESENT || k->del_sent || (one_tag && k->tag != t->tag)) continue;
         if (live++ == 0) oldest = i;
     }
     if (live >= (one_tag ? LIVE_MAX / TAGS : LIVE_MAX)) {
@@ -148,8 +147,7 @@ static struct op draw_write(struct workload_client *m, struct client_model *t)
 static struct op draw_op(struct workload_client *m, struct client_model *t)
 {
     if (prng_chance(&m->prng, 450)) return draw_write(m, t);
-    if (t->database->flushes && prng_chance(&m->prng, 50))
-        return (struct op){OP_FLUSHDB, 0};
+    if (t->database->flushes && prng_chance(&m->prng, 50)) return (struct op){OP_FLUSHDB, 0};
     const enum op_kind kind = (enum op_kind)prng_range(&m->prng, OP_DBSIZE, OP_GETNAME);
     return (struct op){kind, kind <= OP_SCAN ? ANY_TAG : ++t->n_unique};
 }
@@ -177,9 +175,7 @@ static void put_op(struct buf *out, const struct client_model *t, const struct o
     for (const char *c = templates[op->kind]; *c != 0; c++) {
         switch (*c) {
         case 'k': buf_putf(out, "{%c}%u", 'a' + (int)t->keys[op->n].tag, op->n); break;
-        case 'p':
-            buf_putf(out, op->n == ANY_TAG ? "*" : "{%c}*", 'a' + (int)op->n);
-            break;
+        case 'p': buf_putf(out, op->n == ANY_TAG ? "*" : "{%c}*", 'a' + (int)op->n); break;
         case 'n': buf_putf(out, "%u", op->n); break;
         case ' ': buf_putf(out, "%s%s%s", quote, separator, quote); break;
         default: buf_put_u8(out, (uint8_t)*c);
@@ -217,13 +213,11 @@ static void put_multi(struct buf *out, struct workload_client *m, struct client_
 static void put_script(struct buf *out, struct workload_client *m, struct client_model *t)
 {
     const enum op_kind kind = (enum op_kind)prng_range(&m->prng, OP_DBSIZE, OP_SCAN);
-    const uint32_t tag = prng_chance(&m->prng, 700)
-                             ? t->tag
-                             : (uint32_t)prng_range(&m->prng, 0, ANY_TAG);
+    const uint32_t tag = prng_chance(&m->prng, 700) ? t->tag
+                                                    : (uint32_t)prng_range(&m->prng, 0, ANY_TAG);
 
     t->request = SENDS_SCRIPT;
-    if (prng_chance(&m->prng, 400))
-        t->ops[t->n_ops++] = (struct op){OP_SET, key_new(t, t->tag)};
+    if (prng_chance(&m->prng, 400)) t->ops[t->n_ops++] = (struct op){OP_SET, key_new(t, t->tag)};
     t->ops[t->n_ops++] = (struct op){kind, kind == OP_DBSIZE ? ANY_TAG : tag};
     buf_putf(out, "%s \"return {", t->n_ops == 1 ? "EVAL_RO" : "EVAL");
     for (const struct op *op = t->ops; op < t->ops + t->n_ops; op++) {
@@ -234,16 +228,15 @@ static void put_script(struct buf *out, struct workload_client *m, struct client
     buf_putf(out, "}\" 1 {%c}", 'a' + (int)t->tag);
 }
 
-static void put_request(struct buf *out, struct workload_client *m,
-                        struct client_model *t)
+static void put_request(struct buf *out, struct workload_client *m, struct client_model *t)
 {
     const uint64_t dice = prng_below(&m->prng, 10);
 
     if (t->watch == WATCH_NONE) t->tag = (uint32_t)prng_below(&m->prng, TAGS);
     if (!t->created) {
         t->request = CREATES;
-        buf_putf(out, "KEYSPACE CREATE x%u %s DATABASE %u", m->number,
-                 t->database->policy, m->number + 1);
+        buf_putf(out, "KEYSPACE CREATE x%u %s DATABASE %u", m->number, t->database->policy,
+                 m->number + 1);
     } else if (t->selected_on != m->caller.conns) {
         t->request = SELECTS;
         buf_putf(out, "SELECT %u", m->number + 1);
@@ -316,13 +309,11 @@ static void check_count(const struct workload_client *m, struct bytes reply)
         most += k->state != KEY_ABSENT;
     }
     if (n < least || n > most)
-        world_fail(m->run->world,
-                   "workload client %u counted %d keys, not %d to %d (XS4)", m->number,
-                   (int)n, (int)least, (int)most);
+        world_fail(m->run->world, "workload client %u counted %d keys, not %d to %d (XS4)",
+                   m->number, (int)n, (int)least, (int)most);
 }
 
-static void check_list(const struct workload_client *m, const struct op *op,
-                       struct bytes reply)
+static void check_list(const struct workload_client *m, const struct op *op, struct bytes reply)
 {
     enum { TAG_BYTES = 3 };
     struct client_model *t = model_of(m);
@@ -345,8 +336,8 @@ static void check_list(const struct workload_client *m, const struct op *op,
         struct key *k = &t->keys[i];
         const bool matches = op->n == ANY_TAG || op->n == k->tag;
         if (shown[i] ? !matches || k->state == KEY_ABSENT : matches && must_exist(t, k))
-            world_fail(m->run->world, "workload client %u got a list %s key %u (XS4)",
-                       m->number, shown[i] ? "with the unexpected" : "without", i);
+            world_fail(m->run->world, "workload client %u got a list %s key %u (XS4)", m->number,
+                       shown[i] ? "with the unexpected" : "without", i);
         if (shown[i]) k->state = KEY_PRESENT;
     }
     m->run->world->report.marks[MARK_listed]++;
@@ -359,15 +350,14 @@ static int64_t number_of(const struct workload_client *m, struct bytes reply)
     struct bytes text;
     int64_t n = 0;
 
-    expect_form(m, reply_begins(reply, "$-1") ||
-                       (reply_read_bulk(&in, &text) && parse_i64(text, &n)));
+    expect_form(m,
+                reply_begins(reply, "$-1") || (reply_read_bulk(&in, &text) && parse_i64(text, &n)));
     return n;
 }
 
 /* Checks the reply to the successful command `op`, and applies the command to the
  * client's model of its database. */
-static void op_done(const struct workload_client *m, const struct op *op,
-                    struct bytes reply)
+static void op_done(const struct workload_client *m, const struct op *op, struct bytes reply)
 {
     struct client_model *t = model_of(m);
     int64_t n = 0;
@@ -460,8 +450,7 @@ static void request_open(struct client_model *t, bool has_reply)
     }
 }
 
-static void multi_ended(const struct workload_client *m, enum fate fate,
-                        struct bytes reply)
+static void multi_ended(const struct workload_client *m, enum fate fate, struct bytes reply)
 {
     struct client_model *t = model_of(m);
 
@@ -479,8 +468,7 @@ static void multi_ended(const struct workload_client *m, enum fate fate,
     t->watch = WATCH_NONE;
 }
 
-static void single_ended(const struct workload_client *m, enum fate fate,
-                         struct bytes reply)
+static void single_ended(const struct workload_client *m, enum fate fate, struct bytes reply)
 {
     struct client_models *all = m->run->state;
     struct client_model *t = model_of(m);

@@ -57,8 +57,8 @@ static void check_read(struct expiry_client *m, bool there)
                    k->number, k->lives_ms, (earliest_ns - w->time.now_ns) / MS_NS);
     if (there && m->caller.asked_ns > latest_ns)
         world_fail(w,
-                   "minded:%" PRIu64 ", with a TTL of %" PRId64
-                   " ms, is still readable %" PRIu64 " "
+                   "minded:%" PRIu64 ", with a TTL of %" PRId64 " ms, is still readable %" PRIu64
+                   " "
                    "ms too late (D2)",
                    k->number, k->lives_ms, (m->caller.asked_ns - latest_ns) / MS_NS);
     w->report.marks[MARK_minded] += !there;
@@ -79,8 +79,8 @@ void expiry_client_check(struct world *w)
             if (!store_next_deadline(shard_store(s), &first)) continue;
             if (first.ms + SKEW_MS + REMOVED_MS < now_ms)
                 world_fail(w,
-                           "group %" PRIu32
-                           ": leader %s holds a key that expired %" PRId64 " ms ago (D3)",
+                           "group %" PRIu32 ": leader %s holds a key that expired %" PRId64
+                           " ms ago (D3)",
                            shard_group(s).v, m->name, now_ms - first.ms);
         }
     }
@@ -117,8 +117,7 @@ static void handle_reply(void *ctx, const struct parsed_reply *a)
 
     if (m->state == RESTS) world_fail(m->world, "a reply arrived without a request");
     if (m->state == WRITES && type != '+') m->at->number = 0;
-    if (m->state == WRITES)
-        m->at->upto_ns = m->at->until ? m->at->from_ns : m->world->time.now_ns;
+    if (m->state == WRITES) m->at->upto_ns = m->at->until ? m->at->from_ns : m->world->time.now_ns;
     if (m->state == READS && type != '-') check_read(m, type != '_');
     m->state = RESTS;
 }
@@ -143,8 +142,8 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
     (void)unused_too;
     if (caller_tick(&m->caller, m->state != RESTS) && m->state == RESTS)
         ask_of(m, &m->keys[prng_below(&m->prng, MINDED_MAX)]);
-    timeline_at(&w->time, w->time.now_ns + prng_range(&m->prng, 5 * MS_NS, 60 * MS_NS),
-                on_tick, w, 0, 0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&m->prng, 5 * MS_NS, 60 * MS_NS), on_tick, w,
+                0, 0);
 }
 
 struct expiry_client *expiry_client_new(struct world *w)

@@ -36,8 +36,7 @@ static void inspect(struct workload_run *run, const struct machine *m)
     uint64_t *failing_ns = &state->failing_ns[m - w->machines];
     const struct shard *shard;
 
-    if (state->hung_ns == 0 && m->disk_stalled_until_ns != 0)
-        state->hung_ns = w->time.now_ns;
+    if (state->hung_ns == 0 && m->disk_stalled_until_ns != 0) state->hung_ns = w->time.now_ns;
     if (disk_state_of(server, server_self(server)) < DISK_FULL)
         *failing_ns = 0;
     else if (*failing_ns == 0)
@@ -67,8 +66,7 @@ static void ask(struct workload_client *m)
     } else if (has_leaders && choice < 10) {
         workload_send(m, "LOCK ACQUIRE disk-lock%u 200", m->number);
     } else if (has_leaders && choice < 25) {
-        workload_send(m, "MSET own:a%u 1 own:b%u 2 own:c%u 3", m->number, m->number,
-                      m->number);
+        workload_send(m, "MSET own:a%u 1 own:b%u 2 own:c%u 3", m->number, m->number, m->number);
     } else {
         state->asks_counter[m->number] = true;
         workload_send(m, "%s own:disk%u", choice < 70 ? "INCR" : "GET", m->number);
@@ -92,11 +90,11 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
     state->counter[m->number] = value;
 }
 
-#define FAILED_DISK                                                                      \
-    {                                                                                    \
-        .state_bytes = sizeof(struct failed_disk_state), .ask = ask, .told = told,       \
-        .inspect = inspect, .pause_ms = 100, .owns_keyspace = true,                      \
-        .stuck = "a client of the failed disk's workload got no reply"                   \
+#define FAILED_DISK                                                                                \
+    {                                                                                              \
+        .state_bytes = sizeof(struct failed_disk_state), .ask = ask, .told = told,                 \
+        .inspect = inspect, .pause_ms = 100, .owns_keyspace = true,                                \
+        .stuck = "a client of the failed disk's workload got no reply"                             \
     }
 
 const struct workload workload_failed_disk = FAILED_DISK;

@@ -60,8 +60,8 @@ static void send_request(struct workload_client *m, bool writes)
 
     check(s->n_sent - s->n_replied < OUTSTANDING_MAX);
     s->increments += writes;
-    s->queue[s->n_sent++ % OUTSTANDING_MAX] = (struct sent_request){
-        m->run->world->time.now_ns, s->increments};
+    s->queue[s->n_sent++ % OUTSTANDING_MAX] = (struct sent_request){m->run->world->time.now_ns,
+                                                                    s->increments};
     workload_send(m, "%s own:%u", writes ? "INCR" : "GET", m->number);
 }
 
@@ -94,9 +94,8 @@ static uint64_t check_reply(struct workload_client *m, enum fate fate, struct by
 
     m->waits = s->n_replied < s->n_sent;
     if (fate != FATE_DONE || !read_counter(reply, &value) || value != r.value)
-        world_fail(w, "distant client %u expected %u, but received '%.*s' (T1)",
-                   m->number, r.value, reply.len > 2 ? (int)reply.len - 2 : 0,
-                   (const char *)reply.at);
+        world_fail(w, "distant client %u expected %u, but received '%.*s' (T1)", m->number, r.value,
+                   reply.len > 2 ? (int)reply.len - 2 : 0, (const char *)reply.at);
     w->report.marks[MARK_overlapped] += m->waits;
     return took_ns;
 }
@@ -133,8 +132,7 @@ static void stream_tick(void *ctx, uint64_t unused, uint64_t unused_too)
     (void)unused_too;
     send_request(m, true);
     if (sender_of(m)->n_sent < STREAM_REQUESTS)
-        timeline_at(time, time->now_ns + STREAM_GAP_US * UINT64_C(1000), stream_tick, m,
-                    0, 0);
+        timeline_at(time, time->now_ns + STREAM_GAP_US * UINT64_C(1000), stream_tick, m, 0, 0);
 }
 
 /* Client 0 writes at the leader, client 1 writes remotely, and client 2 reads remotely. */
@@ -197,8 +195,7 @@ static void pipeline_told(struct workload_client *m, enum fate fate, struct byte
 
     if (sender_of(m)->n_replied == 1) return;
     if (!m->waits)
-        world_log(m->run->world, "     the pipeline took %u ms",
-                  (unsigned)(took_ns / MS_NS));
+        world_log(m->run->world, "     the pipeline took %u ms", (unsigned)(took_ns / MS_NS));
     if (took_ns > rtt_timeout_ns(SEC_NS, 4, distance_rtt_ns(m->run->world)))
         world_fail(m->run->world, "a pipeline completed only %u requests in %u ms (T3)",
                    sender_of(m)->n_replied - 1, (unsigned)(took_ns / MS_NS));
@@ -233,8 +230,8 @@ static void nearest_told(struct workload_client *m, enum fate fate, struct bytes
     s->n_slow += distance_rtt_ns(w) > 0 && took_ns >= distance_rtt_ns(w) / 2;
     if (s->n_sent < ALTERNATING) send_request(m, s->n_sent % 2 == 0);
     if (m->run->ends && s->n_slow > s->n_replied / 2)
-        world_fail(w, "%u of %u reads of client %u left the client's region (T4)",
-                   s->n_slow, s->n_replied, m->number);
+        world_fail(w, "%u of %u reads of client %u left the client's region (T4)", s->n_slow,
+                   s->n_replied, m->number);
 }
 
 const struct workload workload_far_nearest = {
@@ -254,11 +251,9 @@ static void learner_ask(struct workload_client *m)
     struct state *state = m->run->state;
     const int leader = world_leader(w, world_first_group(w));
 
-    if (leader < 0 || w->machines[leader].paused == 0)
-        state->leader_ran_ns = w->time.now_ns;
+    if (leader < 0 || w->machines[leader].paused == 0) state->leader_ran_ns = w->time.now_ns;
     if (w->time.now_ns > state->leader_ran_ns + ELECTION_MS * MS_NS)
-        world_fail(w, "nearby voters have not replaced a hung leader in %u ms (T5)",
-                   ELECTION_MS);
+        world_fail(w, "nearby voters have not replaced a hung leader in %u ms (T5)", ELECTION_MS);
     if (!has_ended(m) && !m->waits && prng_chance(&m->prng, 100))
         workload_send(m, "INCR own:%u", m->number);
 }

@@ -67,8 +67,7 @@ static void batch_begin(struct workload_client *m, struct writer *w)
 
     w->batches++;
     if (in_multi) buf_putf(&w->out, "MULTI\r\n");
-    for (; w->out.len < BATCH_BYTES && w->replies_left < BATCH_COMMANDS_MAX;
-         w->replies_left++)
+    for (; w->out.len < BATCH_BYTES && w->replies_left < BATCH_COMMANDS_MAX; w->replies_left++)
         put_write(m, w, len);
     if (in_multi) buf_putf(&w->out, "EXEC\r\n");
     w->replies_left += in_multi ? 2 : 0;
@@ -82,8 +81,8 @@ static void check_servers(struct world *world)
         if (p == NULL) continue;
         world->report.marks[MARK_short_of_memory] += !mem_room(&p->mem, p->mem.limit / 4);
         if (p->mem.used > MEMORY_TIMES * p->mem.limit)
-            world_fail(world, "s%u uses %zu bytes under a limit of %zu (FW2)", i + 1,
-                       p->mem.used, p->mem.limit);
+            world_fail(world, "s%u uses %zu bytes under a limit of %zu (FW2)", i + 1, p->mem.used,
+                       p->mem.limit);
     }
 }
 
@@ -96,15 +95,13 @@ static void ask(struct workload_client *m)
     if (m->run->ends && !workload_waits(m->run)) m->run->done = true;
     if (!m->waits && !m->run->ends && w->batches < BATCHES) batch_begin(m, w);
     if (w->out.len == 0) return;
-    buf_cut_front(&w->out,
-                  net_send(&world->net, m->caller.stream, 0, buf_bytes(&w->out)));
+    buf_cut_front(&w->out, net_send(&world->net, m->caller.stream, 0, buf_bytes(&w->out)));
 }
 
 static bool mentions_full(struct bytes reply)
 {
     for (size_t at = 0; at < reply.len; at++)
-        if (reply_begins((struct bytes){reply.at + at, reply.len - at}, "-FULL"))
-            return true;
+        if (reply_begins((struct bytes){reply.at + at, reply.len - at}, "-FULL")) return true;
     return false;
 }
 
@@ -115,8 +112,8 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
     if (fate == FATE_OPEN && reply.len == 0)
         world_fail(m->run->world, "client %u lost its connection (FW1)", m->number);
     if (mentions_full(reply))
-        world_fail(m->run->world,
-                   "client %u got FULL although the disks have space (FW1)", m->number);
+        world_fail(m->run->world, "client %u got FULL although the disks have space (FW1)",
+                   m->number);
     m->waits = m->sleeps = --w->replies_left > 0;
 }
 

@@ -29,8 +29,8 @@ struct stream {
     struct group_id group;
     struct feed_position at;
     struct feed_position saved; /* An earlier position, if its kind is FEED_IN_LOG. */
-    struct buf next; /* The field `next`. The stream has ended if this is set. */
-    bool is_current; /* Rule FD7 is satisfied. */
+    struct buf next;            /* The field `next`. The stream has ended if this is set. */
+    bool is_current;            /* Rule FD7 is satisfied. */
 };
 
 struct reader {
@@ -56,8 +56,7 @@ struct feed_readers {
 
 /* ---- streams ---- */
 
-static void position_reset(struct feed_position *p, enum feed_position_kind kind,
-                           struct bytes id)
+static void position_reset(struct feed_position *p, enum feed_position_kind kind, struct bytes id)
 {
     feed_map_clear(&p->map);
     p->kind = kind;
@@ -133,8 +132,7 @@ static void take_stream_names(struct reader *r, struct bytes reply)
 /* Reads the next name in the list `after`. Returns that stream if it has ended, else NULL. */
 static const struct stream *ended_source(const struct reader *r, struct bytes quoted)
 {
-    const struct stream *s = stream_named(r,
-                                          (struct bytes){quoted.at + 1, quoted.len - 2});
+    const struct stream *s = stream_named(r, (struct bytes){quoted.at + 1, quoted.len - 2});
 
     return s != NULL && s->next.len > 0 ? s : NULL;
 }
@@ -285,17 +283,16 @@ static void send_request(struct reader *r)
         if (s == NULL) return;
         r->asked = s;
         if (!r->all->is_catching_up) move_cursor(r, s);
-        r->request = feed_request_begin(&w->machines[r->caller.target],
-                                        bytes_of_str(s->name), &s->at);
+        r->request = feed_request_begin(&w->machines[r->caller.target], bytes_of_str(s->name),
+                                        &s->at);
         if (prng_chance(&r->prng, 600))
-            snprintf(block, sizeof block, " BLOCK %u",
-                     (uint32_t)prng_range(&r->prng, 1, 500));
+            snprintf(block, sizeof block, " BLOCK %u", (uint32_t)prng_range(&r->prng, 1, 500));
         snprintf(line, sizeof line, "XREAD COUNT %u%s STREAMS %s %s\r\n",
-                 counts[prng_below(&r->prng, sizeof counts / sizeof *counts)], block,
-                 s->name, s->at.id);
+                 counts[prng_below(&r->prng, sizeof counts / sizeof *counts)], block, s->name,
+                 s->at.id);
     }
-    world_log(w, "     feed reader %u sends to s%u: %.*s", r->number,
-              r->caller.target + 1, (int)strlen(line) - 2, line);
+    world_log(w, "     feed reader %u sends to s%u: %.*s", r->number, r->caller.target + 1,
+              (int)strlen(line) - 2, line);
     caller_ask(&r->caller, line);
     r->waits = true;
 }
@@ -322,8 +319,8 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
     (void)unused;
     (void)unused_too;
     if (r->all->has_stopped) return;
-    timeline_at(&w->time, w->time.now_ns + prng_range(&r->prng, MS_NS, 100 * MS_NS),
-                on_tick, r, 0, 0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&r->prng, MS_NS, 100 * MS_NS), on_tick, r, 0,
+                0);
     if (r->keyspace[0] == 0 || w->time.now_ns < r->next_ns) return;
     if (r->caller.stalls) caller_resume(&r->caller);
     if (!caller_tick(&r->caller, r->waits)) return;
@@ -335,8 +332,7 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
 
 static bool has_feed(const struct meta *meta, const struct meta_keyspace *k)
 {
-    return k != NULL && k->state == KEYSPACE_ACTIVE &&
-           meta->cluster.feature >= META_FEATURE_FEED &&
+    return k != NULL && k->state == KEYSPACE_ACTIVE && meta->cluster.feature >= META_FEATURE_FEED &&
            (k->policy.mode == MODE_RAFT || k->policy.mode == MODE_PRIMARY);
 }
 
@@ -445,8 +441,7 @@ static _Noreturn void fail_lagging(struct world *w, const struct reader *r)
     }
     buf_putf(&why, "\n");
     checks_describe(w, &why);
-    world_fail(w,
-               "in the quiet period, feed reader %u of '%s' does not catch up (FD7)%.*s",
+    world_fail(w, "in the quiet period, feed reader %u of '%s' does not catch up (FD7)%.*s",
                r->number, r->keyspace, (int)why.len, why.at);
 }
 

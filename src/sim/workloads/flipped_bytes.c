@@ -126,11 +126,9 @@ static void send_request(struct workload_client *c, struct flipped_bytes *f, uin
         f->asked = ASKED_WRITE;
         f->field = is_hash ? k->writes : 0;
         if (is_hash)
-            workload_send(c, "HSET own:h%u-%u %u %s", key, k->name, f->field,
-                          value_of(f, value));
+            workload_send(c, "HSET own:h%u-%u %u %s", key, k->name, f->field, value_of(f, value));
         else
-            workload_send(c, "SET own:%u-%u %s EX 10000", key, k->name,
-                          value_of(f, value));
+            workload_send(c, "SET own:%u-%u %s EX 10000", key, k->name, value_of(f, value));
     } else {
         f->asked = ASKED_READ;
         f->field = is_hash ? (uint32_t)prng_below(&c->prng, k->writes) : 0;
@@ -174,10 +172,8 @@ static void ask(struct workload_client *c)
         return;
     }
     /* While the server is down, the workload's shard is unknown. */
-    if (prng_chance(&c->prng, FLIP_PER_MILLE) && world_first_group(c->run->world).v != 0)
-        flip(c);
-    send_request(
-        c, f, (uint32_t)prng_below(&c->prng, prng_chance(&c->prng, 500) ? HASHES : KEYS));
+    if (prng_chance(&c->prng, FLIP_PER_MILLE) && world_first_group(c->run->world).v != 0) flip(c);
+    send_request(c, f, (uint32_t)prng_below(&c->prng, prng_chance(&c->prng, 500) ? HASHES : KEYS));
 }
 
 static void told(struct workload_client *c, enum fate fate, struct bytes reply)
@@ -194,8 +190,7 @@ static void told(struct workload_client *c, enum fate fate, struct bytes reply)
     (void)value_of(f, value);
     snprintf(expected, sizeof expected, "$%zu\r\n%s\r\n", strlen(value), value);
     if (!bytes_equal(reply, bytes_of_str(expected)))
-        world_fail(c->run->world, "a read of key %u returned a wrong value or nil (FB1)",
-                   f->key);
+        world_fail(c->run->world, "a read of key %u returned a wrong value or nil (FB1)", f->key);
 }
 
 static void inspect(struct workload_run *run, const struct machine *m)

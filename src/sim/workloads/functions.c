@@ -80,8 +80,7 @@ static void called(struct workload_client *m, struct bytes reply)
     int64_t number;
 
     check(reply_read_int(reply, &number));
-    if (number < 1 || number > all->newest ||
-        version_of(all, number)->fate == FATE_REFUSED)
+    if (number < 1 || number > all->newest || version_of(all, number)->fate == FATE_REFUSED)
         world_fail(w, "version %d runs, but was never loaded (F1)", (int)number);
     if (number < owed && version_of(all, number)->fate == FATE_DONE)
         world_fail(w, "s%u runs version %d after version %d was guaranteed (F2)",

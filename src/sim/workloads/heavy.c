@@ -30,8 +30,7 @@ static void send_script(struct workload_client *m)
     struct heavy *h = m->run->state;
     const struct plan *plan = m->run->world->plan;
     const bool is_endless = plan->endless_commands && h->scripts % 3 == 1;
-    const uint64_t ms = is_endless ? ENDLESS_MS
-                                   : prng_range(&m->prng, SHORTEST_MS, LONGEST_MS);
+    const uint64_t ms = is_endless ? ENDLESS_MS : prng_range(&m->prng, SHORTEST_MS, LONGEST_MS);
 
     m->sleeps = true;
     workload_send(m,
@@ -72,8 +71,7 @@ static void check_read(struct workload_client *m, struct bytes reply)
     const uint8_t *first = reply.at + head.len;
 
     if (reply.len != head.len + 2 * half || memcmp(first, first + half, half) != 0)
-        world_fail(m->run->world, "client %u read a part of a script's writes (HV2)",
-                   m->number);
+        world_fail(m->run->world, "client %u read a part of a script's writes (HV2)", m->number);
 }
 
 static void told(struct workload_client *m, enum fate fate, struct bytes reply)
@@ -82,8 +80,8 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
     struct world *w = m->run->world;
 
     if (fate != FATE_DONE && stalls_plan_is_healthy(w->plan))
-        world_fail(w, "client %u got an error in a healthy cluster (HV1): %.*s",
-                   m->number, (int)reply.len, (const char *)reply.at);
+        world_fail(w, "client %u got an error in a healthy cluster (HV1): %.*s", m->number,
+                   (int)reply.len, (const char *)reply.at);
     if (fate == FATE_DONE && h->reads[m->number]) check_read(m, reply);
     if (m->number != 0) return;
     m->next_ns += prng_below(&m->prng, REST_MS * MS_NS);

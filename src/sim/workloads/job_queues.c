@@ -72,7 +72,7 @@ struct queue_clients {
     struct world *world;
     struct queue_client list[CLIENTS + 1];
     struct buf jobs; /* One byte (enum job) for each job. */
-    size_t pushing; /* Number of the first job in the producer's pending RPUSH or ZADD. */
+    size_t pushing;  /* Number of the first job in the producer's pending RPUSH or ZADD. */
     /* Number of jobs whose push was acknowledged and that no worker has popped yet. */
     uint32_t n_pushed;
     uint32_t n_unsure; /* Number of pops with an unknown outcome. */
@@ -132,8 +132,7 @@ static void note_stream_entry(struct queue_clients *all, uint32_t id, enum job s
     if (state == JOB_REFUSED || id <= all->newest) return;
     all->newest = id;
     for (struct queue_client *p = all->list; p < all->list + CLIENTS; p++)
-        if (p->task == TASK_NEWS && p->passed_ns == 0 &&
-            entry->sent_ns >= p->reads_from_ns)
+        if (p->task == TASK_NEWS && p->passed_ns == 0 && entry->sent_ns >= p->reads_from_ns)
             p->passed_ns = all->world->time.now_ns;
 }
 
@@ -149,8 +148,7 @@ static void choose_read_id(struct queue_client *p, char *from, size_t size)
     if (prng_chance(&p->prng, 300)) {
         snprintf(from, size, "$");
         p->read = all->newest;
-        p->reads_from_ns = nothing_fails(all) ? now_ns + slack_ns(all->world)
-                                              : UINT64_MAX;
+        p->reads_from_ns = nothing_fails(all) ? now_ns + slack_ns(all->world) : UINT64_MAX;
         return;
     }
     snprintf(from, size, "%u", p->read);
@@ -168,8 +166,7 @@ static void check_stream_reply(struct queue_client *p, const struct parsed_reply
 
     for (uint32_t i = 4; i < a->n; i += 5) {
         if (!parse_i64(a->parts[i + 3].b, &id) || id <= p->read || id > n_news(all))
-            world_fail(all->world, "worker %u reads an entry that is not new (Q7)",
-                       number_of(p));
+            world_fail(all->world, "worker %u reads an entry that is not new (Q7)", number_of(p));
         while (++p->read < id)
             if (stream_entry(all, p->read)->sent_ns >= p->reads_from_ns)
                 note_stream_entry(all, p->read, JOB_REFUSED);
@@ -211,9 +208,7 @@ static void pop(struct queue_client *p)
         {{"BZPOPMIN", "BZMPOP", "MIN"}, {"BZPOPMAX", "BZMPOP", "MAX"}},
     };
     const uint64_t now_ns = p->all->world->time.now_ns;
-    const uint32_t ms = prng_chance(&p->prng, 500)
-                            ? (uint32_t)prng_range(&p->prng, 1, 400)
-                            : 0;
+    const uint32_t ms = prng_chance(&p->prng, 500) ? (uint32_t)prng_range(&p->prng, 1, 400) : 0;
     const bool hangs_up = nothing_fails(p->all) && prng_chance(&p->prng, 400);
     const char *const *names = p->all->names;
     const bool in_order = prng_chance(&p->prng, 500);
@@ -227,17 +222,15 @@ static void pop(struct queue_client *p)
     p->passed_ns = 0;
     if (p->task == TASK_NEWS) {
         choose_read_id(p, from, sizeof from);
-        snprintf(text, sizeof text, "XREAD COUNT 5 BLOCK %u STREAMS news %s\r\n", ms,
-                 from);
+        snprintf(text, sizeof text, "XREAD COUNT 5 BLOCK %u STREAMS news %s\r\n", ms, from);
     } else if (p->task == TASK_MOVE) {
         snprintf(text, sizeof text, "BLMOVE %s %s %s LEFT 0.%03u\r\n", names[0], names[1],
                  words[sorted][high].side, ms);
     } else if (prng_chance(&p->prng, 700)) {
-        snprintf(text, sizeof text, "%s %s 0.%03u\r\n", words[sorted][high].pop, keys,
-                 ms);
+        snprintf(text, sizeof text, "%s %s 0.%03u\r\n", words[sorted][high].pop, keys, ms);
     } else {
-        snprintf(text, sizeof text, "%s 0.%03u 2 %s %s\r\n", words[sorted][high].many, ms,
-                 keys, words[sorted][high].side);
+        snprintf(text, sizeof text, "%s 0.%03u 2 %s %s\r\n", words[sorted][high].many, ms, keys,
+                 words[sorted][high].side);
     }
     caller_ask(&p->caller, text);
 }
@@ -251,8 +244,7 @@ static void got(struct queue_client *p, const struct parsed_reply *a)
     struct world *w = all->world;
     const struct bytes text = a->parts[a->n - 1 - all->sorted].b;
     const bool moves = p->task == TASK_MOVE;
-    const bool of_jobs0 = moves ||
-                          bytes_equal(a->parts[1].b, bytes_of_str(all->names[0]));
+    const bool of_jobs0 = moves || bytes_equal(a->parts[1].b, bytes_of_str(all->names[0]));
     int64_t job;
 
     if (!parse_i64(text, &job) || (uint64_t)job >= all->jobs.len ||
@@ -269,8 +261,7 @@ static void got(struct queue_client *p, const struct parsed_reply *a)
     w->report.marks[moves ? MARK_jobs_moved : MARK_jobs_got]++;
     for (struct queue_client *other = all->list; other < all->list + CLIENTS; other++)
         if ((other->task == TASK_POP || (other->task == TASK_MOVE && of_jobs0)) &&
-            other->passed_ns == 0 &&
-            other->caller.asked_ns + slack_ns(w) < p->caller.asked_ns)
+            other->passed_ns == 0 && other->caller.asked_ns + slack_ns(w) < p->caller.asked_ns)
             other->passed_ns = w->time.now_ns;
 }
 
@@ -308,8 +299,7 @@ static void popped(struct queue_client *p, const struct parsed_reply *a)
     if (!all->drains && is_early)
         world_fail(all->world, "worker %u timed out too early (Q3)", number_of(p));
     if (all->drains && all->n_pushed > all->n_unsure)
-        world_fail(all->world,
-                   "%u jobs are lost, but only %u pops had an unknown outcome (Q2)",
+        world_fail(all->world, "%u jobs are lost, but only %u pops had an unknown outcome (Q2)",
                    all->n_pushed, all->n_unsure);
     all->drained = all->drains;
 }
@@ -326,14 +316,12 @@ static void wait_on(struct queue_client *p)
 
     if (p->passed_ns != 0 && p->passed_ns < long_ago_ns)
         world_fail(w, "worker %u %s", number_of(p),
-                   p->task == TASK_NEWS
-                       ? "stays blocked although an entry is available (Q6)"
-                       : "was overtaken by a worker that blocked later (Q5)");
+                   p->task == TASK_NEWS ? "stays blocked although an entry is available (Q6)"
+                                        : "was overtaken by a worker that blocked later (Q5)");
     if (p->task == TASK_POP && all->n_pushed > 0 && all->moved_ns < long_ago_ns &&
         p->caller.asked_ns < long_ago_ns)
-        world_fail(
-            w, "worker %u stays blocked although a job has not been delivered (Q2, Q6)",
-            number_of(p));
+        world_fail(w, "worker %u stays blocked although a job has not been delivered (Q2, Q6)",
+                   number_of(p));
     if (p->timeout_ns != 0 && p->caller.asked_ns + p->timeout_ns < long_ago_ns)
         world_fail(w, "worker %u stays blocked after its timeout (Q6)", number_of(p));
     if (p->hangs_up_ns == 0 || w->time.now_ns < p->hangs_up_ns || all->ends) return;
@@ -347,8 +335,7 @@ static void push(struct queue_client *p)
 {
     struct queue_clients *all = p->all;
     char text[80];
-    size_t len = (size_t)snprintf(text, sizeof text, "%s %s",
-                                  all->sorted ? "ZADD" : "RPUSH",
+    size_t len = (size_t)snprintf(text, sizeof text, "%s %s", all->sorted ? "ZADD" : "RPUSH",
                                   all->names[(unsigned)prng_below(&p->prng, 2)]);
 
     all->pushing = all->jobs.len;
@@ -370,8 +357,7 @@ static void pushed(struct queue_clients *all, const struct parsed_reply *a)
     if (all->n_pushed == 0) all->moved_ns = all->world->time.now_ns;
     for (size_t job = all->pushing; job < all->jobs.len; job++) {
         if (all->jobs.at[job] == JOB_GOT && refused)
-            world_fail(all->world, "job %zu was popped, but its push was rejected (Q1)",
-                       job);
+            world_fail(all->world, "job %zu was popped, but its push was rejected (Q1)", job);
         if (all->jobs.at[job] == JOB_GOT) continue;
         all->jobs.at[job] = refused ? JOB_REFUSED : JOB_PUSHED;
         all->n_pushed += !refused;
@@ -394,8 +380,7 @@ static void answered(void *ctx, const struct parsed_reply *a)
     else if (p->task == TASK_POP)
         pushed(all, a);
     else if (!is_uncertain(a))
-        note_stream_entry(all, n_news(all),
-                          a->parts[0].type == '$' ? JOB_PUSHED : JOB_REFUSED);
+        note_stream_entry(all, n_news(all), a->parts[0].type == '$' ? JOB_PUSHED : JOB_REFUSED);
     p->waits = false;
     if (!all->drains)
         p->next_ns = all->world->time.now_ns +
@@ -416,8 +401,7 @@ static void gone(void *ctx)
 static bool all_rest(const struct queue_clients *all)
 {
     for (const struct queue_client *p = all->list; p < all->list + CLIENTS; p++)
-        if (p->waits ||
-            p->caller.asked_ns + slack_ns(all->world) > all->world->time.now_ns)
+        if (p->waits || p->caller.asked_ns + slack_ns(all->world) > all->world->time.now_ns)
             return false;
     return true;
 }
@@ -427,8 +411,8 @@ static void drain(struct queue_client *p)
     const struct queue_clients *all = p->all;
     char text[80];
 
-    snprintf(text, sizeof text, "%s 2 %s %s %s\r\n", all->sorted ? "ZMPOP" : "LMPOP",
-             all->names[0], all->names[1], all->sorted ? "MIN" : "LEFT");
+    snprintf(text, sizeof text, "%s 2 %s %s %s\r\n", all->sorted ? "ZMPOP" : "LMPOP", all->names[0],
+             all->names[1], all->sorted ? "MIN" : "LEFT");
     caller_ask(&p->caller, text);
 }
 
@@ -440,9 +424,8 @@ static void ask(struct queue_client *p)
     all->drains |= all->ends && all_rest(all);
     p->waits = true;
     if (number_of(p) == CLIENTS)
-        p->task = !all->drains && all->has_streams && prng_chance(&p->prng, 300)
-                      ? TASK_NEWS
-                      : TASK_POP;
+        p->task = !all->drains && all->has_streams && prng_chance(&p->prng, 300) ? TASK_NEWS
+                                                                                 : TASK_POP;
     if (all->drains)
         drain(p);
     else if (pops(p))
@@ -461,8 +444,8 @@ static void on_tick(void *ctx, uint64_t number, uint64_t unused)
         if (p->waits && number < CLIENTS && nothing_fails(p->all)) wait_on(p);
         if (!p->waits && w->time.now_ns >= p->next_ns) ask(p);
     }
-    timeline_at(&w->time, w->time.now_ns + prng_range(&p->prng, MS_NS, 10 * MS_NS),
-                on_tick, w, number, 0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&p->prng, MS_NS, 10 * MS_NS), on_tick, w,
+                number, 0);
 }
 
 struct queue_clients *queue_clients_new(struct world *w)

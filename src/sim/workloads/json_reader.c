@@ -15,8 +15,7 @@ struct cursor json_children(struct bytes container)
 {
     const bool is_array = container.len > 0 && container.at[0] == '[';
 
-    return cursor_of(is_array ? inside(container, '[', ']')
-                              : inside(container, '{', '}'));
+    return cursor_of(is_array ? inside(container, '[', ']') : inside(container, '{', '}'));
 }
 
 /* Returns the closing quote of the string whose opening quote is at `open`. */
@@ -126,15 +125,13 @@ void json_decode_base64(struct bytes string, struct buf *out)
 }
 
 /* Returns the value of the member whose name is `name` followed by `suffix`. */
-static struct bytes find_member(struct bytes object, struct bytes name,
-                                struct bytes suffix)
+static struct bytes find_member(struct bytes object, struct bytes name, struct bytes suffix)
 {
     struct cursor in = json_children(object);
     struct bytes found, value;
 
     while (json_next(&in, &found, &value))
-        if (found.len == name.len + suffix.len &&
-            memcmp(found.at, name.at, name.len) == 0 &&
+        if (found.len == name.len + suffix.len && memcmp(found.at, name.at, name.len) == 0 &&
             memcmp(found.at + name.len, suffix.at, suffix.len) == 0)
             return value;
     return (struct bytes){0};

@@ -57,17 +57,14 @@ static uint32_t count_live(const struct listers *all, uint32_t *oldest)
     uint32_t n = 0;
 
     for (uint32_t i = 0; i < all->n_keys; i++)
-        if (all->keys[i].present_at != 0 && all->keys[i].deleted_at == 0 && n++ == 0)
-            *oldest = i;
+        if (all->keys[i].present_at != 0 && all->keys[i].deleted_at == 0 && n++ == 0) *oldest = i;
     return n;
 }
 
 static enum action draw(struct workload_client *m, struct listers *all, struct lister *l)
 {
-    static const enum action actions[] = {SETS,  SETS,  SETS,   LISTS,
-                                          LISTS, SCANS, COUNTS, PICKS};
-    const enum action action =
-        actions[prng_below(&m->prng, sizeof actions / sizeof *actions)];
+    static const enum action actions[] = {SETS, SETS, SETS, LISTS, LISTS, SCANS, COUNTS, PICKS};
+    const enum action action = actions[prng_below(&m->prng, sizeof actions / sizeof *actions)];
 
     if (l->selected_on != m->caller.conns) return SELECTS;
     if (m->run->ends) return LISTS;
@@ -87,8 +84,8 @@ static uint32_t key_new(struct workload_client *m, struct listers *all)
     const uint32_t number = all->n_keys++;
     struct key *k = &all->keys[number];
 
-    snprintf(k->name, sizeof k->name, "{%u}%u",
-             prng_chance(&m->prng, 750) ? m->number : number, number);
+    snprintf(k->name, sizeof k->name, "{%u}%u", prng_chance(&m->prng, 750) ? m->number : number,
+             number);
     k->may_be_deleted = all->flushes > 0;
     return number;
 }
@@ -153,8 +150,8 @@ static uint32_t check_shown(struct workload_client *m, struct cursor *in)
     name = (struct bytes){digits, name.len - (size_t)(digits - name.at)};
     check(parse_i64(name, &n) && n < all->n_keys);
     if (!may_show(&all->keys[n], &all->list[m->number]))
-        world_fail(m->run->world, "client %u got key %d, which was deleted (KL2)",
-                   m->number, (int)n);
+        world_fail(m->run->world, "client %u got key %d, which was deleted (KL2)", m->number,
+                   (int)n);
     if (all->keys[n].present_at == 0) all->keys[n].present_at = all->step;
     return (uint32_t)n;
 }
@@ -168,15 +165,13 @@ static void check_list(struct workload_client *m, struct bytes reply)
     struct bytes cursor;
     int64_t n;
 
-    if (l->action == SCANS)
-        check(reply_read_head(&in, '*', &n) && reply_read_bulk(&in, &cursor));
+    if (l->action == SCANS) check(reply_read_head(&in, '*', &n) && reply_read_bulk(&in, &cursor));
     check(reply_read_head(&in, '*', &n));
     while (n-- > 0)
         shown[check_shown(m, &in)] = true;
     for (uint32_t i = 0; i < all->n_keys; i++)
         if (!shown[i] && must_show(&all->keys[i], l))
-            world_fail(m->run->world, "client %u got a list without key %u (KL1)",
-                       m->number, i);
+            world_fail(m->run->world, "client %u got a list without key %u (KL1)", m->number, i);
     m->run->world->report.marks[MARK_listed]++;
 }
 
@@ -190,8 +185,8 @@ static void check_count(struct workload_client *m, int64_t n)
         most += may_show(&all->keys[i], &all->list[m->number]);
     }
     if (n < least || n > most)
-        world_fail(m->run->world, "client %u counted %d keys, not %d to %d (KL1, KL2)",
-                   m->number, (int)n, (int)least, (int)most);
+        world_fail(m->run->world, "client %u counted %d keys, not %d to %d (KL1, KL2)", m->number,
+                   (int)n, (int)least, (int)most);
 }
 
 /* Checks that the `n` replicas that WAIT reported, plus the writing server, really have
@@ -216,8 +211,8 @@ static void check_wait(struct workload_client *m, uint32_t key, int64_t n)
             continue;
         }
         struct shard *replica = world_replica(&w->machines[i], shard->group);
-        holders += replica != NULL && (!shard_leads(replica) ||
-                                       store_find(shard_store(replica), name, &item));
+        holders += replica != NULL &&
+                   (!shard_leads(replica) || store_find(shard_store(replica), name, &item));
     }
     if (holders <= n)
         world_fail(w, "client %u got %d from WAIT, but only %d servers have key %u (KL3)",

@@ -90,10 +90,8 @@ static void lose(struct lock_client *l, const char *how)
 {
     if (l->until_ns > now_of(l))
         world_fail(l->all->world,
-                   "client %u lost token %" PRIu64 " %s, %" PRIu64
-                   " ms before its lease ends (K2)",
-                   (unsigned)(l - l->all->list), l->token, how,
-                   (l->until_ns - now_of(l)) / MS_NS);
+                   "client %u lost token %" PRIu64 " %s, %" PRIu64 " ms before its lease ends (K2)",
+                   (unsigned)(l - l->all->list), l->token, how, (l->until_ns - now_of(l)) / MS_NS);
 }
 
 static void pass(struct lock_clients *all, const struct lock_client *by, uint64_t token)
@@ -109,9 +107,8 @@ static void pass(struct lock_clients *all, const struct lock_client *by, uint64_
 static void grow(struct lock_client *l, uint64_t token)
 {
     if (token <= l->newest)
-        world_fail(l->all->world,
-                   "token %" PRIu64 " is granted after token %" PRIu64 " (K1)", token,
-                   l->newest);
+        world_fail(l->all->world, "token %" PRIu64 " is granted after token %" PRIu64 " (K1)",
+                   token, l->newest);
     l->newest = token;
 }
 
@@ -137,8 +134,7 @@ static void succeed(struct lock_client *l, const char *what)
 {
     if (l->passed_ns != 0 && l->passed_ns < l->caller.asked_ns)
         world_fail(l->all->world,
-                   "%s succeeds with token %" PRIu64 " after token %" PRIu64
-                   " was granted (K3)",
+                   "%s succeeds with token %" PRIu64 " after token %" PRIu64 " was granted (K3)",
                    what, l->token, l->all->newest);
 }
 
@@ -153,8 +149,8 @@ static void check_writes(struct lock_clients *all, struct bytes text)
             end++;
         if (!parse_i64((struct bytes){text.at + at, end - at}, &token) || token < last)
             world_fail(all->world,
-                       "a write with token %" PRId64
-                       " is followed by one with token %" PRId64 " (K4)",
+                       "a write with token %" PRId64 " is followed by one with token %" PRId64
+                       " (K4)",
                        last, token);
         last = token;
     }
@@ -226,8 +222,8 @@ static void try_tokens(struct lock_client *l)
     const unsigned number = (unsigned)(l - l->all->list);
     char text[120];
 
-    snprintf(text, sizeof text,
-             "LOCK ACQUIRE {lock}a%u 1\r\nLOCK ACQUIRE {lock}b%u 1\r\n", number, number);
+    snprintf(text, sizeof text, "LOCK ACQUIRE {lock}a%u 1\r\nLOCK ACQUIRE {lock}b%u 1\r\n", number,
+             number);
     ask(l, TRIES, text);
 }
 
@@ -240,8 +236,7 @@ static bool abandons(const struct lock_client *l)
     const struct plan_fault *faults = l->all->world->plan->faults;
 
     for (uint32_t i = 0; i < PLAN_FAULTS_MAX && faults[i].kind != 0; i++)
-        if (faults[i].kind != FAULT_FAILOVER && faults[i].kind != FAULT_STOP)
-            return false;
+        if (faults[i].kind != FAULT_FAILOVER && faults[i].kind != FAULT_STOP) return false;
     return !l->all->world->plan->is_swarm && l == &l->all->list[CLIENTS - 1];
 }
 
@@ -263,8 +258,8 @@ static void ask_for_lock(struct lock_client *l)
     l->ttl_ms = prng_range(&l->prng, 100, 3000);
     l->waits = prng_chance(&l->prng, 700);
     if (l->waits) snprintf(wait, sizeof wait, " WAIT %" PRIu64, wait_ms);
-    snprintf(text, sizeof text, "LOCK ACQUIRE {lock} %" PRIu64 " OWNER locker%u%s\r\n",
-             l->ttl_ms, number, wait);
+    snprintf(text, sizeof text, "LOCK ACQUIRE {lock} %" PRIu64 " OWNER locker%u%s\r\n", l->ttl_ms,
+             number, wait);
     ask(l, ACQUIRES, text);
 }
 
@@ -275,13 +270,12 @@ static void use_lock(struct lock_client *l)
 
     if (what < 3) {
         if (prng_chance(&l->prng, 500)) l->ttl_ms = prng_range(&l->prng, 50, 8000);
-        snprintf(text, sizeof text, "LOCK RENEW {lock} %" PRIu64 " %" PRIu64 "\r\n",
-                 l->token, l->ttl_ms);
+        snprintf(text, sizeof text, "LOCK RENEW {lock} %" PRIu64 " %" PRIu64 "\r\n", l->token,
+                 l->ttl_ms);
         ask(l, RENEWS, text);
     } else if (what < 8) {
         snprintf(text, sizeof text,
-                 "MULTI\r\nFENCE {lock} %" PRIu64 "\r\nAPPEND {lock}text %" PRIu64
-                 ".\r\nEXEC\r\n",
+                 "MULTI\r\nFENCE {lock} %" PRIu64 "\r\nAPPEND {lock}text %" PRIu64 ".\r\nEXEC\r\n",
                  l->token, l->token);
         ask(l, WRITES, text);
     } else {
@@ -367,8 +361,8 @@ static void on_tick(void *ctx, uint64_t number, uint64_t unused)
         else if (!all->ends)
             use_lock(l);
     }
-    timeline_at(&w->time, w->time.now_ns + prng_range(&l->prng, MS_NS, 20 * MS_NS),
-                on_tick, w, number, 0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&l->prng, MS_NS, 20 * MS_NS), on_tick, w,
+                number, 0);
 }
 
 struct lock_clients *lock_clients_new(struct world *w)

@@ -79,18 +79,15 @@ static void check_batch(struct workload_client *m, struct import *i, struct byte
     i->position++;
     if (i->position > r->acknowledged) r->acknowledged = i->position;
     if (was_asked_after(m, r->promoted_ns))
-        world_fail(w, "batch %" PRId64 " was applied after the promotion (MR2)",
-                   i->position);
+        world_fail(w, "batch %" PRId64 " was applied after the promotion (MR2)", i->position);
     snprintf(expected, sizeof expected,
-             "*5\r\n+OK\r\n:%" PRId64 "\r\n:%" PRId64 "\r\n:1\r\n:%" PRId64 "\r\n",
-             i->position, i->position, i->position);
+             "*5\r\n+OK\r\n:%" PRId64 "\r\n:%" PRId64 "\r\n:1\r\n:%" PRId64 "\r\n", i->position,
+             i->position, i->position);
     if (!bytes_equal(reply, bytes_of_str(expected)))
-        world_fail(w, "the counters of batch %" PRId64 " have other values (MR1)",
-                   i->position);
+        world_fail(w, "the counters of batch %" PRId64 " have other values (MR1)", i->position);
 }
 
-static void check_position(struct workload_client *m, struct import *i,
-                           struct bytes reply)
+static void check_position(struct workload_client *m, struct import *i, struct bytes reply)
 {
     i->position = reply_begins(reply, "$0") ? 0 : workload_counter_value(reply);
     if (i->position < i->acknowledged)
@@ -99,8 +96,7 @@ static void check_position(struct workload_client *m, struct import *i,
 }
 
 /* Checks the reply to the MGET, whose two elements must be equal. */
-static void check_counters(struct workload_client *m, struct import *i,
-                           struct bytes reply)
+static void check_counters(struct workload_client *m, struct import *i, struct bytes reply)
 {
     const size_t head = strlen("*2\r\n"), len = (reply.len - head) / 2;
     const struct bytes first = {reply.at + head, len};
@@ -120,8 +116,7 @@ static void import_told(struct workload_client *m, struct import *i, enum fate f
     m->waits = reply.len > 0 && --i->replies_left > 0;
     if (m->waits) return;
     if (i->step == APPLIES && reply_begins(reply, "-ERR")) i->step = READS;
-    i->has_ended |= reply_begins(reply, "-READONLY") &&
-                    was_asked_after(m, r->promoted_ns);
+    i->has_ended |= reply_begins(reply, "-READONLY") && was_asked_after(m, r->promoted_ns);
     if (fate != FATE_DONE) return;
     if (i->step == SETS_UP) i->marked_on = m->caller.conns;
     if (i->step == READS) check_position(m, i, reply);
@@ -138,9 +133,8 @@ static void operator_ask(struct workload_client *m, struct mirror_run *r)
     const uint64_t after_ns = w->plan->faults_ms * MS_NS / 8 * (3 + w->seed % 4);
 
     if (!r->is_created && m->run->workload == &workload_async_mirror) {
-        workload_send(m,
-                      "KEYSPACE CREATE mirror MODE primary ACK async DURABILITY memory "
-                      "READ leader SHARDS 4 MIRROR yes");
+        workload_send(m, "KEYSPACE CREATE mirror MODE primary ACK async DURABILITY memory "
+                         "READ leader SHARDS 4 MIRROR yes");
     } else if (!r->is_created) {
         workload_send(m, "KEYSPACE CREATE mirror MODE raft SHARDS %d MIRROR yes",
                       w->seed % 3 == 0 ? 1 : 2);
@@ -155,8 +149,7 @@ static void ask(struct workload_client *m)
 {
     struct mirror_run *r = m->run->state;
 
-    if (m->run->ends && r->saw_written && r->imports[0].has_verified &&
-        r->imports[1].has_verified)
+    if (m->run->ends && r->saw_written && r->imports[0].has_verified && r->imports[1].has_verified)
         m->run->done = true;
     else if (m->number == OPERATOR)
         operator_ask(m, r);
@@ -185,8 +178,7 @@ static void observer_told(struct workload_client *m, int64_t shards)
     struct mirror_run *r = m->run->state;
 
     if (shards > 0 ? r->promotion_asked_ns == 0 : was_asked_after(m, r->written_ns))
-        world_fail(m->run->world, "MIRROR WRITTEN wrongly returns %" PRId64 " (MR4)",
-                   shards);
+        world_fail(m->run->world, "MIRROR WRITTEN wrongly returns %" PRId64 " (MR4)", shards);
     r->saw_written |= shards > 0;
 }
 
@@ -195,8 +187,7 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
     struct mirror_run *r = m->run->state;
 
     /* A repeated KEYSPACE CREATE does not wait until the shards have started. */
-    if (reply_begins(reply, "-ERR") &&
-        !reply_begins(reply, "-ERR the import's stored position") &&
+    if (reply_begins(reply, "-ERR") && !reply_begins(reply, "-ERR the import's stored position") &&
         !reply_begins(reply, "-ERR keyspace 'mirror' has shards that have not started"))
         world_fail(m->run->world, "workload client %u received an unexpected error: %.*s",
                    m->number, (int)reply.len - 2, (const char *)reply.at);
@@ -209,11 +200,10 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
     r->is_created = true;
 }
 
-#define MIRROR_WORKLOAD                                                                  \
-    {                                                                                    \
-        .state_bytes = sizeof(struct mirror_run), .ask = ask, .told = told,              \
-        .pause_ms = 30, .expected_error = "-ERR",                                        \
-        .stuck = "the mirror was not promoted, or accepts no writes",                    \
+#define MIRROR_WORKLOAD                                                                            \
+    {                                                                                              \
+        .state_bytes = sizeof(struct mirror_run), .ask = ask, .told = told, .pause_ms = 30,        \
+        .expected_error = "-ERR", .stuck = "the mirror was not promoted, or accepts no writes",    \
     }
 
 const struct workload workload_mirror = MIRROR_WORKLOAD;

@@ -31,13 +31,13 @@ static const char *const keyspace_names[SIDES] = {"source", "target"};
 /* The hash slots of these keys are in the first and in the second shard. */
 static const char *const version_keys[SHARDS] = {"{b}", "{a}"};
 
-#define SCRIPT                                                                           \
-    "local k=KEYS[1] local c=redis.pcall local v=redis.call('INCR',k) "                  \
-    "c('RPUSH',k..'l',v) c('HSET',k..'h',v%7,v) c('ZADD',k..'z',v,v%40) "                \
-    "c('SADD',k..'s',v%9) c('XADD',k..'x','MAXLEN',5,v..'-1','f',v) "                    \
-    "if v%3==0 then c('LINSERT',k..'l','BEFORE',v,0) c('SREM',k..'s',v%5) end "          \
-    "if v%5==0 then c('LTRIM',k..'l',2,-1) c('PEXPIREAT',k..'h',v..'000000000000') end " \
-    "if v%11==0 then c('RENAME',k..'l',k..'r') c('ZREMRANGEBYRANK',k..'z',0,3) end "     \
+#define SCRIPT                                                                                     \
+    "local k=KEYS[1] local c=redis.pcall local v=redis.call('INCR',k) "                            \
+    "c('RPUSH',k..'l',v) c('HSET',k..'h',v%7,v) c('ZADD',k..'z',v,v%40) "                          \
+    "c('SADD',k..'s',v%9) c('XADD',k..'x','MAXLEN',5,v..'-1','f',v) "                              \
+    "if v%3==0 then c('LINSERT',k..'l','BEFORE',v,0) c('SREM',k..'s',v%5) end "                    \
+    "if v%5==0 then c('LTRIM',k..'l',2,-1) c('PEXPIREAT',k..'h',v..'000000000000') end "           \
+    "if v%11==0 then c('RENAME',k..'l',k..'r') c('ZREMRANGEBYRANK',k..'z',0,3) end "               \
     "if v%13==0 then c('DEL',k..'h') c('SET',k..'t',v) end return v"
 
 struct copier {
@@ -71,8 +71,8 @@ struct mirror_feed_run {
 
 static void cursor_name(char out[MIRROR_NAME_MAX], uint32_t shard)
 {
-    mirror_cursor_name(out, bytes_of_str(keyspace_names[TARGET]), SHARDS,
-                       shard * SLOTS / SHARDS, (shard + 1) * SLOTS / SHARDS - 1);
+    mirror_cursor_name(out, bytes_of_str(keyspace_names[TARGET]), SHARDS, shard * SLOTS / SHARDS,
+                       (shard + 1) * SLOTS / SHARDS - 1);
 }
 
 /* ---- the checker ---- */
@@ -114,23 +114,20 @@ static void check_target(struct workload_run *run, struct shard *s, uint32_t sha
     const int64_t version = version_of(s, shard);
     const uint64_t expected = r->hashes[shard][version];
 
-    if (version > r->newest[shard] ||
-        (expected != 0 && hash_of(run->world, s) != expected))
+    if (version > r->newest[shard] || (expected != 0 && hash_of(run->world, s) != expected))
         world_fail(run->world,
-                   "shard %u of the target differs from its source at version %" PRId64
-                   " (MF1)",
+                   "shard %u of the target differs from its source at version %" PRId64 " (MF1)",
                    shard, version);
     if (before->term.v == s->lead_term.v && version < before->version)
         world_fail(run->world,
-                   "shard %u of the target went back from version %" PRId64 " to %" PRId64
-                   " (MF2)",
+                   "shard %u of the target went back from version %" PRId64 " to %" PRId64 " (MF2)",
                    shard, before->version, version);
     run->world->report.marks[MARK_mirror_states] += expected != 0 && version > 0;
 }
 
 /* Only leaders are inspected, because they show whole entries. K5 covers the followers. */
-static void inspect_shard(struct workload_run *run, const struct machine *m,
-                          enum side side, uint32_t shard)
+static void inspect_shard(struct workload_run *run, const struct machine *m, enum side side,
+                          uint32_t shard)
 {
     struct mirror_feed_run *r = run->state;
     struct seen *seen = &r->seen[m - run->world->machines][side][shard];
@@ -155,11 +152,9 @@ static void inspect_shard(struct workload_run *run, const struct machine *m,
     *seen = now;
 }
 
-static void find_groups(struct mirror_feed_run *r, const struct meta *meta,
-                        enum side side)
+static void find_groups(struct mirror_feed_run *r, const struct meta *meta, enum side side)
 {
-    const struct meta_keyspace *k = meta_keyspace_named(
-        meta, bytes_of_str(keyspace_names[side]));
+    const struct meta_keyspace *k = meta_keyspace_named(meta, bytes_of_str(keyspace_names[side]));
 
     for (uint32_t i = 0; k != NULL && k->state == KEYSPACE_ACTIVE && i < SHARDS; i++)
         r->groups[side][i] = meta_shard_of(meta, k->id, i)->group;
@@ -187,8 +182,7 @@ static bool are_equal(struct workload_run *run)
             const int leader = world_leader(w, r->groups[side][i]);
             if (leader < 0 || w->machines[leader].has_flipped_byte) return false;
             leaders[side] = world_replica(&w->machines[leader], r->groups[side][i]);
-            if (!leaders[side]->ready || store_has_staged(leaders[side]->store))
-                return false;
+            if (!leaders[side]->ready || store_has_staged(leaders[side]->store)) return false;
         }
         if (hash_of(w, leaders[SOURCE]) != hash_of(w, leaders[TARGET])) return false;
     }
@@ -197,8 +191,7 @@ static bool are_equal(struct workload_run *run)
 
 /* ---- the copiers ---- */
 
-static void send_apply(struct workload_client *m, const struct copier *c,
-                       const char *name)
+static void send_apply(struct workload_client *m, const struct copier *c, const char *name)
 {
     struct world *w = m->run->world;
     const char *const words[] = {"MIRROR", "APPLY", name, c->stored, c->fetched};
@@ -209,8 +202,8 @@ static void send_apply(struct workload_client *m, const struct copier *c,
     for (size_t i = 0; i < sizeof words / sizeof *words; i++)
         reply_bulk_str(&out, words[i]);
     reply_bulk(&out, buf_bytes(&c->effects));
-    world_log(w, "     workload client %u sends to s%u: MIRROR APPLY %s '%s' %s",
-              m->number, m->caller.target + 1, name, c->stored, c->fetched);
+    world_log(w, "     workload client %u sends to s%u: MIRROR APPLY %s '%s' %s", m->number,
+              m->caller.target + 1, name, c->stored, c->fetched);
     check(net_send(&w->net, m->caller.stream, 0, buf_bytes(&command)) == command.len);
     m->caller.asked_ns = w->time.now_ns;
     m->waits = true;
@@ -302,17 +295,15 @@ static void operator_ask(struct workload_client *m, const struct mirror_feed_run
 
     if (r->n_created < SIDES)
         workload_send(m, "KEYSPACE CREATE %s MODE %s SHARDS %d DATABASE %u%s",
-                      keyspace_names[r->n_created],
-                      modes[m->run->world->seed >> r->n_created & 1], SHARDS,
-                      1 + r->n_created, r->n_created == TARGET ? " MIRROR yes" : "");
+                      keyspace_names[r->n_created], modes[m->run->world->seed >> r->n_created & 1],
+                      SHARDS, 1 + r->n_created, r->n_created == TARGET ? " MIRROR yes" : "");
     else if (m->run->ends && are_equal(m->run))
         m->run->done = true;
     else
         m->next_ns = m->run->world->time.now_ns + 100 * MS_NS;
 }
 
-static void writer_ask(struct workload_client *m, struct mirror_feed_run *r,
-                       uint32_t shard)
+static void writer_ask(struct workload_client *m, struct mirror_feed_run *r, uint32_t shard)
 {
     if (m->run->ends || r->newest[shard] >= VERSIONS_MAX / 2) return;
     r->n_scripts[shard]++;
@@ -344,8 +335,7 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
     struct mirror_feed_run *r = m->run->state;
     const uint32_t i = m->number;
 
-    if (reply_begins(reply, "-ERR") &&
-        !reply_begins(reply, "-ERR the import's stored position"))
+    if (reply_begins(reply, "-ERR") && !reply_begins(reply, "-ERR the import's stored position"))
         world_fail(m->run->world, "workload client %u received the error %.*s (MF3)", i,
                    (int)reply.len - 2, (const char *)reply.at);
     if (r->n_set_up[i] < count_setup_commands(m))

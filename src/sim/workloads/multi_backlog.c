@@ -51,8 +51,7 @@ struct backlog {
     uint32_t n_adds;
     int64_t acknowledged[SETS]; /* The number of acknowledged members of each set. */
     uint32_t n_finished;
-    uint64_t
-        allowed_repeats[PLAN_MACHINES_MAX]; /* The duplicates that MB3 has allowed. */
+    uint64_t allowed_repeats[PLAN_MACHINES_MAX]; /* The duplicates that MB3 has allowed. */
 };
 
 /* Returns whether rule MB3 allows duplicates now. */
@@ -74,14 +73,13 @@ static void check_server(struct world *w, struct backlog *all, const struct mach
 
     if (b->spent_peak > b->work_max + step)
         world_fail(w,
-                   "%s did %" PRIu64
-                   " units of work in one iteration, with a budget of %" PRIu32 " (MB1)",
+                   "%s did %" PRIu64 " units of work in one iteration, with a budget of %" PRIu32
+                   " (MB1)",
                    m->name, b->spent_peak, b->work_max);
     if (b->buffered > b->n_links * (b->window + ENTRY_BYTES_MAX))
-        world_fail(w,
-                   "%s buffers %" PRIu64 " bytes, with %" PRIu32 " windows of %" PRIu64
-                   " bytes (MB2)",
-                   m->name, b->buffered, b->n_links, b->window);
+        world_fail(
+            w, "%s buffers %" PRIu64 " bytes, with %" PRIu32 " windows of %" PRIu64 " bytes (MB2)",
+            m->name, b->buffered, b->n_links, b->window);
     if (may_repeat(w)) all->allowed_repeats[m->index] = b->repeated;
     if (b->dropped > 0 || b->repeated > all->allowed_repeats[m->index])
         world_fail(w,
@@ -112,8 +110,7 @@ static void ask(struct workload_client *m)
 
     if (all->starts_ns == 0 && m->number == 0)
         workload_send(m, "KEYSPACE CREATE m MODE multi SHARDS 4");
-    if (all->starts_ns == 0 || w->time.now_ns < all->starts_ns || c->complete == SETS)
-        return;
+    if (all->starts_ns == 0 || w->time.now_ns < all->starts_ns || c->complete == SETS) return;
     for (uint32_t i = 0; i < w->plan->machines; i++)
         if (w->machines[i].process != NULL) check_server(w, all, &w->machines[i]);
     c->request = m->run->ends ? REQUEST_FINAL_COUNT
@@ -146,9 +143,7 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
     if (c->request == REQUEST_ADD || c->request == REQUEST_STRING) return;
     check(reply_read_int(reply, &n));
     if (n % MEMBERS != 0)
-        world_fail(w,
-                   "client %" PRIu32 " counted %" PRId64
-                   " members, but each SADD adds %d (MB4)",
+        world_fail(w, "client %" PRIu32 " counted %" PRId64 " members, but each SADD adds %d (MB4)",
                    m->number, n, MEMBERS);
     if (c->request != REQUEST_FINAL_COUNT || n < all->acknowledged[c->set]) return;
     all->n_finished += ++c->complete == SETS;

@@ -45,12 +45,12 @@ struct crdt_clients {
 static const char *const lines[KINDS][8] = {
     {"HSET k m n", "HSET k m n m n", "HSET k m v", "HINCRBY k m n", "HINCRBY k m n",
      "HINCRBY k m n", "HDEL k m", "HDEL k m m m"},
-    {"SADD k m", "SADD k m", "SADD k m m m", "SADD k m m", "SREM k m", "SREM k m m",
-     "SPOP k", "SMOVE k o m"},
-    {"ZADD k n m", "ZADD k n m n m", "ZINCRBY k s m", "ZINCRBY k s m", "ZINCRBY k s m",
-     "ZREM k m", "ZPOPMAX k", "ZREMRANGEBYRANK k 1 2"},
-    {"LPUSH k m", "RPUSH k m n", "RPUSH k v", "LPOP k", "RPOP k", "LSET k 0 n",
-     "LTRIM k 0 5", "RPOPLPUSH k k"},
+    {"SADD k m", "SADD k m", "SADD k m m m", "SADD k m m", "SREM k m", "SREM k m m", "SPOP k",
+     "SMOVE k o m"},
+    {"ZADD k n m", "ZADD k n m n m", "ZINCRBY k s m", "ZINCRBY k s m", "ZINCRBY k s m", "ZREM k m",
+     "ZPOPMAX k", "ZREMRANGEBYRANK k 1 2"},
+    {"LPUSH k m", "RPUSH k m n", "RPUSH k v", "LPOP k", "RPOP k", "LSET k 0 n", "LTRIM k 0 5",
+     "RPOPLPUSH k k"},
     {"DEL k", "DEL o", "SET o n", "SET o v", "PEXPIRE k n", "PEXPIRE k n", "PERSIST k",
      "RENAME k o"},
 };
@@ -63,14 +63,14 @@ static const char *const lines[KINDS][8] = {
  *    f  one of 5 bit offsets, so few that a bitmap's limited history of recent edits
  *       (crdt/edits.h) never has to drop an edit
  *    t  a short TTL */
-static const char *const merge_lines[] = {
-    "PFADD r.s n n",   "SETBIT r.o b 1", "SETBIT r.b f 0", "SETBIT r.b f 1",
-    "ZADD r.z GT n a", "PEXPIRE k t",    "PEXPIRE k t",    "PEXPIRE k 9000"};
+static const char *const merge_lines[] = {"PFADD r.s n n",  "SETBIT r.o b 1",  "SETBIT r.b f 0",
+                                          "SETBIT r.b f 1", "ZADD r.z GT n a", "PEXPIRE k t",
+                                          "PEXPIRE k t",    "PEXPIRE k 9000"};
 
 /* Additional templates for such tests with a small work budget, where a hash with a few
  * fields is large. They make a mass write (crdt/mass.h) race with increments. */
-static const char *const mass_lines[] = {"HINCRBY k a n", "HINCRBY k a n",
-                                         "HINCRBY k a n", "HSET k x n y n z n", "DEL k"};
+static const char *const mass_lines[] = {"HINCRBY k a n", "HINCRBY k a n", "HINCRBY k a n",
+                                         "HSET k x n y n z n", "DEL k"};
 
 static void put_word(struct crdt_clients *all, char letter, uint64_t kind)
 {
@@ -100,8 +100,7 @@ static void ask(struct crdt_clients *all, struct crdt_client *s)
     const bool merges = s->caller.world->plan->merges && prng_chance(prng, 400);
     uint64_t kind = !merges && (how == 1 || how == 2) ? KINDS - 1 : type;
 
-    if (merges)
-        line = merge_lines[prng_below(prng, sizeof merge_lines / sizeof *merge_lines)];
+    if (merges) line = merge_lines[prng_below(prng, sizeof merge_lines / sizeof *merge_lines)];
     if (merges && s->caller.world->plan->multi_work_max > 0 && prng_chance(prng, 400)) {
         line = mass_lines[prng_below(prng, sizeof mass_lines / sizeof *mass_lines)];
         kind = 0;
@@ -144,8 +143,8 @@ static void on_tick(void *ctx, uint64_t machine, uint64_t unused)
     if (w->calm) return;
     s->caller.target = (uint32_t)machine;
     if (caller_tick(&s->caller, s->waits) && !s->waits) ask(all, s);
-    timeline_at(&w->time, w->time.now_ns + prng_range(&all->prng, MS_NS, 120 * MS_NS),
-                on_tick, w, machine, 0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&all->prng, MS_NS, 120 * MS_NS), on_tick, w,
+                machine, 0);
 }
 
 /* All clients share one network node, so search for the client that uses the connection

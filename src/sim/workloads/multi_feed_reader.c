@@ -74,8 +74,7 @@ static void take_entry(struct reader *r, const struct feed_reply_entry *e)
 
     world_log(w, "     multi feed reader %u receives%s %.*s", r->number,
               e->is_current ? " current" : "",
-              e->changes.len < SHOWN_BYTES ? (int)e->changes.len : SHOWN_BYTES,
-              e->changes.at);
+              e->changes.len < SHOWN_BYTES ? (int)e->changes.len : SHOWN_BYTES, e->changes.at);
     check(bytes_equal(e->snapshot, BYTES_OF("begin")) == (r->at.id.len == 0));
     multi_feed_copy_apply(&r->at.copy, e->changes);
     r->at.id.len = 0;
@@ -103,8 +102,8 @@ static void on_reply(void *ctx, struct bytes reply)
     r->waits = false;
     r->last_error.len = 0;
     if (reply_begins(reply, "-")) {
-        world_log(w, "     multi feed reader %u receives %.*s", r->number,
-                  (int)reply.len - 2, reply.at);
+        world_log(w, "     multi feed reader %u receives %.*s", r->number, (int)reply.len - 2,
+                  reply.at);
         buf_put(&r->last_error, reply.at, reply.len - 2);
         if (multi_feed_check_error(w, reply))
             position_restart(&r->at);
@@ -112,8 +111,7 @@ static void on_reply(void *ctx, struct bytes reply)
             switch_server(r);
         return;
     }
-    for (struct feed_reply entries = feed_reply_open(reply);
-         feed_reply_next(&entries, &e);)
+    for (struct feed_reply entries = feed_reply_open(reply); feed_reply_next(&entries, &e);)
         take_entry(r, &e);
 }
 
@@ -137,8 +135,7 @@ static void move_cursor(struct reader *r)
         position_restart(&r->at);
 }
 
-static void send_request(struct reader *r, const struct meta *meta,
-                         const struct meta_keyspace *k)
+static void send_request(struct reader *r, const struct meta *meta, const struct meta_keyspace *k)
 {
     struct world *w = r->all->world;
     const struct feed_name name = feed_name_of(meta, bytes_of_str(k->name.at), r->group);
@@ -151,11 +148,10 @@ static void send_request(struct reader *r, const struct meta *meta,
     buf_putf(&line, "XREAD ");
     if (prng_chance(&r->prng, 600))
         buf_putf(&line, "BLOCK %u ", (uint32_t)prng_range(&r->prng, 1, 500));
-    buf_putf(&line, "STREAMS %.*s %.*s\r\n", (int)stream.len, stream.at, (int)id.len,
-             id.at);
+    buf_putf(&line, "STREAMS %.*s %.*s\r\n", (int)stream.len, stream.at, (int)id.len, id.at);
     buf_put_u8(&line, 0);
-    world_log(w, "     multi feed reader %u asks s%u for %.*s", r->number,
-              r->caller.target + 1, (int)id.len, id.at);
+    world_log(w, "     multi feed reader %u asks s%u for %.*s", r->number, r->caller.target + 1,
+              (int)id.len, id.at);
     caller_ask(&r->caller, (const char *)line.at);
     r->waits = true;
     buf_free(&line);
@@ -189,13 +185,11 @@ static void act(struct reader *r, const struct meta *meta)
 {
     struct world *w = r->all->world;
     const struct meta_shard *shard = meta_shard(meta, r->group);
-    const struct meta_keyspace *k = shard == NULL ? NULL
-                                                  : meta_keyspace(meta, shard->keyspace);
+    const struct meta_keyspace *k = shard == NULL ? NULL : meta_keyspace(meta, shard->keyspace);
 
     if (r->all->is_catching_up &&
-        (k == NULL ||
-         (r->at.is_current &&
-          multi_feed_check_final(w, r->group, &r->at.copy, buf_bytes(&r->at.id))))) {
+        (k == NULL || (r->at.is_current &&
+                       multi_feed_check_final(w, r->group, &r->at.copy, buf_bytes(&r->at.id))))) {
         r->has_ended = true;
         caller_give_up(&r->caller);
         return;
@@ -216,8 +210,7 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
     (void)unused;
     (void)unused_too;
     if (r->has_ended) return;
-    timeline_at(&w->time, w->time.now_ns + prng_range(&r->prng, MS_NS, pause_ns), on_tick,
-                r, 0, 0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&r->prng, MS_NS, pause_ns), on_tick, r, 0, 0);
     restart_after_restore(r);
     if (meta != NULL && w->time.now_ns >= r->next_ns) act(r, meta);
 }
@@ -301,8 +294,7 @@ void multi_feed_readers_catch_up(struct world *w, uint64_t limit_ns)
     if (!all_have_ended(w)) (void)world_run(w, w->time.now_ns + limit_ns, all_have_ended);
     const struct reader *r = first_lagging(w->multi_feed_readers);
     if (r != NULL)
-        world_fail(
-            w, "in the quiet period, multi feed reader %u does not catch up (FM3) %.*s",
-            r->number, (int)r->last_error.len,
-            r->last_error.len > 0 ? (const char *)r->last_error.at : "");
+        world_fail(w, "in the quiet period, multi feed reader %u does not catch up (FM3) %.*s",
+                   r->number, (int)r->last_error.len,
+                   r->last_error.len > 0 ? (const char *)r->last_error.at : "");
 }

@@ -46,7 +46,7 @@ struct one {
     /* The pending request has `n` writes. Their unique numbers from sites_ask() are
      * consecutive and start at `first`. */
     uint32_t first, n;
-    uint32_t wrote; /* Number of the last acknowledged write on this connection, or 0. */
+    uint32_t wrote;       /* Number of the last acknowledged write on this connection, or 0. */
     struct sight session; /* The writes that this connection has seen. */
     /* Version vector of the writes that the connection had seen when the client received
      * `token` from SESSION TOKEN. */
@@ -98,8 +98,7 @@ static void name_key(struct multi_clients *m, uint32_t place, char out[24])
 /* ---- writes ---- */
 
 /* Appends the command for write `a`, whose number is `n`. */
-static void put_command(struct buf *out, const struct ask *a, uint32_t n,
-                        const char *context)
+static void put_command(struct buf *out, const struct ask *a, uint32_t n, const char *context)
 {
     const bool number = a->key[4] == 'n';
     char value[24];
@@ -111,8 +110,7 @@ static void put_command(struct buf *out, const struct ask *a, uint32_t n,
         if (a->by_context)
             buf_putf(out, "VSET %s %s %s\r\n", a->key, context, value);
         else if (a->deadline_ms > 0)
-            buf_putf(out, "SET %s %s PXAT %" PRId64 "\r\n", a->key, value,
-                     a->deadline_ms);
+            buf_putf(out, "SET %s %s PXAT %" PRId64 "\r\n", a->key, value, a->deadline_ms);
         else
             buf_putf(out, "SET %s %s\r\n", a->key, value);
         break;
@@ -124,13 +122,9 @@ static void put_command(struct buf *out, const struct ask *a, uint32_t n,
         else
             buf_putf(out, "DEL %s\r\n", a->key);
         break;
-    case ASK_DEADLINE:
-        buf_putf(out, "PEXPIREAT %s %" PRId64 "\r\n", a->key, a->deadline_ms);
-        break;
+    case ASK_DEADLINE: buf_putf(out, "PEXPIREAT %s %" PRId64 "\r\n", a->key, a->deadline_ms); break;
     case ASK_PERSIST: buf_putf(out, "PERSIST %s\r\n", a->key); break;
-    case ASK_FAR:
-        buf_putf(out, "SETRANGE %s %d .%s\r\n", a->key, ASK_FAR_AT, value);
-        break;
+    case ASK_FAR: buf_putf(out, "SETRANGE %s %d .%s\r\n", a->key, ASK_FAR_AT, value); break;
     }
 }
 
@@ -248,8 +242,7 @@ static void ask(struct one *c)
     c->answers_left = 1;
     if (c->token.len > 0 && !c->resumed) {
         c->doing = RESUMES;
-        buf_putf(&out, "SESSION RESUME %.*s\r\n", (int)c->token.len,
-                 (const char *)c->token.at);
+        buf_putf(&out, "SESSION RESUME %.*s\r\n", (int)c->token.len, (const char *)c->token.at);
     } else if (dice < 6) {
         c->doing = TAKES_TOKEN;
         buf_putf(&out, "SESSION TOKEN\r\n");
@@ -262,8 +255,8 @@ static void ask(struct one *c)
         ask_writes(c, &out);
     }
     buf_put_u8(&out, 0);
-    world_log(c->all->world, "     client %" PRIu32 " sends to s%" PRIu32 ": %.*s",
-              c->index, c->caller.target + 1, (int)out.len - 3, (const char *)out.at);
+    world_log(c->all->world, "     client %" PRIu32 " sends to s%" PRIu32 ": %.*s", c->index,
+              c->caller.target + 1, (int)out.len - 3, (const char *)out.at);
     caller_ask(&c->caller, (const char *)out.at);
     buf_free(&out);
 }
@@ -281,16 +274,14 @@ static bool starts(struct bytes b, const char *word)
  * unexpected. */
 static enum ask_end end_of_error(struct one *c, struct bytes text)
 {
-    static const char *const no[] = {"NOLEADER ",  "NOQUORUM ", "FULL ",
-                                     "STALE ",     "LOADING ",  "TRYAGAIN ",
-                                     "CLOCKSKEW ", "EXECABORT "};
+    static const char *const no[] = {"NOLEADER ", "NOQUORUM ", "FULL ",      "STALE ",
+                                     "LOADING ",  "TRYAGAIN ", "CLOCKSKEW ", "EXECABORT "};
 
     if (starts(text, "UNCERTAIN ")) return ASK_UNKNOWN;
     if (starts(text, "CORRUPT ") && flipped_byte_is_planned(c->all->world->plan))
         return ASK_REFUSED;
-    if (starts(text, "LOST ") &&
-        (sites_has_lost_write(c->all->world, &c->session) ||
-         sites_has_lost_write(c->all->world, &c->token_covers))) {
+    if (starts(text, "LOST ") && (sites_has_lost_write(c->all->world, &c->session) ||
+                                  sites_has_lost_write(c->all->world, &c->token_covers))) {
         c->is_lost = true;
         return ASK_REFUSED;
     }
@@ -333,12 +324,10 @@ static void keep_context(struct one *c, const struct parsed_reply *a)
     for (uint32_t i = 3; i < a->n; i++)
         sites_note_value(m->world, &c->session, a->parts[i].b);
     if (text.len > CONTEXT_MAX) return;
-    const uint32_t at = m->n_contexts < CONTEXTS
-                            ? m->n_contexts++
-                            : (uint32_t)prng_below(&c->prng, CONTEXTS);
+    const uint32_t at = m->n_contexts < CONTEXTS ? m->n_contexts++
+                                                 : (uint32_t)prng_below(&c->prng, CONTEXTS);
     memcpy(m->contexts[at].key, c->key, sizeof c->key);
-    snprintf(m->contexts[at].text, CONTEXT_MAX + 1, "%.*s", (int)text.len,
-             (const char *)text.at);
+    snprintf(m->contexts[at].text, CONTEXT_MAX + 1, "%.*s", (int)text.len, (const char *)text.at);
 }
 
 /* Stores a session token, and often moves to the next server to resume the session
@@ -387,8 +376,7 @@ static void handle_reply(void *ctx, const struct parsed_reply *a)
     case WRITES:
     case RESTS: break;
     }
-    if (p->type != '-')
-        sites_check_session(w, &c->session, c->caller.target, c->caller.asked_ns);
+    if (p->type != '-') sites_check_session(w, &c->session, c->caller.target, c->caller.asked_ns);
 }
 
 static void lose_reply(void *ctx)
@@ -421,12 +409,11 @@ static void on_tick(void *ctx, uint64_t index, uint64_t unused)
 
     (void)unused;
     if (c->is_lost) start_new_session(c);
-    if (caller_tick(&c->caller, c->doing != RESTS) && c->doing == RESTS &&
-        w->multi_clients->asking)
+    if (caller_tick(&c->caller, c->doing != RESTS) && c->doing == RESTS && w->multi_clients->asking)
         ask(c);
     const uint64_t most_ms = prng_chance(&c->prng, 700) ? 60 : 400;
-    timeline_at(&w->time, w->time.now_ns + prng_range(&c->prng, 2, most_ms) * MS_NS,
-                on_tick, w, index, 0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&c->prng, 2, most_ms) * MS_NS, on_tick, w,
+                index, 0);
 }
 
 /* Returns whether the fault can make a server forward writes although it has a replica. */

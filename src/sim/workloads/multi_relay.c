@@ -81,8 +81,7 @@ static void check_copies(struct world *w, const struct relay_run *r)
                   w->machines[i].process->server->site_budget.repeated);
     world_log(w, "the links carried %" PRIu64 " %% of the written bytes", percent);
     if (percent > (w->schedule.n == 0 ? 110u : 200u))
-        world_fail(w, "the links carried %" PRIu64 " %% of the written bytes (RL1)",
-                   percent);
+        world_fail(w, "the links carried %" PRIu64 " %% of the written bytes (RL1)", percent);
 }
 
 /* Returns the replication core of the machine's site, or NULL if the machine is not
@@ -104,9 +103,8 @@ static uint64_t later(uint64_t a, uint64_t b)
 
 /* Returns whether machine `to` lacks a write that machine `from` has, and whose writer is not
  * working. Causal delivery then holds back the later writes of `from`. */
-static bool lacks_write_of_failed(const struct world *w,
-                                  const struct causal *const *cores, uint32_t from,
-                                  uint32_t to)
+static bool lacks_write_of_failed(const struct world *w, const struct causal *const *cores,
+                                  uint32_t from, uint32_t to)
 {
     const struct vector *has = causal_vector(cores[from]);
 
@@ -115,31 +113,26 @@ static bool lacks_write_of_failed(const struct world *w,
 
         for (uint32_t i = 0; i < w->plan->machines; i++)
             works |= cores[i] != NULL &&
-                     w->machines[i].process->server->identity.server.v ==
-                         has->at[k].writer >> 32;
+                     w->machines[i].process->server->identity.server.v == has->at[k].writer >> 32;
         if (!works && !vector_sees(causal_vector(cores[to]), has->at[k])) return true;
     }
     return false;
 }
 
 /* Returns true if the timed write of machine `from` has reached all working sites. */
-static bool has_arrived(struct world *w, struct relay_run *r,
-                        const struct causal *const *cores, uint32_t from)
+static bool has_arrived(struct world *w, struct relay_run *r, const struct causal *const *cores,
+                        uint32_t from)
 {
     struct writer *writer = &r->writers[from];
-    const uint64_t limit_ns = w->schedule.n > 0
-                                  ? FAULTS_LIMIT_MS * MS_NS + 2 * distance_rtt_ns(w)
-                                  : distance_rtt_ns(w) + SLACK_MS * MS_NS;
+    const uint64_t limit_ns = w->schedule.n > 0 ? FAULTS_LIMIT_MS * MS_NS + 2 * distance_rtt_ns(w)
+                                                : distance_rtt_ns(w) + SLACK_MS * MS_NS;
     bool is_everywhere = true;
 
     for (uint32_t i = 0; i < w->plan->machines; i++) {
-        if (cores[i] == NULL || vector_sees(causal_vector(cores[i]), writer->dot))
-            continue;
-        if (lacks_write_of_failed(w, cores, from, i))
-            writer->blocked_ns[i] = w->time.now_ns;
-        const uint64_t since_ns = later(
-            later(writer->written_ns, writer->blocked_ns[i]),
-            later(writer->faulty_ns, r->writers[i].faulty_ns));
+        if (cores[i] == NULL || vector_sees(causal_vector(cores[i]), writer->dot)) continue;
+        if (lacks_write_of_failed(w, cores, from, i)) writer->blocked_ns[i] = w->time.now_ns;
+        const uint64_t since_ns = later(later(writer->written_ns, writer->blocked_ns[i]),
+                                        later(writer->faulty_ns, r->writers[i].faulty_ns));
         if (w->time.now_ns > since_ns + limit_ns)
             world_fail(w, "a write of %s has not reached %s after %" PRIu64 " ms (RL2)",
                        w->machines[from].name, w->machines[i].name, limit_ns / MS_NS);
@@ -164,8 +157,7 @@ static bool check_delays(struct world *w, struct relay_run *r)
         if (cores[i] == NULL) continue;
         if (has_arrived(w, r, cores, i)) {
             const uint64_t id = causal_last(cores[i]).writer;
-            writer->dot = (struct dot){id,
-                                       vector_of(causal_durable_vector(cores[i]), id)};
+            writer->dot = (struct dot){id, vector_of(causal_durable_vector(cores[i]), id)};
             writer->written_ns = w->time.now_ns;
         }
         is_idle = has_arrived(w, r, cores, i) && is_idle;
@@ -179,9 +171,8 @@ static bool check_delays(struct world *w, struct relay_run *r)
 static void send_write(struct workload_client *m)
 {
     char line[VALUE_BYTES + 64];
-    const size_t at = (size_t)snprintf(line, sizeof line,
-                                       "SET own:%" PRIu32 ":%" PRIu64 " ", m->number,
-                                       prng_below(&m->prng, KEYS));
+    const size_t at = (size_t)snprintf(line, sizeof line, "SET own:%" PRIu32 ":%" PRIu64 " ",
+                                       m->number, prng_below(&m->prng, KEYS));
 
     for (size_t i = 0; i < VALUE_BYTES; i++)
         line[at + i] = (char)('a' + prng_below(&m->prng, 26));

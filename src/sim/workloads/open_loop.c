@@ -93,8 +93,8 @@ static void expect(struct workload_client *m, enum reply_kind kind, uint32_t key
     struct sender *s = sender_of(m);
 
     s->sent[key] += kind == REPLY_INCREMENT;
-    s->queue[(s->first + s->n++) % OUTSTANDING_MAX] = (struct expected){
-        kind, key, s->sent[key], m->run->world->time.now_ns};
+    s->queue[(s->first + s->n++) % OUTSTANDING_MAX] = (struct expected){kind, key, s->sent[key],
+                                                                        m->run->world->time.now_ns};
 }
 
 static enum operation draw_operation(struct workload_client *m)
@@ -112,8 +112,8 @@ static void send_request(struct workload_client *m)
 {
     enum { REPLIES_MAX = 3 };
     const uint32_t id = m->number;
-    const uint32_t key = (uint32_t)prng_below(
-        &m->prng, prng_chance(&m->prng, 500) ? HOT_KEYS : KEYS);
+    const uint32_t key = (uint32_t)prng_below(&m->prng,
+                                              prng_chance(&m->prng, 500) ? HOT_KEYS : KEYS);
     const uint32_t tag = sender_of(m)->tags[key];
 
     if (m->run->ends) {
@@ -131,33 +131,26 @@ static void send_request(struct workload_client *m)
         expect(m, REPLY_OTHER, key);
         break;
     case OP_EVAL:
-        workload_send(m, "EVAL \"return redis.call('INCR', KEYS[1])\" 1 own:{%u}%u", tag,
-                      id);
+        workload_send(m, "EVAL \"return redis.call('INCR', KEYS[1])\" 1 own:{%u}%u", tag, id);
         break;
     case OP_NO_CHANGE: workload_send(m, "DEL own:{%u}%uabsent", tag, id); break;
     case OP_PUBLISH: workload_send(m, "PUBLISH changes %u", key); break;
     case OP_END: check(false);
     }
     const bool increments = op == OP_INCR || op == OP_EXEC || op == OP_EVAL;
-    expect(m,
-           increments     ? REPLY_INCREMENT
-           : op == OP_GET ? REPLY_READ
-                          : REPLY_OTHER,
-           key);
+    expect(m, increments ? REPLY_INCREMENT : op == OP_GET ? REPLY_READ : REPLY_OTHER, key);
 }
 
 /* ---- checking ---- */
 
-static void check_latency(struct workload_client *m, const struct expected *e,
-                          enum fate fate)
+static void check_latency(struct workload_client *m, const struct expected *e, enum fate fate)
 {
     struct world *w = m->run->world;
     const uint64_t round_trip_us = workload_round_trip_ns(w) / 1000;
     const uint64_t took_us = (w->time.now_ns - e->sent_ns) / 1000;
 
     if (fate != FATE_DONE)
-        world_fail(w, "a request of open-loop client %u failed without any fault (O1)",
-                   m->number);
+        world_fail(w, "a request of open-loop client %u failed without any fault (O1)", m->number);
     if (took_us > ROUND_TRIPS_MAX * round_trip_us)
         world_fail(w,
                    "open-loop client %u waited %u ms for a reply, more than %u round "
@@ -173,13 +166,11 @@ static void check_no_election(struct workload_run *run, const struct machine *m)
     if (run->world->schedule.n > 0) return;
     while ((shard = server_shard(m->process->server, &at)) != NULL)
         if (shard_status(shard).role == RAFT_PRECANDIDATE)
-            world_fail(run->world,
-                       "%s starts an election of shard %u without any fault (O3)",
+            world_fail(run->world, "%s starts an election of shard %u without any fault (O3)",
                        m->name, shard_group(shard).v);
 }
 
-static void check_value(struct workload_client *m, const struct expected *e,
-                        struct bytes reply)
+static void check_value(struct workload_client *m, const struct expected *e, struct bytes reply)
 {
     struct sender *s = sender_of(m);
     const int64_t value = workload_counter_value(reply);

@@ -28,12 +28,11 @@ static void order_put(struct clients *cs, int target, bool once, const char *tex
 static void order_keyspace(struct client *c, struct object *o, bool drops)
 {
     struct clients *cs = c->all;
-    const char *options = plan_reshards(cs->world->plan) ? " MODE raft ADOPT"
-                                                         : " MODE raft";
+    const char *options = plan_reshards(cs->world->plan) ? " MODE raft ADOPT" : " MODE raft";
     char text[META_COMMAND_BYTES_MAX];
 
-    snprintf(text, sizeof text, "KEYSPACE %s %.*s%s", drops ? "DROP" : "CREATE",
-             (int)o->n_space, o->key, drops ? "" : options);
+    snprintf(text, sizeof text, "KEYSPACE %s %.*s%s", drops ? "DROP" : "CREATE", (int)o->n_space,
+             o->key, drops ? "" : options);
     order_put(cs, -1, true, text);
     cs->orders->object = o;
 }
@@ -124,8 +123,7 @@ void operator_take_reply(struct client *c, const struct parsed_part *p)
              (int)(p->b.len < 110 ? p->b.len : 110), (const char *)p->b.at);
     world_log(cs->world, "operator: %s: %s", o->text, cs->last_refusal);
     if (o->object != NULL) keyspace_told(cs, o, p);
-    if (ok && strncmp(o->text, "SERVER", 6) == 0)
-        cs->world->report.marks[MARK_server_orders]++;
+    if (ok && strncmp(o->text, "SERVER", 6) == 0) cs->world->report.marks[MARK_server_orders]++;
     if (o->is_force) force_told(cs, p);
     if (ok && o->is_failover) cs->world->report.marks[MARK_failovers] += !o->is_force;
     /* An "exists" error for KEYSPACE CREATE counts as success. An earlier attempt has
@@ -148,8 +146,7 @@ void operator_tick(struct client *c)
         operator_pop_command(cs);
         return;
     }
-    if (c->stream != NULL && o->target >= 0 && c->target != (uint32_t)o->target)
-        client_give_up(c);
+    if (c->stream != NULL && o->target >= 0 && c->target != (uint32_t)o->target) client_give_up(c);
     if (c->stream == NULL) {
         const uint32_t any = (uint32_t)prng_below(&c->prng, cs->world->plan->machines);
         client_dial(c, o->target >= 0 ? (uint32_t)o->target : any);
@@ -170,14 +167,12 @@ void clients_make_keyspaces(struct world *w)
     if (cs->policy != NULL) {
         const int len = snprintf(text, sizeof text, "KEYSPACE CREATE own %s", cs->policy);
         if (w->plan->maxlag_ms > 0)
-            snprintf(text + len, sizeof text - (size_t)len, " MAXLAG %" PRIu32,
-                     w->plan->maxlag_ms);
+            snprintf(text + len, sizeof text - (size_t)len, " MAXLAG %" PRIu32, w->plan->maxlag_ms);
         order_put(cs, -1, false, text);
         if (!plan_reserves_keyspace(w->plan)) cs->keyspaces[0] = "own:";
     }
     if (w->plan->shards > 1) {
-        snprintf(text, sizeof text, "KEYSPACE CREATE wide MODE raft SHARDS %u",
-                 w->plan->shards);
+        snprintf(text, sizeof text, "KEYSPACE CREATE wide MODE raft SHARDS %u", w->plan->shards);
         order_put(cs, -1, false, text);
         cs->keyspaces[cs->n_keyspaces++] = "wide:";
     }
@@ -191,8 +186,7 @@ void clients_make_keyspaces(struct world *w)
     }
 }
 
-static void order_for_each_keyspace(struct world *w, const char *before,
-                                    const char *after)
+static void order_for_each_keyspace(struct world *w, const char *before, const char *after)
 {
     struct clients *cs = w->clients;
     char text[META_COMMAND_BYTES_MAX];
@@ -200,8 +194,8 @@ static void order_for_each_keyspace(struct world *w, const char *before,
     for (uint32_t i = 0; i < cs->n_keyspaces; i++) {
         const char *prefix = cs->keyspaces[i];
         const int len = prefix[0] != 0 ? (int)strlen(prefix) - 1 : 7;
-        snprintf(text, sizeof text, "%s %.*s %s", before, len,
-                 prefix[0] != 0 ? prefix : "default", after);
+        snprintf(text, sizeof text, "%s %.*s %s", before, len, prefix[0] != 0 ? prefix : "default",
+                 after);
         order_put(cs, -1, true, text);
     }
 }
@@ -219,13 +213,11 @@ void clients_force(struct world *w, uint32_t machine)
     order_put(w->clients, (int)machine, true, "FAILOVER own FORCE");
 }
 
-void clients_failover_to_region(struct world *w, uint32_t machine, const char *region,
-                                bool force)
+void clients_failover_to_region(struct world *w, uint32_t machine, const char *region, bool force)
 {
     char text[META_COMMAND_BYTES_MAX];
 
-    snprintf(text, sizeof text, "FAILOVER own TO REGION %s%s", region,
-             force ? " FORCE" : "");
+    snprintf(text, sizeof text, "FAILOVER own TO REGION %s%s", region, force ? " FORCE" : "");
     order_put(w->clients, (int)machine, !force, text);
 }
 
@@ -253,9 +245,8 @@ void clients_server(struct world *w, enum server_meta_command order, uint32_t ma
     const bool replaces = order == META_COMMAND_REPLACE;
 
     w->machines[machine].removal_asked |= order == META_COMMAND_REMOVE || replaces;
-    snprintf(text, sizeof text, "SERVER %s %s%s%s", words[order],
-             w->machines[machine].name, replaces ? " " : "",
-             replaces ? w->machines[other].name : "");
+    snprintf(text, sizeof text, "SERVER %s %s%s%s", words[order], w->machines[machine].name,
+             replaces ? " " : "", replaces ? w->machines[other].name : "");
     order_put(w->clients, -1, true, text);
 }
 

@@ -103,8 +103,7 @@ static void look_at_leader(struct outage_probes *p, struct group_id group)
 {
     struct world *w = p->world;
     const int leader = world_leader(w, group);
-    const struct shard *s = leader < 0 ? NULL
-                                       : world_replica(&w->machines[leader], group);
+    const struct shard *s = leader < 0 ? NULL : world_replica(&w->machines[leader], group);
 
     p->leader = -1;
     if (s == NULL || !shard_leads(s) || !is_running(&w->machines[leader])) return;
@@ -147,8 +146,7 @@ static void look(struct outage_probes *p)
         }
         const bool knows = has_started(m) && p->leader >= 0 &&
                            has_started(&w->machines[p->leader]) &&
-                           (s == NULL ||
-                            (shard_leader(s).v != 0 && shard_term(s).v == p->term.v));
+                           (s == NULL || (shard_leader(s).v != 0 && shard_term(s).v == p->term.v));
         if (!knows) o->knows_ns = 0;
         if (knows && o->knows_ns == 0) o->knows_ns = now_ns;
     }
@@ -261,15 +259,13 @@ static void refused(struct outage_probes *p, struct outage_probe *o)
      * later requests quickly (rule P1 in outage_probe.h). A rejected WAIT does not count,
      * because a server also rejects commands that only read when the leader steps down in
      * an ordinary failover. */
-    if (o->refused_ns == 0 && p->lost_ns != 0 && o->probe == SETS &&
-        o->asked_ns > o->stood_ns)
+    if (o->refused_ns == 0 && p->lost_ns != 0 && o->probe == SETS && o->asked_ns > o->stood_ns)
         o->refused_ns = now_ns;
     if (o->probe != SETS || young || now_ns - o->asked_ns >= QUICK_MS * MS_NS) return;
     if (now_ns <= p->known_ns + KNOWN_MS * MS_NS) return;
     if (o->led_ns + PATIENCE_MS * MS_NS > now_ns)
         world_fail(w,
-                   "s%" PRIu32 " rejects a request after %" PRIu64
-                   " ms, although there was a "
+                   "s%" PRIu32 " rejects a request after %" PRIu64 " ms, although there was a "
                    "leader %" PRIu64 " ms before the request (P3)",
                    o->machine + 1, (now_ns - o->asked_ns) / MS_NS,
                    (o->asked_ns - o->led_ns) / MS_NS);
@@ -292,8 +288,7 @@ static void uncertain(struct outage_probes *p, struct outage_probe *o)
 static void take_wait(struct outage_probes *p, struct outage_probe *o, int64_t n)
 {
     if (n != 0)
-        world_fail(p->world,
-                   "s%" PRIu32 ": WAIT replied %" PRId64 " after UNCERTAIN (P4)",
+        world_fail(p->world, "s%" PRIu32 ": WAIT replied %" PRId64 " after UNCERTAIN (P4)",
                    o->machine + 1, n);
     /* Choose at random whether the probing client's next request is another WAIT
      * (`unsure` set) or a SET. */
@@ -323,8 +318,7 @@ static void handle_reply(struct outage_probes *p, struct outage_probe *o,
     o->probe = RESTS;
     /* After an error, send the next request immediately. Otherwise pause for a random
      * time. */
-    o->next_ns = p->world->time.now_ns +
-                 (a->type == '-' ? 0 : prng_below(&p->prng, 200 * MS_NS));
+    o->next_ns = p->world->time.now_ns + (a->type == '-' ? 0 : prng_below(&p->prng, 200 * MS_NS));
 }
 
 static void take_bytes(struct outage_probes *p, struct outage_probe *o)
@@ -387,8 +381,8 @@ static void step(struct outage_probes *p, struct outage_probe *o)
         if (now_ns < o->next_ns) return;
         o->next_ns = now_ns + SOON_MS * MS_NS;
         o->asked_ns = now_ns;
-        o->stream = net_dial(&w->net, PROBE_NODE, 0, (struct conn_id){++p->conns},
-                             o->machine, false);
+        o->stream = net_dial(&w->net, PROBE_NODE, 0, (struct conn_id){++p->conns}, o->machine,
+                             false);
     } else if (o->up && o->probe != RESTS) {
         check_outage(p, o);
         check_return(p, o);

@@ -27,15 +27,7 @@ enum {
     OTHER_ROUND_TRIPS = 8,
 };
 
-enum step_kind {
-    INCREMENT,
-    READ,
-    FINAL_READ,
-    WRITE_FIRST,
-    WRITE_SECOND,
-    READ_SECOND,
-    READ_FIRST
-};
+enum step_kind { INCREMENT, READ, FINAL_READ, WRITE_FIRST, WRITE_SECOND, READ_SECOND, READ_FIRST };
 
 /* A command that awaits its reply. `key` is a counter, or the client whose pair is used. */
 struct step {
@@ -57,8 +49,8 @@ struct contender {
     uint32_t turns; /* The number of turns that the batch may need. */
     uint64_t sent_ns;
     struct pair pairs[PAIRS_MAX]; /* Indexed from 1. */
-    uint32_t n_pairs, pair_tag; /* The latest pair, and the hash tag of its first key. */
-    uint32_t pair_read;         /* The pair that this client is reading. */
+    uint32_t n_pairs, pair_tag;   /* The latest pair, and the hash tag of its first key. */
+    uint32_t pair_read;           /* The pair that this client is reading. */
     bool saw_second;
 };
 
@@ -102,8 +94,8 @@ static void write_pair(struct workload_client *m, uint32_t tag)
     if (c->n_pairs + 1 == PAIRS_MAX) return;
     c->n_pairs++;
     c->pair_tag = tag;
-    workload_send(m, "SET own:{%u}first%u %u\r\nSET own:second%u %u", tag, m->number,
-                  c->n_pairs, m->number, c->n_pairs);
+    workload_send(m, "SET own:{%u}first%u %u\r\nSET own:second%u %u", tag, m->number, c->n_pairs,
+                  m->number, c->n_pairs);
     expect(m, WRITE_FIRST, m->number);
     expect(m, WRITE_SECOND, m->number);
 }
@@ -114,8 +106,8 @@ static void read_pair(struct workload_client *m)
     const uint32_t writer = (uint32_t)prng_below(&m->prng, WORKLOAD_CLIENTS);
 
     contender_of(m)->pair_read = all->list[writer].n_pairs;
-    workload_send(m, "GET own:second%u\r\nGET own:{%u}first%u", writer,
-                  all->list[writer].pair_tag, writer);
+    workload_send(m, "GET own:second%u\r\nGET own:{%u}first%u", writer, all->list[writer].pair_tag,
+                  writer);
     expect(m, READ_SECOND, writer);
     expect(m, READ_FIRST, writer);
 }
@@ -168,8 +160,7 @@ static void use_counter_and_pairs(struct workload_client *m)
 static void race_for_new_slots(struct workload_client *m)
 {
     const struct world *w = m->run->world;
-    const uint32_t tag = (uint32_t)(w->time.now_ns / workload_round_trip_ns(w) %
-                                    COUNTERS);
+    const uint32_t tag = (uint32_t)(w->time.now_ns / workload_round_trip_ns(w) % COUNTERS);
 
     if (!begin_batch(m, 2)) return;
     switch (prng_below(&m->prng, 8)) {
@@ -195,20 +186,18 @@ static void send_long_pipeline(struct workload_client *m)
 
 /* ---- checking ---- */
 
-static void check_counter(struct workload_client *m, const struct step *step,
-                          uint32_t value)
+static void check_counter(struct workload_client *m, const struct step *step, uint32_t value)
 {
     struct contenders *all = m->run->state;
     const uint32_t least = step->least + (step->kind == INCREMENT);
-    const uint32_t most = step->kind == FINAL_READ
-                              ? step->least + all->uncertain[step->key]
-                              : all->sent[step->key];
+    const uint32_t most = step->kind == FINAL_READ ? step->least + all->uncertain[step->key]
+                                                   : all->sent[step->key];
 
     all->acknowledged[step->key] += step->kind == INCREMENT;
     if (value < least || value > most)
         world_fail(m->run->world,
-                   "client %u received %u for counter %u, but expected %u to %u (PC2)",
-                   m->number, value, step->key, least, most);
+                   "client %u received %u for counter %u, but expected %u to %u (PC2)", m->number,
+                   value, step->key, least, most);
 }
 
 static void check_pair(struct workload_client *m, const struct step *step, uint32_t value)
@@ -220,8 +209,7 @@ static void check_pair(struct workload_client *m, const struct step *step, uint3
 
     if (step->kind == WRITE_FIRST) pair->first_succeeded = true;
     if (step->kind == READ_SECOND) c->saw_second = value >= number;
-    if (step->kind == READ_FIRST && c->saw_second && value < number)
-        pair->first_missed = true;
+    if (step->kind == READ_FIRST && c->saw_second && value < number) pair->first_missed = true;
     if (pair->first_succeeded && pair->first_missed)
         world_fail(m->run->world,
                    "a reader saw the second write of client %u's pair %u without the "
@@ -233,11 +221,10 @@ static void check_latency(struct workload_client *m, const struct contender *c)
 {
     struct world *w = m->run->world;
     const uint64_t took_ns = w->time.now_ns - c->sent_ns;
-    const uint32_t most = c->turns * w->plan->machines * TURN_ROUND_TRIPS +
-                          OTHER_ROUND_TRIPS;
+    const uint32_t most = c->turns * w->plan->machines * TURN_ROUND_TRIPS + OTHER_ROUND_TRIPS;
 
-    world_log(w, "     workload client %u waited %.1f round trips for %u commands",
-              m->number, (double)took_ns / (double)workload_round_trip_ns(w), c->n_steps);
+    world_log(w, "     workload client %u waited %.1f round trips for %u commands", m->number,
+              (double)took_ns / (double)workload_round_trip_ns(w), c->n_steps);
     if (w->schedule.n == 0 && took_ns > most * workload_round_trip_ns(w))
         world_fail(w, "client %u waited %u ms, more than %u round trips (PC3)", m->number,
                    (unsigned)(took_ns / MS_NS), most);
@@ -251,24 +238,21 @@ static void note_breaks(struct workload_run *run, const struct machine *m)
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct process *other = w->machines[i].process;
         if (i == m->index || other == NULL) continue;
-        const struct conn_id way = peer_way(m->process->server,
-                                            other->server->identity.server);
-        if (way.v == 0 ||
-            (all->ways[m->index][i].v != 0 && way.v != all->ways[m->index][i].v))
+        const struct conn_id way = peer_way(m->process->server, other->server->identity.server);
+        if (way.v == 0 || (all->ways[m->index][i].v != 0 && way.v != all->ways[m->index][i].v))
             all->broke_ns = w->time.now_ns;
         all->ways[m->index][i] = way;
     }
 }
 
-static void check_failure(struct workload_client *m, const struct step *step,
-                          enum fate fate, struct bytes reply)
+static void check_failure(struct workload_client *m, const struct step *step, enum fate fate,
+                          struct bytes reply)
 {
     enum { RECONNECT_MS = 500 };
     struct world *w = m->run->world;
     struct contenders *all = m->run->state;
     const struct contender *c = contender_of(m);
-    const bool broke = all->broke_ns + RECONNECT_MS * MS_NS +
-                           2 * workload_round_trip_ns(w) >=
+    const bool broke = all->broke_ns + RECONNECT_MS * MS_NS + 2 * workload_round_trip_ns(w) >=
                        c->sent_ns;
     /* NOLEADER is the error of a command without effect whose confirmation is lost. */
     const bool is_allowed = fate == FATE_OPEN || reply_begins(reply, "-NOLEADER")
@@ -296,17 +280,16 @@ static void receive_reply(struct workload_client *m, enum fate fate, struct byte
         check_counter(m, step, (uint32_t)workload_counter_value(reply));
     } else if (step->kind != WRITE_SECOND) {
         check_pair(m, step,
-                   step->kind == WRITE_FIRST ? 0
-                                             : (uint32_t)workload_counter_value(reply));
+                   step->kind == WRITE_FIRST ? 0 : (uint32_t)workload_counter_value(reply));
     }
     if (!m->waits) check_latency(m, c);
 }
 
-#define CONTENTION_WORKLOAD(send)                                                        \
-    {                                                                                    \
-        .state_bytes = sizeof(struct contenders), .ask = (send), .told = receive_reply,  \
-        .inspect = note_breaks, .pause_ms = 1, .owns_keyspace = true,                    \
-        .stuck = "a client of a contended hash slot receives no reply (PC3)",            \
+#define CONTENTION_WORKLOAD(send)                                                                  \
+    {                                                                                              \
+        .state_bytes = sizeof(struct contenders), .ask = (send), .told = receive_reply,            \
+        .inspect = note_breaks, .pause_ms = 1, .owns_keyspace = true,                              \
+        .stuck = "a client of a contended hash slot receives no reply (PC3)",                      \
     }
 
 const struct workload workload_paxos_hot = CONTENTION_WORKLOAD(use_hot_counter);

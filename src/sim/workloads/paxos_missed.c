@@ -114,8 +114,8 @@ static void receive_reply(struct workload_client *m, enum fate fate, struct byte
     }
     r->is_reading = false;
     if (r->processes != processes_now(w) || reply.len == 0) return;
-    world_log(w, "     workload client %u read key %u in %.1f round trips", m->number,
-              r->key, (double)took_ns / (double)round_trip_ns);
+    world_log(w, "     workload client %u read key %u in %.1f round trips", m->number, r->key,
+              (double)took_ns / (double)round_trip_ns);
     if (fate != FATE_DONE || workload_counter_value(reply) != r->key + 1)
         world_fail(w, "client %u could not read key %u (PM1)", m->number, r->key);
     if (distance_rtt_ns(w) != 0 && took_ns > round_trips_max * round_trip_ns)

@@ -19,8 +19,7 @@ static void send_request(struct workload_client *m)
 
     if (m->number == 0) {
         if (!m->run->world->calm)
-            workload_send(m, "KEYSPACE ALTER own REPLICAS %d",
-                          all->n_changes++ % 2 == 0 ? 5 : 3);
+            workload_send(m, "KEYSPACE ALTER own REPLICAS %d", all->n_changes++ % 2 == 0 ? 5 : 3);
         return;
     }
     struct buf text = buf_new(&m->run->world->mem);
@@ -40,8 +39,8 @@ static void check_reply(struct workload_client *m, enum fate fate, struct bytes 
         return;
     }
     if (reply_begins(reply, "-TRYAGAIN"))
-        world_fail(m->run->world, "client %u received %.*s (PS1)", m->number,
-                   (int)reply.len - 2, (const char *)reply.at);
+        world_fail(m->run->world, "client %u received %.*s (PS1)", m->number, (int)reply.len - 2,
+                   (const char *)reply.at);
     m->waits = --all->replies_due[m->number] > 0 && reply.len > 0;
     m->run->done |= m->run->ends && fate == FATE_DONE;
 }

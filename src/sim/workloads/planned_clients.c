@@ -54,7 +54,7 @@ struct planned_client {
     struct prng prng;
     struct expected_reply expected[REPLIES_MAX];
     uint32_t n_expected, n_replies;
-    int64_t token; /* The fencing token of the lock that the client holds, or 0. */
+    int64_t token;          /* The fencing token of the lock that the client holds, or 0. */
     uint64_t subscribed_ns; /* When the subscriptions were confirmed, or 0. */
     bool has_asked;         /* The client has sent something on this connection. */
     /* The departing server has failed a request, so the later replies are unpredictable. */
@@ -94,8 +94,7 @@ static void expect(struct planned_client *c, const char *start)
 /* Expects the reply to a new write, and returns the write's number. */
 static uint32_t expect_write(struct planned_client *c, const char *start)
 {
-    const struct write write = {.sent_ns = c->all->world->time.now_ns,
-                                .machine = c->machine};
+    const struct write write = {.sent_ns = c->all->world->time.now_ns, .machine = c->machine};
     const uint32_t number = count_writes(c->all);
 
     buf_put(&c->all->writes, &write, sizeof write);
@@ -141,8 +140,7 @@ static void put_other(struct planned_client *c, struct buf *out)
 static void put_request(struct planned_client *c, struct buf *out)
 {
     /* MODE multi has no blocking commands. */
-    const char *queue =
-        keyspaces[c->machine == ROLE_MULTI ? 0 : c->machine % ROLE_TRANSACTIONS];
+    const char *queue = keyspaces[c->machine == ROLE_MULTI ? 0 : c->machine % ROLE_TRANSACTIONS];
 
     switch (c->role) {
     case ROLE_RAFT:
@@ -150,8 +148,7 @@ static void put_request(struct planned_client *c, struct buf *out)
     case ROLE_MULTI:
     case ROLE_PAXOS: put_pipeline(c, out); break;
     case ROLE_TRANSACTIONS:
-        buf_putf(out, "MSET raft:%u x second:#%u x\r\n", c->machine,
-                 expect_write(c, "+OK"));
+        buf_putf(out, "MSET raft:%u x second:#%u x\r\n", c->machine, expect_write(c, "+OK"));
         break;
     case ROLE_LOCK:
         if (c->token != 0)
@@ -208,11 +205,9 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
     (void)unused_too;
     if (all->is_finishing) return;
     c->caller.target = c->machine;
-    if (p != NULL && p->ready && caller_tick(&c->caller, false) &&
-        c->n_replies == c->n_expected)
+    if (p != NULL && p->ready && caller_tick(&c->caller, false) && c->n_replies == c->n_expected)
         send_request(c);
-    timeline_at(&w->time,
-                w->time.now_ns + prng_range(&c->prng, 1, is_eager ? 60 : 400) * MS_NS,
+    timeline_at(&w->time, w->time.now_ns + prng_range(&c->prng, 1, is_eager ? 60 : 400) * MS_NS,
                 on_tick, c, 0, 0);
 }
 
@@ -246,12 +241,10 @@ static void on_reply(void *ctx, struct bytes reply)
     if (!reply_begins(reply, expected->start)) {
         c->has_failed |= reply.at[0] == '-';
         if (c->all->is_leaving[c->machine] && c->has_failed) return;
-        world_fail(w, "planned client %d of s%u received %.*s (%s)", (int)c->role,
-                   c->machine + 1, (int)reply.len - 2, (const char *)reply.at,
-                   reply.at[0] == '-' ? "PL1" : "PL2");
+        world_fail(w, "planned client %d of s%u received %.*s (%s)", (int)c->role, c->machine + 1,
+                   (int)reply.len - 2, (const char *)reply.at, reply.at[0] == '-' ? "PL1" : "PL2");
     }
-    if (expected->write != 0)
-        write_at(c->all, expected->write)->acknowledged_ns = w->time.now_ns;
+    if (expected->write != 0) write_at(c->all, expected->write)->acknowledged_ns = w->time.now_ns;
     if (c->role == ROLE_SUBSCRIBER && c->n_replies == c->n_expected &&
         !c->all->is_leaving[c->machine]) {
         world_log(w, "     the subscriber of s%u is confirmed", c->machine + 1);
@@ -285,11 +278,10 @@ static void check_events(struct planned_clients *all, uint32_t machine)
         if (write->sent_ns > c->subscribed_ns && write->acknowledged_ns != 0 &&
             write->acknowledged_ns + EVENT_MS * MS_NS < w->time.now_ns &&
             (write->received & 1u << machine) == 0)
-            world_fail(
-                w,
-                "the subscriber of s%u missed write #%u, which s%u acknowledged at "
-                "%.3f s (PL3)",
-                machine + 1, i, write->machine + 1, (double)write->acknowledged_ns / 1e9);
+            world_fail(w,
+                       "the subscriber of s%u missed write #%u, which s%u acknowledged at "
+                       "%.3f s (PL3)",
+                       machine + 1, i, write->machine + 1, (double)write->acknowledged_ns / 1e9);
     }
     c->subscribed_ns = 0;
 }

@@ -65,14 +65,11 @@ static void begin_operation(struct workload_client *m, struct operator_state *o)
 {
     static const char *const led[] = {"raft", "second", "primary"};
     struct world *w = m->run->world;
-    const size_t at = (w->seed + o->n_operations++) %
-                      (sizeof operations / sizeof *operations);
+    const size_t at = (w->seed + o->n_operations++) % (sizeof operations / sizeof *operations);
 
     o->target = &w->machines[prng_below(&m->prng, w->plan->machines)];
     switch (operations[at]) {
-    case DO_FAILOVER:
-        workload_send(m, "FAILOVER %s", led[prng_below(&m->prng, 3)]);
-        break;
+    case DO_FAILOVER: workload_send(m, "FAILOVER %s", led[prng_below(&m->prng, 3)]); break;
     case DO_RESTART:
         planned_clients_leave(o->clients, o->target->index);
         world_log(w, "---- %s receives SIGTERM", o->target->name);
@@ -113,8 +110,7 @@ static bool continue_operation(struct world *w, struct operator_state *o)
     switch (o->step) {
     case AWAITS_EXIT:
     case AWAITS_REMOVAL:
-        if (o->step == AWAITS_EXIT ? p != NULL && p->stopping : !o->target->removed)
-            return false;
+        if (o->step == AWAITS_EXIT ? p != NULL && p->stopping : !o->target->removed) return false;
         o->target->wanted = false;
         o->step = AWAITS_START;
         return true;
@@ -151,8 +147,7 @@ static void ask(struct workload_client *m)
         o->next_ns += 2 * SEC_NS;
     } else if (o->step != AWAITS_NOTHING || o->subcommand != NULL || !is_settled(w)) {
         return;
-    } else if (now_ns + LAST_MS * MS_NS <
-               w->faults_began_ns + w->plan->faults_ms * MS_NS) {
+    } else if (now_ns + LAST_MS * MS_NS < w->faults_began_ns + w->plan->faults_ms * MS_NS) {
         begin_operation(m, o);
     } else if (m->run->ends) {
         m->run->done = planned_clients_finish(o->clients);

@@ -59,8 +59,7 @@ static size_t count_records(const struct archiver *a)
 
 /* Applies a record's effects on the keys own:{TAG}wNUMBER and own:{TAG}cNUMBER. A snapshot
  * that starts again only repeats keys, because no key is ever deleted. */
-static void apply(struct point_in_time *p, const struct archiver_record *r,
-                  bool is_checked)
+static void apply(struct point_in_time *p, const struct archiver_record *r, bool is_checked)
 {
     const size_t tag_at = strlen("own:{"), kind_at = tag_at + 2;
     struct cursor in = cursor_of(
@@ -72,8 +71,7 @@ static void apply(struct point_in_time *p, const struct archiver_record *r,
         if (e.key.len <= kind_at || e.key.at[tag_at - 1] != '{') continue;
         if (e.key.at[kind_at] != 'w' && e.key.at[kind_at] != 'c') continue;
         const uint32_t tag = (uint32_t)(e.key.at[tag_at] - 'a');
-        check(parse_i64((struct bytes){e.key.at + kind_at + 1, e.key.len - kind_at - 1},
-                        &n));
+        check(parse_i64((struct bytes){e.key.at + kind_at + 1, e.key.len - kind_at - 1}, &n));
         if (e.key.at[kind_at] == 'w') {
             p->writes[n].restored |= (uint8_t)(1u << tag);
             continue;
@@ -94,8 +92,7 @@ static size_t find_cut(const struct archiver *a, struct cut *cut)
     for (size_t i = 0;; i++) {
         const struct archiver_record *r = record_at(a, i);
         if (r->kind == ARCHIVED_ENTRY) cut_note_entry(cut, &r->entry);
-        if (r->kind == ARCHIVED_SOURCE)
-            cut_note_source(cut, r->entry.shard, (uint32_t)r->number);
+        if (r->kind == ARCHIVED_SOURCE) cut_note_source(cut, r->entry.shard, (uint32_t)r->number);
         if (r->kind == ARCHIVED_LIMIT) cut_note_limit(cut, r->entry.shard, r->number);
         if (r->kind != ARCHIVED_HORIZON) continue;
         if (r->entry.time_ms >= cut->time_ms) return i;
@@ -103,22 +100,19 @@ static size_t find_cut(const struct archiver *a, struct cut *cut)
     }
 }
 
-static void check_write(struct world *w, const struct write *x, uint32_t n,
-                        int64_t time_ms)
+static void check_write(struct world *w, const struct write *x, uint32_t n, int64_t time_ms)
 {
     /* A failover under ACK async may lose some parts of a transaction. */
     const uint8_t all = (w->plan->traits & PLAN_LOSSY) != 0 ? x->archived : x->tags;
     const bool is_done = x->acknowledged_ms != 0;
     const char *error = NULL;
 
-    if (is_done && x->acknowledged_ms < time_ms && x->restored != all)
-        error = "is missing (PT1)";
+    if (is_done && x->acknowledged_ms < time_ms && x->restored != all) error = "is missing (PT1)";
     if (is_done && x->started_ms >= time_ms && x->restored != 0)
         error = "is included, but started later (PT2)";
     if (x->restored != 0 && x->restored != all) error = "is partly included (PT3)";
     if (error != NULL)
-        world_fail(w, "in the state for time %" PRId64 ", write %u %s", time_ms, n,
-                   error);
+        world_fail(w, "in the state for time %" PRId64 ", write %u %s", time_ms, n, error);
 }
 
 static void check_time(struct point_in_time *p, int64_t time_ms)
@@ -159,8 +153,7 @@ static void check_all(struct point_in_time *p)
     check_time(p, from_ms);
     check_time(p, to_ms);
     for (uint32_t i = 0; i < TIMES; i++) {
-        const struct cut_entry *e =
-            &record_at(a, prng_below(&a->prng, count_records(a)))->entry;
+        const struct cut_entry *e = &record_at(a, prng_below(&a->prng, count_records(a)))->entry;
         const bool is_prepare = e->prepared_ms != 0 && prng_chance(&a->prng, 500);
         const int64_t time_ms = (is_prepare ? e->prepared_ms : e->time_ms) +
                                 (int64_t)prng_below(&a->prng, 2);
@@ -195,14 +188,13 @@ static void send_write(struct workload_client *m, struct point_in_time *p)
         if (w->machines[i].process != NULL && p->clocks_ms[i] < x->started_ms)
             x->started_ms = p->clocks_ms[i];
     p->replies_left[m->number] = 2;
-    for (uint64_t i = prng_chance(&m->prng, 500) ? 1 : prng_range(&m->prng, 2, 4); i > 0;
-         i--) {
+    for (uint64_t i = prng_chance(&m->prng, 500) ? 1 : prng_range(&m->prng, 2, 4); i > 0; i--) {
         const int tag = (int)prng_below(&m->prng, TAGS);
         if (x->tags & 1u << tag) continue;
         x->tags |= (uint8_t)(1u << tag);
         len += snprintf(text + len, sizeof text - (size_t)len,
-                        "SET own:{%c}w%u 1\r\nINCR own:{%c}c%d\r\n", 'a' + tag, n,
-                        'a' + tag, (int)prng_below(&m->prng, 2));
+                        "SET own:{%c}w%u 1\r\nINCR own:{%c}c%d\r\n", 'a' + tag, n, 'a' + tag,
+                        (int)prng_below(&m->prng, 2));
         p->replies_left[m->number] += 2;
     }
     workload_send(m, "MULTI\r\n%sEXEC", text);
@@ -216,8 +208,7 @@ static void ask(struct workload_client *m)
     if (m->number == 0 && a->world == NULL && p->n_writes >= WRITES_BEFORE_BACKUP) {
         workload_send(m, "KEYSPACE FEED own");
     } else if (!m->run->ends || a->world == NULL) {
-        if (m->run->world->faults_began_ns != 0 && p->n_writes < WRITES_MAX)
-            send_write(m, p);
+        if (m->run->world->faults_began_ns != 0 && p->n_writes < WRITES_MAX) send_write(m, p);
     } else if (!workload_waits(m->run)) {
         if (p->ended_ms == 0) p->ended_ms = p->latest_ms;
         if (!a->has_stopped && a->horizon.to_ms <= p->ended_ms) return;

@@ -57,10 +57,8 @@ static void publish(struct workload_client *m, struct publish_order *all)
     all->publishers[m->number] = (struct publisher){all->n_pairs + 1, 2 * n};
     for (uint32_t i = 0; i < n; i++) {
         const uint32_t number = ++all->n_pairs;
-        all->pairs[number] = (struct pair){.publisher = m->number,
-                                           .connection = m->caller.conns};
-        buf_putf(&text, "%sSET news:%u 1\r\nPUBLISH keys %u", i > 0 ? "\r\n" : "", number,
-                 number);
+        all->pairs[number] = (struct pair){.publisher = m->number, .connection = m->caller.conns};
+        buf_putf(&text, "%sSET news:%u 1\r\nPUBLISH keys %u", i > 0 ? "\r\n" : "", number, number);
     }
     workload_send(m, "%.*s", (int)text.len, (const char *)text.at);
     buf_free(&text);
@@ -77,8 +75,7 @@ static void ask(struct workload_client *m)
          * is reserved for publishing after the faults have ended. */
         if (all->n_pairs < (m->run->ends ? WRITES_MAX - PAIRS_MAX : WRITES_MAX / 2))
             publish(m, all);
-    } else if (all->subscribers[m->number - PUBLISHERS].subscribed_on !=
-               m->caller.conns) {
+    } else if (all->subscribers[m->number - PUBLISHERS].subscribed_on != m->caller.conns) {
         all->subscribers[m->number - PUBLISHERS] = (struct subscriber){
             .subscribed_on = m->caller.conns};
         /* Only HELLO has a reply. SUBSCRIBE is confirmed by a push message. */
@@ -95,8 +92,7 @@ static void check_pair(struct workload_run *run, uint32_t number)
     const struct pair *p = &((const struct publish_order *)run->state)->pairs[number];
 
     if (p->acknowledged && p->missed)
-        world_fail(run->world, "message %u arrived before its key could be read (PO1)",
-                   number);
+        world_fail(run->world, "message %u arrived before its key could be read (PO1)", number);
 }
 
 static void pushed(struct workload_client *m, struct bytes message)
@@ -112,8 +108,7 @@ static void pushed(struct workload_client *m, struct bytes message)
     const struct pair *p = &all->pairs[number];
     uint32_t *last = &s->last[p->publisher];
     if (number <= *last && all->pairs[*last].connection == p->connection)
-        world_fail(m->run->world, "message %d arrived after message %u (PO2)",
-                   (int)number, *last);
+        world_fail(m->run->world, "message %d arrived after message %u (PO2)", (int)number, *last);
     *last = (uint32_t)number;
     if (m->waits) return;
     s->reading = *last;

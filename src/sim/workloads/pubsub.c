@@ -90,17 +90,15 @@ static void check_results(struct speaker *p, uint32_t sayer, uint32_t conn, uint
 
     if (last > n)
         world_fail(w,
-                   "subscriber %u receives message %" PRIu32 " of publisher %" PRIu32
-                   " after "
+                   "subscriber %u receives message %" PRIu32 " of publisher %" PRIu32 " after "
                    "message %" PRIuPTR " (H1)",
                    number_of(p), n, sayer, last - 1);
     /* NOLINT: the map stores pointers, so the number is cast to a pointer that is never
      * dereferenced. */
     hmap_put(&p->last, key, (void *)((uintptr_t)n + 1));
     if (nothing_fails(p->all) && (of->begun ? n != of->next : n > of->next))
-        world_fail(
-            w, "subscriber %u missed message %" PRIu32 " of publisher %" PRIu32 " (H2)",
-            number_of(p), of->next, sayer);
+        world_fail(w, "subscriber %u missed message %" PRIu32 " of publisher %" PRIu32 " (H2)",
+                   number_of(p), of->next, sayer);
     *of = (struct heard_of){n + 1, true};
     w->report.marks[MARK_heard]++;
 }
@@ -135,8 +133,7 @@ static void subscriber_replied(struct speaker *p, const struct parsed_reply *a)
         return;
     }
     if (a->parts[0].type != '*' || p->waits == 0)
-        world_fail(p->all->world, "subscriber %u received an unexpected reply",
-                   number_of(p));
+        world_fail(p->all->world, "subscriber %u received an unexpected reply", number_of(p));
     p->waits--;
     if (bytes_equal(what, BYTES_OF("pong"))) return;
     /* The first element of the reply is "subscribe" or "unsubscribe", or "psubscribe" or
@@ -204,8 +201,7 @@ static void say_last(struct speaker *p)
         caller_give_up(&p->caller);
         return;
     }
-    snprintf(text, sizeof text, "PUBLISH news %u.0.%" PRIu32 "\r\n", SAYERS,
-             ++all->final);
+    snprintf(text, sizeof text, "PUBLISH news %u.0.%" PRIu32 "\r\n", SAYERS, ++all->final);
     p->waits = 1;
     caller_ask(&p->caller, text);
 }
@@ -220,8 +216,7 @@ static void publisher_replied(struct speaker *p, const struct parsed_reply *a)
                    (const char *)a->parts[0].b.at);
     if (all->ends) all->counted = a->parts[0].n;
     if (all->ends)
-        world_log(all->world,
-                  "     s%u has sent message %" PRIu32 " to %" PRId64 " clients",
+        world_log(all->world, "     s%u has sent message %" PRIu32 " to %" PRId64 " clients",
                   p->caller.target + 1, all->final, all->counted);
     if (--p->waits == 0)
         p->next_ns = all->world->time.now_ns + prng_range(&p->prng, most_ns / 2, most_ns);
@@ -256,8 +251,7 @@ static void on_tick(void *ctx, uint64_t number, uint64_t unused)
     struct speaker *p = &w->pubsub_clients->list[number];
 
     (void)unused;
-    if (caller_tick(&p->caller, p->waits > 0) && p->waits == 0 &&
-        w->time.now_ns >= p->next_ns) {
+    if (caller_tick(&p->caller, p->waits > 0) && p->waits == 0 && w->time.now_ns >= p->next_ns) {
         if (number < SUBSCRIBERS)
             subscriber_tick(p);
         else if (!w->pubsub_clients->ends)
@@ -265,8 +259,8 @@ static void on_tick(void *ctx, uint64_t number, uint64_t unused)
         else if (number == SUBSCRIBERS && !pubsub_clients_finished(w))
             say_last(p);
     }
-    timeline_at(&w->time, w->time.now_ns + prng_range(&p->prng, MS_NS, 20 * MS_NS),
-                on_tick, w, number, 0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&p->prng, MS_NS, 20 * MS_NS), on_tick, w,
+                number, 0);
 }
 
 struct pubsub_clients *pubsub_clients_new(struct world *w)

@@ -67,10 +67,9 @@ struct repairs {
     bool is_condemned; /* The victim has saved the verdict that it has diverged. */
     bool was_unhealthy[PLAN_MACHINES_MAX];
     bool has_restarted[PLAN_MACHINES_MAX];
-    uint64_t
-        counted_at[PLAN_MACHINES_MAX]; /* The last checkpoint that RP6 has counted. */
-    bool is_checked;   /* A final KEYSPACE CHECK has found nothing to do. */
-    uint32_t verified; /* The final reads have reached this key. */
+    uint64_t counted_at[PLAN_MACHINES_MAX]; /* The last checkpoint that RP6 has counted. */
+    bool is_checked;                        /* A final KEYSPACE CHECK has found nothing to do. */
+    uint32_t verified;                      /* The final reads have reached this key. */
     struct asked asked[WORKLOAD_CLIENTS];
 };
 
@@ -91,8 +90,7 @@ struct stored {
 };
 
 /* Looks up key number `key` in the machine's checkpoint. */
-static bool find_stored(struct world *w, const struct machine *m, uint32_t key,
-                        struct stored *out)
+static bool find_stored(struct world *w, const struct machine *m, uint32_t key, struct stored *out)
 {
     const struct kv kv = kv_memory_kv(m->kv);
     struct kv_reader *reader = kv.ops->reader_open(kv.engine);
@@ -133,8 +131,7 @@ static bool is_damaged(struct world *w, const struct repairs *r)
     struct stored s;
 
     if (r->damaged_key == NO_KEY) return false;
-    if (!find_stored(w, &w->machines[r->victim], r->damaged_key, &s))
-        return r->kind == DAMAGE_HIDE;
+    if (!find_stored(w, &w->machines[r->victim], r->damaged_key, &s)) return r->kind == DAMAGE_HIDE;
     return s.len == 0 || s.value[s.len - 1] == '!';
 }
 
@@ -234,8 +231,7 @@ static void damage_survivor(struct world *w, struct repairs *r, const struct mac
     while (key < r->n_keys && !may_damage(w, r, key))
         key++;
     for (uint32_t i = 0; key < r->n_keys && i < w->plan->machines; i++) {
-        if (strcmp(w->machines[i].name, meta_server_name(meta, record->voters[0])) != 0)
-            continue;
+        if (strcmp(w->machines[i].name, meta_server_name(meta, record->voters[0])) != 0) continue;
         r->victim = i;
         r->damaged_key = key;
         r->n_damages = DAMAGES_MAX;
@@ -346,8 +342,7 @@ static void told(struct workload_client *c, enum fate fate, struct bytes reply)
     if (fate != FATE_DONE || asked->kind == ASKED_ALTER) return;
     if (asked->kind == ASKED_SET) {
         r->acked[asked->key] = true;
-        w->report.marks[MARK_sole_copies] += r->is_partitioned &&
-                                             c->caller.target == r->victim;
+        w->report.marks[MARK_sole_copies] += r->is_partitioned && c->caller.target == r->victim;
     } else if (asked->kind == ASKED_CHECK) {
         const bool is_lost = r->kind == DAMAGE_ALL && r->n_damages > 0;
         const bool is_alone = r->kind == DAMAGE_SURVIVOR && r->has_altered;
@@ -393,19 +388,16 @@ static void partition_withdrawn(struct workload_run *run, const struct machine *
     world_log(w, "partitioning %s", w->machines[r->victim].name);
     r->was_partitioned = true;
     set_partition(w, r, true);
-    timeline_at(&w->time, w->time.now_ns + PARTITION_MS * MS_NS, end_partition, run, 0,
-                0);
+    timeline_at(&w->time, w->time.now_ns + PARTITION_MS * MS_NS, end_partition, run, 0, 0);
 }
 
 /* Halts the replica of machine `m` if that replica is one of the last two members. */
-static void halt_one_of_two(struct workload_run *run, const struct machine *m,
-                            struct shard *shard)
+static void halt_one_of_two(struct workload_run *run, const struct machine *m, struct shard *shard)
 {
     struct repairs *r = run->state;
     struct server_id members[PAXOS_MEMBERS_MAX];
 
-    if (r->has_halted || m->index == r->victim || shard_members_now(shard, members) != 2)
-        return;
+    if (r->has_halted || m->index == r->victim || shard_members_now(shard, members) != 2) return;
     world_log(run->world, "halting the replica of %s", m->name);
     run->world->report.marks[MARK_halted_members]++;
     r->has_halted = true;
@@ -415,8 +407,7 @@ static void halt_one_of_two(struct workload_run *run, const struct machine *m,
 /* Returns whether the machine's checkpoint has as many keys as its root record says. */
 static bool is_count_right(struct world *w, const struct machine *m)
 {
-    struct store_export *x = store_export_open(&w->mem, kv_memory_kv(m->kv),
-                                               world_first_group(w));
+    struct store_export *x = store_export_open(&w->mem, kv_memory_kv(m->kv), world_first_group(w));
     struct buf stream = buf_new(&w->mem);
     struct bytes ekey;
 
@@ -434,14 +425,11 @@ static void check_intact(struct world *w, struct repairs *r, const struct machin
 {
     const uint64_t index = store_base(shard_store(shard)).index.v;
 
-    if (index != r->counted_at[m->index] && !r->has_restarted[m->index] &&
-        !is_count_right(w, m))
+    if (index != r->counted_at[m->index] && !r->has_restarted[m->index] && !is_count_right(w, m))
         world_fail(w, "%s is intact, but has saved a wrong key count (RP6)", m->name);
     r->counted_at[m->index] = index;
-    if (store_count_corrections(shard_store(shard)) > 0)
-        w->report.marks[MARK_recounts] = 1;
-    if (shard_is_corrupt(shard))
-        world_fail(w, "%s is intact, but needs repair (RP6)", m->name);
+    if (store_count_corrections(shard_store(shard)) > 0) w->report.marks[MARK_recounts] = 1;
+    if (shard_is_corrupt(shard)) world_fail(w, "%s is intact, but needs repair (RP6)", m->name);
 }
 
 static void inspect(struct workload_run *run, const struct machine *m)
@@ -457,8 +445,7 @@ static void inspect(struct workload_run *run, const struct machine *m)
     r->has_restarted[m->index] |= !m->process->ready && r->n_damages > 0;
     if (shard == NULL || !m->process->ready) return;
     const enum integrity_state state = shard_integrity(shard);
-    w->report.marks[MARK_data_repairs] += r->was_unhealthy[m->index] &&
-                                          state == INTEGRITY_HEALTHY;
+    w->report.marks[MARK_data_repairs] += r->was_unhealthy[m->index] && state == INTEGRITY_HEALTHY;
     r->was_unhealthy[m->index] = state != INTEGRITY_HEALTHY;
     if (r->kind == DAMAGE_SOLE_COPY) partition_withdrawn(run, m);
     if (r->kind == DAMAGE_PAIR) halt_one_of_two(run, m, shard);
@@ -493,11 +480,11 @@ static void begin(struct workload_run *run)
                                                     : DAMAGE_FLIP;
 }
 
-#define REPAIR_WORKLOAD                                                                  \
-    {                                                                                    \
-        .state_bytes = sizeof(struct repairs), .begin = begin, .ask = ask, .told = told, \
-        .inspect = inspect, .pause_ms = 60, .owns_keyspace = true,                       \
-        .stuck = "a replica is not repaired, or a write cannot be read (RP3, RP4)",      \
+#define REPAIR_WORKLOAD                                                                            \
+    {                                                                                              \
+        .state_bytes = sizeof(struct repairs), .begin = begin, .ask = ask, .told = told,           \
+        .inspect = inspect, .pause_ms = 60, .owns_keyspace = true,                                 \
+        .stuck = "a replica is not repaired, or a write cannot be read (RP3, RP4)",                \
     }
 const struct workload workload_corruption = REPAIR_WORKLOAD;
 const struct workload workload_divergence = REPAIR_WORKLOAD;

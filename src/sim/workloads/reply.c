@@ -28,14 +28,12 @@ static enum parse_reply_result part(struct bytes in, size_t *at, struct parsed_p
     *out = (struct parsed_part){.type = (char)in.at[*at], .b = text};
     const bool counted = out->type == ':' || out->type == '$' || out->type == '*' ||
                          out->type == '>' || out->type == '%';
-    if (!counted && out->type != '+' && out->type != '-' && out->type != '_')
-        return PARSED_BROKEN;
+    if (!counted && out->type != '+' && out->type != '-' && out->type != '_') return PARSED_BROKEN;
     if (counted && !parse_i64(text, &out->n)) return PARSED_BROKEN;
     if (out->type == '$' && out->n >= 0) {
         const size_t len = (size_t)out->n;
         if (in.len - next < len + 2) return PARSED_MORE;
-        if (in.at[next + len] != '\r' || in.at[next + len + 1] != '\n')
-            return PARSED_BROKEN;
+        if (in.at[next + len] != '\r' || in.at[next + len + 1] != '\n') return PARSED_BROKEN;
         out->b = (struct bytes){in.at + next, len};
         next += len + 2;
     }

@@ -45,8 +45,7 @@ static void send_command(struct console *c, const char *format, ...)
     va_start(args, format);
     vsnprintf(c->command, sizeof c->command, format, args);
     va_end(args);
-    world_log(c->caller.world, "operator sends to s%u: %s", c->caller.target + 1,
-              c->command);
+    world_log(c->caller.world, "operator sends to s%u: %s", c->caller.target + 1, c->command);
     caller_ask(&c->caller, c->command);
     caller_ask(&c->caller, "\r\n");
     c->waits = true;
@@ -57,8 +56,7 @@ static void replied(void *ctx, struct bytes reply)
     struct console *c = ctx;
 
     c->waits = false;
-    snprintf(c->reply, sizeof c->reply, "%.*s", (int)reply.len - 2,
-             (const char *)reply.at);
+    snprintf(c->reply, sizeof c->reply, "%.*s", (int)reply.len - 2, (const char *)reply.at);
     world_log(c->caller.world, "operator: %s: %s", c->command, c->reply);
     if (prng_chance(&c->caller.world->reshard_operator->prng, 300)) {
         caller_next(&c->caller);
@@ -85,8 +83,7 @@ static void start_resharding(struct world *w, const struct meta *meta)
 
     if (k == NULL) {
         send_command(&o->main, "KEYSPACE CREATE %s %s SHARDS %u ADOPT", name,
-                     plan->adopt_options != NULL ? plan->adopt_options : "MODE raft",
-                     shards);
+                     plan->adopt_options != NULL ? plan->adopt_options : "MODE raft", shards);
     } else if (strcmp(name, "fill") == 0 && prng_chance(&o->prng, 600)) {
         send_command(&o->main, "KEYSPACE DROP fill");
     } else {
@@ -100,8 +97,7 @@ void reshard_operator_interfere(struct world *w, enum reshard_action action)
     struct console *c = &w->reshard_operator->second;
     const struct meta *meta = reshard_newest_meta(w);
 
-    if (meta == NULL || meta->reshard.phase == RESHARD_IDLE || !c->caller.up || c->waits)
-        return;
+    if (meta == NULL || meta->reshard.phase == RESHARD_IDLE || !c->caller.up || c->waits) return;
     const struct meta_keyspace *k = meta_keyspace(
         meta, action == ACTION_CANCEL ? meta->reshard.keyspace : meta->reshard.source);
     if (k == NULL) return;
@@ -141,8 +137,8 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
     else if (wants_more(w, meta))
         start_resharding(w, meta);
     reshard_writer_tick(o->writer);
-    timeline_at(&w->time, w->time.now_ns + prng_range(&o->prng, MS_NS, 40 * MS_NS),
-                on_tick, w, 0, 0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&o->prng, MS_NS, 40 * MS_NS), on_tick, w, 0,
+                0);
 }
 
 /* ---- lifecycle ---- */

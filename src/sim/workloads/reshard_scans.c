@@ -53,11 +53,10 @@ static void take_keys(struct workload_client *m, struct lister *l, struct cursor
     check(reply_read_head(&in, '*', &n));
     while (n-- > 0) {
         check(reply_read_bulk(&in, &key));
-        const uint32_t bit = 1u << ((key.at[key.len - 2] - '0') * 10 +
-                                    key.at[key.len - 1] - '0');
+        const uint32_t bit = 1u << ((key.at[key.len - 2] - '0') * 10 + key.at[key.len - 1] - '0');
         if (l->command == LISTER_KEYS && (l->found & bit) != 0)
-            world_fail(m->run->world, "KEYS at s%u returns %.*s twice (RS9)",
-                       m->caller.target + 1, (int)key.len, (const char *)key.at);
+            world_fail(m->run->world, "KEYS at s%u returns %.*s twice (RS9)", m->caller.target + 1,
+                       (int)key.len, (const char *)key.at);
         l->found |= bit;
     }
 }

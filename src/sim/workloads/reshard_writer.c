@@ -78,11 +78,9 @@ static uint32_t draw(struct reshard_writer *x, uint32_t n)
 static void put_argument(struct reshard_writer *x, char letter, char type)
 {
     if (letter == 'S') buf_putf(&x->out, "%sf%u", x->prefix, draw(x, STRINGS));
-    if (letter == 'K')
-        buf_putf(&x->out, "%sf%c%u", x->prefix, type, draw(x, COLLECTIONS));
+    if (letter == 'K') buf_putf(&x->out, "%sf%c%u", x->prefix, type, draw(x, COLLECTIONS));
     if (letter == 'N') buf_putf(&x->out, "%u", draw(x, ELEMENTS));
-    if (letter == 'T')
-        buf_putf(&x->out, "%u", 1 + draw(x, draw(x, 2) == 0 ? 300 : 20000));
+    if (letter == 'T') buf_putf(&x->out, "%u", 1 + draw(x, draw(x, 2) == 0 ? 300 : 20000));
     if (letter != 'V') return;
     /* A few values are too large for a page of a collection. */
     const uint32_t len = draw(x, 20) == 0 ? 1100 : draw(x, 200);
@@ -134,8 +132,8 @@ static void replied(void *ctx, struct bytes reply)
 
     x->replies_left--;
     if (!reply_begins(reply, "-") || is_ordinary) return;
-    world_log(x->caller.world, "     the resharding's writer receives %.*s",
-              (int)reply.len - 2, (const char *)reply.at);
+    world_log(x->caller.world, "     the resharding's writer receives %.*s", (int)reply.len - 2,
+              (const char *)reply.at);
     reshard_check_error(x->caller.world, reply);
 }
 

@@ -25,10 +25,9 @@ struct rotation {
     struct prng prng;
     uint32_t new_secret; /* 0 before the first rotation. */
     enum step step;
-    uint32_t first_machine,
-        n_done;         /* The order of the machines, and the step's progress. */
-    uint32_t forgotten; /* The index of a machine, or PLAN_MACHINES_MAX. */
-    uint64_t elections, refusals; /* Their numbers before the first rotation. */
+    uint32_t first_machine, n_done; /* The order of the machines, and the step's progress. */
+    uint32_t forgotten;             /* The index of a machine, or PLAN_MACHINES_MAX. */
+    uint64_t elections, refusals;   /* Their numbers before the first rotation. */
     bool has_ended;
 };
 
@@ -50,8 +49,7 @@ static uint32_t accepted_by(const struct machine *m)
 
 static struct bytes second_text(const struct machine *m)
 {
-    return m->has_second_secret && !m->wrong_secret ? secret_text(m->second_secret)
-                                                    : BYTES_OF("");
+    return m->has_second_secret && !m->wrong_secret ? secret_text(m->second_secret) : BYTES_OF("");
 }
 
 void secret_rotation_configure(struct machine *m, struct server_config *config)
@@ -87,11 +85,9 @@ void secret_rotation_check(struct machine *m)
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct process *other = w->machines[i].process;
         if (other == NULL || (other->known_secrets & accepted_by(m)) != 0) continue;
-        const struct peer *p = peer_find(m->process->server,
-                                         other->server->identity.server);
+        const struct peer *p = peer_find(m->process->server, other->server->identity.server);
         w->report.marks[MARK_secrets_differed]++;
-        if (p != NULL && p->way != NULL &&
-            p->incarnation.v == other->server->incarnation.v)
+        if (p != NULL && p->way != NULL && p->incarnation.v == other->server->incarnation.v)
             world_fail(w, "%s trusts %s, which has none of its secrets (SR1)", m->name,
                        w->machines[i].name);
     }
@@ -109,8 +105,7 @@ static uint64_t count_refusals(const struct world *w)
     uint64_t n = 0;
 
     for (uint32_t i = 0; i < w->plan->machines; i++)
-        if (w->machines[i].process != NULL)
-            n += w->machines[i].process->server->stats.peer_refused;
+        if (w->machines[i].process != NULL) n += w->machines[i].process->server->stats.peer_refused;
     return n;
 }
 
@@ -146,8 +141,7 @@ static void advance(struct world *w, struct rotation *r)
     if (r->n_done == 0) r->first_machine = (uint32_t)prng_below(&r->prng, 60);
     struct machine *m = &w->machines[(r->first_machine + r->n_done) % w->plan->machines];
     if (m->index != r->forgotten)
-        set_secrets(m, r->step == STEP_ADD ? old : new,
-                    r->step == STEP_EXCHANGE ? old : new);
+        set_secrets(m, r->step == STEP_ADD ? old : new, r->step == STEP_EXCHANGE ? old : new);
     if (++r->n_done < w->plan->machines) return;
     r->n_done = 0;
     r->step++;
@@ -171,8 +165,7 @@ static void on_operator(void *ctx, uint64_t unused, uint64_t unused_too)
         begin_rotation(w, r);
     }
     advance(w, r);
-    const bool is_forgotten = r->step == STEP_CATCH_UP &&
-                              r->forgotten < PLAN_MACHINES_MAX;
+    const bool is_forgotten = r->step == STEP_CATCH_UP && r->forgotten < PLAN_MACHINES_MAX;
     const uint64_t most_ms = w->calm        ? PAUSE_MIN_MS
                              : is_forgotten ? FORGOTTEN_MAX_MS
                                             : PAUSE_MAX_MS;
@@ -193,8 +186,8 @@ static void begin(struct workload_run *run)
         .step = STEP_CATCH_UP,
         .forgotten = PLAN_MACHINES_MAX,
     };
-    timeline_at(&w->time, w->time.now_ns + (has_faults(w) ? 0 : SETTLE_MS * MS_NS),
-                on_operator, run, 0, 0);
+    timeline_at(&w->time, w->time.now_ns + (has_faults(w) ? 0 : SETTLE_MS * MS_NS), on_operator,
+                run, 0, 0);
 }
 
 static void ask(struct workload_client *m)

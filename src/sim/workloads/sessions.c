@@ -148,8 +148,7 @@ static bool may_lose_writes(const struct session_client *r)
 
 static bool is_write(enum wait_kind kind)
 {
-    return kind == WAIT_APPEND || kind == WAIT_COUNT || kind == WAIT_SET ||
-           kind == WAIT_EXEC;
+    return kind == WAIT_APPEND || kind == WAIT_COUNT || kind == WAIT_SET || kind == WAIT_EXEC;
 }
 
 static void expect(struct session_client *r, enum wait_kind kind, uint32_t counter)
@@ -197,8 +196,7 @@ static void request_new_one(struct session_client *r)
     r->first_ns = r->all->world->time.now_ns;
     r->text = r->all->n_texts - 1;
     r->word = t->n++;
-    snprintf(t->words[r->word].at, WORD_MAX, "%" PRIu32 "-%" PRIu32 ".", r->index,
-             r->serial);
+    snprintf(t->words[r->word].at, WORD_MAX, "%" PRIu32 "-%" PRIu32 ".", r->index, r->serial);
 }
 
 /* Sends or resends the current APPEND. Every attempt has the same bytes and the same
@@ -218,8 +216,7 @@ static void ask(struct session_client *r)
         buf_putf(&r->out, "MULTI\r\n");
         expect(r, WAIT_OK, 0);
     }
-    buf_putf(&r->out, "APPEND %stext%" PRIu32 " %s\r\n", texts_prefix(r->all), r->text,
-             word);
+    buf_putf(&r->out, "APPEND %stext%" PRIu32 " %s\r\n", texts_prefix(r->all), r->text, word);
     if (exec) {
         expect(r, WAIT_OK, 0);
         buf_putf(&r->out, "EXEC\r\n");
@@ -330,8 +327,8 @@ static void tick_watcher(struct session_client *r)
         expect(r, WAIT_WATCHED, 0);
         break;
     case STEP_EXEC:
-        buf_putf(&r->out, "MULTI\r\nSET own:w%" PRIu32 " %" PRIu32 "-%" PRIu32 "<%s\r\n",
-                 r->key, r->index, ++r->serial, r->read);
+        buf_putf(&r->out, "MULTI\r\nSET own:w%" PRIu32 " %" PRIu32 "-%" PRIu32 "<%s\r\n", r->key,
+                 r->index, ++r->serial, r->read);
         buf_putf(&r->out, "EXEC\r\n");
         expect(r, WAIT_OK, 0);
         expect(r, WAIT_OK, 0);
@@ -341,8 +338,7 @@ static void tick_watcher(struct session_client *r)
     /* Often pause before the next step. After WATCH, the pause is long enough for another
      * client to change the key. After GET, the pause is long enough for a leader
      * election. */
-    static const uint64_t late_ms[] = {
-        [STEP_WATCH] = 1000, [STEP_READ] = 3000, [STEP_EXEC] = 100};
+    static const uint64_t late_ms[] = {[STEP_WATCH] = 1000, [STEP_READ] = 3000, [STEP_EXEC] = 100};
     const uint64_t most_ms = prng_chance(&r->prng, 600) ? late_ms[r->step] : 100;
     r->hold_until_ns = now + prng_below(&r->prng, most_ms * MS_NS);
     r->step = r->step == STEP_EXEC ? STEP_WATCH : r->step + 1;
@@ -370,8 +366,7 @@ static void set_committed(struct session_clients *rs, uint32_t key, struct bytes
     if (rs->last[key].known && !bytes_equal(read, BYTES_OF("*")) &&
         !bytes_equal(read, bytes_of_str(rs->last[key].by)))
         world_fail(rs->world,
-                   "own:w%" PRIu32
-                   ": %.*s was committed after %s: EXEC missed a change to "
+                   "own:w%" PRIu32 ": %.*s was committed after %s: EXEC missed a change to "
                    "a watched key (O4)",
                    key, (int)value.len, (const char *)value.at, rs->last[key].by);
     who_set(value, rs->last[key].by);
@@ -425,15 +420,13 @@ static bool has_damaged_log(const struct world *w)
 }
 
 /* Returns whether the error can be the reply to this kind of request in this run. */
-static bool has_cause(const struct session_client *r, enum wait_kind kind,
-                      struct bytes text)
+static bool has_cause(const struct session_client *r, enum wait_kind kind, struct bytes text)
 {
     const struct world *w = r->all->world;
     const bool writes = is_write(kind);
 
     /* A server may execute the commands of a pipeline as one request, with one outcome. */
-    if (starts(text, "UNCERTAIN "))
-        return writes || (kind == WAIT_READ && r->has_sent_write);
+    if (starts(text, "UNCERTAIN ")) return writes || (kind == WAIT_READ && r->has_sent_write);
     if (starts(text, "EXECABORT ")) return writes && r->has_refused_command;
     if (starts(text, "READONLY ")) return writes && has_damaged_log(w);
     if (bytes_equal(text, bytes_of_str(error_row(ERROR_REQUEST_FULL)->text)))
@@ -442,8 +435,8 @@ static bool has_cause(const struct session_client *r, enum wait_kind kind,
     if (starts(text, "LOST ")) return may_lose_writes(r);
     if (starts(text, "TRYAGAIN ")) return plan_reshards(w->plan);
     if (starts(text, "CORRUPT ")) return flipped_byte_is_planned(w->plan);
-    return starts(text, "NOLEADER ") || starts(text, "NOQUORUM ") ||
-           starts(text, "STALE ") || starts(text, "LOADING ");
+    return starts(text, "NOLEADER ") || starts(text, "NOQUORUM ") || starts(text, "STALE ") ||
+           starts(text, "LOADING ");
 }
 
 /* Handles an error reply. Fails the run unless the error has a cause. */
@@ -453,9 +446,8 @@ static void take_error(struct session_client *r, enum wait_kind kind, struct byt
 
     reshard_check_error(w, text);
     if (!has_cause(r, kind, text))
-        world_fail(w, "session client %u received an error without a cause: %.*s (O5)",
-                   r->index, (int)(text.len < 200 ? text.len : 200),
-                   (const char *)text.at);
+        world_fail(w, "session client %u received an error without a cause: %.*s (O5)", r->index,
+                   (int)(text.len < 200 ? text.len : 200), (const char *)text.at);
     r->has_refused_command = kind == WAIT_OK;
     /* A client that tests WATCH restarts its transaction after any error. */
     if (watches(r->all) || starts(text, "LOST ")) r->lost = true;
@@ -476,10 +468,9 @@ static void take_append(struct session_client *r, const struct parsed_reply *a)
     if (p->type != ':') world_fail(w, "APPEND returned a reply that is not an integer");
     world_log(w, "     session client %u: %s ends at %" PRId64, r->index, word->at, p->n);
     if (word->told != 0 && word->told != p->n)
-        world_fail(w,
-                   "request %s of text%u returned %" PRId64 " first and %" PRId64
-                   " when retried (O2)",
-                   word->at, r->text, word->told, p->n);
+        world_fail(
+            w, "request %s of text%u returned %" PRId64 " first and %" PRId64 " when retried (O2)",
+            word->at, r->text, word->told, p->n);
     word->told = p->n;
     if (!prng_chance(&r->prng, 300)) r->open = false;
 }
@@ -510,14 +501,12 @@ static void take_counter(struct session_client *r, const struct wait *wait,
         take_error(r, wait->kind, p->b);
         return;
     }
-    if (p->type == '$' && !parse_i64(p->b, &v))
-        world_fail(w, "a counter is not an integer");
-    world_log(w, "     session client %u at s%u: c%u is %" PRId64, r->index,
-              r->target + 1, wait->counter, v);
+    if (p->type == '$' && !parse_i64(p->b, &v)) world_fail(w, "a counter is not an integer");
+    world_log(w, "     session client %u at s%u: c%u is %" PRId64, r->index, r->target + 1,
+              wait->counter, v);
     if (v < *seen || (wait->kind == WAIT_COUNT && v == *seen))
         world_fail(w,
-                   "a session that read %" PRId64 " from %s:c%u now gets %" PRId64
-                   " from s%u (O3)",
+                   "a session that read %" PRId64 " from %s:c%u now gets %" PRId64 " from s%u (O3)",
                    *seen, is_loose(r) ? "loose" : "any", wait->counter, v, r->target + 1);
     *seen = v;
 }
@@ -537,16 +526,16 @@ static void take_watched(struct session_client *r, const struct parsed_part *p)
         take_error(r, WAIT_WATCHED, p->b);
     else
         who_set(p->type == '$' ? p->b : (struct bytes){NULL, 0}, r->read);
-    world_log(r->all->world, "     watcher %u at s%u: w%" PRIu32 " was set by %s",
-              r->index, r->target + 1, r->key, r->read);
+    world_log(r->all->world, "     watcher %u at s%u: w%" PRIu32 " was set by %s", r->index,
+              r->target + 1, r->key, r->read);
 }
 
 static void take_exec(struct session_client *r, const struct parsed_part *p)
 {
     uint64_t *marks = r->all->world->report.marks;
 
-    world_log(r->all->world, "     watcher %u at s%u: %" PRIu32 "<%s of w%" PRIu32 ": %c",
-              r->index, r->target + 1, r->serial, r->read, r->key, p->type);
+    world_log(r->all->world, "     watcher %u at s%u: %" PRIu32 "<%s of w%" PRIu32 ": %c", r->index,
+              r->target + 1, r->serial, r->read, r->key, p->type);
     if (p->type == '-')
         take_error(r, WAIT_EXEC, p->b);
     else
@@ -652,11 +641,10 @@ static void dial(struct session_client *r)
      * partitioned, it is the server most likely to return values whose writes are later
      * lost. */
     const int leader = world_leader(w, world_first_group(w));
-    if (watches(r->all) && leader >= 0 && prng_chance(&r->prng, 500))
-        r->target = (uint32_t)leader;
+    if (watches(r->all) && leader >= 0 && prng_chance(&r->prng, 500)) r->target = (uint32_t)leader;
     r->dialed_ns = w->time.now_ns;
-    r->stream = net_dial(&w->net, WORKLOAD_NODE + r->index, 0,
-                         (struct conn_id){++r->conns}, r->target, false);
+    r->stream = net_dial(&w->net, WORKLOAD_NODE + r->index, 0, (struct conn_id){++r->conns},
+                         r->target, false);
 }
 
 static void forget_session(struct session_client *r)
@@ -698,8 +686,8 @@ static void on_tick(void *ctx, uint64_t index, uint64_t unused)
     else if (r->up)
         tick_session_client(r);
     flush(r);
-    timeline_at(&w->time, w->time.now_ns + prng_range(&r->prng, 2 * MS_NS, 150 * MS_NS),
-                on_tick, w, index, 0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&r->prng, 2 * MS_NS, 150 * MS_NS), on_tick, w,
+                index, 0);
 }
 
 /* ---- lifecycle and final check ---- */
@@ -788,8 +776,7 @@ void session_clients_check(struct world *w)
                            word->at, i);
             if (times > 1 || (word->told != 0 && (times == 0 || word->told != end)))
                 world_fail(w,
-                           "request %s returned %" PRId64
-                           ", but text%u has its word %u times, "
+                           "request %s returned %" PRId64 ", but text%u has its word %u times, "
                            "ending at %" PRId64 " (O1)",
                            word->at, word->told, i, times, end);
             told += word->told != 0;

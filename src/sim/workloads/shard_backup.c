@@ -29,8 +29,7 @@ static void begin(struct shard_backup_client *t)
 {
     char text[40];
 
-    snprintf(text, sizeof text, "BACKUP BEGIN %" PRIu32 "\r\n",
-             world_first_group(t->world).v);
+    snprintf(text, sizeof text, "BACKUP BEGIN %" PRIu32 "\r\n", world_first_group(t->world).v);
     caller_ask(&t->caller, text);
     t->begun_ns = t->caller.asked_ns;
     t->state = BEGINS;
@@ -133,14 +132,13 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
         t->idles = false;
         caller_ask(&t->caller, "BACKUP NEXT\r\n");
     }
-    timeline_at(&w->time, w->time.now_ns + prng_range(&t->prng, 5 * MS_NS, SEC_NS),
-                on_tick, w, 0, 0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&t->prng, 5 * MS_NS, SEC_NS), on_tick, w, 0,
+                0);
 }
 
 struct shard_backup_client *shard_backup_client_new(struct world *w)
 {
-    if ((w->plan->traits & PLAN_BACKUPS) == 0 ||
-        (w->plan->traits & PLAN_CROSS_SHARD) != 0)
+    if ((w->plan->traits & PLAN_BACKUPS) == 0 || (w->plan->traits & PLAN_CROSS_SHARD) != 0)
         return NULL;
 
     struct shard_backup_client *t = mem_zero(&w->mem, sizeof *t);

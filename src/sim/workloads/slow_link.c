@@ -82,8 +82,7 @@ static void begin_burst(struct workload_run *run, struct burst *b)
         struct workload_client *m = &run->clients[i];
         while (b->writers[i].out.len < CLIENT_BYTES)
             put_set(m, &b->writers[i],
-                    i == 0 ? CLIENT_BYTES
-                           : (size_t)VALUE_BYTES_MAX >> prng_below(&m->prng, 10));
+                    i == 0 ? CLIENT_BYTES : (size_t)VALUE_BYTES_MAX >> prng_below(&m->prng, 10));
         m->waits = m->sleeps = true;
     }
 }
@@ -96,8 +95,7 @@ static void begin_when_settled(struct workload_run *run, struct burst *b)
         b->elections = w->report.marks[MARK_elections];
         b->elected_ns = w->time.now_ns;
     }
-    if (b->began_ns == 0 && w->time.now_ns > b->elected_ns + SETTLE_MS * MS_NS)
-        begin_burst(run, b);
+    if (b->began_ns == 0 && w->time.now_ns > b->elected_ns + SETTLE_MS * MS_NS) begin_burst(run, b);
 }
 
 static void check_traffic(struct world *w, const struct burst *b)
@@ -112,9 +110,8 @@ static void check_traffic(struct world *w, const struct burst *b)
               "write took %" PRIu64 " ms",
               took_ns / MS_NS, bytes, b->slowest_ns / MS_NS);
     if (bytes > most)
-        world_fail(w,
-                   "the links carried %" PRIu64 " bytes, not at most %" PRIu64 " (SL4)",
-                   bytes, most);
+        world_fail(w, "the links carried %" PRIu64 " bytes, not at most %" PRIu64 " (SL4)", bytes,
+                   most);
     if (took_ns > transfer_ns(w, most) + RAMP_ROUND_TRIPS * distance_rtt_ns(w))
         world_fail(w, "the burst took %" PRIu64 " ms (SL5)", took_ns / MS_NS);
 }
@@ -128,8 +125,7 @@ static void ask(struct workload_client *m)
 
     begin_when_settled(run, b);
     if (w->out.len > 0)
-        buf_cut_front(
-            &w->out, net_send(&run->world->net, m->caller.stream, 0, buf_bytes(&w->out)));
+        buf_cut_front(&w->out, net_send(&run->world->net, m->caller.stream, 0, buf_bytes(&w->out)));
     if (run->ends && b->n_finished == BULK_CLIENTS) {
         run->done = !workload_waits(run);
         if (run->done) check_traffic(run->world, b);
@@ -173,8 +169,7 @@ static void inspect(struct workload_run *run, const struct machine *m)
 
     while (b->began_ns != 0 && (shard = server_shard(m->process->server, &at)) != NULL)
         if (shard_status(shard).role == RAFT_PRECANDIDATE)
-            world_fail(run->world, "s%u started an election during the burst (SL1)",
-                       m->index + 1);
+            world_fail(run->world, "s%u started an election during the burst (SL1)", m->index + 1);
 }
 
 static void begin(struct workload_run *run)

@@ -47,12 +47,10 @@ static void check_server(struct workload_run *run, const struct server *s, bool 
     marks[MARK_replies_deferred] += s->stats.replies_deferred > 0;
     marks[MARK_clients_evicted] += s->stats.evicted_clients > 0;
     if (f.others_bytes > limit)
-        world_fail(run->world,
-                   "%s holds %llu bytes of replies besides its largest client's (SR1)",
+        world_fail(run->world, "%s holds %llu bytes of replies besides its largest client's (SR1)",
                    s->identity.name, (unsigned long long)f.others_bytes);
     if (s->stats.evicted_clients > all->long_stalls)
-        world_fail(run->world, "%s has evicted a client that reads (SR3)",
-                   s->identity.name);
+        world_fail(run->world, "%s has evicted a client that reads (SR3)", s->identity.name);
     if (at_end && f.counted_bytes >= VALUE_BYTES)
         world_fail(run->world, "%s still counts %llu bytes of client buffers (SR4)",
                    s->identity.name, (unsigned long long)f.counted_bytes);
@@ -76,23 +74,21 @@ static void send_pipeline(struct workload_client *m, struct slow_readers *all)
     struct buf text = buf_new(&w->mem);
 
     for (uint32_t i = 0; i < pairs; i++)
-        buf_putf(&text, "%sMGET slow:{a}long slow:{a}%u\r\nINCR slow:{a}%u",
-                 i > 0 ? "\r\n" : "", m->number, m->number);
+        buf_putf(&text, "%sMGET slow:{a}long slow:{a}%u\r\nINCR slow:{a}%u", i > 0 ? "\r\n" : "",
+                 m->number, m->number);
     workload_send(m, "%.*s", (int)text.len, (const char *)text.at);
     buf_free(&text);
     r->replies_due = 2 * pairs;
     if (m->run->ends || prng_chance(&m->prng, 300)) return;
     const bool is_long = prng_chance(&m->prng, 400);
     all->long_stalls += is_long;
-    r->stall_ends_ns = w->time.now_ns +
-                       (is_long ? LONG_STALL_MS : BRIEF_STALL_MS) * MS_NS;
+    r->stall_ends_ns = w->time.now_ns + (is_long ? LONG_STALL_MS : BRIEF_STALL_MS) * MS_NS;
     m->caller.stalls = true;
 }
 
 static void prepare(struct workload_client *m, const struct slow_readers *all)
 {
-    static const char *const policies[] = {"raft", "raft READ any", "raft READ lease",
-                                           "paxos"};
+    static const char *const policies[] = {"raft", "raft READ any", "raft READ lease", "paxos"};
 
     if (all->phase == CREATING)
         workload_send(m, "KEYSPACE CREATE slow MODE %s REPLICAS 3",
@@ -157,8 +153,7 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
     } else if (fate == FATE_DONE) {
         check(parse_i64((struct bytes){reply.at + 1, reply.len - 3}, &counter));
         if (r->read >= counter)
-            world_fail(m->run->world,
-                       "a read returned %lld, and the next INCR %lld (SR2)",
+            world_fail(m->run->world, "a read returned %lld, and the next INCR %lld (SR2)",
                        (long long)r->read, (long long)counter);
         r->finished = m->run->ends && r->replies_due == 0;
     }

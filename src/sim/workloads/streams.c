@@ -115,27 +115,23 @@ static void errand_send(struct workload_client *m, struct step step, uint64_t id
     e->noack = errand_reads(e) && g == 1 && prng_chance(&m->prng, 200);
     const char *noack = e->noack ? " NOACK" : "";
     switch (step.kind) {
-    case ERRAND_CREATE:
-        workload_send(m, "XGROUP CREATE own:events g%u 0 MKSTREAM", g);
-        break;
+    case ERRAND_CREATE: workload_send(m, "XGROUP CREATE own:events g%u 0 MKSTREAM", g); break;
     case ERRAND_ADD:
         workload_send(m, "XADD own:events * %u %0*d", all->list[m->number].errand,
                       n % 23 == 0 ? TREE_APART_MIN : (int)n % 90, 0);
         break;
     case ERRAND_READ:
-        workload_send(m, "XREADGROUP GROUP g%u %u COUNT %d%s STREAMS own:events >", g,
-                      name, ENTRIES_AT_ONCE, noack);
+        workload_send(m, "XREADGROUP GROUP g%u %u COUNT %d%s STREAMS own:events >", g, name,
+                      ENTRIES_AT_ONCE, noack);
         break;
     case ERRAND_WAIT:
         m->sleeps = n % 2 == 0;
-        workload_send(m,
-                      "XREADGROUP GROUP g%u %u COUNT %d BLOCK %u%s STREAMS own:events >",
-                      g, name, ENTRIES_AT_ONCE, m->sleeps ? 0 : n, noack);
+        workload_send(m, "XREADGROUP GROUP g%u %u COUNT %d BLOCK %u%s STREAMS own:events >", g,
+                      name, ENTRIES_AT_ONCE, m->sleeps ? 0 : n, noack);
         break;
     case ERRAND_CLAIM:
         if (id != 0)
-            workload_send(m, "XCLAIM own:events g%u %u 0 " ID_FORMAT, g, name,
-                          ID_PARTS(id));
+            workload_send(m, "XCLAIM own:events g%u %u 0 " ID_FORMAT, g, name, ID_PARTS(id));
         else
             workload_send(m, "XAUTOCLAIM own:events g%u %u %u 0 COUNT %d", g, name, 5 * n,
                           ENTRIES_AT_ONCE);
@@ -148,9 +144,7 @@ static void errand_send(struct workload_client *m, struct step step, uint64_t id
         mention(m, (struct mention){.id = id, .added_by = -1});
         workload_send(m, "XDEL own:events " ID_FORMAT, ID_PARTS(id));
         break;
-    case ERRAND_PENDING:
-        workload_send(m, "XPENDING own:events g%u - + 1000000", g);
-        break;
+    case ERRAND_PENDING: workload_send(m, "XPENDING own:events g%u - + 1000000", g); break;
     case ERRAND_RANGE: workload_send(m, "XRANGE own:events - +"); break;
     }
 }
@@ -247,8 +241,7 @@ static uint64_t take_id(struct cursor *in)
     const size_t len = (size_t)(dash - text.at);
     const int64_t sequence = number_of((struct bytes){dash + 1, text.len - len - 1});
     check(sequence < 1 << SEQUENCE_BITS);
-    return (uint64_t)(number_of((struct bytes){text.at, len}) << SEQUENCE_BITS |
-                      sequence);
+    return (uint64_t)(number_of((struct bytes){text.at, len}) << SEQUENCE_BITS | sequence);
 }
 
 /* Returns whether the server process at the other end of the client's connection is still
@@ -267,10 +260,8 @@ static void mind_sleepers(const struct workload_run *run, uint32_t group, uint64
     const struct consumers *all = run->state;
 
     for (const struct workload_client *m = run->clients; m < run->clients + FOREMAN; m++)
-        if (id <= all->offered && m->sleeps && errand_of(m)->group == group &&
-            is_served(m))
-            world_fail(run->world,
-                       "client %u stays blocked despite entry " ID_FORMAT " (G6)",
+        if (id <= all->offered && m->sleeps && errand_of(m)->group == group && is_served(m))
+            world_fail(run->world, "client %u stays blocked despite entry " ID_FORMAT " (G6)",
                        m->number, ID_PARTS(id));
 }
 
@@ -291,8 +282,7 @@ static void take_entries(const struct workload_client *m, struct cursor *in)
         c->held[e->n - 1] = id;
         c->n_held = e->n;
         all->recent[e->group][(e->first + e->n) % RECENT] = id;
-        if (e->kind == ERRAND_READ && m->number == FOREMAN)
-            mind_sleepers(m->run, e->group, id);
+        if (e->kind == ERRAND_READ && m->number == FOREMAN) mind_sleepers(m->run, e->group, id);
     }
 }
 

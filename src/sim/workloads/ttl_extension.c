@@ -20,9 +20,8 @@ enum {
     ITEMS = 16,
     TTL_MS = 1500,
     CREATE_EVERY_MS = 300,
-    RECENT_KEYS = 5, /* Clients use only the newest keys, which may still exist. */
-    CONVERGE_MS =
-        20000, /* The time that the replicas have to converge after the faults. */
+    RECENT_KEYS = 5,     /* Clients use only the newest keys, which may still exist. */
+    CONVERGE_MS = 20000, /* The time that the replicas have to converge after the faults. */
 };
 
 enum action { CREATES = 1, ADDS, EXTENDS, CHECKS };
@@ -41,8 +40,7 @@ struct key {
 struct extender {
     enum action action;
     uint32_t key, item;
-    uint32_t
-        n_checked; /* Number of keys that had the expected value in the quiet period. */
+    uint32_t n_checked; /* Number of keys that had the expected value in the quiet period. */
 };
 
 struct extenders {
@@ -81,8 +79,7 @@ static void send_item(struct workload_client *m, struct extender *e, struct key 
                       command, value, e->key, e->item);
 }
 
-static void send_write(struct workload_client *m, struct extenders *all,
-                       struct extender *e)
+static void send_write(struct workload_client *m, struct extenders *all, struct extender *e)
 {
     const uint64_t now_ns = m->run->world->time.now_ns;
 
@@ -110,8 +107,7 @@ static void send_write(struct workload_client *m, struct extenders *all,
     }
 }
 
-static void send_check(struct workload_client *m, struct extenders *all,
-                       struct extender *e)
+static void send_check(struct workload_client *m, struct extenders *all, struct extender *e)
 {
     const uint64_t now_ns = m->run->world->time.now_ns;
 
@@ -176,13 +172,11 @@ static void check_key(struct workload_client *m, struct extender *e, struct byte
               k->extension == FATE_REFUSED ? 0 : k->possible)) {
         w->report.marks[MARK_extended] += k->extension == FATE_DONE;
         m->next_ns = 0;
-        if (++e->n_checked == all->n_keys)
-            m->run->done = ++all->n_finished == WORKLOAD_CLIENTS;
+        if (++e->n_checked == all->n_keys) m->run->done = ++all->n_finished == WORKLOAD_CLIENTS;
     } else if (w->time.now_ns > all->deadline_ns) {
         world_fail(w, "at s%u, ttl:%u %s", m->caller.target + 1, e->key,
-                   k->extension == FATE_REFUSED
-                       ? "has not expired (TE2)"
-                       : "does not have the items that were added (TE1)");
+                   k->extension == FATE_REFUSED ? "has not expired (TE2)"
+                                                : "does not have the items that were added (TE1)");
     }
 }
 

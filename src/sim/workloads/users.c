@@ -49,8 +49,7 @@ struct user_clients {
     bool is_final; /* The newest version was sent after the faults had ended. */
     bool is_last;  /* Such a version is guaranteed, so no other follows. */
     struct application applications[WORKLOAD_CLIENTS];
-    uint32_t
-        finished; /* One bit for each client that has written under the last version. */
+    uint32_t finished; /* One bit for each client that has written under the last version. */
     struct server_history servers[PLAN_MACHINES_MAX];
     uint64_t highest;   /* The highest committed revision. */
     struct hmap hashes; /* Maps a revision to the hash of its record. */
@@ -81,8 +80,7 @@ static void check_record(struct workload_run *run, const struct machine *m)
         hmap_put(&all->hashes, revision_of(s), known);
     }
     if (*known != hash)
-        world_fail(run->world,
-                   "s%u has other users than another server in revision %llu (A2)",
+        world_fail(run->world, "s%u has other users than another server in revision %llu (A2)",
                    m->index + 1, (unsigned long long)revision_of(s));
 }
 
@@ -102,27 +100,23 @@ static void inspect(struct workload_run *run, const struct machine *m)
 
     if (committed > all->highest) all->highest = committed;
     /* The server has lost its disk. */
-    if (history->id.v != 0 && s->identity.server.v == 0)
-        *history = (struct server_history){0};
+    if (history->id.v != 0 && s->identity.server.v == 0) *history = (struct server_history){0};
     history->id = s->identity.server;
     if (history->id.v == 0 && s->phase == PHASE_JOINING && history->at_join == 0)
         history->at_join = all->highest;
     if (s->users->are_known && revision < history->at_join)
-        world_fail(
-            run->world,
-            "s%u accepts clients with revision %llu of the users, but revision %llu "
-            "existed before the server joined (A3)",
-            m->index + 1, (unsigned long long)revision,
-            (unsigned long long)history->at_join);
+        world_fail(run->world,
+                   "s%u accepts clients with revision %llu of the users, but revision %llu "
+                   "existed before the server joined (A3)",
+                   m->index + 1, (unsigned long long)revision,
+                   (unsigned long long)history->at_join);
     /* A server whose metadata is corrupt has no users, and accepts no clients. */
-    if (!s->users->are_known && (s->users->enforced_index.v == 0 || m->has_flipped_byte))
-        return;
+    if (!s->users->are_known && (s->users->enforced_index.v == 0 || m->has_flipped_byte)) return;
     if (revision < history->revision && (m->damaged || history->is_unsaved) &&
         !has_caught_up(s->users))
         return;
     if (revision < history->revision)
-        world_fail(run->world,
-                   "s%u went back from revision %llu of the users to %llu (A1)",
+        world_fail(run->world, "s%u went back from revision %llu of the users to %llu (A1)",
                    m->index + 1, (unsigned long long)history->revision,
                    (unsigned long long)revision);
     if (revision == history->revision) return;
@@ -165,8 +159,7 @@ static void changed(struct workload_client *m, enum fate fate)
 
     v->fate = fate;
     if (fate == FATE_REFUSED && v->was_used)
-        world_fail(w,
-                   "version %u of the user was used, but its command was rejected (A4)",
+        world_fail(w, "version %u of the user was used, but its command was rejected (A4)",
                    all->newest);
     if (fate == FATE_DONE && workload_is_fault_free_since(w, m->caller.asked_ns)) {
         all->guaranteed = all->newest;
@@ -185,11 +178,10 @@ static void use(struct workload_client *m, const char *what)
 
     v->was_used = true;
     if (v->fate == FATE_REFUSED || (v->fate == FATE_DONE && a->version < a->oldest))
-        world_fail(
-            m->run->world,
-            "s%u accepted a %s under version %u of the user, which was rejected or "
-            "replaced; version %u was guaranteed (A4)",
-            m->caller.target + 1, what, a->version, a->oldest);
+        world_fail(m->run->world,
+                   "s%u accepted a %s under version %u of the user, which was rejected or "
+                   "replaced; version %u was guaranteed (A4)",
+                   m->caller.target + 1, what, a->version, a->oldest);
 }
 
 static void send_step(struct workload_client *m)
@@ -213,8 +205,7 @@ static void send_step(struct workload_client *m)
         if (prng_chance(&m->prng, 500) || plan_reshards(m->run->world->plan))
             workload_send(m, "SET acl:%u:%u x", a->version, a->key);
         else
-            workload_send(m,
-                          "EVAL \"return redis.call('SET', ARGV[1], 'x')\" 0 acl:%u:%u",
+            workload_send(m, "EVAL \"return redis.call('SET', ARGV[1], 'x')\" 0 acl:%u:%u",
                           a->version, a->key);
         break;
     case STEP_RESET: workload_send(m, "RESET"); break;
@@ -246,8 +237,7 @@ static void step_ended(struct workload_client *m, enum fate fate, struct bytes r
     case STEP_RESET: a->step = STEP_VERIFY; break;
     case STEP_VERIFY:
         if (!reply_begins(reply, ":0"))
-            world_fail(w, "the denied write to acl:%u:%u was applied (A5)", a->version,
-                       a->key);
+            world_fail(w, "the denied write to acl:%u:%u was applied (A5)", a->version, a->key);
         w->report.marks[MARK_denied]++;
         a->step = STEP_LOGIN;
         break;
@@ -295,7 +285,6 @@ const struct workload workload_users = {
     .told = told,
     .inspect = inspect,
     .pause_ms = 40,
-    .stuck =
-        "in the quiet period, the servers do not agree on the users, or a change, login "
-        "or write does not succeed (A2)",
+    .stuck = "in the quiet period, the servers do not agree on the users, or a change, login "
+             "or write does not succeed (A2)",
 };

@@ -39,8 +39,7 @@ bool workload_waits(const struct workload_run *run)
 
 uint64_t workload_round_trip_ns(const struct world *w)
 {
-    return distance_rtt_ns(w) +
-           (2 * (uint64_t)w->plan->net_us_high + w->plan->sync_us_high) * 1000;
+    return distance_rtt_ns(w) + (2 * (uint64_t)w->plan->net_us_high + w->plan->sync_us_high) * 1000;
 }
 
 bool workload_is_fault_free_since(const struct world *w, uint64_t since_ns)
@@ -48,8 +47,7 @@ bool workload_is_fault_free_since(const struct world *w, uint64_t since_ns)
     for (uint32_t i = 0; i < w->schedule.n; i++) {
         const struct fault *f = &w->schedule.faults[i];
         const uint64_t from_ns = w->faults_began_ns + f->at_ns;
-        if (w->faults_began_ns != 0 && !w->schedule.left_out[i] &&
-            from_ns <= w->time.now_ns &&
+        if (w->faults_began_ns != 0 && !w->schedule.left_out[i] && from_ns <= w->time.now_ns &&
             since_ns < from_ns + f->lasts_ns + RECONNECT_MS * MS_NS)
             return false;
     }
@@ -80,10 +78,8 @@ int64_t workload_counter_value(struct bytes reply)
     int64_t n;
 
     if (reply_begins(reply, "$-1")) return 0;
-    if (reply_begins(reply, "*1\r\n"))
-        reply = (struct bytes){reply.at + 4, reply.len - 4};
-    check(reply_read_int(reply, &n) ||
-          (reply_read_bulk(&in, &text) && parse_i64(text, &n)));
+    if (reply_begins(reply, "*1\r\n")) reply = (struct bytes){reply.at + 4, reply.len - 4};
+    check(reply_read_int(reply, &n) || (reply_read_bulk(&in, &text) && parse_i64(text, &n)));
     return n;
 }
 
@@ -93,8 +89,7 @@ static void say_reply(const struct workload_client *m, struct bytes reply)
     size_t len = 0;
 
     for (size_t i = 0; i < reply.len && len < SAID_MAX; i++)
-        if (reply.at[i] != '\r')
-            text[len++] = reply.at[i] == '\n' ? ' ' : (char)reply.at[i];
+        if (reply.at[i] != '\r') text[len++] = reply.at[i] == '\n' ? ' ' : (char)reply.at[i];
     text[len] = 0;
     world_log(m->run->world, "     workload client %u receives %s", m->number, text);
 }
@@ -122,8 +117,8 @@ static void replied(void *ctx, struct bytes reply)
     const char *expected = m->run->workload->expected_error;
     const bool is_expected = reply_begins(reply, "-ERR ACL failure in script") ||
                              (expected != NULL && reply_begins(reply, expected));
-    if ((reply_begins(reply, "-ERR") && !is_expected) ||
-        reply_begins(reply, "-WRONGTYPE") || reply_begins(reply, "-NOGROUP"))
+    if ((reply_begins(reply, "-ERR") && !is_expected) || reply_begins(reply, "-WRONGTYPE") ||
+        reply_begins(reply, "-NOGROUP"))
         world_fail(m->run->world, "workload client %u received an unexpected error: %.*s",
                    m->number, (int)reply.len - 2, (const char *)reply.at);
     tell(m,
@@ -151,8 +146,8 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
     if (caller_tick(&m->caller, m->waits && !m->sleeps) &&
         (m->run->workload->open_loop || (!m->waits && w->time.now_ns >= m->next_ns)))
         m->run->workload->ask(m);
-    timeline_at(&w->time, w->time.now_ns + prng_range(&m->prng, MS_NS, 10 * MS_NS),
-                on_tick, m, 0, 0);
+    timeline_at(&w->time, w->time.now_ns + prng_range(&m->prng, MS_NS, 10 * MS_NS), on_tick, m, 0,
+                0);
 }
 
 /* Starts the plan's workload with this index. */
@@ -194,8 +189,7 @@ void workload_begin(struct world *w)
 void workload_after_iteration(struct world *w, const struct machine *m)
 {
     for (struct workload_run *run = w->workload_run; run != NULL; run = run->next)
-        if (run->workload->inspect != NULL && m->process != NULL)
-            run->workload->inspect(run, m);
+        if (run->workload->inspect != NULL && m->process != NULL) run->workload->inspect(run, m);
 }
 
 bool workload_finished(struct world *w)

@@ -108,8 +108,8 @@ extern const struct workload workload_event_logs;
 /* Test the repair of a record that is corrupt on one replica, wrong with a valid checksum,
  * corrupt on all replicas, or corrupt on the only replica that has another write. See
  * repairs.c. */
-extern const struct workload workload_corruption, workload_divergence,
-    workload_total_loss, workload_sole_copy;
+extern const struct workload workload_corruption, workload_divergence, workload_total_loss,
+    workload_sole_copy;
 /* Tests the repair of a MODE paxos replica that has halted. See repairs.c. */
 extern const struct workload workload_halted_member;
 /* Test a leader that has lost records, and a corrupt replica that is to remain as the only
@@ -144,8 +144,8 @@ extern const struct workload workload_multi_relay;
 /* Tests KEYS, SCAN, DBSIZE and FLUSHDB in MODE paxos. See key_lister.c. */
 extern const struct workload workload_key_lists;
 /* Test contention for hash slots in MODE paxos. See paxos_contention.c. */
-extern const struct workload workload_paxos_hot, workload_paxos_stalls,
-    workload_paxos_races, workload_paxos_pipelines;
+extern const struct workload workload_paxos_hot, workload_paxos_stalls, workload_paxos_races,
+    workload_paxos_pipelines;
 /* Tests reads of missed writes in MODE paxos. See paxos_missed.c. */
 extern const struct workload workload_paxos_missed;
 /* Tests that the sweep of a MODE paxos shard discards no write. See paxos_sweeps.c. */

@@ -143,8 +143,8 @@ int disk_create(struct disk *d, uint32_t file, uint64_t length)
     return 0;
 }
 
-int disk_read(struct disk *d, uint32_t file, uint64_t offset, uint8_t *into,
-              uint64_t length, uint64_t *got)
+int disk_read(struct disk *d, uint32_t file, uint64_t offset, uint8_t *into, uint64_t length,
+              uint64_t *got)
 {
     const struct disk_file *f = file_of(d, file);
 
@@ -152,8 +152,7 @@ int disk_read(struct disk *d, uint32_t file, uint64_t offset, uint8_t *into,
     if (f == NULL) return ENOENT;
     for (uint32_t i = 0; i < d->n_spoiled; i++) {
         const struct disk_spoiled *s = &d->spoiled[i];
-        if (s->file == file && s->offset < offset + length &&
-            offset < s->offset + DISK_SECTOR)
+        if (s->file == file && s->offset < offset + length && offset < s->offset + DISK_SECTOR)
             return EIO;
     }
     if (offset >= f->length) return 0;
@@ -198,8 +197,7 @@ int disk_write(struct disk *d, uint32_t file, uint64_t offset, struct bytes data
     return 0;
 }
 
-static void write_durable(struct disk *d, const struct disk_write *w, uint64_t from,
-                          uint64_t len)
+static void write_durable(struct disk *d, const struct disk_write *w, uint64_t from, uint64_t len)
 {
     struct disk_file *f = file_of(d, w->file);
 
@@ -220,8 +218,8 @@ int disk_sync(struct disk *d, uint32_t file, uint64_t upto)
             continue;
         }
         write_durable(d, w, 0, w->len);
-        d->extents[d->n_extents++ % DISK_EXTENTS] = (struct disk_extent){
-            w->file, w->offset, w->len, d->syncs};
+        d->extents[d->n_extents++ % DISK_EXTENTS] = (struct disk_extent){w->file, w->offset, w->len,
+                                                                         d->syncs};
         mem_free(d->mem, w->data, w->len);
     }
     d->n_writes = kept;
@@ -318,8 +316,7 @@ static bool is_young(const struct disk *d, const struct disk_extent *e, uint64_t
 
     for (uint32_t i = 0; i < d->n_writes; i++) {
         const struct disk_write *w = &d->writes[i];
-        if (w->file == e->file && w->offset < end && e->offset < w->offset + w->len)
-            return true;
+        if (w->file == e->file && w->offset < end && e->offset < w->offset + w->len) return true;
     }
     const uint64_t n = d->n_extents < DISK_EXTENTS ? d->n_extents : DISK_EXTENTS;
     for (uint64_t i = 0; i < n; i++) {

@@ -14,12 +14,7 @@
 #include "base/prng.h"
 #include "wal/wal.h"
 
-enum {
-    DISK_SECTOR = 512,
-    DISK_FILES_MAX = 4096,
-    DISK_EXTENTS = 512,
-    DISK_SPOILED_MAX = 16
-};
+enum { DISK_SECTOR = 512, DISK_FILES_MAX = 4096, DISK_EXTENTS = 512, DISK_SPOILED_MAX = 16 };
 
 struct disk_write {
     uint32_t file;
@@ -78,8 +73,8 @@ uint32_t disk_list(const struct disk *d, struct wal_file *out, uint32_t most);
  * one file operation. They return 0 or an errno, as the server's real WAL thread
  * would. */
 int disk_create(struct disk *d, uint32_t file, uint64_t length);
-int disk_read(struct disk *d, uint32_t file, uint64_t offset, uint8_t *into,
-              uint64_t length, uint64_t *got);
+int disk_read(struct disk *d, uint32_t file, uint64_t offset, uint8_t *into, uint64_t length,
+              uint64_t *got);
 int disk_write(struct disk *d, uint32_t file, uint64_t offset, struct bytes data);
 /* Makes the file's writes durable, up to and including the write numbered `upto`. */
 int disk_sync(struct disk *d, uint32_t file, uint64_t upto);

@@ -59,8 +59,7 @@ static bool has_machine(const struct world *w, uint32_t region)
     return false;
 }
 
-static void set_links(struct world *w, const struct distance_options *options,
-                      struct prng *p)
+static void set_links(struct world *w, const struct distance_options *options, struct prng *p)
 {
     const bool is_drawn = w->plan->link.rtt_ms == 0;
     const struct plan_link usual = is_drawn ? draw_link(p) : w->plan->link;
@@ -76,8 +75,8 @@ static void set_links(struct world *w, const struct distance_options *options,
             if (options->has_rtt) link.rtt_ms = options->rtt_ms;
             if (options->has_mbit) link.mbit = options->mbit;
             net_set_link(&w->net, a, b, link.rtt_ms * MS_NS, link.mbit);
-            world_log(w, "link between %s and %s: round trip %u ms, %u Mbit/s",
-                      region_names[a], region_names[b], link.rtt_ms, link.mbit);
+            world_log(w, "link between %s and %s: round trip %u ms, %u Mbit/s", region_names[a],
+                      region_names[b], link.rtt_ms, link.mbit);
         }
     }
 }
@@ -100,8 +99,7 @@ void distance_set_up(struct world *w, const struct distance_options *options)
     /* Operators need not name their regions, so some runs start without --region. */
     const bool is_named = plan->regions != NULL || prng_chance(&p, 750);
     for (uint32_t i = 0; i < plan->machines; i++) {
-        if (plan->regions != NULL)
-            w->net.region[i] = (uint8_t)region_of_letter(plan->regions[i]);
+        if (plan->regions != NULL) w->net.region[i] = (uint8_t)region_of_letter(plan->regions[i]);
         const char *name = region_names[w->net.region[i]];
         if (is_named) w->machines[i].region = name;
         world_log(w, "%s is in region %s%s", w->machines[i].name, name,
@@ -138,6 +136,6 @@ void distance_log_traffic(struct world *w)
     for (uint32_t a = 0; a < NET_REGIONS_MAX; a++)
         for (uint32_t b = 0; b < NET_REGIONS_MAX; b++)
             if (w->net.links[a][b].bytes > 0)
-                world_log(w, "%" PRIu64 " bytes were sent from %s to %s",
-                          w->net.links[a][b].bytes, region_names[a], region_names[b]);
+                world_log(w, "%" PRIu64 " bytes were sent from %s to %s", w->net.links[a][b].bytes,
+                          region_names[a], region_names[b]);
 }

@@ -34,8 +34,7 @@ static void schedule_iteration(struct machine *m, uint64_t at_ns)
 
     if (l->iteration_planned) return;
     l->iteration_planned = true;
-    timeline_at(&m->world->time, at_ns, on_iteration, m->world, machine_event_key(m),
-                l->number);
+    timeline_at(&m->world->time, at_ns, on_iteration, m->world, machine_event_key(m), l->number);
 }
 
 /* Runs the event loop iteration after a random delay. The delay lets several inputs
@@ -46,8 +45,7 @@ void world_wake(struct machine *m)
 
     if (m->process == NULL) return;
     /* The iterations of a large cluster are longer, which also shortens the run. */
-    const uint64_t most_ns = plan_is_scale(w->plan) ? 4000 * (uint64_t)w->plan->machines
-                                                    : 60000;
+    const uint64_t most_ns = plan_is_scale(w->plan) ? 4000 * (uint64_t)w->plan->machines : 60000;
     schedule_iteration(m, w->time.now_ns + prng_below(&w->servers, most_ns));
 }
 
@@ -57,8 +55,7 @@ void machine_add_input(struct machine *m, const struct input *input)
 
     if (l->n_inputs == l->inputs_cap) {
         const uint32_t cap = l->inputs_cap > 0 ? l->inputs_cap * 2 : 64;
-        l->inputs = mem_resize(&m->world->mem, l->inputs,
-                               l->inputs_cap * sizeof *l->inputs,
+        l->inputs = mem_resize(&m->world->mem, l->inputs, l->inputs_cap * sizeof *l->inputs,
                                cap * sizeof *l->inputs);
         l->inputs_cap = cap;
     }
@@ -116,8 +113,7 @@ static void read_some(struct machine *m, struct net_stream *s, int side)
         budget -= len;
     }
     if (net_readable(s, side)->len > 0)
-        machine_add_input(m,
-                          &(struct input){.kind = INPUT_READ, .stream = s, .side = side});
+        machine_add_input(m, &(struct input){.kind = INPUT_READ, .stream = s, .side = side});
 }
 
 static void hand_in_opened(struct machine *m, const struct input *in)
@@ -207,8 +203,7 @@ static void hand_in_all(struct machine *m)
         hand_in(m, &in);
     }
     l->n_inputs -= done;
-    if (l->n_inputs > 0)
-        memmove(l->inputs, l->inputs + done, l->n_inputs * sizeof *l->inputs);
+    if (l->n_inputs > 0) memmove(l->inputs, l->inputs + done, l->n_inputs * sizeof *l->inputs);
 }
 
 static void set_wake_timer(struct machine *m, struct instant wake)
@@ -240,8 +235,7 @@ static void run_iteration(struct machine *m)
     if (l->next_part == ITERATION_END) {
         server_end_iteration(l->server, &l->actions);
         if (l->mem.temporary->used > 0)
-            world_fail(m->world, "%s: temporary memory outlives an event loop iteration",
-                       m->name);
+            world_fail(m->world, "%s: temporary memory outlives an event loop iteration", m->name);
         l->next_part = ITERATION_ACTIONS;
         if (work_charge(m)) return;
     }
@@ -283,8 +277,7 @@ static uint32_t machine_at(const struct world *w, const char *address)
     const char *dot = strrchr(address, '.');
     const unsigned long guess = dot != NULL ? strtoul(dot + 1, NULL, 10) - 1 : 0;
 
-    if (guess < w->plan->machines &&
-        strcmp(w->machines[guess].peer_address, address) == 0)
+    if (guess < w->plan->machines && strcmp(w->machines[guess].peer_address, address) == 0)
         return (uint32_t)guess;
     for (uint32_t i = 0; i < w->plan->machines; i++)
         if (strcmp(w->machines[i].peer_address, address) == 0) return i;
@@ -300,20 +293,16 @@ static void dial(struct machine *m, struct conn_id conn, const char *address)
     if (target == UINT32_MAX && w->bootstrap != NULL) return;
     if (target == UINT32_MAX)
         world_fail(w, "%s dials \"%s\", which is no machine's address", m->name, address);
-    struct net_stream *s = net_dial(&w->net, m->index, m->process->number, conn, target,
-                                    true);
+    struct net_stream *s = net_dial(&w->net, m->index, m->process->number, conn, target, true);
     (void)hmap_put(&m->process->streams, conn.v, s);
     world_log(w, "     %s dials %s, stream %" PRIu64, m->name, address, s->id);
 }
 
-int machine_side_of(const struct machine *m, const struct net_stream *s,
-                    struct conn_id conn)
+int machine_side_of(const struct machine *m, const struct net_stream *s, struct conn_id conn)
 {
     const struct net_end *e = &s->ends[0];
 
-    return e->node == m->index && e->process == m->process->number && e->conn.v == conn.v
-               ? 0
-               : 1;
+    return e->node == m->index && e->process == m->process->number && e->conn.v == conn.v ? 0 : 1;
 }
 
 static void perform_send(struct machine *m, const struct server_action *a)
@@ -324,8 +313,7 @@ static void perform_send(struct machine *m, const struct server_action *a)
     /* The other end closed the connection earlier in this event loop iteration, so drop
      * the bytes that the server wants to send. */
     if (s == NULL) return;
-    const size_t taken = net_send(&m->world->net, s, machine_side_of(m, s, a->conn),
-                                  a->bytes);
+    const size_t taken = net_send(&m->world->net, s, machine_side_of(m, s, a->conn), a->bytes);
     m->sends++;
     m->sent_bytes += taken;
     work_sent(m, a->conn, taken == a->bytes.len);
@@ -354,8 +342,7 @@ static void perform(struct machine *m, const struct server_action *a, const char
     case SERVER_SEND: perform_send(m, a); break;
     case SERVER_CLOSE:
         if (text[0] != 0)
-            world_log(w, "     %s closes connection %" PRIu64 ": %s", m->name, a->conn.v,
-                      text);
+            world_log(w, "     %s closes connection %" PRIu64 ": %s", m->name, a->conn.v, text);
         perform_close(m, a->conn);
         break;
     case SERVER_PAUSE: {
@@ -438,8 +425,8 @@ static enum net_accept_result on_accept(void *ctx, struct net_stream *s)
     return NET_ACCEPTED;
 }
 
-static void stream_input(struct world *w, struct net_stream *s, int side,
-                         enum input_kind kind, const char *why)
+static void stream_input(struct world *w, struct net_stream *s, int side, enum input_kind kind,
+                         const char *why)
 {
     if (s->ends[side].node >= CLIENT_NODE) {
         if (s->caller != NULL)
@@ -458,9 +445,8 @@ static void stream_input(struct world *w, struct net_stream *s, int side,
         if (kind == INPUT_OPEN) net_close(&w->net, s, side);
         return;
     }
-    machine_add_input(
-        &w->machines[s->ends[side].node],
-        &(struct input){.kind = kind, .stream = s, .side = side, .why = why});
+    machine_add_input(&w->machines[s->ends[side].node],
+                      &(struct input){.kind = kind, .stream = s, .side = side, .why = why});
 }
 
 static void on_opened(void *ctx, struct net_stream *s, int side)

@@ -10,8 +10,7 @@ void machine_choose_misses(struct machine *m)
 {
     const struct world *w = m->world;
 
-    if (w->seed % 3 == 2)
-        kv_memory_set_misses(m->kv, MISSES_PER_MILLE, w->seed + m->index);
+    if (w->seed % 3 == 2) kv_memory_set_misses(m->kv, MISSES_PER_MILLE, w->seed + m->index);
 }
 
 static void on_fetched(void *ctx, uint64_t process, uint64_t tag)
@@ -28,13 +27,11 @@ void machine_start_fetches(struct machine *m, struct bytes fetches)
     struct bytes key;
     uint64_t tag;
 
-    for (struct cursor in = cursor_of(fetches);
-         get_u64(&in, &tag) && get_blob(&in, &key);) {
+    for (struct cursor in = cursor_of(fetches); get_u64(&in, &tag) && get_blob(&in, &key);) {
         const uint64_t us = prng_range(&w->disks, FETCH_US_LEAST, FETCH_US_MOST);
         /* Some records have left the cache again before they are needed. */
         if (!prng_chance(&w->disks, 50)) kv_memory_fetch(m->kv, key);
         w->report.marks[MARK_fetches]++;
-        timeline_at(&w->time, w->time.now_ns + us * 1000, on_fetched, m,
-                    m->process->number, tag);
+        timeline_at(&w->time, w->time.now_ns + us * 1000, on_fetched, m, m->process->number, tag);
     }
 }

@@ -30,8 +30,7 @@ static void rollback_done(struct machine *m, struct rollback_job *a, bool writte
 
     if (written) {
         buf_put(&w->rolled_back, a->lines.at, a->lines.len);
-        machine_add_input(m,
-                          &(struct input){.kind = INPUT_ROLLBACK_DONE, .a = a->group.v});
+        machine_add_input(m, &(struct input){.kind = INPUT_ROLLBACK_DONE, .a = a->group.v});
     }
     buf_free(&a->lines);
     mem_free(&w->mem, a, sizeof *a);
@@ -44,8 +43,8 @@ static void start_job(struct machine *m)
     struct world *w = m->world;
     const uint64_t us = prng_range(&w->disks, 200, 20000) * m->disk_factor;
 
-    timeline_at(&w->time, w->time.now_ns + us * 1000, on_job_done, w,
-                machine_event_key(m), m->process->number);
+    timeline_at(&w->time, w->time.now_ns + us * 1000, on_job_done, w, machine_event_key(m),
+                m->process->number);
 }
 
 static int job_fails(struct machine *m, const struct kv_job *job)
@@ -113,8 +112,7 @@ void machine_queue_job(struct machine *m, struct kv_job *job)
 
     if (l->n_jobs == l->jobs_cap) {
         const uint32_t cap = l->jobs_cap > 0 ? l->jobs_cap * 2 : 8;
-        l->jobs = mem_resize(&m->world->mem, l->jobs,
-                             l->jobs_cap * sizeof(struct kv_job *),
+        l->jobs = mem_resize(&m->world->mem, l->jobs, l->jobs_cap * sizeof(struct kv_job *),
                              cap * sizeof(struct kv_job *));
         l->jobs_cap = cap;
     }
@@ -131,8 +129,7 @@ void machine_drop_rollback_jobs(struct machine *m)
             rollback_done(m, (struct rollback_job *)(void *)l->jobs[i], false);
 }
 
-void machine_queue_rollback(struct machine *m, const struct server_action *a,
-                            const char *name)
+void machine_queue_rollback(struct machine *m, const struct server_action *a, const char *name)
 {
     struct world *w = m->world;
     struct cursor in = cursor_of(a->bytes);

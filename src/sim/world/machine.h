@@ -22,8 +22,7 @@ uint64_t machine_to_world_ns(const struct machine *m, uint64_t wanted_ns);
 /* Queues an input for the machine's process, and schedules an event loop iteration. */
 void machine_add_input(struct machine *m, const struct input *input);
 /* Returns which end of the stream is the machine's connection `conn`. */
-int machine_side_of(const struct machine *m, const struct net_stream *s,
-                    struct conn_id conn);
+int machine_side_of(const struct machine *m, const struct net_stream *s, struct conn_id conn);
 /* Returns the callbacks that route network events to servers and clients. */
 struct net_user world_net_user(struct world *w);
 
@@ -42,8 +41,7 @@ void machine_queue_job(struct machine *m, struct kv_job *job);
 /* Frees the queued writes to rollback/ of a process that is killed. */
 void machine_drop_rollback_jobs(struct machine *m);
 /* Queues the write of discarded log entries to the file `name` in rollback/. */
-void machine_queue_rollback(struct machine *m, const struct server_action *a,
-                            const char *name);
+void machine_queue_rollback(struct machine *m, const struct server_action *a, const char *name);
 
 /* ---- process.c ---- */
 

@@ -121,8 +121,7 @@ static void hold(struct net *n, struct net_stream *s, int side)
     p->held = true;
     p->held_since_ns = n->time->now_ns;
     const uint64_t patience = prng_range(&n->prng, 8 * SEC_NS, 40 * SEC_NS);
-    timeline_at(n->time, n->time->now_ns + patience, on_patience_over, n, s->id,
-                (uint64_t)side);
+    timeline_at(n->time, n->time->now_ns + patience, on_patience_over, n, s->id, (uint64_t)side);
 }
 
 static void end_of_bytes(struct net *n, struct net_stream *s, int side)
@@ -156,8 +155,7 @@ static void on_arrival(void *ctx, uint64_t id, uint64_t from_side)
         ended = c->end;
         mem_free(n->mem, c, sizeof *c + c->len);
     }
-    if (news && !p->deaf && s->ends[1 - side].open)
-        n->user.readable(n->user.ctx, s, 1 - side);
+    if (news && !p->deaf && s->ends[1 - side].open) n->user.readable(n->user.ctx, s, 1 - side);
     if (ended)
         end_of_bytes(n, s, side);
     else if (p->deaf && news && n->user.has_power(n->user.ctx, s->ends[1 - side].node))
@@ -176,8 +174,7 @@ uint64_t net_space(const struct net_stream *s, int side)
     const uint64_t used = p->on_way + p->readable.len;
 
     if (used >= window || p->unsent_bytes >= UNSENT_BYTES_MAX) return 0;
-    if (!is_distant || window - used < UNSENT_BYTES_MAX - p->unsent_bytes)
-        return window - used;
+    if (!is_distant || window - used < UNSENT_BYTES_MAX - p->unsent_bytes) return window - used;
     return UNSENT_BYTES_MAX - p->unsent_bytes;
 }
 
@@ -187,8 +184,7 @@ static void wake_sender(struct net *n, struct net_stream *s, int side)
 {
     struct net_pipe *p = &s->pipes[side];
 
-    if (!p->sender_waits || net_space(s, side) == 0 ||
-        p->unsent_bytes > UNSENT_BYTES_MAX / 2)
+    if (!p->sender_waits || net_space(s, side) == 0 || p->unsent_bytes > UNSENT_BYTES_MAX / 2)
         return;
     p->sender_waits = false;
     if (s->ends[side].open) n->user.writable(n->user.ctx, s, side);
@@ -276,8 +272,8 @@ void net_set_link(struct net *n, uint32_t a, uint32_t b, uint64_t rtt_ns, uint32
 
 /* ---- chunks ---- */
 
-static void put_on_way(struct net *n, struct net_stream *s, int side, const uint8_t *at,
-                       size_t len, bool end)
+static void put_on_way(struct net *n, struct net_stream *s, int side, const uint8_t *at, size_t len,
+                       bool end)
 {
     struct net_pipe *p = &s->pipes[side];
     struct net_chunk *c = mem_alloc(n->mem, sizeof *c + len);
@@ -347,8 +343,7 @@ static void late_goes(struct net *n, struct net_stream *s, int side)
 static void send_frame(struct net *n, struct net_stream *s, int side, struct bytes whole)
 {
     struct net_pipe *p = &s->pipes[side];
-    const bool tamper = prng_chance(&n->prng, n->frames_per_thousand) &&
-                        may_be_tampered(whole);
+    const bool tamper = prng_chance(&n->prng, n->frames_per_thousand) && may_be_tampered(whole);
 
     if (p->late.len > 0 && p->late_by-- == 0) late_goes(n, s, side);
     if (!tamper) {
@@ -560,8 +555,8 @@ static void on_dial_arrives(void *ctx, uint64_t id, uint64_t unused)
     if (s->pipes[0].end_arrived) n->user.closed(n->user.ctx, s, 1);
 }
 
-struct net_stream *net_dial(struct net *n, uint32_t node, uint64_t process,
-                            struct conn_id conn, uint32_t target, bool peer)
+struct net_stream *net_dial(struct net *n, uint32_t node, uint64_t process, struct conn_id conn,
+                            uint32_t target, bool peer)
 {
     if (n->n_streams == n->cap) {
         const uint64_t cap = n->cap > 0 ? n->cap * 2 : 64;
@@ -606,8 +601,7 @@ void net_mend(struct net *n, uint32_t from, uint32_t to)
         struct net_stream *s = n->streams[i];
         for (int side = 0; side < 2; side++) {
             struct net_pipe *p = &s->pipes[side];
-            if (!p->held || s->ends[side].node != from || s->ends[1 - side].node != to)
-                continue;
+            if (!p->held || s->ends[side].node != from || s->ends[1 - side].node != to) continue;
             p->held = false;
             if (prng_chance(&n->prng, 150)) {
                 net_break(n, s);

@@ -31,9 +31,9 @@ struct net_pipe;
 
 /* One direction of the link between two regions. */
 struct net_link {
-    uint64_t rtt_ns; /* 0 if the regions are as near as the machines of one region. */
-    uint32_t mbit;   /* The rate in Mbit/s, or 0 if unlimited. */
-    uint64_t bytes;  /* The number of bytes that the link has carried. */
+    uint64_t rtt_ns;        /* 0 if the regions are as near as the machines of one region. */
+    uint32_t mbit;          /* The rate in Mbit/s, or 0 if unlimited. */
+    uint64_t bytes;         /* The number of bytes that the link has carried. */
     uint64_t busy_until_ns; /* When the link can take the next packet. */
     /* The pipes that have unsent bytes, in the order in which the link serves them. */
     struct net_pipe *first, *last;
@@ -133,8 +133,8 @@ void net_free(struct net *n);
 
 /* Starts a connection from `node` to `target` and returns the stream. The `opened` or
  * `failed` callback reports the result. */
-struct net_stream *net_dial(struct net *n, uint32_t node, uint64_t process,
-                            struct conn_id conn, uint32_t target, bool peer);
+struct net_stream *net_dial(struct net *n, uint32_t node, uint64_t process, struct conn_id conn,
+                            uint32_t target, bool peer);
 /* Sets the round trip and the rate (0: unlimited) between two regions, in both
  * directions. The link may be changed while it is in use. */
 void net_set_link(struct net *n, uint32_t a, uint32_t b, uint64_t rtt_ns, uint32_t mbit);

@@ -62,8 +62,7 @@ static uint64_t boot_of(const struct world *w, const struct machine *m)
  * partitions. */
 static bool relays(const struct world *w)
 {
-    return w->plan->workload == &workload_links || plan_is_scale(w->plan) ||
-           w->seed % 2 == 0;
+    return w->plan->workload == &workload_links || plan_is_scale(w->plan) || w->seed % 2 == 0;
 }
 
 /* Returns whether servers in this run check the cluster's health and exchange events, as
@@ -107,8 +106,7 @@ void world_start(struct world *w, uint32_t index)
         .zone = bytes_of_str(m->zone),
         .without_relay = !relays(w),
         .without_timeline = !keeps_timeline(w),
-        .without_entry_times = !w->plan->entry_times &&
-                               !plan_has_feed_reader(w->plan, w->seed),
+        .without_entry_times = !w->plan->entry_times && !plan_has_feed_reader(w->plan, w->seed),
         .process_id = (uint32_t)(1000 + l->number),
         .client_port = 6379,
         .seed = prng_next(&w->servers),
@@ -125,8 +123,7 @@ void world_start(struct world *w, uint32_t index)
     };
     secret_rotation_configure(m, &config);
     bootstrap_configure(w, &config);
-    world_log(w, "%s starts, incarnation %" PRIu64 ", %u WAL files", m->name, l->number,
-              n_files);
+    world_log(w, "%s starts, incarnation %" PRIu64 ", %u WAL files", m->name, l->number, n_files);
     checks_incarnation_begins(w, index);
     l->server = server_new(&config, world_instant(m), world_wall(m));
     /* In a quarter of the seeds, matching a message against a pattern takes several iterations. */
@@ -159,8 +156,7 @@ void world_kill(struct world *w, uint32_t index, bool power)
         if (l->mem.used > 0)
             world_fail(w, "%s: server_free() leaked %zu bytes", m->name, l->mem.used);
         if (kv_memory_has_readers(m->kv))
-            world_fail(w, "%s: server_free() left a reader of the storage engine open",
-                       m->name);
+            world_fail(w, "%s: server_free() left a reader of the storage engine open", m->name);
         checks_incarnation_ends(w, index);
         m->process = NULL;
         process_free(w, l);
@@ -213,14 +209,12 @@ static bool explain_error_exit(struct machine *m, const char *why)
         m->started = m->wanted = false;
         return true;
     }
-    if (strstr(why, "start the newer version") != NULL &&
-        w->time.now_ns < m->put_back_until_ns) {
+    if (strstr(why, "start the newer version") != NULL && w->time.now_ns < m->put_back_until_ns) {
         w->report.marks[MARK_too_old]++;
         m->feature = world_first_feature(m->world) + 1;
         return true;
     }
-    if (strstr(why, "has a corrupt file") != NULL)
-        return kv_memory_has_corrupt_range(m->kv);
+    if (strstr(why, "has a corrupt file") != NULL) return kv_memory_has_corrupt_range(m->kv);
     return m->process->exit_text != NULL && strstr(why, m->process->exit_text) != NULL;
 }
 
@@ -234,7 +228,7 @@ void machine_handle_exit(struct machine *m, int code, const char *why)
     if (code == 0 && !m->process->stopping)
         world_fail(w, "%s exited without a stop request", m->name);
     if (code != 0 && !explain_error_exit(m, why))
-        world_fail(w, "%s exited with code %d, which no injected fault explains: %s",
-                   m->name, code, why);
+        world_fail(w, "%s exited with code %d, which no injected fault explains: %s", m->name, code,
+                   why);
     world_kill(w, m->index, false);
 }

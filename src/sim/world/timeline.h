@@ -22,7 +22,7 @@ struct timeline {
 /* Initializes an empty timeline at time 0. */
 void timeline_init(struct timeline *t, struct mem *mem);
 /* Schedules act(ctx, a, b) for `at_ns`, or for now if that time has passed. */
-void timeline_at(struct timeline *t, uint64_t at_ns, timeline_act *act, void *ctx,
-                 uint64_t a, uint64_t b);
+void timeline_at(struct timeline *t, uint64_t at_ns, timeline_act *act, void *ctx, uint64_t a,
+                 uint64_t b);
 /* Advances the time to the next event and runs it. Returns false if there is no event. */
 bool timeline_next(struct timeline *t);

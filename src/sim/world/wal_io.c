@@ -20,8 +20,7 @@ static uint64_t op_latency(struct machine *m, const struct wal_op *op)
     const struct plan *plan = w->plan;
     uint64_t ns = prng_range(&w->disks, 5, 60) * 1000;
 
-    if (op->kind == WAL_OP_SYNC || op->kind == WAL_OP_CREATE ||
-        op->kind == WAL_OP_REMOVE) {
+    if (op->kind == WAL_OP_SYNC || op->kind == WAL_OP_CREATE || op->kind == WAL_OP_REMOVE) {
         const uint64_t a = prng_range(&w->disks, plan->sync_us_low, plan->sync_us_high);
         const uint64_t b = prng_range(&w->disks, plan->sync_us_low, plan->sync_us_high);
         ns = (a < b ? a : b) * 1000;
@@ -30,8 +29,7 @@ static uint64_t op_latency(struct machine *m, const struct wal_op *op)
     /* Limit the disk latency. Each active slow-disk fault multiplies disk_factor, so
      * overlapping faults could make the latency extreme. */
     if (ns > DISK_SLOWEST_NS) ns = DISK_SLOWEST_NS;
-    if (m->disk_stalled_until_ns > w->time.now_ns)
-        ns += m->disk_stalled_until_ns - w->time.now_ns;
+    if (m->disk_stalled_until_ns > w->time.now_ns) ns += m->disk_stalled_until_ns - w->time.now_ns;
     return ns;
 }
 
@@ -40,8 +38,8 @@ static void start_op(struct machine *m)
     struct world *w = m->world;
     const struct wal_op *op = &m->process->ops[0];
 
-    timeline_at(&w->time, w->time.now_ns + op_latency(m, op), on_op_done, w,
-                machine_event_key(m), m->process->number);
+    timeline_at(&w->time, w->time.now_ns + op_latency(m, op), on_op_done, w, machine_event_key(m),
+                m->process->number);
 }
 
 static int perform_sync(struct machine *m, const struct wal_op *op, uint64_t upto)
@@ -67,8 +65,7 @@ static int perform_op(struct machine *m, const struct wal_op *op, uint64_t *got)
         }
         return disk_create(&m->disk, op->file, op->length);
     case WAL_OP_READ: {
-        const int error = disk_read(&m->disk, op->file, op->offset, op->into, op->length,
-                                    got);
+        const int error = disk_read(&m->disk, op->file, op->offset, op->into, op->length, got);
         if (error != EIO) return error;
         world_log(w, "     %s cannot read WAL file %" PRIu32, m->name, op->file);
         w->report.marks[MARK_read_errors]++;
@@ -87,19 +84,16 @@ static int perform_op(struct machine *m, const struct wal_op *op, uint64_t *got)
  * failed write may be partly done. A failed sync may have made some data durable, and
  * later syncs skip the rest. A sync covers the writes up to number `upto`. A read stores
  * the number of bytes in `got`. */
-static int perform_any(struct machine *m, const struct wal_op *op, uint64_t upto,
-                       uint64_t *got)
+static int perform_any(struct machine *m, const struct wal_op *op, uint64_t upto, uint64_t *got)
 {
     struct world *w = m->world;
     const int error = errnos_at(m, errnos_place(op));
 
     if (error == 0)
-        return op->kind == WAL_OP_SYNC ? perform_sync(m, op, upto)
-                                       : perform_op(m, op, got);
+        return op->kind == WAL_OP_SYNC ? perform_sync(m, op, upto) : perform_op(m, op, got);
     if (op->kind == WAL_OP_WRITE)
-        (void)disk_write(
-            &m->disk, op->file, op->offset,
-            (struct bytes){op->data.at, prng_below(&w->disks, op->data.len)});
+        (void)disk_write(&m->disk, op->file, op->offset,
+                         (struct bytes){op->data.at, prng_below(&w->disks, op->data.len)});
     if (op->kind == WAL_OP_SYNC) disk_sync_failed(&m->disk, op->file, &w->disks);
     return error;
 }
@@ -114,16 +108,14 @@ static bool may_end_server(const struct machine *m, const struct wal_op *op, int
     return errnos_ends_server(m, errnos_place(op), error);
 }
 
-static void report_result(struct machine *m, const struct wal_op *op, int error,
-                          uint64_t got)
+static void report_result(struct machine *m, const struct wal_op *op, int error, uint64_t got)
 {
     const char *exit_text = may_end_server(m, op, error) ? file_error_text(error) : NULL;
 
-    machine_add_input(m, &(struct input){.kind = INPUT_WAL_DONE,
-                                         .a = op->id,
-                                         .b = got,
-                                         .error = error,
-                                         .exit_text = exit_text});
+    machine_add_input(
+        m,
+        &(struct input){
+            .kind = INPUT_WAL_DONE, .a = op->id, .b = got, .error = error, .exit_text = exit_text});
 }
 
 static void on_op_done(void *ctx, uint64_t index, uint64_t number)
@@ -141,8 +133,7 @@ static void on_op_done(void *ctx, uint64_t index, uint64_t number)
     const struct wal_op op = l->ops[0];
     uint64_t got = 0;
     const int error = perform_any(m, &op, UINT64_MAX, &got);
-    world_trace(w, number * 16 + (uint64_t)op.kind,
-                op.offset + ((uint64_t)op.file << 40));
+    world_trace(w, number * 16 + (uint64_t)op.kind, op.offset + ((uint64_t)op.file << 40));
     memmove(l->ops, l->ops + 1, (l->n_ops - 1) * sizeof *l->ops);
     l->n_ops--;
     report_result(m, &op, error, got);
@@ -157,8 +148,8 @@ static void start_beside(struct machine *m)
     struct process *l = m->process;
 
     l->beside_from = m->disk.written;
-    timeline_at(&w->time, w->time.now_ns + op_latency(m, &l->besides[0]), on_beside_done,
-                w, machine_event_key(m), l->number);
+    timeline_at(&w->time, w->time.now_ns + op_latency(m, &l->besides[0]), on_beside_done, w,
+                machine_event_key(m), l->number);
 }
 
 /* Completes a background WAL operation (flag `beside`). Other writes continue during a
@@ -210,8 +201,7 @@ void machine_interrupt_wal_op(struct machine *m)
     const struct wal_op *op = &l->ops[0];
     if (op->kind == WAL_OP_WRITE && op->data.len > 0) {
         const size_t len = (size_t)prng_below(&w->disks, op->data.len + 1);
-        (void)disk_write(&m->disk, op->file, op->offset,
-                         (struct bytes){op->data.at, len});
+        (void)disk_write(&m->disk, op->file, op->offset, (struct bytes){op->data.at, len});
     }
     if (op->kind == WAL_OP_CREATE && m->disk_full == 0 && prng_chance(&w->disks, 500))
         (void)disk_create(&m->disk, op->file, prng_below(&w->disks, op->length + 1));

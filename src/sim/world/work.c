@@ -65,8 +65,8 @@ static void look_later(struct machine *m)
     const uint64_t next_ns = w->time.now_ns + BUSY_NOTICE_MS * MS_NS;
     const uint64_t end_ns = m->process->busy_until_ns;
 
-    timeline_at(&w->time, next_ns < end_ns ? next_ns : end_ns, on_look, w,
-                machine_event_key(m), m->process->number);
+    timeline_at(&w->time, next_ns < end_ns ? next_ns : end_ns, on_look, w, machine_event_key(m),
+                m->process->number);
 }
 
 /* A paused process sends no notice, because it uses no CPU time. */

@@ -49,8 +49,7 @@ _Noreturn void world_fail(struct world *w, const char *format, ...)
     va_list args;
 
     va_start(args, format);
-    const int at = snprintf(r->text, sizeof r->text,
-                            "at %.6f s: ", (double)w->time.now_ns / 1e9);
+    const int at = snprintf(r->text, sizeof r->text, "at %.6f s: ", (double)w->time.now_ns / 1e9);
     vsnprintf(r->text + at, sizeof r->text - (size_t)at, format, args);
     va_end(args);
     r->verdict = REPORT_FAILED;
@@ -94,8 +93,7 @@ static uint64_t local_ns(const struct machine *m, uint64_t now_ns)
     const uint64_t passed = now_ns - m->anchor_ns;
     const uint64_t rate = (uint64_t)(1000000 + m->rate_ppm);
 
-    return m->anchor_local_ns + passed / 1000000 * rate +
-           passed % 1000000 * rate / 1000000;
+    return m->anchor_local_ns + passed / 1000000 * rate + passed % 1000000 * rate / 1000000;
 }
 
 uint64_t machine_to_world_ns(const struct machine *m, uint64_t wanted_ns)
@@ -170,11 +168,9 @@ static void draw_limits(struct world *w, struct machine *m)
         l->replace_after_ns = (4000 + prng_below(&once, 4000)) * MS_NS;
     }
     if ((w->plan->traits & PLAN_LONG_LOGS) != 0) l->wal_keep_bytes = 64 << 20;
-    if (flipped_byte_is_planned(w->plan))
-        l->scrub_interval_ns = prng_range(&p, 1, 6) * SEC_NS;
+    if (flipped_byte_is_planned(w->plan)) l->scrub_interval_ns = prng_range(&p, 1, 6) * SEC_NS;
     if (w->plan->log_cache_bytes > 0) l->log_cache_bytes = w->plan->log_cache_bytes;
-    if (w->plan->log_bytes_checkpoint > 0)
-        l->log_bytes_checkpoint = w->plan->log_bytes_checkpoint;
+    if (w->plan->log_bytes_checkpoint > 0) l->log_bytes_checkpoint = w->plan->log_bytes_checkpoint;
     if (w->plan->multi_work_max > 0) l->multi_work_max = w->plan->multi_work_max;
     if (w->plan->segment_bytes > 0) {
         l->wal_segment_bytes = l->log_bytes_checkpoint = w->plan->segment_bytes;
@@ -248,8 +244,7 @@ static void machine_init(struct world *w, uint32_t index)
     draw_limits(w, m);
 }
 
-struct world *world_new(const struct plan *plan, uint64_t seed, uint8_t salt,
-                        bool verbose)
+struct world *world_new(const struct plan *plan, uint64_t seed, uint8_t salt, bool verbose)
 {
     const struct mem mem = {.resize = resize, .ctx = (void *)(uintptr_t)salt};
     struct mem first = mem;
@@ -276,8 +271,7 @@ struct world *world_new(const struct plan *plan, uint64_t seed, uint8_t salt,
     w->net.high_ns = (uint64_t)plan->net_us_high * 1000;
     for (uint32_t i = 0; i < PLAN_FAULTS_MAX; i++)
         if (plan->faults[i].kind == FAULT_FRAMES) w->net.by_frames = true;
-    const uint32_t n = plan->machines > PLAN_MACHINES_MAX ? plan->machines
-                                                          : PLAN_MACHINES_MAX;
+    const uint32_t n = plan->machines > PLAN_MACHINES_MAX ? plan->machines : PLAN_MACHINES_MAX;
     w->machines = mem_zero(&w->mem, n * sizeof *w->machines);
     for (uint32_t i = 0; i < plan->machines; i++)
         machine_init(w, i);
@@ -351,9 +345,7 @@ struct group_id world_first_group(struct world *w)
 {
     const bool is_routed = plan_reshards(w->plan) || w->plan->is_swarm;
     const struct meta *meta = is_routed ? reshard_newest_meta(w) : NULL;
-    const struct meta_shard *routed = meta == NULL
-                                          ? NULL
-                                          : meta_route(meta, 0, BYTES_OF("own:"));
+    const struct meta_shard *routed = meta == NULL ? NULL : meta_route(meta, 0, BYTES_OF("own:"));
     struct group_id first = {0};
 
     if (routed != NULL) return meta_shard_of(meta, routed->keyspace, 0)->group;
@@ -365,8 +357,7 @@ struct group_id world_first_group(struct world *w)
             if (s == NULL) break;
             const struct group_id g = shard_group(s);
             const bool own = w->plan->policies[0] != NULL;
-            if (g.v != 0 && (first.v == 0 || (own ? g.v > first.v : g.v < first.v)))
-                first = g;
+            if (g.v != 0 && (first.v == 0 || (own ? g.v > first.v : g.v < first.v))) first = g;
         }
     }
     return first;

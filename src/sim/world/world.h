@@ -151,7 +151,7 @@ struct process {
     struct log_index unfrozen[WORK_GROUPS_MAX];
     /* Identifies the newest wake-up timer. Older timers are ignored. */
     uint64_t wake_number;
-    uint64_t wake_ns; /* When that timer fires, or 0 if it has fired or there is none. */
+    uint64_t wake_ns;    /* When that timer fires, or 0 if it has fired or there is none. */
     uint64_t next_conn;  /* Id for the next accepted connection. These ids are odd. */
     struct hmap streams; /* Maps connection ids to streams. */
     struct hmap paused;  /* The streams from which the server has paused reading. */
@@ -308,8 +308,7 @@ struct world {
 
 /* Creates a world whose machines have not started yet. `salt` changes memory addresses
  * and the content of uninitialized memory, and must not affect the run. */
-struct world *world_new(const struct plan *plan, uint64_t seed, uint8_t salt,
-                        bool verbose);
+struct world *world_new(const struct plan *plan, uint64_t seed, uint8_t salt, bool verbose);
 /* Returns the feature level that the servers support until they are upgraded. */
 uint32_t world_first_feature(const struct world *w);
 /* Starts a server process on the machine. The machine must have power and no running

@@ -23,8 +23,7 @@ int batch_gen_new(const struct batch *b, uint32_t *gen)
     return b->ops->put(b->txn, ekey_bytes(&key), (struct bytes){next, sizeof next});
 }
 
-int batch_gen_mark(const struct batch *b, uint32_t gen, enum gen_state state,
-                   struct group_id group)
+int batch_gen_mark(const struct batch *b, uint32_t gen, enum gen_state state, struct group_id group)
 {
     struct ekey key;
     uint8_t value[GEN_VALUE];
@@ -72,8 +71,8 @@ static uint32_t count_pieces(const struct batch *b, const struct spot *at)
 }
 
 /* Reads the record that `n` replaces, and adds the replacement to b->written. */
-static struct old read_old(const struct batch *b, const struct ekey *key,
-                           const struct spot *at, const struct node *n)
+static struct old read_old(const struct batch *b, const struct ekey *key, const struct spot *at,
+                           const struct node *n)
 {
     struct bytes value;
     struct record r;
@@ -95,8 +94,7 @@ static struct old read_old(const struct batch *b, const struct ekey *key,
     };
 }
 
-static int write_due(const struct batch *b, const struct spot *at, int64_t was_ms,
-                     int64_t now_ms)
+static int write_due(const struct batch *b, const struct spot *at, int64_t was_ms, int64_t now_ms)
 {
     struct ekey key;
     int rc = 0;
@@ -108,8 +106,7 @@ static int write_due(const struct batch *b, const struct spot *at, int64_t was_m
     }
     if (rc == 0 && now_ms > 0) {
         ekey_due(&key, b->gen, now_ms, at->place, at->suffix);
-        rc = b->ops->put(b->txn, ekey_bytes(&key),
-                         (struct bytes){(const uint8_t *)"", 0});
+        rc = b->ops->put(b->txn, ekey_bytes(&key), (struct bytes){(const uint8_t *)"", 0});
     }
     return rc;
 }

@@ -49,8 +49,7 @@ void job_free(struct store *s)
     struct mem *mem = s->config.mem;
 
     if (s->job == NULL) return;
-    if (s->job->reader != NULL)
-        s->config.kv.ops->reader_close(s->config.kv.engine, s->job->reader);
+    if (s->job->reader != NULL) s->config.kv.ops->reader_close(s->config.kv.engine, s->job->reader);
     if (s->job->source != NULL) mem_free(mem, s->job->source, sizeof *s->job->source);
     root_free(&s->job->root, mem);
     root_free(&s->job->before, mem);
@@ -158,8 +157,7 @@ uint64_t store_checkpoint_bytes(const struct store *s)
 {
     const uint64_t estimate = (uint64_t)s->memtable->n * ENGINE_BYTES_PER_KEY;
 
-    return estimate < memtable_bytes(s->memtable) ? estimate
-                                                  : memtable_bytes(s->memtable);
+    return estimate < memtable_bytes(s->memtable) ? estimate : memtable_bytes(s->memtable);
 }
 
 bool store_has_unwritten_deletions(const struct store *s)
@@ -175,8 +173,7 @@ static uint32_t part_keys(const struct store *s)
     uint64_t fit = PART_BYTES_MAX / key_bytes;
     const uint32_t most = s->config.part_keys;
 
-    if (share != 0 && share / ENGINE_BYTES_PER_KEY < fit)
-        fit = share / ENGINE_BYTES_PER_KEY;
+    if (share != 0 && share / ENGINE_BYTES_PER_KEY < fit) fit = share / ENGINE_BYTES_PER_KEY;
     if (fit < PART_KEYS_MIN) fit = PART_KEYS_MIN;
     return fit < most ? (uint32_t)fit : most;
 }
@@ -191,8 +188,8 @@ bool store_is_frozen(const struct store *s)
  * the last part would name. */
 bool store_wants_parts(const struct store *s)
 {
-    return s->frozen != NULL && s->config.part_keys > 0 && s->root.gen != 0 &&
-           !s->frozen->wiped && s->frozen->n > part_keys(s);
+    return s->frozen != NULL && s->config.part_keys > 0 && s->root.gen != 0 && !s->frozen->wiped &&
+           s->frozen->n > part_keys(s);
 }
 
 struct log_index store_mixed(const struct store *s, struct term *term)
@@ -244,9 +241,8 @@ static int sweep_generation(const struct batch *b, uint32_t gen)
 
     for (const char *kind = "DPTGQU"; rc == 0 && *kind != '\0'; kind++) {
         ekey_kind(&key, *kind, gen);
-        rc = kv_is_control_key(ekey_bytes(&key))
-                 ? b->ops->remove(b->txn, ekey_bytes(&key))
-                 : b->ops->remove_prefix(b->txn, ekey_bytes(&key));
+        rc = kv_is_control_key(ekey_bytes(&key)) ? b->ops->remove(b->txn, ekey_bytes(&key))
+                                                 : b->ops->remove_prefix(b->txn, ekey_bytes(&key));
     }
     return rc;
 }
@@ -296,8 +292,7 @@ struct kv_job *store_sweep(struct store *s)
     struct bytes key, value;
 
     ekey_dead_gen(&at, 0);
-    for (bool more =
-             s->config.kv.ops->seek_in(s->reader, ekey_bytes(&at), 1, &key, &value);
+    for (bool more = s->config.kv.ops->seek_in(s->reader, ekey_bytes(&at), 1, &key, &value);
          more && key.len == 5; more = s->config.kv.ops->next(s->reader, &key, &value))
         if (may_sweep(&as, load_u32be(key.at + 1), value))
             return job_begin(s, JOB_SWEEP, sweep_run);
@@ -325,8 +320,7 @@ static int drop_halves(const struct job *job, const struct batch *b)
 
         if (key.len != 5 || key.at[0] != 'G') break;
         gen = load_u32be(key.at + 1);
-        if (gen_decode(value, &state, &group) && state == GEN_HALF &&
-            group.v == job->group.v)
+        if (gen_decode(value, &state, &group) && state == GEN_HALF && group.v == job->group.v)
             rc = batch_gen_mark(b, gen, GEN_DEAD, group);
     }
     return rc;

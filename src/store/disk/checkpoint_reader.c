@@ -24,26 +24,23 @@ static _Noreturn void fail(struct checkpoint_reader *from, struct bytes key)
     unwind_now(&from->unwind);
 }
 
-void checkpoint_decode(struct checkpoint_reader *from, struct bytes key,
-                       struct bytes value, struct data_key *at, struct record *out)
+void checkpoint_decode(struct checkpoint_reader *from, struct bytes key, struct bytes value,
+                       struct data_key *at, struct record *out)
 {
     if (!data_key_decode(key, at) || !record_decode(value, out)) fail(from, key);
 }
 
-void checkpoint_item(struct checkpoint_reader *from, const struct data_key *at,
-                     struct record *out)
+void checkpoint_item(struct checkpoint_reader *from, const struct data_key *at, struct record *out)
 {
     struct bytes value;
     struct ekey key;
 
     ekey_data(&key, from->gen, at->place, at->suffix);
-    if (!from->ops->get(from->reader, ekey_bytes(&key), &value) ||
-        !record_decode(value, out))
+    if (!from->ops->get(from->reader, ekey_bytes(&key), &value) || !record_decode(value, out))
         fail(from, ekey_bytes(&key));
 }
 
-static struct data_key page_at(struct tree_id id, uint64_t number,
-                               uint8_t key[PAGE_KEY_BYTES])
+static struct data_key page_at(struct tree_id id, uint64_t number, uint8_t key[PAGE_KEY_BYTES])
 {
     const struct bytes name = {key, PAGE_KEY_BYTES};
 
@@ -51,8 +48,7 @@ static struct data_key page_at(struct tree_id id, uint64_t number,
     return (struct data_key){page_place_of(name).v, name};
 }
 
-struct bytes checkpoint_page(struct checkpoint_reader *from, struct tree_id id,
-                             uint64_t number)
+struct bytes checkpoint_page(struct checkpoint_reader *from, struct tree_id id, uint64_t number)
 {
     uint8_t key[PAGE_KEY_BYTES];
     const struct data_key at = page_at(id, number, key);

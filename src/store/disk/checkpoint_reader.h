@@ -25,15 +25,13 @@ struct pinned_records {
 void pinned_records_add_path(struct pinned_records *pinned, const struct tree_walk *walk);
 
 /* Decodes the item record that an iteration has returned as `key` and `value`. */
-void checkpoint_decode(struct checkpoint_reader *from, struct bytes key,
-                       struct bytes value, struct data_key *at, struct record *out);
+void checkpoint_decode(struct checkpoint_reader *from, struct bytes key, struct bytes value,
+                       struct data_key *at, struct record *out);
 /* Reads the record of an item that must exist. */
-void checkpoint_item(struct checkpoint_reader *from, const struct data_key *at,
-                     struct record *out);
+void checkpoint_item(struct checkpoint_reader *from, const struct data_key *at, struct record *out);
 /* Returns page `number` of a collection. For a value that is stored in pieces, the result
  * has only a length. */
-struct bytes checkpoint_page(struct checkpoint_reader *from, struct tree_id id,
-                             uint64_t number);
+struct bytes checkpoint_page(struct checkpoint_reader *from, struct tree_id id, uint64_t number);
 /* Returns piece `n` of an item's value, which has `length` bytes in all. */
 struct bytes checkpoint_piece(struct checkpoint_reader *from, const struct data_key *at,
                               uint64_t length, uint32_t n);

@@ -16,8 +16,7 @@ static uint32_t sum_of(struct bytes b)
 
 static struct bytes value_of(struct bytes copy)
 {
-    return (struct bytes){copy.at + CHECKSUM_HEADER_BYTES,
-                          copy.len - CHECKSUM_HEADER_BYTES};
+    return (struct bytes){copy.at + CHECKSUM_HEADER_BYTES, copy.len - CHECKSUM_HEADER_BYTES};
 }
 
 size_t checksum_stored_bytes(struct bytes key, size_t len)
@@ -38,8 +37,7 @@ void checksum_encode(struct bytes key, struct bytes value, uint8_t *out)
 
     out[0] = MARKER;
     store_u32le(out + KEY_SUM_AT, sum_of(key));
-    store_u32le(out + VALUE_SUM_AT,
-                sum_of(value) + (value.at == checksum_corrupt_value().at));
+    store_u32le(out + VALUE_SUM_AT, sum_of(value) + (value.at == checksum_corrupt_value().at));
     if (value.len > 0) memcpy(out + CHECKSUM_HEADER_BYTES, value.at, value.len);
     if (kv_is_control_key(key)) memcpy(out + copy_bytes, out, copy_bytes);
 }
@@ -49,8 +47,7 @@ static enum kv_check check_copy(struct bytes key, struct bytes copy)
 {
     if (copy.len < CHECKSUM_HEADER_BYTES) return KV_UNCHECKED;
 
-    int right = (copy.at[0] == MARKER) +
-                (load_u32le(copy.at + KEY_SUM_AT) == sum_of(key));
+    int right = (copy.at[0] == MARKER) + (load_u32le(copy.at + KEY_SUM_AT) == sum_of(key));
     if (right > 0) right += load_u32le(copy.at + VALUE_SUM_AT) == sum_of(value_of(copy));
     return right == 3 ? KV_VALID : right == 2 ? KV_CORRUPT : KV_UNCHECKED;
 }
@@ -115,8 +112,7 @@ static bool differ_in_one_byte(uint32_t a, uint32_t b)
     return n == 1;
 }
 
-bool checksum_restore_key(struct bytes key, struct bytes stored,
-                          uint8_t original[KV_KEY_MAX])
+bool checksum_restore_key(struct bytes key, struct bytes stored, uint8_t original[KV_KEY_MAX])
 {
     const uint32_t sum = load_u32le(stored.at + KEY_SUM_AT);
 

@@ -40,5 +40,4 @@ enum kv_check checksum_decode(struct bytes key, struct bytes stored, struct byte
 bool checksum_key_has_changed(struct bytes key, struct bytes stored);
 /* Searches for the original key of a record for which checksum_key_has_changed() is true.
  * Writes key.len bytes to `original`. Returns false if more than one byte has changed. */
-bool checksum_restore_key(struct bytes key, struct bytes stored,
-                          uint8_t original[KV_KEY_MAX]);
+bool checksum_restore_key(struct bytes key, struct bytes stored, uint8_t original[KV_KEY_MAX]);

@@ -60,8 +60,7 @@ static void begin_prefix(struct copy *x, uint64_t prefix)
 {
     x->prefix = prefix;
     if (!is_done(x))
-        ekey_kind(&x->next, data_kinds[prefix / n_gens(x)],
-                  gen_at(x, prefix % n_gens(x)));
+        ekey_kind(&x->next, data_kinds[prefix / n_gens(x)], gen_at(x, prefix % n_gens(x)));
 }
 
 static int run(struct copy *x, int (*step)(struct kv_job *job, struct kv_txn *txn))
@@ -82,8 +81,7 @@ static int put(struct copy *x, struct kv_txn *txn, struct bytes key, struct byte
 {
     x->hash += hash_of(key, value);
     x->bytes += key.len + value.len;
-    return x->job.ops->put(txn, key,
-                           kv_is_corrupt(value) ? checksum_corrupt_value() : value);
+    return x->job.ops->put(txn, key, kv_is_corrupt(value) ? checksum_corrupt_value() : value);
 }
 
 /* ---- the position ---- */
@@ -113,8 +111,8 @@ static bool load_progress(struct copy *x, struct kv_reader *destination)
 
     if (!x->c->to.ops->get(destination, PROGRESS_KEY, &value)) return false;
     struct cursor in = cursor_of(value);
-    if (!get_u64(&in, &x->prefix) || !get_u64(&in, &x->hash) ||
-        !get_u64(&in, &x->bytes) || !get_blob(&in, &next))
+    if (!get_u64(&in, &x->prefix) || !get_u64(&in, &x->hash) || !get_u64(&in, &x->bytes) ||
+        !get_blob(&in, &next))
         return false;
     ekey_set(&x->next, next);
     return true;
@@ -139,8 +137,7 @@ static void read_roots(struct copy *x, const struct kv_ops *ops, struct kv_reade
         x->c->to.ops->enable_checksums(x->c->to.engine);
     for (bool more = ops->seek_in(reader, BYTES_OF("R"), 1, &key, &value); more;
          more = ops->next(reader, &key, &value)) {
-        if (root_decode(value, x->c->mem, &root))
-            buf_put(&x->gens, &root.gen, sizeof root.gen);
+        if (root_decode(value, x->c->mem, &root)) buf_put(&x->gens, &root.gen, sizeof root.gen);
         ops->release(reader, NULL, 0);
     }
     root_free(&root, x->c->mem);
@@ -166,8 +163,7 @@ static int copy_kind(struct copy *x, struct kv_txn *txn, struct bytes kind)
          more = ops->next(x->source, &key, &value)) {
         /* The kinds before 'D' are adjacent to the engine's second copies, so one corrupt
          * block destroys both. A server can start without those records. */
-        if (ops->last_check(x->source) == KV_KEY_LOST)
-            return kind.at[0] < 'D' ? 0 : ENODATA;
+        if (ops->last_check(x->source) == KV_KEY_LOST) return kind.at[0] < 'D' ? 0 : ENODATA;
         if (!is_obsolete(x, key)) rc = put(x, txn, key, value);
         ops->release(x->source, NULL, 0);
     }
@@ -187,8 +183,7 @@ static int copy_control_records(struct kv_job *job, struct kv_txn *txn)
     store_u32le(next_gen, n_gens(x) == 0 ? 1 : gen_at(x, n_gens(x) - 1) + 1);
     ekey_next_gen(&key);
     if (rc == 0)
-        rc = job->ops->put(txn, ekey_bytes(&key),
-                           (struct bytes){next_gen, sizeof next_gen});
+        rc = job->ops->put(txn, ekey_bytes(&key), (struct bytes){next_gen, sizeof next_gen});
     begin_prefix(x, 0);
     return rc == 0 ? save_progress(job, txn) : rc;
 }
@@ -209,8 +204,7 @@ static bool is_readable_at(struct copy *x, uint64_t position)
 
     move_to(x, position);
     ops->release(x->source, NULL, 0);
-    return !ops->seek_in(x->source, ekey_bytes(&x->next), GEN_PREFIX_BYTES, &key,
-                         &value) ||
+    return !ops->seek_in(x->source, ekey_bytes(&x->next), GEN_PREFIX_BYTES, &key, &value) ||
            ops->last_check(x->source) != KV_KEY_LOST;
 }
 
@@ -239,9 +233,9 @@ static void skip_loss(struct copy *x, struct bytes lost)
     const bool has_position = lost.len >= GEN_PREFIX_BYTES + sizeof(uint64_t);
     const uint64_t first = has_position ? load_u64be(lost.at + GEN_PREFIX_BYTES) : 0;
     const uint64_t last = find_end_of_loss(x, first);
-    const struct found_range found = {
-        load_u32be(x->next.at + 1),
-        x->next.at[0] == 'D' ? (struct lost_range){first, last} : LOST_RANGE_EMPTY};
+    const struct found_range found = {load_u32be(x->next.at + 1),
+                                      x->next.at[0] == 'D' ? (struct lost_range){first, last}
+                                                           : LOST_RANGE_EMPTY};
 
     buf_put(&x->found, &found, sizeof found);
     x->c->n_lost_ranges++;
@@ -258,8 +252,7 @@ static int copy_run(struct copy *x, struct kv_txn *txn, uint64_t until_bytes)
     const struct kv_ops *ops = x->c->from.ops;
     struct bytes key, value;
 
-    for (bool more = ops->seek_in(x->source, ekey_bytes(&x->next), GEN_PREFIX_BYTES, &key,
-                                  &value);
+    for (bool more = ops->seek_in(x->source, ekey_bytes(&x->next), GEN_PREFIX_BYTES, &key, &value);
          more; more = ops->next(x->source, &key, &value)) {
         if (ops->last_check(x->source) == KV_KEY_LOST) {
             skip_loss(x, key);
@@ -333,8 +326,7 @@ int engine_copy_run(struct engine_copy *c)
         rc = run(&x, copy_step);
         if (rc == 0) rc = run(&x, save_progress);
         c->from.ops->reader_renew(c->from.engine, x.source);
-        if (rc == 0 && c->on_progress != NULL)
-            c->on_progress(c->ctx, ekey_bytes(&x.next), x.bytes);
+        if (rc == 0 && c->on_progress != NULL) c->on_progress(c->ctx, ekey_bytes(&x.next), x.bytes);
     }
     c->from.ops->reader_close(c->from.engine, x.source);
     buf_free(&x.gens);
@@ -370,8 +362,7 @@ static int put_identity(struct kv_job *job, struct kv_txn *txn)
 
 int engine_copy_identity(struct engine_copy *c, struct bytes identity, bool has_checksums)
 {
-    struct identity_job j = {{.run = put_identity, .writes = true, .ops = c->to.ops},
-                             identity};
+    struct identity_job j = {{.run = put_identity, .writes = true, .ops = c->to.ops}, identity};
 
     if (has_checksums) c->to.ops->enable_checksums(c->to.engine);
     return c->run(c->to.engine, &j.job);

@@ -75,8 +75,7 @@ void store_export_close(struct store_export *x)
     mem_free(x->mem, x, sizeof *x);
 }
 
-struct store_export *store_export_open(struct mem *mem, struct kv kv,
-                                       struct group_id group)
+struct store_export *store_export_open(struct mem *mem, struct kv kv, struct group_id group)
 {
     struct kv_reader *reader = kv.ops->reader_open(kv.engine);
     struct ekey key;
@@ -95,8 +94,7 @@ struct store_export *store_export_open(struct mem *mem, struct kv kv,
     x->sum = buf_new(mem);
     x->omitted_prefix = buf_new(mem);
     const bool has_root = root_decode(value, mem, &x->root);
-    x->from = (struct checkpoint_reader){
-        .ops = kv.ops, .reader = reader, .gen = x->root.gen};
+    x->from = (struct checkpoint_reader){.ops = kv.ops, .reader = reader, .gen = x->root.gen};
     /* A key in quarantine may be outdated although its checksum is right. */
     ekey_kind(&key, 'Q', x->root.gen);
     if (kv.ops->get(reader, ekey_bytes(&key), &value)) x->from.corrupt = key;
@@ -117,8 +115,7 @@ uint64_t store_export_keys(const struct store_export *x)
     return x->root.keys;
 }
 
-bool store_export_find_system(struct store_export *x, struct bytes key,
-                              struct bytes *value)
+bool store_export_find_system(struct store_export *x, struct bytes key, struct bytes *value)
 {
     uint8_t suffix[SUFFIX_MAX];
     struct ekey at;
@@ -168,8 +165,7 @@ static bool next_key(struct store_export *x, struct bytes *key, struct bytes *va
     if (!ekey_is_of(*key, 'D', x->root.gen)) return false;
     /* Stop after the user keys. The internal records (system items) and B+tree pages that
      * sort after them are not exported as keys. */
-    return !data_key_decode(*key, &at) ||
-           key_place_kind((struct key_place){at.place}) == PLACE_KEY;
+    return !data_key_decode(*key, &at) || key_place_kind((struct key_place){at.place}) == PLACE_KEY;
 }
 
 /* In MODE multi, a record may hold CRDT state for several data
@@ -307,8 +303,7 @@ static bool put_dump(struct store_export *x, struct buf *out)
     x->given = 0;
     x->at = x->length > BACKUP_PIECE_BYTES ? AT_VALUE : AT_KEY;
     if (x->at == AT_KEY) dump_out_read(&x->dump, x->length, &whole);
-    if (x->at == AT_VALUE || x->dump.done - part.before < part.all ||
-        x->dump.c.timed.count > 0)
+    if (x->at == AT_VALUE || x->dump.done - part.before < part.all || x->dump.c.timed.count > 0)
         backup_put_part(&x->writer, out, part);
     backup_put_key(&x->writer, out, r.type, r.deadline_ms,
                    (r.flags & RECORD_LONG_KEY) != 0 ? r.key : of.suffix, x->length,
@@ -348,8 +343,7 @@ static void put_chunks(struct store_export *x, struct buf *out, const struct rec
  * records that are intact. */
 static void verify_key_count(struct store_export *x, uint64_t exported)
 {
-    if (x->cells == NULL && exported + x->omitted < x->root.keys)
-        checkpoint_fail_missing(&x->from);
+    if (x->cells == NULL && exported + x->omitted < x->root.keys) checkpoint_fail_missing(&x->from);
 }
 
 static void put_next(struct store_export *x, struct buf *out)
@@ -427,8 +421,7 @@ bool store_export_read(struct store_export *x, size_t bytes_max, struct buf *out
     const size_t begin = out->len;
 
     if (x->from.corrupt.len > 0 ||
-        !unwind_try(&x->from.unwind, put_records,
-                    &(struct reading){x, out, begin + bytes_max}))
+        !unwind_try(&x->from.unwind, put_records, &(struct reading){x, out, begin + bytes_max}))
         out->len = begin;
     return out->len > begin;
 }
@@ -477,8 +470,8 @@ static void put_effects(const void *arg)
     }
 }
 
-enum export_effects store_export_effects(struct store_export *x, size_t chunk_bytes,
-                                         size_t *budget, struct buf *chunk)
+enum export_effects store_export_effects(struct store_export *x, size_t chunk_bytes, size_t *budget,
+                                         struct buf *chunk)
 {
     const struct chunk_reading r = {x, chunk_bytes, budget, chunk};
 

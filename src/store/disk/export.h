@@ -17,16 +17,14 @@ struct store_export;
 
 /* Opens an export, which reads the group's last checkpoint as a backup stream. Returns
  * NULL if the shard has no checkpoint, or a checkpoint is partly written. */
-struct store_export *store_export_open(struct mem *mem, struct kv kv,
-                                       struct group_id group);
+struct store_export *store_export_open(struct mem *mem, struct kv kv, struct group_id group);
 /* Transfers ownership of *cells, the CRDT decoder of a MODE multi shard, to the export,
  * and sets *cells to NULL. The export then contains the values that clients would read,
  * including concurrent values (siblings). */
 void store_export_take_cells(struct store_export *x, struct cells **cells);
 /* Looks up a system item in the exported checkpoint. The value is valid until the next call
  * on the export. */
-bool store_export_find_system(struct store_export *x, struct bytes key,
-                              struct bytes *value);
+bool store_export_find_system(struct store_export *x, struct bytes key, struct bytes *value);
 /* Makes the export omit every key for which `prefix_of` finds `prefix`. */
 void store_export_omit(struct store_export *x,
                        bool (*prefix_of)(struct bytes key, struct bytes *prefix),
@@ -40,8 +38,7 @@ uint64_t store_export_keys(const struct store_export *x);
 /* Appends the next complete records of the backup stream to `out`, at most `bytes_max`
  * bytes. `bytes_max` must be at least BACKUP_RECORD_MAX. Returns false if nothing was
  * left to append. */
-MUST_USE bool store_export_read(struct store_export *x, size_t bytes_max,
-                                struct buf *out);
+MUST_USE bool store_export_read(struct store_export *x, size_t bytes_max, struct buf *out);
 
 enum export_effects {
     EXPORT_EFFECTS_MORE = 1, /* The budget is used up, and the chunk is incomplete. */
@@ -58,9 +55,8 @@ enum export_effects {
  * Appends to `chunk`, and subtracts the bytes read from *budget. The chunk is complete when
  * it holds only whole effects and has at least `chunk_bytes`; a large value makes it longer.
  * The caller then empties the buffer. */
-MUST_USE enum export_effects store_export_effects(struct store_export *x,
-                                                  size_t chunk_bytes, size_t *budget,
-                                                  struct buf *chunk);
+MUST_USE enum export_effects store_export_effects(struct store_export *x, size_t chunk_bytes,
+                                                  size_t *budget, struct buf *chunk);
 
 /* Returns true if a read has failed because of a corrupt record. Sets *ekey to that record's
  * key in the storage engine. */

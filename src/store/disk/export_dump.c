@@ -22,8 +22,8 @@ static struct bytes find_page(void *ctx, uint64_t number)
     return checkpoint_page(d->from, d->c.id, number);
 }
 
-static struct bytes engine_piece(const struct dump_out *d, uint64_t number,
-                                 uint64_t length, uint64_t from)
+static struct bytes engine_piece(const struct dump_out *d, uint64_t number, uint64_t length,
+                                 uint64_t from)
 {
     return checkpoint_page_piece(d->from, d->c.id, number, length,
                                  (uint32_t)(from / STORE_PIECE_BYTES));
@@ -33,8 +33,7 @@ static void read_large(void *ctx, const struct element *element, struct buf *out
 {
     buf_reserve(out, element->value.len);
     for (uint64_t from = 0; from < element->value.len; from += STORE_PIECE_BYTES) {
-        const struct bytes piece = engine_piece(ctx, element->apart, element->value.len,
-                                                from);
+        const struct bytes piece = engine_piece(ctx, element->apart, element->value.len, from);
         buf_put(out, piece.at, piece.len);
     }
 }
@@ -86,8 +85,7 @@ static uint64_t elements_part(struct dump_out *d)
     uint64_t length = 0;
 
     tree_seek_rank(&ahead, &d->c.tree, d->done);
-    for (; d->done < d->all && d->left < BACKUP_PART_ELEMENTS &&
-           length < BACKUP_PIECE_BYTES;
+    for (; d->done < d->all && d->left < BACKUP_PART_ELEMENTS && length < BACKUP_PIECE_BYTES;
          d->done++) {
         check(tree_next(&ahead, &element));
         length += dump_element_length(&d->c, d->type, &element);
@@ -121,12 +119,11 @@ bool dump_out_part(struct dump_out *d, uint64_t *length)
  * have 512 MB, so it is not copied in one step. */
 static void put_large(struct dump_out *d)
 {
-    const size_t len = d->large.len < STORE_PIECE_BYTES ? d->large.len
-                                                        : STORE_PIECE_BYTES;
-    const struct bytes piece =
-        d->large.at != NULL
-            ? (struct bytes){d->large.at + d->large_at, len}
-            : engine_piece(d, d->large_page, d->large_at + d->large.len, d->large_at);
+    const size_t len = d->large.len < STORE_PIECE_BYTES ? d->large.len : STORE_PIECE_BYTES;
+    const struct bytes piece = d->large.at != NULL
+                                   ? (struct bytes){d->large.at + d->large_at, len}
+                                   : engine_piece(d, d->large_page, d->large_at + d->large.len,
+                                                  d->large_at);
 
     buf_put(&d->run, piece.at, piece.len);
     d->large_at += piece.len;
@@ -160,11 +157,9 @@ void dump_out_read(struct dump_out *d, uint64_t len, struct buf *out)
         const size_t before = d->run.len;
         put_next(d);
         if (d->ended)
-            dump_put_tail(
-                &d->run, d->type == ITEM_STREAM ? d->stream.tail : d->made.at[0], d->crc);
+            dump_put_tail(&d->run, d->type == ITEM_STREAM ? d->stream.tail : d->made.at[0], d->crc);
         else
-            d->crc = crc64(d->crc,
-                           (struct bytes){d->run.at + before, d->run.len - before});
+            d->crc = crc64(d->crc, (struct bytes){d->run.at + before, d->run.len - before});
     }
     buf_put(out, d->run.at, (size_t)len);
     buf_cut_front(&d->run, (size_t)len);

@@ -48,8 +48,7 @@ struct key_effects *key_effects_new(struct checkpoint_reader *from, struct mem *
     return k;
 }
 
-void key_effects_open(struct key_effects *k, const struct data_key *at,
-                      const struct record *r)
+void key_effects_open(struct key_effects *k, const struct data_key *at, const struct record *r)
 {
     k->at = *at;
     k->record = *r;
@@ -89,9 +88,9 @@ static struct bytes read_piece(struct key_effects *k)
 {
     const uint32_t n = k->pieces.next++;
 
-    return k->pieces.page == 0 ? checkpoint_piece(k->from, &k->at, k->pieces.length, n)
-                               : checkpoint_page_piece(k->from, k->c.id, k->pieces.page,
-                                                       k->pieces.length, n);
+    return k->pieces.page == 0
+               ? checkpoint_piece(k->from, &k->at, k->pieces.length, n)
+               : checkpoint_page_piece(k->from, k->c.id, k->pieces.page, k->pieces.length, n);
 }
 
 /* Appends a PUT. If the value is stored in pieces, appends only the first piece. */
@@ -169,8 +168,7 @@ static void put_stream_head(struct key_effects *k, struct buf *out)
 {
     static const uint8_t field[] = {PART_HEAD};
     const struct stream_head old = stream_head_decode(k->c.head);
-    const struct stream_head head = {
-        .last = old.last, .deleted = old.deleted, .added = old.added};
+    const struct stream_head head = {.last = old.last, .deleted = old.deleted, .added = old.added};
 
     put(k,
         (struct element){.key = {field, sizeof field},
@@ -208,8 +206,7 @@ bool key_effects_next(struct key_effects *k, struct buf *out)
         k->put.deadline_ms = r->deadline_ms;
         put(k,
             (struct element){
-                .value = {(r->flags & RECORD_PIECES) != 0 ? NULL : r->value.at,
-                          r->length}},
+                .value = {(r->flags & RECORD_PIECES) != 0 ? NULL : r->value.at, r->length}},
             out);
         break;
     case NEXT_TTL:

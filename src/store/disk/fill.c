@@ -28,9 +28,8 @@ static bool shows_same(struct store *s, struct kv_reader *reader, const struct f
     struct record r;
 
     ekey_data(&at, f->gen, f->place, (struct bytes){f->suffix, f->suffix_len});
-    return s->config.kv.ops->get(reader, ekey_bytes(&at), &value) &&
-           record_decode(value, &r) && r.change.v == item->change.v &&
-           r.length == item->value.len;
+    return s->config.kv.ops->get(reader, ekey_bytes(&at), &value) && record_decode(value, &r) &&
+           r.change.v == item->change.v && r.length == item->value.len;
 }
 
 static void fill_end(struct store *s, struct fill **at)
@@ -64,8 +63,7 @@ static void fill_piece(struct store *s, struct fill *f)
 /* Returns whether `length` more bytes and all other loads fit into one event loop iteration. */
 static bool fits_iteration(const struct store *s, uint64_t length)
 {
-    for (const struct fill *f = s->fills; f != NULL && length <= FILL_BYTES_A_TURN;
-         f = f->next)
+    for (const struct fill *f = s->fills; f != NULL && length <= FILL_BYTES_A_TURN; f = f->next)
         length += f->length;
     return length <= FILL_BYTES_A_TURN;
 }
@@ -97,8 +95,7 @@ struct block *store_share(struct store *s, struct bytes key, const struct item *
     f->block = block_take(&bytes);
     f->next = s->fills;
     s->fills = f;
-    while (loads && is_immediate && f->block->bytes.len < f->length &&
-           !f->block->is_broken)
+    while (loads && is_immediate && f->block->bytes.len < f->length && !f->block->is_broken)
         fill_piece(s, f);
     if (loads && !f->block->is_broken) return block_ref(f->block);
     fill_end(s, &s->fills);
@@ -111,8 +108,7 @@ bool store_fill(struct store *s)
 
     while (s->fills != NULL && left >= STORE_PIECE_BYTES) {
         struct fill *f = s->fills;
-        if (f->block->refs > 1 && f->block->bytes.len < f->length &&
-            !f->block->is_broken) {
+        if (f->block->refs > 1 && f->block->bytes.len < f->length && !f->block->is_broken) {
             fill_piece(s, f);
             left -= STORE_PIECE_BYTES;
         } else {

@@ -15,8 +15,7 @@ struct held_records held_records_new(struct mem *mem, bool poisons)
     return (struct held_records){.by_hash = hmap_new(mem), .poisons = poisons};
 }
 
-static struct held_record *record_new(struct held_records *h, struct bytes key,
-                                      struct bytes stored)
+static struct held_record *record_new(struct held_records *h, struct bytes key, struct bytes stored)
 {
     /* The extra byte keeps the address of an empty value inside the record. */
     const size_t size = sizeof(struct held_record) + key.len + stored.len + 1;
@@ -25,8 +24,7 @@ static struct held_record *record_new(struct held_records *h, struct bytes key,
     *r = (struct held_record){.size = size, .key = {r->bytes, key.len}};
     memcpy(r->bytes, key.at, key.len);
     if (stored.len > 0) memcpy(r->bytes + key.len, stored.at, stored.len);
-    r->check = checksum_decode(r->key, (struct bytes){r->bytes + key.len, stored.len},
-                               &r->value);
+    r->check = checksum_decode(r->key, (struct bytes){r->bytes + key.len, stored.len}, &r->value);
     return r;
 }
 
@@ -50,8 +48,7 @@ struct held_record *held_records_find(const struct held_records *h, struct bytes
     return r != NULL && bytes_equal(r->key, key) ? r : NULL;
 }
 
-struct held_record *held_records_add(struct held_records *h, struct bytes key,
-                                     struct bytes stored)
+struct held_record *held_records_add(struct held_records *h, struct bytes key, struct bytes stored)
 {
     struct held_record *r = held_records_find(h, key);
 

@@ -28,8 +28,7 @@ struct held_records held_records_new(struct mem *mem, bool poisons);
 /* Returns the held record with this key, or NULL. */
 struct held_record *held_records_find(const struct held_records *h, struct bytes key);
 /* Copies and verifies a record, unless it is held already. `stored` includes the checksums. */
-struct held_record *held_records_add(struct held_records *h, struct bytes key,
-                                     struct bytes stored);
+struct held_record *held_records_add(struct held_records *h, struct bytes key, struct bytes stored);
 /* Copies and verifies a record that replaces the previous result of this function. */
 struct held_record *held_records_add_transient(struct held_records *h, struct bytes key,
                                                struct bytes stored);

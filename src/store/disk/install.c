@@ -139,8 +139,7 @@ static bool take_piece(struct install *in, struct bytes body)
     struct stream_spot at;
 
     if (in->pieces_seen == in->pieces || !stream_spot_decode(body, &at)) return false;
-    if (at.place != in->place || !bytes_equal(at.suffix, buf_bytes(&in->last)))
-        return false;
+    if (at.place != in->place || !bytes_equal(at.suffix, buf_bytes(&in->last))) return false;
     if (at.rest.len < 4 || load_u32le(at.rest.at) != in->pieces_seen) return false;
     if (at.rest.len - 4 != piece_len(in->length, in->pieces_seen)) return false;
     in->pieces_seen++;
@@ -237,8 +236,7 @@ static int write_records(const struct batch *b, struct bytes records)
 
         if (kind == STREAM_ITEM || kind == STREAM_PIECE) {
             check(stream_spot_decode(body, &spot));
-            rc = kind == STREAM_ITEM ? batch_put_item(b, &spot)
-                                     : batch_put_piece(b, &spot);
+            rc = kind == STREAM_ITEM ? batch_put_item(b, &spot) : batch_put_piece(b, &spot);
         }
         at += STREAM_FRAME + (size_t)len;
     }
@@ -289,8 +287,7 @@ struct kv_job *store_install_job(struct store *s)
         taken->is_current = true;
         taken->last = in->ended;
         in->in = buf_new(s->config.mem);
-        buf_put(&in->in, taken->records.at + in->checked,
-                taken->records.len - in->checked);
+        buf_put(&in->in, taken->records.at + in->checked, taken->records.len - in->checked);
         taken->records.len = in->checked;
         in->checked = 0;
     }

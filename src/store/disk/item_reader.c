@@ -71,15 +71,13 @@ static enum item_read decode(struct item_reader *r, struct bytes key, struct byt
     struct data_key at;
     struct record record;
 
-    if (!data_key_decode(key, &at) || !record_decode(value, &record))
-        return report_corrupt(r, key);
+    if (!data_key_decode(key, &at) || !record_decode(value, &record)) return report_corrupt(r, key);
     *out = (struct stored_item){
         .place = {at.place},
         .key = (record.flags & RECORD_LONG_KEY) != 0 ? record.key : at.suffix,
         .type = record.type,
         .deadline_ms = record.deadline_ms,
-        .value = {(record.flags & RECORD_PIECES) != 0 ? NULL : record.value.at,
-                  record.length},
+        .value = {(record.flags & RECORD_PIECES) != 0 ? NULL : record.value.at, record.length},
     };
     r->length = record.length;
     r->piece = 0;
@@ -96,8 +94,7 @@ static bool advance(struct item_reader *r, struct bytes *key, struct bytes *valu
         ekey_kind(&r->item, 'D', r->root.gen);
         return r->ops->seek(r->reader, ekey_bytes(&r->item), key, value);
     }
-    if (has_read_pages && !r->ops->seek(r->reader, ekey_bytes(&r->item), key, value))
-        return false;
+    if (has_read_pages && !r->ops->seek(r->reader, ekey_bytes(&r->item), key, value)) return false;
     return r->ops->next(r->reader, key, value);
 }
 
@@ -105,8 +102,7 @@ static bool is_page(struct bytes key)
 {
     struct data_key at;
 
-    return data_key_decode(key, &at) &&
-           key_place_kind((struct key_place){at.place}) == PLACE_PAGE;
+    return data_key_decode(key, &at) && key_place_kind((struct key_place){at.place}) == PLACE_PAGE;
 }
 
 enum item_read item_reader_next(struct item_reader *r, struct stored_item *out)

@@ -90,8 +90,7 @@ struct kv_ops {
     void (*release)(struct kv_reader *reader, const void *const *keep, uint32_t n);
     bool (*get)(struct kv_reader *reader, struct bytes key, struct bytes *value);
     /* Like get(), but the next call of this function frees the value. */
-    bool (*get_transient)(struct kv_reader *reader, struct bytes key,
-                          struct bytes *value);
+    bool (*get_transient)(struct kv_reader *reader, struct bytes key, struct bytes *value);
     /* Returns whether get() can look up `key` without waiting for the disk. */
     bool (*is_cached)(struct kv_reader *reader, struct bytes key);
     /* Moves the cursor to the first key >= `from`. Returns false if there is none. */
@@ -118,8 +117,7 @@ struct kv_ops {
      * txn_seek() is valid until the next call of either, or the next write of that key. */
     bool (*txn_get)(struct kv_txn *txn, struct bytes key, struct bytes *value);
     /* Finds the first key >= `from`, as of the start of the transaction. */
-    bool (*txn_seek)(struct kv_txn *txn, struct bytes from, struct bytes *key,
-                     struct bytes *value);
+    bool (*txn_seek)(struct kv_txn *txn, struct bytes from, struct bytes *key, struct bytes *value);
     /* Makes all later writes include checksums. Call this inside a job, or while no job is
      * queued. Releases below feature level 4 cannot read such records. */
     void (*enable_checksums)(void *engine);

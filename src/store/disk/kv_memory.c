@@ -96,8 +96,7 @@ static size_t entry_size(uint32_t height, size_t key_len)
 
 /* Returns the first entry whose key is >= `key`, and fills `links` with the link to that
  * position on each level. */
-static struct entry *find_links(struct kv_memory *m, struct bytes key,
-                                struct entry **links[LEVELS])
+static struct entry *find_links(struct kv_memory *m, struct bytes key, struct entry **links[LEVELS])
 {
     struct entry **row = m->head;
 
@@ -164,8 +163,8 @@ static struct bytes stored_bytes(const struct version *v)
 }
 
 /* Returns the version of the first key >= `from` that exists at `commit`, or NULL. */
-static const struct version *seek_at(struct kv_memory *m, uint64_t commit,
-                                     struct bytes from, struct bytes *key)
+static const struct version *seek_at(struct kv_memory *m, uint64_t commit, struct bytes from,
+                                     struct bytes *key)
 {
     struct entry **links[LEVELS];
 
@@ -189,8 +188,7 @@ static struct version *get_at(struct kv_memory *m, uint64_t commit, struct bytes
 /* Returns whether a read of the keys from `from` to `to` meets the corrupt range. */
 static bool meets_corruption(struct kv_memory *m, struct bytes from, struct bytes to)
 {
-    if (LIKELY(m->corrupt_to.len == 0) ||
-        bytes_compare(from, ekey_bytes(&m->corrupt_to)) > 0 ||
+    if (LIKELY(m->corrupt_to.len == 0) || bytes_compare(from, ekey_bytes(&m->corrupt_to)) > 0 ||
         bytes_compare(to, ekey_bytes(&m->corrupt_from)) < 0)
         return false;
     if (from.len > 0 && to.at[0] == from.at[0] && kv_is_control_key(from)) return false;
@@ -313,8 +311,7 @@ static struct bytes value_of(const struct kv_reader *r, const struct held_record
     return (struct bytes){held->bytes + head, held->size - sizeof *held - head - 1};
 }
 
-static bool get(struct kv_reader *r, struct bytes key, struct bytes *value,
-                bool is_transient)
+static bool get(struct kv_reader *r, struct bytes key, struct bytes *value, bool is_transient)
 {
     if (meets_corruption(r->m, key, key)) {
         *value = KV_CORRUPT_VALUE;
@@ -322,8 +319,8 @@ static bool get(struct kv_reader *r, struct bytes key, struct bytes *value,
     }
     const struct version *v = get_at(r->m, r->commit, key);
     if (v == NULL) return false;
-    *value = value_of(r, (is_transient ? held_records_add_transient : held_records_add)(
-                             &r->held, key, stored_bytes(v)));
+    *value = value_of(r, (is_transient ? held_records_add_transient
+                                       : held_records_add)(&r->held, key, stored_bytes(v)));
     return true;
 }
 
@@ -332,8 +329,7 @@ static bool reader_get(struct kv_reader *r, struct bytes key, struct bytes *valu
     return get(r, key, value, false);
 }
 
-static bool reader_get_transient(struct kv_reader *r, struct bytes key,
-                                 struct bytes *value)
+static bool reader_get_transient(struct kv_reader *r, struct bytes key, struct bytes *value)
 {
     return get(r, key, value, true);
 }
@@ -344,8 +340,7 @@ static bool reader_is_cached(struct kv_reader *r, struct bytes key)
 
     if (m->misses_per_mille == 0 || held_records_find(&r->held, key) != NULL) return true;
     const uint64_t hash = hash64(key);
-    return m->fetched[hash % CACHE_SLOTS] == hash ||
-           !prng_chance(&m->misses, m->misses_per_mille);
+    return m->fetched[hash % CACHE_SLOTS] == hash || !prng_chance(&m->misses, m->misses_per_mille);
 }
 
 /* Positions the cursor after `key`. The cursor stores a key instead of a pointer, because
@@ -411,8 +406,7 @@ static enum kv_check reader_last_check(const struct kv_reader *r)
 
 /* ---- writing ---- */
 
-static void write_version(struct kv_memory *m, struct bytes key, bool gone,
-                          struct bytes value)
+static void write_version(struct kv_memory *m, struct bytes key, bool gone, struct bytes value)
 {
     struct entry *e = entry_for(m, key);
     const bool has_checksums = m->has_checksums && !gone;
@@ -475,8 +469,7 @@ static int txn_remove_prefix(struct kv_txn *txn, struct bytes prefix)
     return 0;
 }
 
-static bool txn_seek(struct kv_txn *txn, struct bytes from, struct bytes *key,
-                     struct bytes *value)
+static bool txn_seek(struct kv_txn *txn, struct bytes from, struct bytes *key, struct bytes *value)
 {
     const struct version *v = seek_at(txn->m, txn->m->commit, from, key);
 

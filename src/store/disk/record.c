@@ -9,8 +9,7 @@
 #include "base/hash.h"
 #include "data/collection/field_ttl.h"
 
-static_assert(DUE_HEAD + SUFFIX_MAX + 1 <= KV_KEY_MAX,
-              "a deadline's key and its successor fit");
+static_assert(DUE_HEAD + SUFFIX_MAX + 1 <= KV_KEY_MAX, "a deadline's key and its successor fit");
 static_assert(DATA_HEAD + SUFFIX_MAX + 4 <= KV_KEY_MAX, "a piece's key fits");
 
 enum { ROOT_FORMAT = 1, ROOT_FORMAT_TOWARDS = 2 };
@@ -67,8 +66,7 @@ void ekey_data(struct ekey *k, uint32_t gen, uint64_t place, struct bytes suffix
     put_suffix(k, suffix);
 }
 
-void ekey_piece(struct ekey *k, uint32_t gen, uint64_t place, struct bytes suffix,
-                uint32_t n)
+void ekey_piece(struct ekey *k, uint32_t gen, uint64_t place, struct bytes suffix, uint32_t n)
 {
     ekey_data(k, gen, place, suffix);
     k->at[0] = 'P';
@@ -118,13 +116,11 @@ bool record_decode(struct bytes in, struct record *out)
 
     const uint8_t type = in.at[0];
     const uint8_t flags = in.at[1];
-    if (type == ITEM_NONE ||
-        (type >= ITEM_TYPE_END && type != ITEM_PAGE && type != ITEM_APART))
+    if (type == ITEM_NONE || (type >= ITEM_TYPE_END && type != ITEM_PAGE && type != ITEM_APART))
         return false;
     if ((flags & ~RECORD_FLAG_ALL) != 0) return false;
 
-    struct cursor c = cursor_of(
-        (struct bytes){in.at + RECORD_HEAD, in.len - RECORD_HEAD});
+    struct cursor c = cursor_of((struct bytes){in.at + RECORD_HEAD, in.len - RECORD_HEAD});
     struct bytes key = {NULL, 0};
     if ((flags & RECORD_LONG_KEY) != 0) {
         if (!get_blob(&c, &key)) return false;
@@ -159,8 +155,7 @@ bool record_decode(struct bytes in, struct record *out)
 
 int64_t record_due_ms(const struct record *r)
 {
-    return r->type == ITEM_HASH ? field_ttl_due_ms(r->value, r->deadline_ms)
-                                : r->deadline_ms;
+    return r->type == ITEM_HASH ? field_ttl_due_ms(r->value, r->deadline_ms) : r->deadline_ms;
 }
 
 /* A reference-counted copy of store_base.extra, the opaque metadata that a shard saves
@@ -174,8 +169,7 @@ struct extra {
 
 static void extra_release(struct extra *extra, struct mem *mem)
 {
-    if (extra != NULL && --extra->roots == 0)
-        mem_free(mem, extra, sizeof *extra + extra->len);
+    if (extra != NULL && --extra->roots == 0) mem_free(mem, extra, sizeof *extra + extra->len);
 }
 
 void root_set_base(struct root *root, struct mem *mem, const struct store_base *base)
@@ -212,8 +206,7 @@ struct store_base root_base(const struct root *root)
 {
     struct store_base base = {root->index, root->term, {NULL, 0}};
 
-    if (root->extra != NULL)
-        base.extra = (struct bytes){root->extra->at, root->extra->len};
+    if (root->extra != NULL) base.extra = (struct bytes){root->extra->at, root->extra->len};
     return base;
 }
 

@@ -79,8 +79,7 @@ void ekey_kind(struct ekey *k, char kind, uint32_t gen);
 /* Builds the storage engine key (kind 'D') of an item's record. */
 void ekey_data(struct ekey *k, uint32_t gen, uint64_t place, struct bytes suffix);
 /* Builds the storage engine key (kind 'P') of the 1 MB piece `n` of a large value. */
-void ekey_piece(struct ekey *k, uint32_t gen, uint64_t place, struct bytes suffix,
-                uint32_t n);
+void ekey_piece(struct ekey *k, uint32_t gen, uint64_t place, struct bytes suffix, uint32_t n);
 /* Builds the storage engine key (kind 'T') of an item's entry in the expiry index. */
 void ekey_due(struct ekey *k, uint32_t gen, int64_t deadline_ms, uint64_t place,
               struct bytes suffix);
@@ -97,15 +96,9 @@ struct data_key {
 MUST_USE bool data_key_decode(struct bytes key, struct data_key *out);
 /* Decodes the storage engine key of an expiry index entry. Returns false if `key` is too
  * short. */
-MUST_USE bool due_key_decode(struct bytes key, int64_t *deadline_ms,
-                             struct data_key *out);
+MUST_USE bool due_key_decode(struct bytes key, int64_t *deadline_ms, struct data_key *out);
 
-enum record_flag {
-    RECORD_PIECES = 1,
-    RECORD_LONG_KEY = 2,
-    RECORD_META = 4,
-    RECORD_FLAG_ALL = 7
-};
+enum record_flag { RECORD_PIECES = 1, RECORD_LONG_KEY = 2, RECORD_META = 4, RECORD_FLAG_ALL = 7 };
 
 struct record {
     enum item_type type;

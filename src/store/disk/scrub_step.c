@@ -9,8 +9,7 @@ enum { STEP_BYTES = 1 << 20 };
 
 void scrub_step_init(struct scrub_step *step, const struct mem *mem)
 {
-    *step = (struct scrub_step){.next.len = 1,
-                                .mem = {.resize = mem->resize, .ctx = mem->ctx}};
+    *step = (struct scrub_step){.next.len = 1, .mem = {.resize = mem->resize, .ctx = mem->ctx}};
     step->corrupt = buf_new(&step->mem);
     step->rewrites = buf_new(&step->mem);
 }
@@ -59,8 +58,7 @@ static void note_record(struct scrub_step *step, enum kv_check result, struct by
 
 static bool is_in_range(const struct scrub_step *step, struct bytes key)
 {
-    return key.len >= step->prefix_len &&
-           memcmp(key.at, step->next.at, step->prefix_len) == 0;
+    return key.len >= step->prefix_len && memcmp(key.at, step->next.at, step->prefix_len) == 0;
 }
 
 void scrub_step_verify(struct scrub_step *step, const struct kv_ops *ops)
@@ -81,16 +79,15 @@ void scrub_step_verify(struct scrub_step *step, const struct kv_ops *ops)
             ekey_set(&step->next, key);
             return;
         }
-        note_record(step, step->bug_skips && step->records % 2 == 1 ? KV_VALID : result,
-                    key, value);
+        note_record(step, step->bug_skips && step->records % 2 == 1 ? KV_VALID : result, key,
+                    value);
         bytes += value.len;
         ops->release(step->reader, NULL, 0);
     }
     step->is_last = true;
 }
 
-int scrub_step_rewrite(struct scrub_step *step, const struct kv_ops *ops,
-                       struct kv_txn *txn)
+int scrub_step_rewrite(struct scrub_step *step, const struct kv_ops *ops, struct kv_txn *txn)
 {
     struct buf copy = buf_new(&step->mem);
     struct bytes key, value;

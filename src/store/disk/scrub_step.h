@@ -45,5 +45,4 @@ void scrub_step_verify(struct scrub_step *step, const struct kv_ops *ops);
 /* Ends the step's read transaction, if one is open. */
 void scrub_step_close(struct scrub_step *step, struct kv kv);
 /* Writes the records in step->rewrites again. Returns 0 or an errno. */
-int scrub_step_rewrite(struct scrub_step *step, const struct kv_ops *ops,
-                       struct kv_txn *txn);
+int scrub_step_rewrite(struct scrub_step *step, const struct kv_ops *ops, struct kv_txn *txn);

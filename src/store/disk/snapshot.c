@@ -59,8 +59,7 @@ struct store_snapshot *store_snapshot_open_old(struct store *s)
     snap->store = s;
     snap->omits_corrupt = true;
     snap->window = buf_new(snap->mem);
-    if (root_decode(value, snap->mem, &snap->root) && snap->root.towards.v == 0)
-        return snap;
+    if (root_decode(value, snap->mem, &snap->root) && snap->root.towards.v == 0) return snap;
     store_snapshot_close(snap);
     return NULL;
 }
@@ -152,8 +151,8 @@ static void put_piece(struct store_snapshot *snap)
 
     check(data_key_decode(ekey_bytes(&snap->item), &of));
     ekey_piece(&key, snap->root.gen, of.place, of.suffix, snap->piece);
-    if (!piece_read(snap->kv.ops, snap->reader, &key,
-                    piece_len(snap->length, snap->piece), &piece)) {
+    if (!piece_read(snap->kv.ops, snap->reader, &key, piece_len(snap->length, snap->piece),
+                    &piece)) {
         note_corrupt(snap, ekey_bytes(&key));
         snap->at = AT_ITEM;
         return;
@@ -248,8 +247,7 @@ void store_snapshot_read(struct store_snapshot *snap, uint64_t offset, size_t by
     cut_window(snap, offset, bytes_max);
 }
 
-bool store_snapshot_next(struct store_snapshot *snap, uint64_t *place,
-                         struct bytes *record)
+bool store_snapshot_next(struct store_snapshot *snap, uint64_t *place, struct bytes *record)
 {
     struct buf *window = &snap->window;
     struct data_key at = {0};
@@ -263,8 +261,7 @@ bool store_snapshot_next(struct store_snapshot *snap, uint64_t *place,
     *place = is_last ? UINT64_MAX : at.place;
     *record = (struct bytes){NULL, 0};
     if (window->len > 0)
-        *record = (struct bytes){window->at + 4,
-                                 window->len - (is_last ? 4 : STREAM_FRAME)};
+        *record = (struct bytes){window->at + 4, window->len - (is_last ? 4 : STREAM_FRAME)};
     return true;
 }
 

@@ -49,8 +49,8 @@ static bool verify_piece(struct store *s, struct value_verification *v)
         return false;
     ekey_piece(&at, s->root.gen, key_place_of(key_of(v)).v, suffix_of(key_of(v), suffix),
                v->next_piece);
-    if (piece_read(s->config.kv.ops, s->reader, &at,
-                   piece_len(item.value.len, v->next_piece), &piece))
+    if (piece_read(s->config.kv.ops, s->reader, &at, piece_len(item.value.len, v->next_piece),
+                   &piece))
         return ++v->next_piece < piece_count(item.value.len);
     (void)store_report_corrupt(s, ekey_bytes(&at));
     return false;
@@ -58,8 +58,7 @@ static bool verify_piece(struct store *s, struct value_verification *v)
 
 void store_verify_value(struct store *s, struct value_verification *v)
 {
-    for (; !v->has_ended && s->verified_pieces < PIECES_PER_ITERATION;
-         s->verified_pieces++)
+    for (; !v->has_ended && s->verified_pieces < PIECES_PER_ITERATION; s->verified_pieces++)
         v->has_ended = !verify_piece(s, v);
     s->verification_waits |= !v->has_ended;
 }

@@ -269,8 +269,7 @@ static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
     } else if (size_new > 0) {
         fresh = arena_alloc(&m->arena, size_new, 0);
     }
-    if (size_old > 0 && size_new > 0)
-        memcpy(fresh, old, size_old < size_new ? size_old : size_new);
+    if (size_old > 0 && size_new > 0) memcpy(fresh, old, size_old < size_new ? size_old : size_new);
     if (size_old == ARENA_CELL) {
         memcpy(old, &m->free, sizeof m->free);
         m->free = old;

@@ -55,8 +55,7 @@ static uint64_t entry_of(uint64_t tag, const void *at)
 
 static void *pointer_of(uint64_t entry)
 {
-    return (void *)(uintptr_t)(entry & ((UINT64_C(1) << TAG_SHIFT) - 1) &
-                               ~(uint64_t)FURTHER);
+    return (void *)(uintptr_t)(entry & ((UINT64_C(1) << TAG_SHIFT) - 1) & ~(uint64_t)FURTHER);
 }
 
 struct node *index_node(const uint64_t *entry)
@@ -345,12 +344,10 @@ static const uint64_t *expect_in(const uint64_t *set, uint64_t tag)
 void index_prefetch_page(const struct index *x, uint64_t place)
 {
     if (x->sets == 0) return;
-    for (const uint64_t *set = set_of(x, mix(place)); set != NULL;
-         set = further_of(set)) {
+    for (const uint64_t *set = set_of(x, mix(place)); set != NULL; set = further_of(set)) {
         const uint32_t ways = ways_with(set, tag_of(mix(place)));
         if (ways == 0) continue;
-        if (set[__builtin_ctz(ways)] != 0)
-            node_prefetch_page(pointer_of(set[__builtin_ctz(ways)]));
+        if (set[__builtin_ctz(ways)] != 0) node_prefetch_page(pointer_of(set[__builtin_ctz(ways)]));
         return;
     }
 }

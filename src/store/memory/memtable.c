@@ -39,8 +39,7 @@ void memtable_free(struct memtable *t)
 {
     runs_free(&t->order);
     mem_free(t->mem, t->tail, t->tail_cap * sizeof *t->tail);
-    for (uint32_t i = 0; t->piece != NULL && i < MEMTABLE_PIECES && t->piece[i] != NULL;
-         i++)
+    for (uint32_t i = 0; t->piece != NULL && i < MEMTABLE_PIECES && t->piece[i] != NULL; i++)
         mem_free(t->mem, t->piece[i], piece_size(i));
     if (t->piece != NULL) mem_free(t->mem, t->piece, MEMTABLE_PIECES * sizeof *t->piece);
     arena_release_all(&t->hints.arena);
@@ -90,14 +89,12 @@ bool memtable_has(const struct memtable *t, const struct node *n)
 {
     if (n->number >= t->n) return false;
     const struct node *listed = memtable_node(t, n->number);
-    return listed == n ||
-           (listed->place == n->place && bytes_equal(node_key(listed), node_key(n)));
+    return listed == n || (listed->place == n->place && bytes_equal(node_key(listed), node_key(n)));
 }
 
 uint64_t memtable_bytes(const struct memtable *t)
 {
-    return t->bytes + t->n * sizeof(struct node *) + t->order.bytes +
-           t->hints.arena.bytes;
+    return t->bytes + t->n * sizeof(struct node *) + t->order.bytes + t->hints.arena.bytes;
 }
 
 static void count(struct memtable *t, const struct node *n)
@@ -130,8 +127,7 @@ static void tail_put(struct memtable *t, const struct node *n)
 {
     if (t->n_tail == t->tail_cap) {
         const uint32_t cap = t->tail_cap > 0 ? 2 * t->tail_cap : FIRST;
-        t->tail = mem_resize(t->mem, t->tail, t->tail_cap * sizeof *t->tail,
-                             cap * sizeof *t->tail);
+        t->tail = mem_resize(t->mem, t->tail, t->tail_cap * sizeof *t->tail, cap * sizeof *t->tail);
         t->tail_cap = cap;
     }
     t->tail[t->n_tail++] = (struct runs_item){n->place, n->number};
@@ -145,8 +141,7 @@ void memtable_put(struct memtable *t, struct node *n)
     if (t->n % FIRST == 0 && (from & (from - 1)) == 0) {
         const uint32_t piece = piece_of(t->n);
         check(piece < MEMTABLE_PIECES);
-        if (t->piece == NULL)
-            t->piece = mem_zero(t->mem, MEMTABLE_PIECES * sizeof *t->piece);
+        if (t->piece == NULL) t->piece = mem_zero(t->mem, MEMTABLE_PIECES * sizeof *t->piece);
         t->piece[piece] = mem_alloc(t->mem, piece_size(piece));
     }
     n->number = t->n++;
@@ -171,12 +166,10 @@ struct node *memtable_walk_next(const struct memtable *t, struct runs_walk *walk
     return runs_next(&t->order, walk, &item) ? memtable_node(t, item.number) : NULL;
 }
 
-static struct memtable_march march_begin(const struct memtable *t, uint64_t place,
-                                         bool heads_only)
+static struct memtable_march march_begin(const struct memtable *t, uint64_t place, bool heads_only)
 {
-    struct memtable_march m = {.memtable = t,
-                               .walk = memtable_walk_from(t, place, NULL),
-                               .heads_only = heads_only};
+    struct memtable_march m = {
+        .memtable = t, .walk = memtable_walk_from(t, place, NULL), .heads_only = heads_only};
 
     for (uint32_t i = 0; i < MEMTABLE_AHEAD; i++)
         (void)memtable_march_next(&m);

@@ -95,8 +95,7 @@ bool node_is_of_tree(const struct node *n)
 
 size_t node_size(const struct node *n)
 {
-    return size_class(size_of(n->key_len, n->meta_len, n->value_len, n->in_block),
-                      node_type(n));
+    return size_class(size_of(n->key_len, n->meta_len, n->value_len, n->in_block), node_type(n));
 }
 
 static bool stays_in_block(const struct node_content *of)
@@ -110,8 +109,7 @@ static size_t size_for(const struct node_content *of)
     check(of->meta.len <= ITEM_META_MAX);
     check(of->value.len <= VALUE_MAX);
 
-    const size_t size = size_of(of->key.len, of->meta.len, of->value.len,
-                                stays_in_block(of));
+    const size_t size = size_of(of->key.len, of->meta.len, of->value.len, stays_in_block(of));
     return size_class(size + of->spare, of->type);
 }
 
@@ -187,8 +185,7 @@ static struct node *with_links(struct arena *arena, uint64_t number, size_t room
     return n;
 }
 
-struct node *node_stage(struct arena *arena, uint64_t number,
-                        const struct node_content *of)
+struct node *node_stage(struct arena *arena, uint64_t number, const struct node_content *of)
 {
     return fill(with_links(arena, number, size_for(of)), arena, number, of);
 }
@@ -198,8 +195,8 @@ static bool lies_in(const struct node *n, struct bytes b)
     return (uintptr_t)b.at - (uintptr_t)n < n->room;
 }
 
-struct node *node_stage_over(struct arena *arena, uint64_t number,
-                             const struct node_content *of, struct node *old)
+struct node *node_stage_over(struct arena *arena, uint64_t number, const struct node_content *of,
+                             struct node *old)
 {
     const size_t size = size_for(of);
     const int8_t more = old->more;
@@ -217,8 +214,7 @@ struct node *node_stage_over(struct arena *arena, uint64_t number,
 bool node_has_room(const struct node *n, size_t len)
 {
     if (n->value_len > STORE_PIECE_BYTES || len > STORE_PIECE_BYTES) return false;
-    return size_class(offsetof(struct node, data) + value_at(n) + len, node_type(n)) <=
-           n->room;
+    return size_class(offsetof(struct node, data) + value_at(n) + len, node_type(n)) <= n->room;
 }
 
 bool node_set_value(struct node *n, struct bytes value)
@@ -233,8 +229,8 @@ bool node_page_fits(const struct node *n, size_t len)
 {
     const size_t head = (size_t)(node_page(n).at - (const uint8_t *)n);
 
-    return len == n->value_len || size_class(head + len, ITEM_PAGE) ==
-                                      size_class(head + n->value_len, ITEM_PAGE);
+    return len == n->value_len ||
+           size_class(head + len, ITEM_PAGE) == size_class(head + n->value_len, ITEM_PAGE);
 }
 
 void node_edit_page(struct node *n, const struct page_edit *edit)

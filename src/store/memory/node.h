@@ -94,17 +94,15 @@ struct node_content {
 
 /* Creates a node (an in-memory key version) in `arena`. `number` is passed to
  * arena_alloc(), and determines when arena_release() frees the node. */
-struct node *node_new(struct arena *arena, uint64_t number,
-                      const struct node_content *of);
+struct node *node_new(struct arena *arena, uint64_t number, const struct node_content *of);
 /* Like node_new(), but creates an uncommitted (staged) key version, which is preceded in
  * memory by a struct node_links. */
-struct node *node_stage(struct arena *arena, uint64_t number,
-                        const struct node_content *of);
+struct node *node_stage(struct arena *arena, uint64_t number, const struct node_content *of);
 /* Overwrites `old`, an uncommitted key version from the same log entry, with the content
  * `of` and returns `old`. If `old` is too small or `of` points into it, returns a new
  * node instead, with extra space for further versions. */
-struct node *node_stage_over(struct arena *arena, uint64_t number,
-                             const struct node_content *of, struct node *old);
+struct node *node_stage_over(struct arena *arena, uint64_t number, const struct node_content *of,
+                             struct node *old);
 /* Replaces only the value of the uncommitted key version `n`, in place. Returns false if
  * the value does not fit. */
 bool node_set_value(struct node *n, struct bytes value);

@@ -69,8 +69,7 @@ struct node *overlay_put(struct overlay *o, struct node *n)
     struct node *before = NULL, *at = hmap_find(&o->chains, n->place);
     int order = -1;
 
-    if (UNLIKELY(o->order != NULL) && ++o->unwalked > o->chains.count + UNWALKED_MIN)
-        order_end(o);
+    if (UNLIKELY(o->order != NULL) && ++o->unwalked > o->chains.count + UNWALKED_MIN) order_end(o);
     /* This loop over the keys with the same sort position (place) is short. Keys rarely
      * share a position, because a position includes 48 bits of the key's hash. */
     while (at != NULL && (order = suffix_order(node_key(at), node_key(n))) < 0) {

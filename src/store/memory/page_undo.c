@@ -52,8 +52,7 @@ static struct page_edit edit_of(const struct inverse *i)
 /* Returns the edited page. Its log index keeps the read cache from evicting it. */
 static struct node *page_of(const struct store *s, const struct inverse *i)
 {
-    const uint64_t *entry = index_find(&s->index, i->place,
-                                       (struct bytes){i->key, sizeof i->key});
+    const uint64_t *entry = index_find(&s->index, i->place, (struct bytes){i->key, sizeof i->key});
 
     check(entry != NULL);
     return index_node(entry);
@@ -172,11 +171,9 @@ int64_t page_undo_growth(const struct store *s, struct log_index index, uint64_t
 {
     int64_t growth = 0;
 
-    for (const struct inverse *i = newest(s); i != NULL && i->index.v == index.v;
-         i = older(s, i)) {
+    for (const struct inverse *i = newest(s); i != NULL && i->index.v == index.v; i = older(s, i)) {
         const struct page_edit edit = edit_of(i);
-        if (i->place < upto)
-            growth += UINT16_MAX - (int64_t)page_edit_size(&edit, UINT16_MAX);
+        if (i->place < upto) growth += UINT16_MAX - (int64_t)page_edit_size(&edit, UINT16_MAX);
     }
     return growth;
 }

@@ -34,8 +34,7 @@ static const struct node *expect_key(struct store *s, struct bytes key)
 
 /* Sets *tree to the tree of `record`. Returns false unless the record is a large hash, set
  * or sorted set. */
-static bool open_large(const struct store *s, const struct node *record,
-                       struct probed_tree *tree)
+static bool open_large(const struct store *s, const struct node *record, struct probed_tree *tree)
 {
     const enum item_type type = node_type(record);
     struct collection c;
@@ -60,8 +59,8 @@ void store_prefetch_effect(struct store *s, const struct effect *e)
         page_probe_score(s, &tree, score_load(e->value.at), part_member(e->field));
 }
 
-static void expect_score(struct store *s, const struct probed_tree *tree,
-                         struct bytes text, struct bytes member)
+static void expect_score(struct store *s, const struct probed_tree *tree, struct bytes text,
+                         struct bytes member)
 {
     double score;
 

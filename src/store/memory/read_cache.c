@@ -40,8 +40,7 @@ bool read_cache_is_changed(const struct store *s, const struct node *n)
 
 bool read_cache_is_being_written(const struct store *s, const struct node *n)
 {
-    return s->frozen != NULL && !read_cache_is_changed(s, n) &&
-           node_change(n).v > s->root.index.v;
+    return s->frozen != NULL && !read_cache_is_changed(s, n) && node_change(n).v > s->root.index.v;
 }
 
 static uint64_t bytes_max(const struct store *s)
@@ -101,15 +100,13 @@ struct node *read_cache_put(struct store *s, const struct node *n)
 /* Do not cache a record that is newer than the last complete checkpoint (s->root). Such a
  * record comes from a partly written checkpoint. The key's current value is then in the
  * memtable being written or, after a restart, comes from log replay. */
-void read_cache_remember(struct store *s, uint64_t place, struct bytes key,
-                         const struct record *r)
+void read_cache_remember(struct store *s, uint64_t place, struct bytes key, const struct record *r)
 {
     const struct store_read_cache *all = s->config.kept;
 
     /* The cache may exceed its limit a little, so that eviction makes space for hot keys. */
     if (all == NULL ||
-        all->bytes + r->length >=
-            all->bytes_max + all->bytes_max / (2 * (uint64_t)PATIENCE_PART))
+        all->bytes + r->length >= all->bytes_max + all->bytes_max / (2 * (uint64_t)PATIENCE_PART))
         return;
     if ((r->flags & RECORD_PIECES) != 0 || r->change.v > s->root.index.v) return;
     struct node *n = node_new(&s->kept.nodes, 0,
@@ -224,10 +221,8 @@ static bool is_untidy(const struct store *s)
     const uint64_t gone = without(s->kept.gone, s->memtable->gone,
                                   s->frozen != NULL ? s->frozen->gone : 0);
     const struct kept *k = &s->kept;
-    const uint64_t needed = k->displaced > k->displaced_last ? k->displaced
-                                                             : k->displaced_last;
-    const uint64_t most = k->resting ? k->used / RESTING_PART
-                                     : k->used / DEAD_PART + needed;
+    const uint64_t needed = k->displaced > k->displaced_last ? k->displaced : k->displaced_last;
+    const uint64_t most = k->resting ? k->used / RESTING_PART : k->used / DEAD_PART + needed;
 
     return k->dead + (k->resting ? evict_first : gone) > most + KEPT_MIN_BYTES;
 }

@@ -19,8 +19,7 @@ void runs_free(struct runs *r)
     r->bytes = 0;
 }
 
-static bool is_before(const struct runs *r, const struct runs_item *a,
-                      const struct runs_item *b)
+static bool is_before(const struct runs *r, const struct runs_item *a, const struct runs_item *b)
 {
     if (LIKELY(a->key != b->key)) return a->key < b->key;
     return r->tie(r->ctx, a->number, b->number) < 0;
@@ -90,8 +89,7 @@ static void merge(struct runs *r)
 {
     const struct run a = r->run[r->n - 2], b = r->run[r->n - 1];
     const struct run out = {
-        mem_resize(r->mem, a.at, a.n * sizeof *a.at, (a.n + b.n) * sizeof *a.at),
-        a.n + b.n};
+        mem_resize(r->mem, a.at, a.n * sizeof *a.at, (a.n + b.n) * sizeof *a.at), a.n + b.n};
 
     /* Merging from the end leaves the items that precede all of `b` in place. */
     for (uint32_t i = a.n, j = b.n; j > 0;) {
@@ -123,8 +121,7 @@ void runs_add(struct runs *r, struct runs_item *items, uint32_t n)
     check(r->n < RUNS_MAX);
     if (r->n == r->cap) {
         r->cap += RUNS_GROWTH;
-        r->run = mem_resize(r->mem, r->run, r->n * sizeof *r->run,
-                            r->cap * sizeof *r->run);
+        r->run = mem_resize(r->mem, r->run, r->n * sizeof *r->run, r->cap * sizeof *r->run);
     }
 
     struct run *run = &r->run[r->n++];
@@ -157,8 +154,7 @@ static uint32_t find(const struct run *run, uint64_t key, uint32_t near)
     return from;
 }
 
-struct runs_walk runs_from(const struct runs *r, uint64_t key,
-                           const struct runs_walk *near)
+struct runs_walk runs_from(const struct runs *r, uint64_t key, const struct runs_walk *near)
 {
     struct runs_walk walk = {0};
 

@@ -50,7 +50,6 @@ struct runs_walk {
 /* Starts an iteration at the first item whose key is >= `key`. The iterator is valid
  * until `r` changes. `near` is NULL or an earlier result of this function; no binary
  * search is needed if the new start is a few items after `near`. */
-struct runs_walk runs_from(const struct runs *r, uint64_t key,
-                           const struct runs_walk *near);
+struct runs_walk runs_from(const struct runs *r, uint64_t key, const struct runs_walk *near);
 /* Gets the walk's next item. Returns false at the end. */
 bool runs_next(const struct runs *r, struct runs_walk *walk, struct runs_item *item);

@@ -20,8 +20,7 @@ void spares_put(struct spares *s, struct node *dead)
     if (of->n == SPARES_MAX) return;
     if (of->n == of->cap) {
         const uint32_t cap = of->cap > 0 ? 2 * of->cap : SPARES_FIRST;
-        of->at = mem_resize(s->mem, of->at, of->cap * sizeof *of->at,
-                            cap * sizeof *of->at);
+        of->at = mem_resize(s->mem, of->at, of->cap * sizeof *of->at, cap * sizeof *of->at);
         of->cap = cap;
     }
     of->at[of->n++] = dead;

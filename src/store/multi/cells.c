@@ -55,16 +55,15 @@ static void read_page(void *ctx, struct tree_id id, uint64_t number, struct buf 
 static void open_crdt_collection(struct crdt_collection *b, struct cells *c,
                                  struct checkpoint_reader *from, const struct record *r)
 {
-    const struct crdt_collection_pages pages = {
-        .find = find_page, .read = read_page, .ctx = from};
+    const struct crdt_collection_pages pages = {.find = find_page, .read = read_page, .ctx = from};
 
     crdt_collection_open(b, r->value, &pages, c->mem.temporary);
 }
 
 /* ---- cells ---- */
 
-void cells_load(struct cells *c, struct checkpoint_reader *from,
-                const struct data_key *at, const struct record *r)
+void cells_load(struct cells *c, struct checkpoint_reader *from, const struct data_key *at,
+                const struct record *r)
 {
     struct cell_bytes bytes = {.meta = r->meta, .value = {r->value.at, r->length}};
     struct crdt_collection b;
@@ -89,8 +88,8 @@ void cells_load(struct cells *c, struct checkpoint_reader *from,
  * each with a header and elements. A type without elements is not hashed, and neither is
  * its header. On another replica the same key may be only a tombstone, which is not
  * hashed, and both replicas must get the same hash. */
-uint64_t cells_digest(struct cells *c, struct checkpoint_reader *from,
-                      const struct record *r, struct cell_digest *d)
+uint64_t cells_digest(struct cells *c, struct checkpoint_reader *from, const struct record *r,
+                      struct cell_digest *d)
 {
     struct cell_name name;
     struct cell_bytes bytes;
@@ -98,16 +97,13 @@ uint64_t cells_digest(struct cells *c, struct checkpoint_reader *from,
     uint64_t sum = 0;
 
     open_crdt_collection(&b, c, from, r);
-    for (uint64_t rank = 0; crdt_collection_at(&b, rank, &c->whole, &name, &bytes);
-         rank++) {
+    for (uint64_t rank = 0; crdt_collection_at(&b, rank, &c->whole, &name, &bytes); rank++) {
         /* The cell's bytes are in the last page that was read, or in c->whole. */
         if (rank % RELEASE_CELLS == 0)
-            from->ops->release(from->reader,
-                               (const void *[]){r->value.at, name.field.at, bytes.meta.at,
-                                                bytes.value.at},
-                               4);
-        if (!crdt_collection_has_type(name.type) ||
-            crdt_collection_count(&b, name.type) == 0)
+            from->ops->release(
+                from->reader,
+                (const void *[]){r->value.at, name.field.at, bytes.meta.at, bytes.value.at}, 4);
+        if (!crdt_collection_has_type(name.type) || crdt_collection_count(&b, name.type) == 0)
             continue;
         c->element.reg.lww = cell_name_is_lww(name, c->cell.reg.lww);
         check(cell_decode(bytes.meta, bytes.value, &c->writers, &c->element));

@@ -37,11 +37,11 @@ void cells_free(struct cells *c);
  * (a CRDT collection) can hold a string value beside its elements; only that string's
  * state is decoded. A value above 1 MB that has a single version is not loaded; the
  * result then has only its length. */
-void cells_load(struct cells *c, struct checkpoint_reader *from,
-                const struct data_key *at, const struct record *r);
+void cells_load(struct cells *c, struct checkpoint_reader *from, const struct data_key *at,
+                const struct record *r);
 /* Returns a hash of the CRDT state of the multi-element key in `r`. The hash combines the
  * cell_digest() of every element and of the header that the key has for each data type
  * (hash, set and so on). The result does not depend on how the elements are divided into
  * B+tree pages. */
-uint64_t cells_digest(struct cells *c, struct checkpoint_reader *from,
-                      const struct record *r, struct cell_digest *d);
+uint64_t cells_digest(struct cells *c, struct checkpoint_reader *from, const struct record *r,
+                      struct cell_digest *d);

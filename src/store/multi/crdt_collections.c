@@ -57,15 +57,14 @@ static void bury(void *ctx, struct tree_id id)
 void store_crdt_collection_read(struct store_crdt_collection *sb, struct store *s,
                                 const struct item *item)
 {
-    const struct crdt_collection_pages pages = {find_page, read_page, put_page,
-                                                new_id,    bury,      sb};
+    const struct crdt_collection_pages pages = {find_page, read_page, put_page, new_id, bury, sb};
 
     sb->store = s;
     crdt_collection_open(&sb->crdt, item->value, &pages, mem_temporary(s->config.mem));
 }
 
-static struct bytes whole_value(struct store *s, struct bytes key,
-                                const struct item *item, struct buf *room)
+static struct bytes whole_value(struct store *s, struct bytes key, const struct item *item,
+                                struct buf *room)
 {
     if (item->value.at != NULL || item->value.len == 0) return item->value;
     room->len = 0;
@@ -73,12 +72,11 @@ static struct bytes whole_value(struct store *s, struct bytes key,
     return buf_bytes(room);
 }
 
-void store_crdt_collection_open(struct store_crdt_collection *sb, struct store *s,
-                                struct bytes key, struct log_index index, struct wall now)
+void store_crdt_collection_open(struct store_crdt_collection *sb, struct store *s, struct bytes key,
+                                struct log_index index, struct wall now)
 {
     struct item item = {0};
-    const bool is_string = store_find(s, key, &item) &&
-                           !meta_is_crdt_collection(item.meta);
+    const bool is_string = store_find(s, key, &item) && !meta_is_crdt_collection(item.meta);
 
     store_crdt_collection_read(sb, s, is_string ? &(struct item){0} : &item);
     sb->key = key;
@@ -128,8 +126,8 @@ void store_crdt_collection_stage(struct store_crdt_collection *sb)
 
 /* ---- cells of any key ---- */
 
-bool store_cell(struct store *s, struct bytes key, struct cell_name name,
-                struct buf *room, struct cell_bytes *out)
+bool store_cell(struct store *s, struct bytes key, struct cell_name name, struct buf *room,
+                struct cell_bytes *out)
 {
     struct store_crdt_collection sb;
     struct item item;
@@ -138,8 +136,7 @@ bool store_cell(struct store *s, struct bytes key, struct cell_name name,
     if (!store_find(s, key, &item)) return false;
     if (!meta_is_crdt_collection(item.meta)) {
         if (name.type != ITEM_STRING) return false;
-        *out = (struct cell_bytes){.meta = item.meta,
-                                   .value = whole_value(s, key, &item, room)};
+        *out = (struct cell_bytes){.meta = item.meta, .value = whole_value(s, key, &item, room)};
         return true;
     }
     store_crdt_collection_read(&sb, s, &item);
@@ -148,8 +145,7 @@ bool store_cell(struct store *s, struct bytes key, struct cell_name name,
     return found;
 }
 
-bool store_next_cell(struct store *s, struct cell_walk *w, struct buf *room,
-                     struct cell_found *out)
+bool store_next_cell(struct store *s, struct cell_walk *w, struct buf *room, struct cell_found *out)
 {
     struct store_crdt_collection sb;
     struct key_place place;
@@ -159,14 +155,13 @@ bool store_next_cell(struct store *s, struct cell_walk *w, struct buf *room,
         if (place.v != w->place.v) *w = (struct cell_walk){.place = place};
         if (!meta_is_crdt_collection(item.meta)) {
             out->name = CELL_STRING;
-            out->bytes = (struct cell_bytes){
-                .meta = item.meta, .value = whole_value(s, out->key, &item, room)};
+            out->bytes = (struct cell_bytes){.meta = item.meta,
+                                             .value = whole_value(s, out->key, &item, room)};
             w->skip++;
             return true;
         }
         store_crdt_collection_read(&sb, s, &item);
-        const bool found = crdt_collection_at(&sb.crdt, w->rank++, room, &out->name,
-                                              &out->bytes);
+        const bool found = crdt_collection_at(&sb.crdt, w->rank++, room, &out->name, &out->bytes);
         crdt_collection_close(&sb.crdt);
         if (found) return true;
         w->skip++;
@@ -175,8 +170,8 @@ bool store_next_cell(struct store *s, struct cell_walk *w, struct buf *room,
     return false;
 }
 
-void store_cell_catch_up(struct store *s, struct cell_found *cell,
-                         struct cell_format format, struct buf *room)
+void store_cell_catch_up(struct store *s, struct cell_found *cell, struct cell_format format,
+                         struct buf *room)
 {
     struct store_crdt_collection sb;
     struct item item;

@@ -28,9 +28,8 @@ struct store_crdt_collection {
 /* Opens `key` as a CRDT collection, to be changed by log entry `index`. If the key is
  * stored as a plain string, the string becomes part of a CRDT collection, and the key
  * keeps that storage format afterwards. */
-void store_crdt_collection_open(struct store_crdt_collection *sb, struct store *s,
-                                struct bytes key, struct log_index index,
-                                struct wall now);
+void store_crdt_collection_open(struct store_crdt_collection *sb, struct store *s, struct bytes key,
+                                struct log_index index, struct wall now);
 /* Adds the changed CRDT collection to the store as an uncommitted (staged) change, and
  * closes `sb`. */
 void store_crdt_collection_stage(struct store_crdt_collection *sb);
@@ -42,8 +41,8 @@ void store_crdt_collection_read(struct store_crdt_collection *sb, struct store *
 /* Reads the cell (CRDT state) of the element `name` of a key. The key may be a plain
  * string or a CRDT collection. Returns false if there is no such cell. A large value is
  * copied into the buffer `room`. */
-bool store_cell(struct store *s, struct bytes key, struct cell_name name,
-                struct buf *room, struct cell_bytes *out);
+bool store_cell(struct store *s, struct bytes key, struct cell_name name, struct buf *room,
+                struct cell_bytes *out);
 
 /* An iterator over all cells (the CRDT state of each key and element) of a store.
  * Initialize the iterator with zeros, and do not change the store during the
@@ -64,5 +63,5 @@ bool store_next_cell(struct store *s, struct cell_walk *w, struct buf *room,
                      struct cell_found *out);
 /* Applies the key's pending mass writes (data/multi/crdt_mass.h) to a cell that
  * store_cell() or store_next_cell() has read into `room`. */
-void store_cell_catch_up(struct store *s, struct cell_found *cell,
-                         struct cell_format format, struct buf *room);
+void store_cell_catch_up(struct store *s, struct cell_found *cell, struct cell_format format,
+                         struct buf *room);

@@ -32,8 +32,7 @@ static struct bytes random_text(struct prng *prng, const struct pattern_set *set
 static bool plain_match(const struct pattern_set *set, struct bytes text, uint32_t access)
 {
     for (uint32_t i = 0; i < set->n; i++)
-        if ((set->patterns[i].access & access) == access &&
-            glob_match(set->patterns[i].text, text))
+        if ((set->patterns[i].access & access) == access && glob_match(set->patterns[i].text, text))
             return true;
     return false;
 }
@@ -48,12 +47,10 @@ static void the_index_agrees_with_the_plain_match(void **state)
     for (uint64_t seed = 0; seed < 500; seed++) {
         struct prng prng = prng_seed(seed);
         struct pattern_set set = {.n = 0};
-        const char *alphabet = seed % 2 ? "aaabbb::\x01\xff*?[]^-\\"
-                                        : "aaaabbb::\x01\xff*";
+        const char *alphabet = seed % 2 ? "aaabbb::\x01\xff*?[]^-\\" : "aaaabbb::\x01\xff*";
         for (uint64_t n = prng_below(&prng, 60); n > 0; n--) {
             const uint32_t access = (uint32_t)prng_range(&prng, 1, 3);
-            pattern_set_add(&set, &mem, random_text(&prng, &set, alphabet, space),
-                            access);
+            pattern_set_add(&set, &mem, random_text(&prng, &set, alphabet, space), access);
         }
         pattern_set_index(&set, &mem);
         for (uint32_t i = 0; i < 300; i++, tries++) {
@@ -96,8 +93,7 @@ static void a_hostile_pattern_finishes(void **state)
     struct pattern_set set = {.n = 0};
     uint8_t *text = memset(mem_alloc(&mem, KEY_MAX + 1), 'a', KEY_MAX + 1);
 
-    pattern_set_add(&set, &mem, BYTES_OF("*a*a*a*a*a*a*a*a*a*a*a*a*a*a*a*a*a*a*a*a*b"),
-                    0);
+    pattern_set_add(&set, &mem, BYTES_OF("*a*a*a*a*a*a*a*a*a*a*a*a*a*a*a*a*a*a*a*a*b"), 0);
     pattern_set_index(&set, &mem);
     assert_false(pattern_set_matches(&set, (struct bytes){text, KEY_MAX}, 0));
     text[KEY_MAX] = 'b';

@@ -42,8 +42,7 @@ static struct acl_user *user_of(const char *rules)
     struct bytes words[WORDS_MAX];
     char space[256];
 
-    if (!acl_user_apply(user, words, split(rules, space, words), &text))
-        fail_msg("%s", text_end());
+    if (!acl_user_apply(user, words, split(rules, space, words), &text)) fail_msg("%s", text_end());
     return user;
 }
 
@@ -76,8 +75,7 @@ static const char *denial_of(const char *rules, const char *call)
     struct acl_denial denial;
 
     assert_true(c != NULL && command_arity_ok(c, n));
-    if (!acl_check(user, c, args, n, &denial))
-        acl_denial_text(user, c, &denial, true, &text);
+    if (!acl_check(user, c, args, n, &denial)) acl_denial_text(user, c, &denial, true, &text);
     acl_user_free(user);
     return text_end();
 }
@@ -126,10 +124,9 @@ static void sennits_commands_need_their_keys(void **state)
         if (strstr(denial_of(rules, cases[i].call), "to access the") == NULL)
             fail_msg("%s permits %s", rules, cases[i].call);
     }
-    assert_string_equal(
-        denial_of("+@all ~a*", "flushall"),
-        "User u has no permissions to access the '*' key; 'flushall' needs "
-        "access to all keys (~*)");
+    assert_string_equal(denial_of("+@all ~a*", "flushall"),
+                        "User u has no permissions to access the '*' key; 'flushall' needs "
+                        "access to all keys (~*)");
 }
 
 /* A key without an access flag is open to a user with either %R~ or %W~. */
@@ -153,8 +150,7 @@ static void cluster_commands_are_admin_and_dangerous(void **state)
         const struct command *c = command_row((enum command_id)id);
         /* Readers of the change feed need KEYSPACE FEED. */
         const bool is_admin = !(c->flags & (CF_HELP | CF_CONTAINER)) &&
-                              id != COMMAND_KEYSPACE_FEED &&
-                              strcmp(c->group, "cluster") == 0;
+                              id != COMMAND_KEYSPACE_FEED && strcmp(c->group, "cluster") == 0;
         assert_int_equal(command_in_category(c, CATEGORY_ADMIN), is_admin);
         assert_int_equal(command_in_category(c, CATEGORY_DANGEROUS), is_admin);
     }
@@ -207,8 +203,7 @@ static void errors_hide_passwords(void **state)
         assert_non_null(strstr(error, "(redacted)"));
         assert_null(strstr(error, "hunter2"));
     }
-    assert_string_equal(error_of(">a %X~b"),
-                        "Error in ACL SETUSER modifier '%X~b': Syntax error");
+    assert_string_equal(error_of(">a %X~b"), "Error in ACL SETUSER modifier '%X~b': Syntax error");
 }
 
 /* Returns the error for `n` different rules of `bytes` bytes that begin with `sign`. */
@@ -240,18 +235,16 @@ static void limits_are_exact_and_named(void **state)
     assert_non_null(strstr(error_of_many("(~", ACL_SELECTORS_MAX + 1, 8), "at most 32"));
     assert_string_equal(error_of_many("&", 15, ACL_RULE_BYTES_MAX), "");
     assert_non_null(strstr(error_of_many("&", 16, ACL_RULE_BYTES_MAX), "at most 65536"));
-    assert_non_null(
-        strstr(error_of_many("&", 1, ACL_RULE_BYTES_MAX + 1), "at most 4096"));
-    assert_non_null(
-        strstr(error_of_many(">", 1, ACL_RULE_BYTES_MAX + 1), "at most 4096"));
+    assert_non_null(strstr(error_of_many("&", 1, ACL_RULE_BYTES_MAX + 1), "at most 4096"));
+    assert_non_null(strstr(error_of_many(">", 1, ACL_RULE_BYTES_MAX + 1), "at most 4096"));
     assert_non_null(strstr(error_of_many("(~", 1, 1 << 20), "too long"));
 }
 
 /* These bytes are on disks and in backups, so they must keep their meaning. */
-#define STORED                                                                           \
-    "\x01\x01"                                                                           \
-    "\xba\x78\x16\xbf\x8f\x01\xcf\xea\x41\x41\x40\xde\x5d\xae\x22\x23"                   \
-    "\xb0\x03\x61\xa3\x96\x17\x7a\x9c\xb4\x10\xff\x61\xf2\x00\x15\xad"                   \
+#define STORED                                                                                     \
+    "\x01\x01"                                                                                     \
+    "\xba\x78\x16\xbf\x8f\x01\xcf\xea\x41\x41\x40\xde\x5d\xae\x22\x23"                             \
+    "\xb0\x03\x61\xa3\x96\x17\x7a\x9c\xb4\x10\xff\x61\xf2\x00\x15\xad"                             \
     "\x05%R~a*\x05%RW~*\x02&n\x05+@all\x06-debug\x00\x02~*\x09+select|0\x00"
 
 static void the_stored_form_is_stable(void **state)
@@ -265,10 +258,10 @@ static void the_stored_form_is_stable(void **state)
     assert_true(bytes_equal(buf_bytes(&text), BYTES_OF(STORED)));
     text.len = 0;
     acl_user_describe(copy, &text);
-    assert_string_equal(
-        text_end(), "on sanitize-payload #ba7816bf8f01cfea414140de5dae2223b00361a39617"
-                    "7a9cb410ff61f20015ad %R~a* %RW~* resetchannels &n +@all -debug "
-                    "(~* resetchannels -@all +select|0)");
+    assert_string_equal(text_end(),
+                        "on sanitize-payload #ba7816bf8f01cfea414140de5dae2223b00361a39617"
+                        "7a9cb410ff61f20015ad %R~a* %RW~* resetchannels &n +@all -debug "
+                        "(~* resetchannels -@all +select|0)");
     acl_password_hash(BYTES_OF("abc"), hash);
     assert_int_equal(acl_user_find_password(copy, hash), 0);
     hash[ACL_HASH_BYTES - 1] ^= 1;

@@ -67,8 +67,7 @@ static struct rig *rig_new(void)
     memcpy(r->keyspace.name.at, "bank", 5);
     r->other.id.v = 2;
     memcpy(r->other.client.at, "there:6379", 11);
-    const struct store_config config = {
-        .group = {5}, .kv = r->s.config.kv, .mem = &r->mem};
+    const struct store_config config = {.group = {5}, .kv = r->s.config.kv, .mem = &r->mem};
     r->store = store_open(&config, &found);
     /* A non-NULL placeholder, which is never dereferenced. */
     r->gs.shard = (struct shard *)(void *)r;
@@ -319,8 +318,7 @@ void reroute_transaction_ended(struct server *s, struct client_ctx *c)
 }
 
 /* Stubs for admin/hold.c. These tests never send BACKUP HOLD or BACKUP FIX. */
-void backup_hold(struct server *s, struct client_ctx *c, const struct bytes *args,
-                 uint32_t n_args)
+void backup_hold(struct server *s, struct client_ctx *c, const struct bytes *args, uint32_t n_args)
 {
     (void)s;
     (void)c;
@@ -440,8 +438,8 @@ void request_ask_leader(struct server *s, struct group_id group)
     (void)group;
 }
 
-struct request *request_new(struct server *s, enum forward_kind kind,
-                            struct group_id group, uint8_t resp)
+struct request *request_new(struct server *s, enum forward_kind kind, struct group_id group,
+                            uint8_t resp)
 {
     struct request *q = mem_zero(s->mem, sizeof *q);
 
@@ -522,8 +520,7 @@ static void a_copy_waits_for_the_majority_then_for_a_checkpoint_of_all(void **st
     pass(r, 10);
     assert_true(is_answered(r, 0));
     assert_false(r->clients[0].held);
-    assert_true(
-        answer_begins(r, 0, "*18\r\n$7\r\ncluster\r\n$16\r\n0000000000000abc\r\n"));
+    assert_true(answer_begins(r, 0, "*18\r\n$7\r\ncluster\r\n$16\r\n0000000000000abc\r\n"));
 
     assert_true(next(r, 0) > 0);
     const struct bytes reply = buf_bytes(&r->answers[0].bytes);

@@ -44,11 +44,10 @@ static void hear(struct rig *r, const char *letters, const char *problem)
     for (uint32_t i = 0; i < n; i++) {
         const char c = letters[i];
         const bool damaged = c == 'D' || c == 'X' || c == 'Y';
-        r->parts[i] = (struct gather_part){
-            .server = {i + 1},
-            .state = c == '.' ? PART_SILENT : PART_ANSWERED,
-            .rows = r->rows[i],
-            .n_rows = c == '.' || c == 'n' ? 0 : GROUPS_MAX};
+        r->parts[i] = (struct gather_part){.server = {i + 1},
+                                           .state = c == '.' ? PART_SILENT : PART_ANSWERED,
+                                           .rows = r->rows[i],
+                                           .n_rows = c == '.' || c == 'n' ? 0 : GROUPS_MAX};
         for (uint32_t g = 0; g < GROUPS_MAX; g++)
             r->rows[i][g] = (struct report_row){
                 .group = {g},
@@ -125,15 +124,14 @@ static const struct one {
 #define MULTI "KEYSPACE CREATE k MODE multi"
 #define PAXOS "KEYSPACE CREATE k MODE paxos"
     {NULL, "LFF", "", HEALTH_WELL, true, true, 1, 1, "", ""},
-    {NULL, "LF.", "", HEALTH_WEAK, true, true, 0, 1,
-     "1 of 3 replicas is unreachable (n3)", "restart n3"},
+    {NULL, "LF.", "", HEALTH_WEAK, true, true, 0, 1, "1 of 3 replicas is unreachable (n3)",
+     "restart n3"},
     {NULL, "C..", "", HEALTH_REFUSES, false, false, 0, 1,
      "n1 (the server queried) cannot reach the other 2 servers: it is partitioned",
      "--server h2:6379"},
-    {NULL, "CFF", "", HEALTH_REFUSES, false, false, 0, 1, "none is the leader",
-     "seconds"},
-    {NULL, "LFD", "its log is damaged", HEALTH_REFUSES, true, false, 0, 1,
-     "its log is damaged", "log of that server"},
+    {NULL, "CFF", "", HEALTH_REFUSES, false, false, 0, 1, "none is the leader", "seconds"},
+    {NULL, "LFD", "its log is damaged", HEALTH_REFUSES, true, false, 0, 1, "its log is damaged",
+     "log of that server"},
     {NULL, "FLFFF", "", HEALTH_WELL, true, true, 1, 1, "", ""},
     {NULL, "L", "", HEALTH_WEAK, true, true, 0, 0, "only one server", "--join h1:16379"},
     {NULL, "LF", "", HEALTH_WEAK, true, true, 0, 0, "two servers, and only n1 votes",
@@ -142,22 +140,21 @@ static const struct one {
      "n1, the only server that can accept writes", "sennit recover"},
     {"KEYSPACE CREATE k MODE raft READ any", "F..", "", HEALTH_REFUSES, true, false, 0, 1,
      "is partitioned", "query another server"},
-    {"KEYSPACE CREATE k MODE raft READ any MAXLAG 1000", "F..", "", HEALTH_REFUSES, false,
-     false, 0, 1, "is partitioned", ""},
+    {"KEYSPACE CREATE k MODE raft READ any MAXLAG 1000", "F..", "", HEALTH_REFUSES, false, false, 0,
+     1, "is partitioned", ""},
     {"KEYSPACE CREATE k MODE raft REPLICAS 5", "LFF..", "", HEALTH_WEAK, true, true, 0, 2,
      "2 of 5 replicas are unreachable (n4, n5)", "start n4, n5"},
     {"KEYSPACE CREATE k MODE raft REPLICAS 5", "LFFF.", "", HEALTH_WELL, true, true, 1, 2,
      "1 of 5 replicas is unreachable (n5)", "start n5"},
-    {"KEYSPACE CREATE k MODE raft REPLICAS 5", "CF...", "", HEALTH_REFUSES, false, false,
-     0, 2, "3 of 5 replicas are unreachable (n3, n4, n5)", "start n3, n4, n5"},
+    {"KEYSPACE CREATE k MODE raft REPLICAS 5", "CF...", "", HEALTH_REFUSES, false, false, 0, 2,
+     "3 of 5 replicas are unreachable (n3, n4, n5)", "start n3, n4, n5"},
     {PRIMARY "ACK 1", "LFF", "", HEALTH_WELL, true, true, 1, 1, "", ""},
-    {PRIMARY "ACK 2", "LFF", "", HEALTH_WEAK, true, true, 0, 0,
-     "ACK option requires all 3", "alter k ACK 1"},
-    {PRIMARY "ACK all", "LFF", "", HEALTH_WEAK, true, true, 0, 0,
-     "ACK option requires all 3", "alter k ACK 1"},
-    {PRIMARY "ACK 2", "LF.", "fewer followers answer than ACK asks for", HEALTH_REFUSES,
-     true, false, 0, 0,
-     "fewer followers answer than ACK asks for; 1 of 3 replicas is unreachable (n3)",
+    {PRIMARY "ACK 2", "LFF", "", HEALTH_WEAK, true, true, 0, 0, "ACK option requires all 3",
+     "alter k ACK 1"},
+    {PRIMARY "ACK all", "LFF", "", HEALTH_WEAK, true, true, 0, 0, "ACK option requires all 3",
+     "alter k ACK 1"},
+    {PRIMARY "ACK 2", "LF.", "fewer followers answer than ACK asks for", HEALTH_REFUSES, true,
+     false, 0, 0, "fewer followers answer than ACK asks for; 1 of 3 replicas is unreachable (n3)",
      "start the missing servers"},
     /* Like the previous case, but the leader runs version 0.1.0, which does not report
      * the missing followers itself. */
@@ -168,42 +165,41 @@ static const struct one {
     /* With ACK 1 and 5 replicas, a commit needs 2 replicas and an election needs 4
      * votes. */
     {PRIMARY "ACK 1 REPLICAS 5", "LFFFF", "", HEALTH_WELL, true, true, 1, 1, "", ""},
-    {PRIMARY "ACK 1 REPLICAS 5", "LF...", "", HEALTH_WEAK, true, true, 0, 1, "3 of 5",
-     ""},
-    {PRIMARY "FAILOVER manual", "LFF", "", HEALTH_WEAK, true, true, 0, 0,
-     "FAILOVER manual", "failover k --force"},
-    {NULL, "LFF", "its disk has no room; writes are refused", HEALTH_REFUSES, true, false,
-     0, 1, "its disk has no room", "free some space"},
-    {NULL, "LFF", "the memory bound is reached; writes are refused", HEALTH_REFUSES, true,
-     false, 0, 1, "memory bound", "--memory"},
-    {NULL, "D", "its log is damaged, and no other server can repair it", HEALTH_REFUSES,
-     true, false, 0, 0, "its log is damaged", "sennit recover"},
+    {PRIMARY "ACK 1 REPLICAS 5", "LF...", "", HEALTH_WEAK, true, true, 0, 1, "3 of 5", ""},
+    {PRIMARY "FAILOVER manual", "LFF", "", HEALTH_WEAK, true, true, 0, 0, "FAILOVER manual",
+     "failover k --force"},
+    {NULL, "LFF", "its disk has no room; writes are refused", HEALTH_REFUSES, true, false, 0, 1,
+     "its disk has no room", "free some space"},
+    {NULL, "LFF", "the memory bound is reached; writes are refused", HEALTH_REFUSES, true, false, 0,
+     1, "memory bound", "--memory"},
+    {NULL, "D", "its log is damaged, and no other server can repair it", HEALTH_REFUSES, true,
+     false, 0, 0, "its log is damaged", "sennit recover"},
     /* MODE multi accepts writes as long as any one replica does. */
     {MULTI, "SSS", "", HEALTH_WELL, true, true, 2, 2, "", ""},
     {MULTI, "SS.", "", HEALTH_WELL, true, true, 1, 2, "is unreachable (n3)", "start n3"},
     {MULTI, "S..", "", HEALTH_WEAK, true, true, 0, 2, "2 of 3 replicas", "start n2, n3"},
-    {MULTI, "SSX", "its disk has no room; writes are refused", HEALTH_WELL, true, true, 1,
-     2, "(n3): its disk has no room", "disk"},
-    {MULTI, "XXX", "its disk has no room; writes are refused", HEALTH_REFUSES, true,
-     false, 0, 2, "n1 reports: its disk has no room", "free some space"},
+    {MULTI, "SSX", "its disk has no room; writes are refused", HEALTH_WELL, true, true, 1, 2,
+     "(n3): its disk has no room", "disk"},
+    {MULTI, "XXX", "its disk has no room; writes are refused", HEALTH_REFUSES, true, false, 0, 2,
+     "n1 reports: its disk has no room", "free some space"},
     {MULTI " REPLICAS 1", "SSS", "", HEALTH_WEAK, true, true, 0, 0, "can accept writes",
      "alter k REPLICAS 3"},
     {MULTI, "SS", "", HEALTH_WELL, true, true, 1, 1, "", ""},
     {MULTI, "S", "", HEALTH_WEAK, true, true, 0, 0, "only one server", "two more"},
     /* MODE paxos needs any majority of the replicas. */
     {PAXOS, "AAA", "", HEALTH_WELL, true, true, 1, 1, "", ""},
-    {PAXOS, "AA.", "", HEALTH_WEAK, true, true, 0, 1,
-     "1 of 3 replicas is unreachable (n3)", "start n3"},
+    {PAXOS, "AA.", "", HEALTH_WEAK, true, true, 0, 1, "1 of 3 replicas is unreachable (n3)",
+     "start n3"},
     {PAXOS, "A..", "", HEALTH_REFUSES, false, false, 0, 1, "cannot reach the other 2",
      "query another server"},
     {PAXOS " REPLICAS 5", "AAAA.", "", HEALTH_WELL, true, true, 1, 2, "(n5)", "start n5"},
     {PAXOS " REPLICAS 5", "AA...", "", HEALTH_REFUSES, false, false, 0, 2,
      "3 of 5 replicas are unreachable (n3, n4, n5)", "as soon as 3 replicas"},
-    {PAXOS, "AAY", "its disk has no room; writes are refused", HEALTH_WEAK, true, true, 0,
-     1, "(n3): its disk has no room", "disk"},
+    {PAXOS, "AAY", "its disk has no room; writes are refused", HEALTH_WEAK, true, true, 0, 1,
+     "(n3): its disk has no room", "disk"},
     /* Replicas with full disks can still agree on existing values, so reads work. */
-    {PAXOS, "AYY", "its disk has no room; writes are refused", HEALTH_REFUSES, true,
-     false, 0, 1, "(n2, n3): its disk has no room", "disk"},
+    {PAXOS, "AYY", "its disk has no room; writes are refused", HEALTH_REFUSES, true, false, 0, 1,
+     "(n2, n3): its disk has no room", "disk"},
     {PAXOS, "AA", "", HEALTH_WEAK, true, true, 0, 0, "two servers, and only n1 votes",
      "start a third"},
     {PAXOS, "A", "", HEALTH_WEAK, true, true, 0, 0, "only one server", "two more"},
@@ -293,10 +289,8 @@ static void the_sentence_says_since_when(void **state)
     health_sentence(&h, (struct wall){h.row.since.ms + 3600000}, &text);
     health_sentence(&h, (struct wall){h.row.since.ms + 86400000}, &text);
     buf_put_u8(&text, 0);
-    assert_non_null(
-        strstr((const char *)text.at, "have failed since 03:02 UTC, but reads"));
-    assert_non_null(
-        strstr((const char *)text.at, "have failed since 2028-02-29 03:02 UTC"));
+    assert_non_null(strstr((const char *)text.at, "have failed since 03:02 UTC, but reads"));
+    assert_non_null(strstr((const char *)text.at, "have failed since 2028-02-29 03:02 UTC"));
     buf_free(&text);
     rig_free(r);
 }
@@ -328,10 +322,9 @@ static void the_command_fits_how_the_server_was_started(void **state)
     hmap_put(&status.members, 3, &n3);
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
         text.len = n3.profile.len = 0;
-        status_record_put(
-            &n3.profile,
-            &(struct status_record){.kind = STATUS_RECORD_PROFILE,
-                                    .as.profile.launch = bytes_of_str(cases[i].launch)});
+        status_record_put(&n3.profile, &(struct status_record){
+                                           .kind = STATUS_RECORD_PROFILE,
+                                           .as.profile.launch = bytes_of_str(cases[i].launch)});
         hear(r, "LF.", "");
         r->parts[2].state = cases[i].state;
         const struct health h = health_of(r, "default");

@@ -24,20 +24,12 @@ static const struct talk talks[] = {
      ".xxx",
      "standalone",
      false},
-    {PRESENT_AUTO,
-     {"CONFIG GET", "SENTINEL MASTERS", "CLUSTER NODES"},
-     ".xx",
-     "standalone",
-     false},
+    {PRESENT_AUTO, {"CONFIG GET", "SENTINEL MASTERS", "CLUSTER NODES"}, ".xx", "standalone", false},
     {PRESENT_AUTO, {"INFO", "SENTINEL MYID", "CLUSTER INFO"}, "...", "cluster", true},
     {PRESENT_AUTO, {"INFO", "CLUSTER INFO", "SENTINEL MASTERS"}, "...", "cluster", true},
     {PRESENT_SINGLE, {"CLUSTER SLOTS", "SENTINEL MASTERS"}, "xx", "standalone", false},
     {PRESENT_CLUSTER, {"CLUSTER SLOTS", "SENTINEL MASTERS"}, ".x", "cluster", true},
-    {PRESENT_CLUSTER,
-     {"INFO", "SENTINEL MASTERS", "CLUSTER INFO"},
-     ".x.",
-     "cluster",
-     true},
+    {PRESENT_CLUSTER, {"INFO", "SENTINEL MASTERS", "CLUSTER INFO"}, ".x.", "cluster", true},
     {PRESENT_SENTINEL, {"SENTINEL MASTERS", "CLUSTER SLOTS"}, ".x", "standalone", false},
     {PRESENT_SENTINEL, {"SENTINEL MASTERS", "INFO"}, "..", "sentinel", false},
     {PRESENT_SENTINEL, {"INFO", "SENTINEL MASTERS"}, ".x", "standalone", false},
@@ -55,8 +47,7 @@ static const struct command *command_of(const char *text)
         words[0].len = (size_t)(space - text);
         words[1] = bytes_of_str(space + 1);
     }
-    const struct command *command = command_find(words, space == NULL ? 1 : 2,
-                                                 &container);
+    const struct command *command = command_find(words, space == NULL ? 1 : 2, &container);
     assert_non_null(command);
     return command;
 }

@@ -16,8 +16,7 @@ static void labels_stay_text(void **state)
 
     prometheus_family(&p, "empty", "gauge", "has no samples");
     prometheus_family(&p, "m", "gauge", "help");
-    const size_t mark = prometheus_label(&p, "a",
-                                         BYTES_OF("\"} 1\n\\ \xc3\xa9\xff\x1b\0\xc3"));
+    const size_t mark = prometheus_label(&p, "a", BYTES_OF("\"} 1\n\\ \xc3\xa9\xff\x1b\0\xc3"));
     prometheus_label(&p, "b", BYTES_OF(""));
     prometheus_seconds(&p, 12000500000);
     prometheus_labels_cut(&p, mark);
@@ -61,8 +60,7 @@ static void buckets_are_written_cumulatively(void **state)
     prometheus_histogram(&p, &h);
     buf_put_u8(&out, 0);
     const char *text = (const char *)out.at;
-    assert_non_null(
-        strstr(text, "\nh_bucket{le=\"0.00005\"} 1\nh_bucket{le=\"0.0001\"} 3\n"));
+    assert_non_null(strstr(text, "\nh_bucket{le=\"0.00005\"} 1\nh_bucket{le=\"0.0001\"} 3\n"));
     assert_non_null(strstr(text, "\nh_bucket{le=\"6.5536\"} 3\nh_bucket{le=\"+Inf\"} 4\n"
                                  "h_sum 3600.00014\nh_count 4\n"));
     prometheus_free(&p);

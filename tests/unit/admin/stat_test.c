@@ -16,10 +16,8 @@ static const struct stat_row {
 } rows[] = {
 #define STAT(name_, type_, unit_, help_, value_) {#name_, type_, unit_, help_},
 #define LINES(name_, help_, lines_) {#name_, MANY, "", help_},
-#define STAT_ALIASED(name_, old_name_, ...)                                              \
-    STAT(name_, __VA_ARGS__) STAT(old_name_, __VA_ARGS__)
-#define LINES_ALIASED(name_, old_name_, ...)                                             \
-    LINES(name_, __VA_ARGS__) LINES(old_name_, __VA_ARGS__)
+#define STAT_ALIASED(name_, old_name_, ...) STAT(name_, __VA_ARGS__) STAT(old_name_, __VA_ARGS__)
+#define LINES_ALIASED(name_, old_name_, ...) LINES(name_, __VA_ARGS__) LINES(old_name_, __VA_ARGS__)
 #define METRIC(name_, type_, labels_, help_, ...) {#name_, MANY, "", help_},
 #define KEYSPACE_METRIC(name_, type_, scope_, ...) METRIC(name_, type_, __VA_ARGS__)
 #include "admin/stat.def"

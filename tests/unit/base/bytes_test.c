@@ -15,8 +15,7 @@ static void order_is_lexicographic_and_shorter_first(void **state)
 
     for (int i = 0; i < N; i++) {
         for (int j = 0; j < N; j++) {
-            const int order = bytes_compare(bytes_of_str(rising[i]),
-                                            bytes_of_str(rising[j]));
+            const int order = bytes_compare(bytes_of_str(rising[i]), bytes_of_str(rising[j]));
             assert_int_equal((order > 0) - (order < 0), (i > j) - (i < j));
         }
     }

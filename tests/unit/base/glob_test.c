@@ -80,9 +80,8 @@ static bool matches_in_a_set(void)
 /* The elements of the random patterns, and the letters that they match. A star has none. */
 static const struct element {
     const char *text, *letters;
-} elements[] = {{"a", "a"},     {"\\a", "a"},    {"?", "abc"},
-                {"[^b]", "ac"}, {"[b-a]", "ab"}, {"[\\ca]", "ac"},
-                {"b", "b"},     {"[^a]", "bc"},  {"*", NULL}};
+} elements[] = {{"a", "a"},       {"\\a", "a"}, {"?", "abc"},   {"[^b]", "ac"}, {"[b-a]", "ab"},
+                {"[\\ca]", "ac"}, {"b", "b"},   {"[^a]", "bc"}, {"*", NULL}};
 enum { MATCHING_A = 6, ELEMENT_KINDS = sizeof elements / sizeof *elements };
 
 static bool backtrack(const struct element *const *all, size_t n)
@@ -127,19 +126,13 @@ static void random_patterns_match_as_with_backtracking(void **state)
         pattern.len = text.len = 0;
         for (size_t i = 0; i < n; i++) {
             const bool is_rare = prng_below(&r, n) < 3;
-            all[i] = &elements[(i == 0 || i == n - 1) && prng_below(&r, 8) > 0
-                                   ? ELEMENT_KINDS - 1
-                               : is_rare ? MATCHING_A +
-                                               prng_below(&r, ELEMENT_KINDS - MATCHING_A)
+            all[i] = &elements[(i == 0 || i == n - 1) && prng_below(&r, 8) > 0 ? ELEMENT_KINDS - 1
+                               : is_rare ? MATCHING_A + prng_below(&r, ELEMENT_KINDS - MATCHING_A)
                                          : prng_below(&r, MATCHING_A)];
             repeat(&pattern, all[i]->text, 1);
         }
         for (size_t i = 0; i < len; i++)
-            repeat(&text,
-                   prng_below(&r, rarity) > 0 ? "a"
-                   : prng_below(&r, 2)        ? "b"
-                                              : "c",
-                   1);
+            repeat(&text, prng_below(&r, rarity) > 0 ? "a" : prng_below(&r, 2) ? "b" : "c", 1);
         const bool expected = backtrack(all, n);
         if (matches_within(UINT64_MAX) != expected || matches_in_a_set() != expected ||
             matches_with_pauses(1 + round, UINT64_MAX) != expected)

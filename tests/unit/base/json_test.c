@@ -12,10 +12,10 @@ static const struct {
     {"a é€😀", "\"a é€😀\"", "a é€😀"},
     {"\"\\<&>", "\"\\\"\\\\\\u003c\\u0026\\u003e\"", "\"\\<&>"},
     {"\n\x1b\x7f", "\"\\u000a\\u001b\\u007f\"", "\\x0a\\x1b\\x7f"},
-    {"\xc2\x9b", "\"\\u009b\"", "\\xc2\\x9b"},           /* A C1 control. */
-    {"\xe2\x80\xa8", "\"\\u2028\"", "\\xe2\\x80\\xa8"},  /* A line separator. */
-    {"\xff-\xc3", "\"\\\\xff-\\\\xc3\"", "\\xff-\\xc3"}, /* Invalid and truncated. */
-    {"\xc0\xaf", "\"\\\\xc0\\\\xaf\"", "\\xc0\\xaf"},    /* Overlong. */
+    {"\xc2\x9b", "\"\\u009b\"", "\\xc2\\x9b"},                        /* A C1 control. */
+    {"\xe2\x80\xa8", "\"\\u2028\"", "\\xe2\\x80\\xa8"},               /* A line separator. */
+    {"\xff-\xc3", "\"\\\\xff-\\\\xc3\"", "\\xff-\\xc3"},              /* Invalid and truncated. */
+    {"\xc0\xaf", "\"\\\\xc0\\\\xaf\"", "\\xc0\\xaf"},                 /* Overlong. */
     {"\xed\xa0\x80", "\"\\\\xed\\\\xa0\\\\x80\"", "\\xed\\xa0\\x80"}, /* A surrogate. */
     {"\xf4\x90\x80\x80", "\"\\\\xf4\\\\x90\\\\x80\\\\x80\"", "\\xf4\\x90\\x80\\x80"},
 };
@@ -55,21 +55,10 @@ static void only_flat_objects_may_be_embedded(void **state)
 {
     static const char *const good[] = {
         "{}", "{\"a\":0,\"b\":-1.50,\"c\":\"é\\\"\\u001b\",\"d\":null,\"e\":true}"};
-    static const char *const bad[] = {"",
-                                      "{",
-                                      "{}{}",
-                                      "{},\"x\":1",
-                                      "{\"a\":1,}",
-                                      "{\"a\":01}",
-                                      "{\"a\":1.}",
-                                      "{\"a\":nan}",
-                                      "{\"a\":{}}",
-                                      "{\"a\":\"\n\"}",
-                                      "{a:1}",
-                                      "{\"a\":\"\\",
-                                      "{\"\xff\":1}",
-                                      "{\"a\":\"\\x41\"}",
-                                      "{\"\\ud800\":1}"};
+    static const char *const bad[] = {
+        "",           "{",           "{}{}",         "{},\"x\":1",        "{\"a\":1,}",
+        "{\"a\":01}", "{\"a\":1.}",  "{\"a\":nan}",  "{\"a\":{}}",        "{\"a\":\"\n\"}",
+        "{a:1}",      "{\"a\":\"\\", "{\"\xff\":1}", "{\"a\":\"\\x41\"}", "{\"\\ud800\":1}"};
 
     (void)state;
     for (size_t i = 0; i < sizeof good / sizeof *good; i++)

@@ -174,10 +174,8 @@ static void globs_read_as_in_redis(void **state)
     };
 
     for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
-        const bool match = glob_match(bytes_of_str(cases[i].pattern),
-                                      bytes_of_str(cases[i].text));
-        if (match != cases[i].match)
-            fail_msg("%s against %s", cases[i].pattern, cases[i].text);
+        const bool match = glob_match(bytes_of_str(cases[i].pattern), bytes_of_str(cases[i].text));
+        if (match != cases[i].match) fail_msg("%s against %s", cases[i].pattern, cases[i].text);
     }
     assert_true(glob_match((struct bytes){0}, (struct bytes){0}));
 }
@@ -218,8 +216,7 @@ static void random_globs_agree_with_a_table(void **state)
         for (uint64_t k = 0; k < text_len; k++)
             text[k] = "ab"[prng_below(&p, 2)];
         const bool match = glob_match(bytes_of_str(pattern), bytes_of_str(text));
-        if (match != glob_by_table(pattern, text))
-            fail_msg("%s against %s", pattern, text);
+        if (match != glob_by_table(pattern, text)) fail_msg("%s against %s", pattern, text);
         matches += match;
     }
     assert_in_range(matches, 5000, 45000);

@@ -45,8 +45,7 @@ _Noreturn static void serve(int listener)
                 slow = fds[i].fd;
         }
         if ((fds[0].revents & POLLIN) != 0 && n < CONNS)
-            fds[n++] = (struct pollfd){.fd = accept(listener, NULL, NULL),
-                                       .events = POLLIN};
+            fds[n++] = (struct pollfd){.fd = accept(listener, NULL, NULL), .events = POLLIN};
     }
 }
 
@@ -55,8 +54,7 @@ static pid_t server;
 
 static int begin(void **state)
 {
-    struct sockaddr_in address = {.sin_family = AF_INET,
-                                  .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
+    struct sockaddr_in address = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
     socklen_t len = sizeof address;
     const int listener = socket(AF_INET, SOCK_STREAM, 0);
 
@@ -116,12 +114,9 @@ static void a_server_that_says_nothing_at_all_is_given_up(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test_setup_teardown(an_answer_is_waited_for_while_the_server_lives,
-                                        begin, end),
-        cmocka_unit_test_setup_teardown(who_is_hasty_waits_no_longer_than_said, begin,
-                                        end),
-        cmocka_unit_test_setup_teardown(a_server_that_says_nothing_at_all_is_given_up,
-                                        begin, end),
+        cmocka_unit_test_setup_teardown(an_answer_is_waited_for_while_the_server_lives, begin, end),
+        cmocka_unit_test_setup_teardown(who_is_hasty_waits_no_longer_than_said, begin, end),
+        cmocka_unit_test_setup_teardown(a_server_that_says_nothing_at_all_is_given_up, begin, end),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -95,9 +95,8 @@ static const struct grid_column wide[] = {{"NAME", GRID_TEXT},
  * the output. */
 static const char *on_a_terminal(uint32_t width, bool all, char text[TEXT_MAX])
 {
-    static const char *const cells[] = {
-        "s1", "10.0.0.1", "7",  "extra", "its disk is full",
-        "s2", "10.0.0.2", "12", "extra", ""};
+    static const char *const cells[] = {"s1", "10.0.0.1", "7",  "extra", "its disk is full",
+                                        "s2", "10.0.0.2", "12", "extra", ""};
     struct grid g = grid_new(wide, 5);
 
     g.width = width;
@@ -120,10 +119,9 @@ static void where_there_is_no_room_extras_go_first(void **state)
                         "  NAME  HOST       N  MORE   TROUBLE\n"
                         "  s1    10.0.0.1   7  extra  its disk is full\n"
                         "  s2    10.0.0.2  12  extra  -\n");
-    assert_string_equal(on_a_terminal(40, false, text),
-                        "  NAME  HOST       N  TROUBLE\n"
-                        "  s1    10.0.0.1   7  its disk is full\n"
-                        "  s2    10.0.0.2  12  -\n");
+    assert_string_equal(on_a_terminal(40, false, text), "  NAME  HOST       N  TROUBLE\n"
+                                                        "  s1    10.0.0.1   7  its disk is full\n"
+                                                        "  s2    10.0.0.2  12  -\n");
 }
 
 static void then_the_table_is_folded_and_nothing_is_cut(void **state)
@@ -157,16 +155,14 @@ static void texts_break_between_words(void **state)
     print_wrapped(out, 12, 2, "one two three fourteenlettrs x");
     fputc('|', out);
     print_wrapped(out, 0, 2, "one two three four five");
-    assert_string_equal(
-        read_back(out, text),
-        "one two\n  three\n  fourteenlettrs\n  x|one two three four five");
+    assert_string_equal(read_back(out, text),
+                        "one two\n  three\n  fourteenlettrs\n  x|one two three four five");
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(
-            columns_are_as_wide_as_their_widest_cell_and_empty_ones_left_out),
+        cmocka_unit_test(columns_are_as_wide_as_their_widest_cell_and_empty_ones_left_out),
         cmocka_unit_test(only_what_has_a_tone_is_coloured),
         cmocka_unit_test(without_rows_all_heads_are_there),
         cmocka_unit_test(where_there_is_no_room_extras_go_first),

@@ -46,8 +46,7 @@ bool shard_is_site(const struct shard *s)
     return site_has > 0;
 }
 
-enum shard_position_state shard_position(const struct shard *s,
-                                         const struct shard_position *p)
+enum shard_position_state shard_position(const struct shard *s, const struct shard_position *p)
 {
     (void)s;
     return p->index.v <= site_has ? POSITION_HERE : POSITION_AHEAD;
@@ -96,8 +95,7 @@ static bool resumes(struct half *h, struct client *c, struct bytes token)
     return told(h).at[0] == '+';
 }
 
-static void note(struct client *c, uint32_t group, uint64_t index, uint64_t term,
-                 bool settled)
+static void note(struct client *c, uint32_t group, uint64_t index, uint64_t term, bool settled)
 {
     const struct shard_position p = {{index}, {term}, settled};
 
@@ -129,13 +127,11 @@ static void a_token_brings_its_positions_and_no_others(void **state)
     assert_true(resumes(h, b, token));
     assert_true(b->client_ctx.session);
     assert_int_equal(b->client_ctx.n_positions, 3);
-    assert_int_equal(client_ctx_position(&b->client_ctx, (struct group_id){9}).index.v,
-                     0);
+    assert_int_equal(client_ctx_position(&b->client_ctx, (struct group_id){9}).index.v, 0);
     /* RESUME discards the read position in shard 9, but keeps the position of the
      * connection's own write, which WAIT needs. */
     assert_int_equal(b->client_ctx.positions[0].wrote.index.v, 5);
-    const struct shard_position four = client_ctx_position(&b->client_ctx,
-                                                           (struct group_id){4});
+    const struct shard_position four = client_ctx_position(&b->client_ctx, (struct group_id){4});
     assert_int_equal(four.index.v, 1000000);
     assert_int_equal(four.term.v, 3);
     assert_true(four.settled);
@@ -169,13 +165,11 @@ static void a_sites_token_says_no_less_than_the_session_saw(void **state)
     site_has = 9;
     token_give(&h->s, a);
     (void)told(h);
-    assert_int_equal(client_ctx_position(&a->client_ctx, (struct group_id){7}).index.v,
-                     10);
+    assert_int_equal(client_ctx_position(&a->client_ctx, (struct group_id){7}).index.v, 10);
     site_has = 12;
     token_give(&h->s, a);
     (void)told(h);
-    assert_int_equal(client_ctx_position(&a->client_ctx, (struct group_id){7}).index.v,
-                     12);
+    assert_int_equal(client_ctx_position(&a->client_ctx, (struct group_id){7}).index.v, 12);
     site_has = 0;
     half_free(h);
 }

@@ -68,10 +68,8 @@ static void the_last_thousand_events_are_kept(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test_setup_teardown(a_flapping_link_does_not_flush_the_log, set_up,
-                                        tear_down),
-        cmocka_unit_test_setup_teardown(the_last_thousand_events_are_kept, set_up,
-                                        tear_down),
+        cmocka_unit_test_setup_teardown(a_flapping_link_does_not_flush_the_log, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(the_last_thousand_events_are_kept, set_up, tear_down),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

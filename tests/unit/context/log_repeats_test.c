@@ -46,8 +46,7 @@ static struct server *server_at(uint64_t seconds)
 
 static void refuse(struct server *s, const char *address)
 {
-    notice_event(s, NOTICE_REFUSED, notice_of(address, "no"), LOG_WARNING, "refused %s",
-                 address);
+    notice_event(s, NOTICE_REFUSED, notice_of(address, "no"), LOG_WARNING, "refused %s", address);
 }
 
 static void an_event_is_said_at_once_and_then_once_a_minute(void **state)

@@ -51,8 +51,7 @@ struct meta_judge reconcile_judge(struct server *s)
     return (struct meta_judge){0};
 }
 
-const struct policy *reconcile_policy(const struct server *s,
-                                      const struct meta_shard *shard)
+const struct policy *reconcile_policy(const struct server *s, const struct meta_shard *shard)
 {
     (void)s;
     (void)shard;
@@ -153,13 +152,11 @@ static void the_end_of_a_server_frees_an_answer_once(void **state)
 static void what_the_meta_leader_refuses_is_told(void **state)
 {
     const struct meta_keyspace keyspace = {.id = 7};
-    const struct meta_command order = {
-        .kind = META_COMMAND_MOVE, .keyspace = 7, .server = {2}};
+    const struct meta_command order = {.kind = META_COMMAND_MOVE, .keyspace = 7, .server = {2}};
     (void)state;
     struct half *h = half_new();
     struct client_ctx *c = &half_client(h, 1)->client_ctx;
-    struct buf effects = buf_new(&h->mem), text = buf_new(&h->mem),
-               out = buf_new(&h->mem);
+    struct buf effects = buf_new(&h->mem), text = buf_new(&h->mem), out = buf_new(&h->mem);
     struct meta_change change = {&effects};
     struct reply reply = {&text, 2};
 

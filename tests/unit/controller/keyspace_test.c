@@ -145,23 +145,20 @@ void promotion_check_end(struct server *s, struct promotion_check *c)
 }
 
 /* No command of these tests starts a resharding, so no disk space is checked. */
-struct space_check *space_check_begin(struct server *s, const struct bytes *args,
-                                      uint32_t n_args)
+struct space_check *space_check_begin(struct server *s, const struct bytes *args, uint32_t n_args)
 {
     (void)s, (void)args, (void)n_args;
     return NULL;
 }
 
-enum space_result space_check_step(struct server *s, struct space_check *c,
-                                   struct reply *reply)
+enum space_result space_check_step(struct server *s, struct space_check *c, struct reply *reply)
 {
     (void)s, (void)c, (void)reply;
     fail();
     return SPACE_LACKING;
 }
 
-struct request *space_check_request(struct server *s, const struct space_check *c,
-                                    uint8_t resp)
+struct request *space_check_request(struct server *s, const struct space_check *c, uint8_t resp)
 {
     (void)s, (void)c, (void)resp;
     fail();
@@ -175,16 +172,15 @@ void space_check_free(struct server *s, struct space_check *c)
 }
 
 /* No command of these tests has side effects. */
-bool warnings_dry_run(struct server *s, struct client_ctx *c,
-                      const struct command *command, const struct bytes *args,
-                      uint32_t n_args)
+bool warnings_dry_run(struct server *s, struct client_ctx *c, const struct command *command,
+                      const struct bytes *args, uint32_t n_args)
 {
     (void)s, (void)c, (void)command, (void)args, (void)n_args;
     return false;
 }
 
-void warning_check_begin(struct server *s, struct warning_check *c,
-                         const struct bytes *args, uint32_t n_args)
+void warning_check_begin(struct server *s, struct warning_check *c, const struct bytes *args,
+                         uint32_t n_args)
 {
     (void)s, (void)c, (void)args, (void)n_args;
 }
@@ -233,11 +229,10 @@ static struct server *rig_new(void)
     rooms_give(&rooms, &s, NULL);
     s.config.limits.request_timeout_ns = 5 * SEC_NS;
     meta_init(&s.meta, &mem, META_FEATURE);
-    meta_found(&(struct meta_change){&effects}, (struct cluster_id){7}, META_FEATURE, 0,
-               &founder, EVICT_NONE);
+    meta_found(&(struct meta_change){&effects}, (struct cluster_id){7}, META_FEATURE, 0, &founder,
+               EVICT_NONE);
     apply(&s, &effects);
-    assert_true(
-        meta_arrived(&s.meta, (struct group_id){1}, 0, &(struct meta_change){&effects}));
+    assert_true(meta_arrived(&s.meta, (struct group_id){1}, 0, &(struct meta_change){&effects}));
     apply(&s, &effects);
     return &s;
 }

@@ -149,8 +149,7 @@ const struct meta_keyspace *meta_keyspace(const struct meta *m, uint32_t id)
     return NULL;
 }
 
-const struct meta_cutover *meta_reshard_cutover_from(const struct meta *m,
-                                                     struct group_id group)
+const struct meta_cutover *meta_reshard_cutover_from(const struct meta *m, struct group_id group)
 {
     (void)m;
     (void)group;
@@ -246,8 +245,8 @@ void shard_put_term_history(const struct shard *s, struct buf *out)
 }
 
 /* In these tests, a term history is one byte: the last index that the members have. */
-bool shard_compare_term_history(const struct shard *s, struct bytes history,
-                                uint32_t epoch, struct log_comparison *c)
+bool shard_compare_term_history(const struct shard *s, struct bytes history, uint32_t epoch,
+                                struct log_comparison *c)
 {
     (void)s;
     (void)epoch;
@@ -322,8 +321,7 @@ struct raft_info shard_status(const struct shard *s)
     return world.info;
 }
 
-bool raft_entry_at(const struct raft *raft, struct log_index index,
-                   struct raft_entry *out)
+bool raft_entry_at(const struct raft *raft, struct log_index index, struct raft_entry *out)
 {
     (void)raft;
     *out = (struct raft_entry){index, {3}, RAFT_COMMAND, {NULL, 0}, NULL};
@@ -382,8 +380,7 @@ bool shard_busy(const struct shard *s)
 
 bool shard_entry(const struct wal_record *record, struct raft_entry *out)
 {
-    *out = (struct raft_entry){
-        record->index, record->term, RAFT_COMMAND, {NULL, 0}, NULL};
+    *out = (struct raft_entry){record->index, record->term, RAFT_COMMAND, {NULL, 0}, NULL};
     return true;
 }
 
@@ -671,8 +668,7 @@ static void a_site_asks_before_it_saves_writes(void **state)
         buf_put_u8(&body, reported);
         assert_true(hears(gs, &body));
         retire_on_iteration(&world.s);
-        assert_int_equal(gs->controller->retiring,
-                         reported == 12 ? RETIRE_WAIT : RETIRE_ASK);
+        assert_int_equal(gs->controller->retiring, reported == 12 ? RETIRE_WAIT : RETIRE_ASK);
         world.s.now.ns += 10 * SEC_NS;
         retire_on_iteration(&world.s);
         assert_int_equal(gs->controller->retiring, RETIRE_WAIT);

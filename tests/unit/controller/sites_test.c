@@ -53,8 +53,8 @@ void group_state_retry(struct server *s, struct group_state *gs)
     world.retries++;
 }
 
-void notice_event(struct server *s, enum notice_kind kind, uint64_t of,
-                  enum server_log_level level, const char *format, ...)
+void notice_event(struct server *s, enum notice_kind kind, uint64_t of, enum server_log_level level,
+                  const char *format, ...)
 {
     (void)s;
     (void)level;
@@ -63,8 +63,7 @@ void notice_event(struct server *s, enum notice_kind kind, uint64_t of,
     world.noted_of = of;
 }
 
-void shard_sites(struct shard *s, uint64_t version, const struct server_id *ids,
-                 uint32_t n)
+void shard_sites(struct shard *s, uint64_t version, const struct server_id *ids, uint32_t n)
 {
     (void)s;
     world.version = version;
@@ -86,8 +85,7 @@ struct shard_position shard_position_at(const struct shard *s, struct log_index 
     return (struct shard_position){.index = index, .settled = true};
 }
 
-enum integrity_state integrity_of_server(const struct server *s,
-                                         const struct group_state *gs,
+enum integrity_state integrity_of_server(const struct server *s, const struct group_state *gs,
                                          struct server_id id)
 {
     (void)s;
@@ -135,8 +133,7 @@ bool shard_sweeps(const struct shard *s)
     return false;
 }
 
-void paxos_change_follow(struct server *s, struct group_state *gs,
-                         const struct meta_shard *record)
+void paxos_change_follow(struct server *s, struct group_state *gs, const struct meta_shard *record)
 {
     (void)s;
     (void)gs;
@@ -149,8 +146,7 @@ void shard_policy(struct shard *s, const struct policy *p)
     (void)p;
 }
 
-const struct policy *reconcile_policy(const struct server *s,
-                                      const struct meta_shard *shard)
+const struct policy *reconcile_policy(const struct server *s, const struct meta_shard *shard)
 {
     (void)s;
     (void)shard;

@@ -37,8 +37,7 @@ static void end(void)
 
 static void clear(struct cell *c)
 {
-    assert_true(
-        cell_decode((struct bytes){0}, (struct bytes){0}, &now_played.writers, c));
+    assert_true(cell_decode((struct bytes){0}, (struct bytes){0}, &now_played.writers, c));
 }
 
 static void hear(struct site *s, writes set, uint64_t seed)
@@ -271,8 +270,7 @@ static void what_some_sites_have_forgotten_stays_away(void **state)
         settled_ms = time += (int64_t)prng_below(&r, 8);
         while (h.n < base + 5) {
             const uint32_t site = (uint32_t)prng_below(&r, h.sites);
-            if (prng_chance(&r, 300))
-                history_hear(&h, site, h.heard[prng_below(&r, h.sites)]);
+            if (prng_chance(&r, 300)) history_hear(&h, site, h.heard[prng_below(&r, h.sites)]);
             time += (int64_t)prng_below(&r, 3);
             history_write(&h, site, (uint32_t)prng_below(&r, KINDS), time);
         }

@@ -6,8 +6,7 @@
 #include "base/check.h"
 #include "mem_test_alloc.h"
 
-static const uint8_t letters[WRITES_MAX + 1] =
-    "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUV";
+static const uint8_t letters[WRITES_MAX + 1] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUV";
 
 /* ---- the model ---- */
 
@@ -81,8 +80,7 @@ static bool is_taken(const struct play *p, writes set, uint32_t addition)
 
 /* Returns the writes in `set` whose expiry time for `part` has not been replaced. of[i]
  * is the set of parts whose expiry time write i sets. */
-static writes deadlines_of(const struct play *p, writes set, const writes *of,
-                           uint32_t part)
+static writes deadlines_of(const struct play *p, writes set, const writes *of, uint32_t part)
 {
     writes left = 0, replaced = 0;
 
@@ -156,15 +154,14 @@ static void model_row(const struct play *p, writes set, uint32_t last, struct ce
     if (gone.n > 0) counter_take(&out->counter, &gone, 1);
 }
 
-static void model_deadlines(const struct play *p, writes set, const writes *of,
-                            uint32_t part, struct deadlines *out)
+static void model_deadlines(const struct play *p, writes set, const writes *of, uint32_t part,
+                            struct deadlines *out)
 {
     const writes left = deadlines_of(p, set, of, part);
 
     for (uint32_t i = 0; i < p->h->n; i++) {
         const struct event *e = &p->h->at[i];
-        const struct deadline d = {p->h->at[part].dot, e->dot, e->time * 1000,
-                                   p->until[i]};
+        const struct deadline d = {p->h->at[part].dot, e->dot, e->time * 1000, p->until[i]};
         if (has(left, i)) deadlines_put(out, &d, NULL, 0);
     }
 }
@@ -211,9 +208,7 @@ static void model_write(struct play *p, uint32_t i)
 
     p->replaces[i] = p->takes[i] = p->ends[i] = p->ends_rows[i] = 0;
     p->row[i] = NONE;
-    p->until[i] = e->kind == PERSIST ? INT64_MAX
-                  : e->kind == INCR  ? lasts
-                                     : e->time + i * 7 % 5;
+    p->until[i] = e->kind == PERSIST ? INT64_MAX : e->kind == INCR ? lasts : e->time + i * 7 % 5;
     if (e->kind == SET || e->kind == SET_EX || e->kind == DEL) {
         p->replaces[i] = p->takes[i] = past;
     } else if (e->kind == RESOLVE || e->kind == DROP) {
@@ -249,8 +244,7 @@ static void make_write(struct play *p, uint32_t i, const struct cell *c)
     if (is_removal(p, i)) w->kind = WRITE_REMOVE;
     if (is_put(p, i)) w->value = (struct bytes){&letters[i], 1};
     if (e->kind == SET_EX || e->kind == EXPIRE) w->deadline_ms = p->until[i];
-    if (e->kind == INCR && cell_shown(c, e->time, &shown))
-        w->deadline_ms = shown.deadline_ms;
+    if (e->kind == INCR && cell_shown(c, e->time, &shown)) w->deadline_ms = shown.deadline_ms;
 
     p->seen[i].len = 0;
     cell_see(&p->seen[i], c, w, amount_of(p, i),
@@ -259,8 +253,7 @@ static void make_write(struct play *p, uint32_t i, const struct cell *c)
     if (w->kind == WRITE_DEADLINE && w->seen.len == 0) w->kind = 0;
 }
 
-void play_history(struct play *p, const struct history *h, uint32_t base,
-                  int64_t settled_ms)
+void play_history(struct play *p, const struct history *h, uint32_t base, int64_t settled_ms)
 {
     struct cell c = cell_new(&p->mem, p->lww);
     const writes then = only(base) - 1;
@@ -286,8 +279,7 @@ void play_write(const struct play *p, uint32_t i, struct cell *c)
     if (p->sent[i].kind != 0) check(cell_write(c, &p->sent[i], NULL));
 }
 
-void play_hear(const struct play *p, writes heard, writes set, uint64_t seed,
-               struct cell *c)
+void play_hear(const struct play *p, writes heard, writes set, uint64_t seed, struct cell *c)
 {
     struct prng turns = prng_seed(seed);
 
@@ -306,8 +298,7 @@ bool play_same(struct play *p, const struct cell *a, const struct cell *b)
     p->meta[0].len = p->meta[1].len = 0;
     const struct bytes x = cell_encode(&p->meta[0], &p->room[0], a, &p->writers);
     const struct bytes y = cell_encode(&p->meta[1], &p->room[1], b, &p->writers);
-    return bytes_equal(x, y) &&
-           bytes_equal(buf_bytes(&p->meta[0]), buf_bytes(&p->meta[1]));
+    return bytes_equal(x, y) && bytes_equal(buf_bytes(&p->meta[0]), buf_bytes(&p->meta[1]));
 }
 
 void play_store(struct play *p, struct cell *c)

@@ -45,12 +45,10 @@ void play_end(struct play *p);
 /* Creates each write of `h` from the state of the write's site, and computes the model.
  * If `settled_ms` is not 0, some sites first remove the tombstones and expired parts that
  * are stable at that time, when all sites had the first `base` writes. */
-void play_history(struct play *p, const struct history *h, uint32_t base,
-                  int64_t settled_ms);
+void play_history(struct play *p, const struct history *h, uint32_t base, int64_t settled_ms);
 /* Applies the writes of `set` that are not in `heard` to the cell. `seed` selects a
  * random causal order; 0 selects the order of creation. */
-void play_hear(const struct play *p, writes heard, writes set, uint64_t seed,
-               struct cell *c);
+void play_hear(const struct play *p, writes heard, writes set, uint64_t seed, struct cell *c);
 /* Applies write `i` to the cell. */
 void play_write(const struct play *p, uint32_t i, struct cell *c);
 /* Sets `out` to the cell that the model predicts for the writes of `set`. */

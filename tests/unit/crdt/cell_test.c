@@ -60,8 +60,8 @@ static void see(struct two *t, uint32_t site, struct write *w, int64_t more,
 
 /* Applies a new write on `site` only, and returns the write. `what` is the value, or the
  * increment as text. */
-static struct write write_at(struct two *t, uint32_t site, enum write_kind kind,
-                             const char *what, int64_t deadline_ms)
+static struct write write_at(struct two *t, uint32_t site, enum write_kind kind, const char *what,
+                             int64_t deadline_ms)
 {
     struct write w = {.kind = kind, .dot = {site + 1, ++t->n[site]}};
 
@@ -83,8 +83,8 @@ static void both(struct two *t, uint32_t site, enum write_kind kind, const char 
 
 /* Makes concurrent writes on A and B and then applies each on the other site. A's write
  * has the earlier timestamp. */
-static void apart(struct two *t, enum write_kind kind_a, const char *a,
-                  enum write_kind kind_b, const char *b)
+static void apart(struct two *t, enum write_kind kind_a, const char *a, enum write_kind kind_b,
+                  const char *b)
 {
     const struct write of_a = write_at(t, A, kind_a, a, 0);
     const struct write of_b = write_at(t, B, kind_b, b, 0);
@@ -234,8 +234,7 @@ static void write_entry(struct two *t, uint32_t site, struct prng *r, struct ent
         enum write_kind kind = (enum write_kind)prng_range(r, WRITE_PUT, WRITE_DEADLINE);
         const int64_t until = prng_chance(r, 500) ? t->now_ms + 100 : 0;
         if (kind == WRITE_ADD && t->at[site].reg.lww) kind = WRITE_PUT;
-        if (kind == WRITE_DEADLINE && !cell_shown(&t->at[site], t->now_ms + 1, &shown))
-            continue;
+        if (kind == WRITE_DEADLINE && !cell_shown(&t->at[site], t->now_ms + 1, &shown)) continue;
         e->at[i++] = write_at(t, site, kind, "1", until);
         t->n[site] -= i < EACH;
     }
@@ -542,23 +541,20 @@ static void a_value_that_is_elsewhere_is_not_read(void **state)
 
 /* Checks that bytes that decode as a cell encode to the same bytes, and that a failed
  * decode leaves the cell empty. */
-static void check_bytes(struct play *p, struct cell *c, struct bytes meta,
-                        struct bytes value)
+static void check_bytes(struct play *p, struct cell *c, struct bytes meta, struct bytes value)
 {
     if (!cell_decode(meta, value, &p->writers, c)) {
         assert_true(cell_is_empty(c) && c->row_times.n + c->reg.deadlines.n == 0);
         return;
     }
     p->meta[1].len = 0;
-    assert_true(
-        bytes_equal(cell_encode(&p->meta[1], &p->room[1], c, &p->writers), value));
+    assert_true(bytes_equal(cell_encode(&p->meta[1], &p->room[1], c, &p->writers), value));
     assert_true(bytes_equal(buf_bytes(&p->meta[1]), meta));
 }
 
 /* Checks that a write from another site either is refused without any change, or leaves a
  * cell that can be encoded and decoded. */
-static void check_seen(struct play *p, const struct cell *before, struct write w,
-                       struct cell *c)
+static void check_seen(struct play *p, const struct cell *before, struct write w, struct cell *c)
 {
     struct cell was = cell_new(&p->mem, p->lww);
     const struct vector nothing = vector_new(&p->mem);
@@ -634,7 +630,7 @@ static void a_write_that_names_nothing_right_is_refused(void **state)
         {WRITE_ADD, BYTES_OF("\2\4\2\4")},              /* Two rows. */
         {WRITE_ADD, BYTES_OF("\53\1\0\0\0\0\0\0\0\4")}, /* Another writer's row. */
         {WRITE_PUT, BYTES_OF("\50")},                   /* A sequence number below 1. */
-        {WRITE_PUT, BYTES_OF("\6")}, /* A PUT that lists an expiry time. */
+        {WRITE_PUT, BYTES_OF("\6")},                    /* A PUT that lists an expiry time. */
         /* An expiry write with a row that has a floating-point sum. */
         {WRITE_DEADLINE, BYTES_OF("\4")},
     };

@@ -37,8 +37,7 @@ struct play {
     writes base;
 };
 
-static struct tally next_tally(const struct counter *c, struct dot dot,
-                               struct amount more)
+static struct tally next_tally(const struct counter *c, struct dot dot, struct amount more)
 {
     return counter_next(counter_row(c, dot.writer), dot, more);
 }
@@ -128,8 +127,7 @@ static void play(struct play *p, const struct history *h)
         hear(p, h->at[i].past, 0, &seen);
         /* For every second write, the site first removes its stable empty rows. */
         if (p->base != 0 && i % 2 && !has(p->base, i)) forget(p, &seen);
-        if (h->at[i].kind != TAKE)
-            c->more = next_tally(&seen, h->at[i].dot, amount_of(h, i));
+        if (h->at[i].kind != TAKE) c->more = next_tally(&seen, h->at[i].dot, amount_of(h, i));
         for (uint32_t j = 0; h->at[i].kind == TAKE && j < seen.n; j++)
             c->seen[c->n_seen++] = seen.at[j].all;
     }
@@ -247,15 +245,12 @@ static void joins_of_larger_histories_lose_no_addition(void **state)
 
     begin(&p);
     for (uint32_t i = 0; i < 2000; i++) {
-        const struct history h = history_random(
-            &r, (uint32_t)prng_range(&r, 4, WRITES_MAX), KINDS);
+        const struct history h = history_random(&r, (uint32_t)prng_range(&r, 4, WRITES_MAX), KINDS);
         play(&p, &h);
         for (uint32_t j = 0; j < 9; j++) {
             const uint32_t w = (uint32_t)prng_below(&r, h.n);
             struct site *s = &p.sites[j % 3];
-            site_hear(&p, s,
-                      prng_chance(&r, 500) ? h.at[w].past | only(w)
-                                           : h.heard[w % h.sites]);
+            site_hear(&p, s, prng_chance(&r, 500) ? h.at[w].past | only(w) : h.heard[w % h.sites]);
             hear(&p, s->heard, prng_next(&r), &p.spare[0].counter);
             assert_true(is_equal(&s->counter, &p.spare[0].counter));
             assert_true(is_as_model(&p, &s->counter, s->heard));
@@ -452,8 +447,7 @@ static void a_sum_is_bounded_only_as_it_is_read(void **state)
     counter_add(&c, &t, NULL, 0);
     assert_true(amount_bound(counter_sum(&c), &bounded) == INT64_C(1) << 62);
     assert_false(bounded);
-    assert_true(amount_bound((struct amount){-((whole_t)1 << 63) - 1, 0}, &bounded) ==
-                INT64_MIN);
+    assert_true(amount_bound((struct amount){-((whole_t)1 << 63) - 1, 0}, &bounded) == INT64_MIN);
     assert_true(bounded);
     counter_free(&c);
 
@@ -498,8 +492,7 @@ static void a_write_may_add_and_take_several_times(void **state)
         for (uint64_t i = 0; i < 12; i++) {
             const struct dot dot = {1, 1 + i / 4};
             if (prng_chance(&p, 600)) {
-                const struct tally t = next_tally(&c, dot,
-                                                  (struct amount){(whole_t)(i + 1), 0});
+                const struct tally t = next_tally(&c, dot, (struct amount){(whole_t)(i + 1), 0});
                 counter_add(&c, &t, NULL, 0);
                 want += (int64_t)i + 1;
             } else if (c.n > 0) {
@@ -551,8 +544,7 @@ static void check_bytes(struct play *p, struct bytes of)
     }
     struct buf again = buf_new(&p->mem);
     counter_encode(&again, c, &p->writers);
-    assert_true(
-        bytes_equal(buf_bytes(&again), (struct bytes){of.at, (size_t)(in.at - of.at)}));
+    assert_true(bytes_equal(buf_bytes(&again), (struct bytes){of.at, (size_t)(in.at - of.at)}));
     buf_free(&again);
 }
 
@@ -593,8 +585,7 @@ static void the_largest_and_smallest_sums_come_back(void **state)
     (void)state;
     static struct play p;
     const whole_t most = (whole_t)(~(__extension__(unsigned __int128) 0) >> 1);
-    const whole_t sums[] = {0,   1,         -1,        63,   64,       -64,
-                            -65, INT64_MAX, INT64_MIN, most, -most - 1};
+    const whole_t sums[] = {0, 1, -1, 63, 64, -64, -65, INT64_MAX, INT64_MIN, most, -most - 1};
 
     begin(&p);
     for (size_t i = 0; i < sizeof sums / sizeof *sums; i++) {

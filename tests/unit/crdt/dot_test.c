@@ -47,8 +47,7 @@ static void joins_are_commutative_associative_and_idempotent(void **state)
         const struct vector *a = &all[i % SMALL], *b = &all[i / SMALL % SMALL],
                             *c = &all[i / SMALL / SMALL];
         struct vector ab = joined(a, b), ba = joined(b, a), bc = joined(b, c);
-        struct vector ab_c = joined(&ab, c), a_bc = joined(a, &bc),
-                      again = joined(&ab, a);
+        struct vector ab_c = joined(&ab, c), a_bc = joined(a, &bc), again = joined(&ab, a);
 
         assert_true(is_equal(&ab, &ba));
         assert_true(is_equal(&ab_c, &a_bc));
@@ -136,9 +135,8 @@ static void a_vector_has_one_form(void **state)
         struct dot a, b;
         bool good;
     } cases[] = {
-        {2, {1, 1}, {2, 1}, true},           {2, {2, 1}, {1, 1}, false},
-        {2, {1, 1}, {1, 2}, false},          {2, {1, 0}, {2, 1}, false},
-        {UINT64_MAX, {1, 1}, {2, 1}, false},
+        {2, {1, 1}, {2, 1}, true},  {2, {2, 1}, {1, 1}, false},          {2, {1, 1}, {1, 2}, false},
+        {2, {1, 0}, {2, 1}, false}, {UINT64_MAX, {1, 1}, {2, 1}, false},
     };
     struct mem mem = mem_for_test();
     struct vector v = vector_new(&mem);

@@ -26,8 +26,7 @@ static void pair_begin(struct pair *p, uint8_t fill)
     for (struct replica *r = &p->a; r != NULL; r = r == &p->a ? &p->b : NULL) {
         memset(r->value, fill, BYTES);
         r->rule = buf_new(&p->mem);
-        r->version = (struct version){
-            .dot = {1, 1}, .time = 1, .value = {r->value, BYTES}};
+        r->version = (struct version){.dot = {1, 1}, .time = 1, .value = {r->value, BYTES}};
     }
 }
 
@@ -49,16 +48,14 @@ static void take_rule(struct replica *r, struct buf rule)
 static void set_bit(struct pair *p, struct replica *r, uint32_t bit, bool on)
 {
     const struct version *old = &r->version;
-    const struct version next = {.dot = {(r == &p->a ? 1ULL : 2ULL) << 32, 1},
-                                 .time = ++p->time,
-                                 .value = old->value};
+    const struct version next = {
+        .dot = {(r == &p->a ? 1ULL : 2ULL) << 32, 1}, .time = ++p->time, .value = old->value};
     const unsigned mask = 0x80u >> bit % 8;
     struct buf rule = buf_new(&p->mem);
 
-    edits_put_rule(&rule, (struct edited){&p->mem, &old, 1}, &next,
-                   &(struct bit_range){bit, 1, on}, 1);
-    r->value[bit / 8] = (uint8_t)(on ? r->value[bit / 8] | mask
-                                     : r->value[bit / 8] & ~mask);
+    edits_put_rule(&rule, (struct edited){&p->mem, &old, 1}, &next, &(struct bit_range){bit, 1, on},
+                   1);
+    r->value[bit / 8] = (uint8_t)(on ? r->value[bit / 8] | mask : r->value[bit / 8] & ~mask);
     r->version = next;
     take_rule(r, rule);
 }

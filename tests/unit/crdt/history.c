@@ -81,13 +81,11 @@ void history_each(const struct history *h, uint32_t n, uint32_t kinds, uint32_t 
     }
     for (uint32_t site = A; site <= C; site++) {
         for (writes heard = 0; heard <= all_of(h); heard++) {
-            if ((heard & h->heard[site]) != h->heard[site] || !is_closed(h, heard))
-                continue;
+            if ((heard & h->heard[site]) != h->heard[site] || !is_closed(h, heard)) continue;
             for (uint32_t i = 0; i < kinds * clocks; i++) {
                 struct history next = *h;
                 next.heard[site] = heard;
-                history_write(&next, site, i / clocks,
-                              time_seen(h, heard) + 1 + i % clocks);
+                history_write(&next, site, i / clocks, time_seen(h, heard) + 1 + i % clocks);
                 history_each(&next, n - 1, kinds, clocks, look, ctx);
             }
         }

@@ -107,8 +107,8 @@ static void joins_of_larger_histories_hold_what_all_have_heard(void **state)
     for (int lww = 0; lww <= 1; lww++) {
         play_begin(&p, lww);
         for (uint32_t i = 0; i < 1000; i++) {
-            const struct history h = history_random(
-                &r, (uint32_t)prng_range(&r, 4, WRITES_MAX), KINDS);
+            const struct history h = history_random(&r, (uint32_t)prng_range(&r, 4, WRITES_MAX),
+                                                    KINDS);
             play_history(&p, &h);
             for (uint32_t j = 0; j < 9; j++) {
                 struct site *s = &p.sites[j % 3];

@@ -6,8 +6,7 @@
 #include "base/check.h"
 #include "mem_test_alloc.h"
 
-static const uint8_t letters[WRITES_MAX + 1] =
-    "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUV";
+static const uint8_t letters[WRITES_MAX + 1] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUV";
 
 /* ---- the model ---- */
 
@@ -37,8 +36,7 @@ static writes left_of(const struct play *p, writes set)
     uint32_t latest = NONE;
 
     for (uint32_t i = 0; i < p->h->n; i++) {
-        if (!has(set, i) ||
-            !(is_put(p->h->at[i].kind) || (p->lww && p->h->at[i].kind == DEL)))
+        if (!has(set, i) || !(is_put(p->h->at[i].kind) || (p->lww && p->h->at[i].kind == DEL)))
             continue;
         if (latest == NONE || is_later_write(p, i, latest)) latest = i;
         left |= only(i);
@@ -241,8 +239,7 @@ void site_hear(const struct play *p, struct site *s, writes set)
     history_vector(p->h, set, &s->seen);
 }
 
-void site_join(struct play *p, struct site *out, const struct site *a,
-               const struct site *b)
+void site_join(struct play *p, struct site *out, const struct site *a, const struct site *b)
 {
     out->heard = a->heard | b->heard;
     reg_join(&out->reg, &a->reg, &a->seen, &b->reg, &b->seen);
@@ -255,8 +252,8 @@ bool is_same_reg(const struct reg *a, const struct reg *b)
 
     for (uint32_t i = 0; same && i < a->n; i++) {
         const struct version *x = &a->at[i], *y = &b->at[i];
-        same = dot_order(x->dot, y->dot) == 0 && x->time == y->time &&
-               x->gone == y->gone && bytes_equal(x->value, y->value);
+        same = dot_order(x->dot, y->dot) == 0 && x->time == y->time && x->gone == y->gone &&
+               bytes_equal(x->value, y->value);
     }
     for (uint32_t i = 0; same && i < a->deadlines.n; i++) {
         const struct deadline *x = &a->deadlines.at[i], *y = &b->deadlines.at[i];

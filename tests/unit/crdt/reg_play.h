@@ -47,7 +47,7 @@ struct play {
 };
 
 void play_begin(struct play *p, bool lww); /* Initializes `p` with empty sites. */
-void play_end(struct play *p); /* Frees `p` and checks that no memory leaked. */
+void play_end(struct play *p);             /* Frees `p` and checks that no memory leaked. */
 /* Creates each write of `h` from the state of the write's site, and records in the model
  * which versions the write affects. */
 void play_history(struct play *p, const struct history *h);
@@ -60,8 +60,7 @@ bool play_agrees(const struct play *p, const struct reg *r, writes set);
 /* Sets the site to the state that has applied the writes of `set`. */
 void site_hear(const struct play *p, struct site *s, writes set);
 /* Merges the sites `a` and `b` into `out`. */
-void site_join(struct play *p, struct site *out, const struct site *a,
-               const struct site *b);
+void site_join(struct play *p, struct site *out, const struct site *a, const struct site *b);
 /* Returns whether two registers are identical. */
 bool is_same_reg(const struct reg *a, const struct reg *b);
 /* Returns whether the register is unchanged after encoding and decoding. */

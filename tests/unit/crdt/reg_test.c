@@ -31,8 +31,7 @@ static const struct reg *outcome(const struct history *h, bool lww)
 
 /* Asserts the result of the history. For example, "b of ab" means that b is visible and a
  * is its sibling, and "-" means that no value is visible. */
-static void assert_outcome(const struct history *h, bool lww, int64_t now_ms,
-                           const char *want)
+static void assert_outcome(const struct history *h, bool lww, int64_t now_ms, const char *want)
 {
     const struct reg *r = outcome(h, lww);
     const struct version *shown = reg_shown(r, now_ms);
@@ -347,8 +346,7 @@ static void one_version_takes_few_bytes_and_no_memory(void **state)
         v.time++;
         put(&p.spare[0].reg, v, NULL, 0);
         p.meta.len = 0;
-        const struct bytes value = reg_encode(&p.meta, &p.room, &p.spare[0].reg,
-                                              &p.writers);
+        const struct bytes value = reg_encode(&p.meta, &p.room, &p.spare[0].reg, &p.writers);
         assert_ptr_equal(value.at, v.value.at);
         assert_true(reg_decode(buf_bytes(&p.meta), value, &p.writers, &p.spare[0].reg));
         assert_int_equal(p.mem.used, used);
@@ -413,8 +411,7 @@ static void bytes_that_are_cut_or_changed_are_refused_or_mean_something(void **s
         const struct history h = history_random(&r, 12, KINDS);
         play_history(&p, &h);
         play_hear(&p, all_of(&h), 0, &p.spare[0].reg);
-        const struct bytes value = reg_encode(&p.meta, &p.room, &p.spare[0].reg,
-                                              &p.writers);
+        const struct bytes value = reg_encode(&p.meta, &p.room, &p.spare[0].reg, &p.writers);
         const struct bytes meta = buf_bytes(&p.meta);
         check_bytes(&p, meta, value);
 

@@ -43,9 +43,8 @@ static void a_transaction_counts_from_its_last_prepare(void **state)
 static void exclusion_spreads_to_dependent_writes_and_successors(void **state)
 {
     const struct cut_entry entries[] = {
-        {3, 9, 97, 0, 0, 0},    {2, 2, 93, 9, 1, 92}, {2, 4, 96, 8, 3, 95},
-        {1, 3, 91, 7, 1, 90},   {1, 4, 93, 9, 2, 90}, {1, 6, 96, 8, 5, 95},
-        {0, 2, 120, 7, 1, 110},
+        {3, 9, 97, 0, 0, 0},  {2, 2, 93, 9, 1, 92}, {2, 4, 96, 8, 3, 95},   {1, 3, 91, 7, 1, 90},
+        {1, 4, 93, 9, 2, 90}, {1, 6, 96, 8, 5, 95}, {0, 2, 120, 7, 1, 110},
     };
 
     (void)state;

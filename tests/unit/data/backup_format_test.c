@@ -19,8 +19,8 @@ static struct bytes value_of(size_t len)
     return (struct bytes){room, len};
 }
 
-static void put_whole(struct backup_writer *w, struct buf *out, struct bytes key,
-                      size_t len, int64_t deadline_ms)
+static void put_whole(struct backup_writer *w, struct buf *out, struct bytes key, size_t len,
+                      int64_t deadline_ms)
 {
     const struct bytes value = value_of(len), none = {NULL, 0};
 
@@ -39,8 +39,7 @@ static void put_sample(struct buf *out)
 {
     struct backup_writer w = {0};
 
-    backup_put_head(&w, out, (struct group_id){7}, (struct term){3},
-                    (struct log_index){42});
+    backup_put_head(&w, out, (struct group_id){7}, (struct term){3}, (struct log_index){42});
     put_whole(&w, out, BYTES_OF(""), 0, 0);
     put_whole(&w, out, BYTES_OF("k\0\xff"), 5, INT64_MAX);
     put_whole(&w, out, BYTES_OF("exact"), BACKUP_PIECE_BYTES, 0);
@@ -95,8 +94,8 @@ static void a_stream_comes_back_as_it_was_put(void **state)
         in = (struct bytes){in.at + used, in.len - used};
         assert_int_equal(backup_read(&r, in, &record, &used), BACKUP_READ);
         assert_int_equal(record.kind, BACKUP_KEY);
-        assert_true(bytes_equal(record.key, (struct bytes){(const uint8_t *)wanted[i].key,
-                                                           wanted[i].key_len}));
+        assert_true(bytes_equal(record.key,
+                                (struct bytes){(const uint8_t *)wanted[i].key, wanted[i].key_len}));
         assert_int_equal(record.deadline_ms, wanted[i].deadline_ms);
         assert_int_equal(record.length, wanted[i].len);
         size_t at = record.value.len;
@@ -105,8 +104,7 @@ static void a_stream_comes_back_as_it_was_put(void **state)
             in = (struct bytes){in.at + used, in.len - used};
             assert_int_equal(backup_read(&r, in, &record, &used), BACKUP_READ);
             assert_int_equal(record.kind, BACKUP_PIECE);
-            assert_memory_equal(record.value.at, value_of(wanted[i].len).at + at,
-                                record.value.len);
+            assert_memory_equal(record.value.at, value_of(wanted[i].len).at + at, record.value.len);
             at += record.value.len;
         }
     }
@@ -119,8 +117,7 @@ static void a_stream_comes_back_as_it_was_put(void **state)
         if (i == 0) assert_int_equal(record.values, 2);
     }
     assert_int_equal(record.keys, 6);
-    assert_int_equal(record.bytes,
-                     5 + 5 * BACKUP_PIECE_BYTES + 1 + BACKUP_PIECE_BYTES + 2);
+    assert_int_equal(record.bytes, 5 + 5 * BACKUP_PIECE_BYTES + 1 + BACKUP_PIECE_BYTES + 2);
     assert_int_equal(used, in.len);
     assert_int_equal(backup_read(&r, in, &record, &used), BACKUP_DONE);
     buf_free(&out);
@@ -135,8 +132,7 @@ static void a_stream_cut_anywhere_wants_more(void **state)
     struct backup_reader r;
 
     put_sample(&out);
-    for (size_t len = 0; len < out.len;
-         len += len < 200 || len + 200 > out.len ? 1 : 4099) {
+    for (size_t len = 0; len < out.len; len += len < 200 || len + 200 > out.len ? 1 : 4099) {
         assert_int_equal(read_all((struct bytes){out.at, len}, &r), BACKUP_MORE);
         assert_false(r.ended);
     }
@@ -179,8 +175,7 @@ static enum backup_result after_head(struct bytes body, struct bytes then)
     struct backup_writer w = {0};
     struct backup_reader r;
 
-    backup_put_head(&w, &out, (struct group_id){1}, (struct term){1},
-                    (struct log_index){1});
+    backup_put_head(&w, &out, (struct group_id){1}, (struct term){1}, (struct log_index){1});
     put_body(&out, &w.chain, body);
     if (then.len > 0) put_body(&out, &w.chain, then);
     const enum backup_result result = read_all(buf_bytes(&out), &r);

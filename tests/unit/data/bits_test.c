@@ -17,8 +17,7 @@ static void expect_refusal(struct naive *n, const char *line, enum error_code o)
     assert_null(strstr(n->effects, "put"));
 }
 
-static void run_repeated(struct naive *n, const char *head, const char *word,
-                         uint32_t times)
+static void run_repeated(struct naive *n, const char *head, const char *word, uint32_t times)
 {
     struct buf line = buf_new(&n->mem);
 
@@ -83,8 +82,7 @@ static void a_dense_sketch_logs_a_few_bytes(void **state)
     static const uint8_t empty[HLL_DENSE_BYTES] = "HYLL";
     struct naive *n = *state;
 
-    naive_run_args(
-        n, (struct bytes[]){BYTES_OF("SET"), BYTES_OF("k"), {empty, sizeof empty}}, 3);
+    naive_run_args(n, (struct bytes[]){BYTES_OF("SET"), BYTES_OF("k"), {empty, sizeof empty}}, 3);
     naive_run(n, "PFADD k a");
     emit_on = n->view.emit;
     n->view.emit = emit_counted;
@@ -105,8 +103,7 @@ static void any_registers_are_encoded_and_counted(void **state)
         memset(h.registers + (size_t)rank * 3, rank, rank);
         h.registers[HLL_REGISTERS - 1] = rank;
         hll_encode(&h, &value);
-        assert_true(hll_is_sketch(buf_bytes(&value)) &&
-                    hll_merge(&back, buf_bytes(&value)));
+        assert_true(hll_is_sketch(buf_bytes(&value)) && hll_merge(&back, buf_bytes(&value)));
         assert_memory_equal(h.registers, back.registers, HLL_REGISTERS);
         assert_int_equal(back.dense, rank > 32);
         memset(h.registers, rank, HLL_REGISTERS);
@@ -133,16 +130,14 @@ static void sort_asks_before_it_reads_another_key(void **state)
 
     naive_run(n, "RPUSH l 1 2");
     naive_run(n, "HSET w1 f 5");
-    expect(n, "SORT l BY w*->f STORE t", ":2",
-           "touch w1; touch w2; put t = 2 new; put t = 1");
+    expect(n, "SORT l BY w*->f STORE t", ":2", "touch w1; touch w2; put t = 2 new; put t = 1");
     n->touched = ERROR_LUA_KEY_APART;
     expect_refusal(n, "SORT l GET w* STORE t", ERROR_SORT_APART);
     assert_false(n->stopped);
     n->touched = ERROR_CLAIMED;
     expect_refusal(n, "SORT l BY w*", ERROR_CLAIMED);
     assert_true(n->stopped);
-    naive_run(n,
-              "EVAL \"redis.pcall('sort', 'l', 'by', 'w*') redis.call('del', 'l')\" 1 l");
+    naive_run(n, "EVAL \"redis.pcall('sort', 'l', 'by', 'w*') redis.call('del', 'l')\" 1 l");
     assert_true(n->stopped);
     assert_string_equal(n->effects, "touch w1");
 }
@@ -170,14 +165,10 @@ static void objects_tell_their_size(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        TEST(a_short_string_is_logged_whole_and_once),
-        TEST(a_long_string_logs_what_changes),
-        TEST(it_stays_whole_where_there_are_no_trees),
-        TEST(a_dense_sketch_logs_a_few_bytes),
-        TEST(any_registers_are_encoded_and_counted),
-        TEST(work_is_bounded),
-        TEST(sort_asks_before_it_reads_another_key),
-        TEST(objects_tell_their_size),
+        TEST(a_short_string_is_logged_whole_and_once), TEST(a_long_string_logs_what_changes),
+        TEST(it_stays_whole_where_there_are_no_trees), TEST(a_dense_sketch_logs_a_few_bytes),
+        TEST(any_registers_are_encoded_and_counted),   TEST(work_is_bounded),
+        TEST(sort_asks_before_it_reads_another_key),   TEST(objects_tell_their_size),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -146,8 +146,8 @@ static void there_is_always_a_place_between(void **state)
         naive_run(n, "RPUSH l behind");
     uint32_t cuts = 0;
     for (int i = 1; i <= INSERTS; i++) {
-        snprintf(line, sizeof line, "LINSERT l %s %05d %05d",
-                 i % 2 != 0 ? "AFTER" : "BEFORE", i - 1, i);
+        snprintf(line, sizeof line, "LINSERT l %s %05d %05d", i % 2 != 0 ? "AFTER" : "BEFORE",
+                 i - 1, i);
         naive_run(n, line);
         cuts += strncmp(n->effects, "cut l", 5) == 0;
         assert_null(strstr(n->effects, "clear"));
@@ -208,8 +208,7 @@ static void damaged_dumps_change_nothing(void **state)
     memcpy(payload, whole.at, len);
     buf_free(&whole);
 
-    const struct bytes args[] = {
-        BYTES_OF("RESTORE"), BYTES_OF("k"), BYTES_OF("0"), {payload, len}};
+    const struct bytes args[] = {BYTES_OF("RESTORE"), BYTES_OF("k"), BYTES_OF("0"), {payload, len}};
     naive_run_args(n, args, 4); /* The payload declares two members but has only one. */
     assert_string_equal(n->reply, "-ERR Bad data format");
     payload[0]++;
@@ -353,8 +352,7 @@ static void costs_grow_with_the_logarithm(void **state)
         }
         assert_in_range(few->pages_written, 1, 6);
         assert_in_range(many->pages_written, 1, few->pages_written + WRITES_MORE);
-        assert_in_range(many->written_bytes, 1,
-                        few->written_bytes + WRITES_MORE * TREE_FINE_MAX);
+        assert_in_range(many->written_bytes, 1, few->written_bytes + WRITES_MORE * TREE_FINE_MAX);
         assert_in_range(few->effect_bytes, 16, 60);
         assert_int_equal(many->effect_bytes, few->effect_bytes);
     }

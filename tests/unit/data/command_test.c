@@ -18,8 +18,7 @@
 static const struct command *find(const char *word, const char *sub,
                                   const struct command **container)
 {
-    const struct bytes args[] = {bytes_of_str(word),
-                                 bytes_of_str(sub != NULL ? sub : "")};
+    const struct bytes args[] = {bytes_of_str(word), bytes_of_str(sub != NULL ? sub : "")};
     return command_find(args, sub != NULL ? 2 : 1, container);
 }
 
@@ -53,8 +52,7 @@ static void every_command_with_subcommands_has_help(void **state)
     for (int i = 1; i < COMMAND_END; i++) {
         const struct command *c = command_row((enum command_id)i), *container;
         const bool has_subs = i + 1 < COMMAND_END &&
-                              strchr(command_row((enum command_id)(i + 1))->name, '|') !=
-                                  NULL;
+                              strchr(command_row((enum command_id)(i + 1))->name, '|') != NULL;
         if (strchr(c->name, '|') != NULL || !has_subs) continue;
         const struct command *help = find(c->name, "help", &container);
         assert_non_null(help);
@@ -103,8 +101,7 @@ static void the_table_is_sound(void **state)
 
         assert_int_equal(c->id, i);
         assert_int_not_equal(c->arity, 0);
-        assert_int_equal(c->first_key != 0 || c->next_key != NULL,
-                         (c->flags & kinds) != 0);
+        assert_int_equal(c->first_key != 0 || c->next_key != NULL, (c->flags & kinds) != 0);
         assert_int_equal(c->first_key != 0, c->step != 0);
         assert_true(!(c->flags & CF_WRITE) || !(c->flags & CF_READ));
         assert_true(!(c->flags & CF_SHARD) || (c->flags & kinds) != 0);
@@ -137,8 +134,7 @@ static void expect_keys(const struct command *c, const char *call, const char *p
 static void arity_and_keys_are_as_redis_counts_them(void **state)
 {
     (void)state;
-    const struct command *get = command_row(COMMAND_GET),
-                         *mset = command_row(COMMAND_MSET);
+    const struct command *get = command_row(COMMAND_GET), *mset = command_row(COMMAND_MSET);
 
     assert_true(command_arity_ok(get, 2));
     assert_false(command_arity_ok(get, 1));
@@ -158,8 +154,7 @@ static void arity_and_keys_are_as_redis_counts_them(void **state)
 
 /* Returns the index of the first key after argument `after`, or 0 if there is none. The
  * syntax is that of EVAL: script numkeys [key ...] [arg ...]. */
-static uint32_t counted_next_key(uint32_t after, const struct bytes *args,
-                                 uint32_t n_args)
+static uint32_t counted_next_key(uint32_t after, const struct bytes *args, uint32_t n_args)
 {
     int64_t n;
 
@@ -180,11 +175,10 @@ static void keys_stand_where_a_row_has_them_found(void **state)
     expect_keys(&row, "counted x 2 a", "");
 }
 
-#define SPEC(flags, index, last, step)                                                   \
-    "*6 $5 flags " flags                                                                 \
-    " $12 begin_search *4 $4 type $5 index $4 spec *2 $5 index :" index                  \
-    " $9 find_keys *4 $4 type $5 range $4 spec *6 $7 lastkey :" last                     \
-    " $7 keystep :" step " $5 limit :0"
+#define SPEC(flags, index, last, step)                                                             \
+    "*6 $5 flags " flags " $12 begin_search *4 $4 type $5 index $4 spec *2 $5 index :" index       \
+    " $9 find_keys *4 $4 type $5 range $4 spec *6 $7 lastkey :" last " $7 keystep :" step          \
+    " $5 limit :0"
 
 static void command_info_has_ten_elements(void **state)
 {
@@ -199,8 +193,8 @@ static void command_info_has_ten_elements(void **state)
            "");
     expect(n, "COMMAND INFO copy",
            "*1 *10 $4 copy :-3 *2 +write +denyoom :1 :2 :1 *3 +@keyspace +@write +@slow "
-           "*0 *2 " SPEC("*2 +RO +access", "1", "0", "1") " " SPEC("*2 +OW +update", "2",
-                                                                   "0", "1") " *0",
+           "*0 *2 " SPEC("*2 +RO +access", "1", "0", "1") " " SPEC("*2 +OW +update", "2", "0",
+                                                                   "1") " *0",
            "");
     expect(n, "COMMAND INFO shard",
            "*1 *10 $5 shard :-2 *0 :0 :0 :0 *1 +@slow *0 *0 *2 "
@@ -209,10 +203,8 @@ static void command_info_has_ten_elements(void **state)
            "*0 *0 *0",
            "");
     n->version = 3;
-    expect(
-        n, "COMMAND INFO client|id get|x",
-        "*2 *10 $9 client|id :2 ~1 +loading :0 :0 :0 ~2 +@slow +@connection ~0 ~0 ~0 _",
-        "");
+    expect(n, "COMMAND INFO client|id get|x",
+           "*2 *10 $9 client|id :2 ~1 +loading :0 :0 :0 ~2 +@slow +@connection ~0 ~0 ~0 _", "");
 }
 
 static void command_docs_are_maps(void **state)
@@ -224,19 +216,18 @@ static void command_docs_are_maps(void **state)
            "$9 arguments *1 *6 $4 name $3 key $4 type $3 key $14 key_spec_index :0",
            "");
     n->version = 3;
-    expect(
-        n, "COMMAND DOCS shard",
-        "%1 $5 shard %5 $7 summary $15 Inspects shards $5 since $10 sennit 0.1 "
-        "$5 group $7 cluster $10 complexity $13 by subcommand $11 subcommands %2 "
-        "$10 shard|help %4 $7 summary $21 Lists the subcommands $5 since $10 sennit "
-        "0.2 "
-        "$5 group $7 cluster $10 complexity $4 O(1) "
-        "$10 shard|list %5 $7 summary $107 Lists the shards with their hash slots, "
-        "replicas, leader, epoch, term, log position, lag and current policy "
-        "$5 since $10 sennit 0.1 $5 group $7 cluster "
-        "$10 complexity $15 O(N), N: shards "
-        "$9 arguments *1 %3 $4 name $8 keyspace $4 type $6 string $5 flags ~1 +optional",
-        "");
+    expect(n, "COMMAND DOCS shard",
+           "%1 $5 shard %5 $7 summary $15 Inspects shards $5 since $10 sennit 0.1 "
+           "$5 group $7 cluster $10 complexity $13 by subcommand $11 subcommands %2 "
+           "$10 shard|help %4 $7 summary $21 Lists the subcommands $5 since $10 sennit "
+           "0.2 "
+           "$5 group $7 cluster $10 complexity $4 O(1) "
+           "$10 shard|list %5 $7 summary $107 Lists the shards with their hash slots, "
+           "replicas, leader, epoch, term, log position, lag and current policy "
+           "$5 since $10 sennit 0.1 $5 group $7 cluster "
+           "$10 complexity $15 O(N), N: shards "
+           "$9 arguments *1 %3 $4 name $8 keyspace $4 type $6 string $5 flags ~1 +optional",
+           "");
 }
 
 static void command_lists_and_counts(void **state)
@@ -280,8 +271,8 @@ static void command_tells_so_many_at_once(void **state)
         naive_run_args(n, args, 1026);
         assert_memory_equal(n->reply, "*1024 ", docs ? 1 : 6);
         naive_run_args(n, args, 1027);
-        assert_string_equal(
-            n->reply, "-ERR too many command names: at most 1024; split the request");
+        assert_string_equal(n->reply,
+                            "-ERR too many command names: at most 1024; split the request");
     }
 }
 
@@ -292,8 +283,7 @@ static void command_getkeys_finds_the_keys(void **state)
     expect(n, "COMMAND GETKEYS set a b", "*1 $1 a", "");
     expect(n, "COMMAND GETKEYS nosuch a", "-ERR Invalid command specified", "");
     expect(n, "COMMAND GETKEYS ping a", "-ERR The command has no key arguments", "");
-    expect(n, "COMMAND GETKEYS get",
-           "-ERR Invalid number of arguments specified for command", "");
+    expect(n, "COMMAND GETKEYS get", "-ERR Invalid number of arguments specified for command", "");
 }
 
 #define TEST(f) cmocka_unit_test_setup_teardown(f, naive_setup, naive_teardown)

@@ -19,8 +19,7 @@ static void each_command_that_writes_keys_has_a_row(void **state)
     (void)state;
     for (enum command_id id = 1; id < COMMAND_END; id++) {
         const struct command *c = command_row(id);
-        const bool writes = (c->flags & (CF_WRITE | CF_SHARD | CF_LOCK)) ==
-                            (CF_WRITE | CF_SHARD);
+        const bool writes = (c->flags & (CF_WRITE | CF_SHARD | CF_LOCK)) == (CF_WRITE | CF_SHARD);
         if (writes && !command_is_script(c) && !has_row[id]) fail_msg("%s", c->name);
     }
 }

@@ -47,8 +47,7 @@ static void sums_have_the_digits_of_x86_64(void **state)
 
 static void expect_equal(struct float80 v, long double expected)
 {
-    if (float80_value(v) != expected)
-        fail_msg("%La is not %La", float80_value(v), expected);
+    if (float80_value(v) != expected) fail_msg("%La is not %La", float80_value(v), expected);
 }
 
 /* Writes a random number. Some are exactly between two neighbours, or just above that. */
@@ -63,8 +62,8 @@ static void random_text(struct prng *r, char text[NUMBER_TEXT_MAX])
     case 1: sprintf(text, "%s.%llu%llue%d", sign, a, b, exponent); break;
     case 2: sprintf(text, "%s0X%llx.8%040d%sP%d", sign, b, 0, above, exponent); break;
     case 3:
-        sprintf(text, "%s%llu.5%0*d%s", sign, b,
-                (int)prng_below(r, 1 + prng_below(r, 5000)), 0, above);
+        sprintf(text, "%s%llu.5%0*d%s", sign, b, (int)prng_below(r, 1 + prng_below(r, 5000)), 0,
+                above);
         break;
     default: sprintf(text, "+%lluE%+d", a, exponent % 30); break;
     }
@@ -93,8 +92,7 @@ static void results_equal_those_of_the_x87_unit(void **state)
                                         (int)prng_below(&r, 300) - 200);
         expect_equal(float80_from_integer(whole), (long double)whole);
         expect_equal(float80_add(v, float80_from_double(part)), base + (long double)part);
-        expect_equal(float80_add(float80_from_integer(whole), v),
-                     (long double)whole + base);
+        expect_equal(float80_add(float80_from_integer(whole), v), (long double)whole + base);
     }
 }
 

@@ -57,8 +57,7 @@ static struct naive_entry *entry_add(struct naive *n, struct bytes key)
         n->entries = realloc(n->entries, n->cap * sizeof *n->entries);
         check(n->entries != NULL);
     }
-    n->entries[n->n] = (struct naive_entry){.key = owned(key),
-                                            .value = owned(BYTES_OF(""))};
+    n->entries[n->n] = (struct naive_entry){.key = owned(key), .value = owned(BYTES_OF(""))};
     return &n->entries[n->n++];
 }
 
@@ -72,8 +71,7 @@ static void item_of(struct naive *n, const struct naive_entry *e, struct item *o
     if (e->value.len > NAIVE_FAR && !item_has_fields(e->type)) out->value.at = NULL;
 }
 
-static void on_read(void *ctx, struct bytes key, uint64_t from, uint64_t len,
-                    struct buf *out)
+static void on_read(void *ctx, struct bytes key, uint64_t from, uint64_t len, struct buf *out)
 {
     const struct naive_entry *e = entry_find(ctx, key);
 
@@ -94,8 +92,7 @@ static bool on_find(void *ctx, struct bytes key, struct item *out)
 }
 
 /* Returns a large value as a newly allocated block. */
-static struct block *on_share(void *ctx, struct bytes key, const struct item *item,
-                              bool *waits)
+static struct block *on_share(void *ctx, struct bytes key, const struct item *item, bool *waits)
 {
     struct naive *n = ctx;
     struct buf whole = buf_new(&n->mem);
@@ -123,16 +120,15 @@ static const struct naive_entry *nth(const struct naive *n, uint64_t from, uint3
         for (size_t j = 0; j < n->n; j++) {
             const uint64_t other = place_of(n, n->entries[j].key);
             before += other >= from &&
-                      (other < at ||
-                       (other == at && bytes_compare(n->entries[j].key, key) < 0));
+                      (other < at || (other == at && bytes_compare(n->entries[j].key, key) < 0));
         }
         if (before == k) return &n->entries[i];
     }
     return NULL;
 }
 
-static bool on_walk(void *ctx, struct key_place from, uint32_t skip,
-                    struct key_place *place, struct bytes *key, struct item *out)
+static bool on_walk(void *ctx, struct key_place from, uint32_t skip, struct key_place *place,
+                    struct bytes *key, struct item *out)
 {
     struct naive *n = ctx;
 
@@ -154,8 +150,8 @@ static uint64_t on_count(void *ctx)
 static void tell(struct naive *n, const char *word, struct bytes key)
 {
     const size_t len = strlen(n->effects);
-    snprintf(n->effects + len, sizeof n->effects - len, "%s%s%s%.*s", len > 0 ? "; " : "",
-             word, key.len > 0 ? " " : "", (int)key.len, (const char *)key.at);
+    snprintf(n->effects + len, sizeof n->effects - len, "%s%s%s%.*s", len > 0 ? "; " : "", word,
+             key.len > 0 ? " " : "", (int)key.len, (const char *)key.at);
 }
 
 static void tell_number(struct naive *n, const char *word, int64_t v)
@@ -197,8 +193,7 @@ static struct naive_page *page_find(struct naive *n, struct tree_id id, uint64_t
      * grown, the page is at or near that index. */
     for (size_t i = 0; i < n->n_pages; i++) {
         struct naive_page *p = &n->pages[(number - 1 + i) % n->n_pages];
-        if (p->id.entry == id.entry && p->id.nth == id.nth && p->number == number)
-            return p;
+        if (p->id.entry == id.entry && p->id.nth == id.nth && p->number == number) return p;
     }
     return NULL;
 }

@@ -93,9 +93,9 @@ void naive_run_args(struct naive *n, const struct bytes *args, uint32_t n_args);
 
 /* Runs the command `line` and asserts that its reply and effects match the given
  * texts. */
-#define expect(n, line, reply_, effects_)                                                \
-    do {                                                                                 \
-        naive_run(n, line);                                                              \
-        assert_string_equal((n)->reply, reply_);                                         \
-        assert_string_equal((n)->effects, effects_);                                     \
+#define expect(n, line, reply_, effects_)                                                          \
+    do {                                                                                           \
+        naive_run(n, line);                                                                        \
+        assert_string_equal((n)->reply, reply_);                                                   \
+        assert_string_equal((n)->effects, effects_);                                               \
     } while (0)

@@ -61,8 +61,8 @@ static void tokens_stand_alone_or_before_an_argument(void **state)
     expect("[DB destination-db] [REPLACE]",
            "name destination-db type integer token DB flags optional "
            "name replace type pure-token token REPLACE flags optional");
-    expect("MODE <a | b>", "name mode type oneof token MODE arguments " ARG(
-                               "a", "string") " " ARG("b", "string"));
+    expect("MODE <a | b>",
+           "name mode type oneof token MODE arguments " ARG("a", "string") " " ARG("b", "string"));
 }
 
 static void choices_are_oneof(void **state)
@@ -71,9 +71,8 @@ static void choices_are_oneof(void **state)
     expect("[NX | EX seconds]",
            "name nx type oneof flags optional arguments "
            "name nx type pure-token token NX name seconds type integer token EX");
-    expect("<ON | a b>",
-           "name on type oneof arguments name on type pure-token token ON "
-           "name a type block arguments " ARG("a", "string") " " ARG("b", "string"));
+    expect("<ON | a b>", "name on type oneof arguments name on type pure-token token ON "
+                         "name a type block arguments " ARG("a", "string") " " ARG("b", "string"));
 }
 
 static void repeats_fold_into_what_is_repeated(void **state)
@@ -81,10 +80,8 @@ static void repeats_fold_into_what_is_repeated(void **state)
     (void)state;
     expect("key [key ...]", KEY("key") " flags multiple");
     expect("key value [key value ...]",
-           "name key type block flags multiple arguments " KEY("key") " " ARG("value",
-                                                                              "string"));
-    expect("x [a [a ...]]",
-           ARG("x", "string") " " ARG("a", "string") " flags optional multiple");
+           "name key type block flags multiple arguments " KEY("key") " " ARG("value", "string"));
+    expect("x [a [a ...]]", ARG("x", "string") " " ARG("a", "string") " flags optional multiple");
     expect("x [a b ...]",
            ARG("x", "string") " name a type block flags optional multiple "
                               "arguments " ARG("a", "string") " " ARG("b", "string"));

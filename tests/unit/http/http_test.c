@@ -90,11 +90,10 @@ static void requests_get_their_status_and_errors_close_the_connection(void **sta
         {"GET /livez HTTP/1.0\r\n\r\n", 200, true},
         {"GET /livez HTTP/1.0\nConnection: keep-alive\n\n", 200, false},
         {"GET /livez HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n", 200, true},
-        {"GET /livez HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n",
-         200, false},
+        {"GET /livez HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n", 200,
+         false},
         {"GET /livez HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n", 200, false},
-        {"GET /livez HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\n" GET("/x"), 200,
-         true},
+        {"GET /livez HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\n" GET("/x"), 200, true},
         {"PUT / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n", 405, true},
         {"DELETE /livez HTTP/1.1\r\nHost: a\r\n\r\n", 405, false},
         {"GET /livez HTTP/1.1\r\n\r\n", 400, true},
@@ -131,8 +130,7 @@ static void every_embedded_file_is_served_whole(void **state)
     for (const struct http_asset *a = http_assets; a->path != NULL; a++) {
         rig_iterate(rig, 1000);
         assert_int_equal(status_with(a->path, "Host: localhost"), 200);
-        assert_string_equal(strstr(output(0), "\r\n\r\n") + 4,
-                            (const char *)a->content.at);
+        assert_string_equal(strstr(output(0), "\r\n\r\n") + 4, (const char *)a->content.at);
     }
 }
 
@@ -199,9 +197,8 @@ static void the_dashboard_needs_the_password(void **state)
     for (size_t i = 0; i < sizeof wrong / sizeof wrong[0]; i++)
         assert_int_equal(status_with("/api/status", wrong[i]), 401);
     assert_int_equal(rig->n_logged, 1);
-    assert_int_equal(status_with("/api/status",
-                                 "Host: proxy.example\r\n"
-                                 "authorization: basic  ZGVmYXVsdDpwOnc= "),
+    assert_int_equal(status_with("/api/status", "Host: proxy.example\r\n"
+                                                "authorization: basic  ZGVmYXVsdDpwOnc= "),
                      200);
     assert_int_equal(status_with("/api/status", "Authorization: Basic OnA6dw=="), 200);
 }
@@ -338,8 +335,8 @@ int main(void)
         TEST(readiness_depends_on_the_named_keyspaces),
         TEST(pipelined_responses_keep_their_order),
         TEST(a_disconnect_cancels_the_status_query),
-        cmocka_unit_test_prestate_setup_teardown(the_dashboard_needs_the_password, setup,
-                                                 teardown, password),
+        cmocka_unit_test_prestate_setup_teardown(the_dashboard_needs_the_password, setup, teardown,
+                                                 password),
         TEST(without_a_password_the_dashboard_checks_the_host),
         TEST(the_size_limit_is_exact),
         TEST(trickling_silent_idle_and_stalled_connections_time_out),

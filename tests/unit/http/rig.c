@@ -174,8 +174,7 @@ struct availability availability_of(struct server *s, const struct meta_keyspace
 {
     const bool writable = k == &rig_of(s)->up;
 
-    return (struct availability){.writable = writable,
-                                 .reason = writable ? NULL : "no leader"};
+    return (struct availability){.writable = writable, .reason = writable ? NULL : "no leader"};
 }
 
 const char *availability_not_ready(struct server *s)

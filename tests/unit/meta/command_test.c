@@ -58,9 +58,8 @@ static void keyspaces_come_change_and_go(void **state)
     k = meta_keyspace_named(&w.meta, BYTES_OF("cart"));
     assert_true(k->id > id); /* Keyspace ids are never reused. */
     assert_int_equal(meta_shard_of(&w.meta, k->id, 0)->group.v, next_group);
-    assert_reply(
-        &w, "KEYSPACE ALTER default REPLICAS 1",
-        "-ERR keyspace 'default' has shards that have not started yet; try again\r\n");
+    assert_reply(&w, "KEYSPACE ALTER default REPLICAS 1",
+                 "-ERR keyspace 'default' has shards that have not started yet; try again\r\n");
     meta_world_arrive(&w); /* The shard reports that it has started. */
     assert_reply(&w, "KEYSPACE ALTER default REPLICAS 1", ":1\r\n");
     const struct meta_shard *shard = meta_shard(&w.meta, (struct group_id){1});
@@ -125,15 +124,12 @@ static void refusals_name_their_reason(void **state)
         const char *line, *reply;
     } cases[] = {
         {"KEYSPACE", "-ERR wrong number of arguments for 'keyspace' command\r\n"},
-        {"KEYSPACE CREATE",
-         "-ERR wrong number of arguments for 'keyspace|create' command\r\n"},
-        {"KEYSPACE LIST x",
-         "-ERR wrong number of arguments for 'keyspace|list' command\r\n"},
+        {"KEYSPACE CREATE", "-ERR wrong number of arguments for 'keyspace|create' command\r\n"},
+        {"KEYSPACE LIST x", "-ERR wrong number of arguments for 'keyspace|list' command\r\n"},
         {"KEYSPACE EAT x", "-ERR unknown subcommand 'EAT' of KEYSPACE; use CREATE, "
                            "ALTER, DROP, CANCEL, LIST or INFO\r\n"},
         {"KEYSPACE CREATE x MODE raft", "-ERR keyspace 'x' already exists\r\n"},
-        {"KEYSPACE CREATE default MODE raft",
-         "-ERR keyspace 'default' already exists\r\n"},
+        {"KEYSPACE CREATE default MODE raft", "-ERR keyspace 'default' already exists\r\n"},
         {"KEYSPACE CREATE a:b MODE raft",
          "-ERR a keyspace name must be 1 to 64 of the characters A-Z a-z 0-9 _ . -\r\n"},
         {"KEYSPACE CREATE y",
@@ -142,10 +138,8 @@ static void refusals_name_their_reason(void **state)
          "-BADPOLICY ACK 3 needs REPLICAS 5, and REPLICAS is 3\r\n"},
         {"KEYSPACE ALTER y REPLICAS 1",
          "-NOKEYSPACE there is no keyspace 'y'; see KEYSPACE LIST\r\n"},
-        {"KEYSPACE DROP y",
-         "-NOKEYSPACE there is no keyspace 'y'; see KEYSPACE LIST\r\n"},
-        {"KEYSPACE INFO y",
-         "-NOKEYSPACE there is no keyspace 'y'; see KEYSPACE LIST\r\n"},
+        {"KEYSPACE DROP y", "-NOKEYSPACE there is no keyspace 'y'; see KEYSPACE LIST\r\n"},
+        {"KEYSPACE INFO y", "-NOKEYSPACE there is no keyspace 'y'; see KEYSPACE LIST\r\n"},
         {"KEYSPACE DROP default", "-ERR keyspace 'default' can't be dropped\r\n"},
     };
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++)

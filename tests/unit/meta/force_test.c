@@ -84,8 +84,8 @@ static void among_equals_the_wanted_one_is_named(void **state)
     const struct group_id group = first_of(&s.w, "p")->group;
 
     for (uint32_t wanted = 1; wanted <= 3; wanted++) {
-        assert_true(meta_force(&s.w.meta, first_of(&s.w, "p")->keyspace,
-                               (struct server_id){wanted}, &s.change));
+        assert_true(meta_force(&s.w.meta, first_of(&s.w, "p")->keyspace, (struct server_id){wanted},
+                               &s.change));
         meta_world_commit(&s.w);
         assert_true(meta_decree(&s.w.meta, group, wanted, reports, 3, &s.change));
         meta_world_commit(&s.w);
@@ -184,9 +184,8 @@ static void a_doubtful_log_may_lead_and_makes_nothing_sure(void **state)
         scene_open(&s);
         const uint32_t keyspace = first_of(&s.w, "p")->keyspace;
         const struct group_id group = first_of(&s.w, "p")->group;
-        const struct meta_fenced reports[] = {{{1}, {4}, {49}, false},
-                                              {{2}, {4}, {50}, needs_repair},
-                                              {{3}, {4}, {48}, false}};
+        const struct meta_fenced reports[] = {
+            {{1}, {4}, {49}, false}, {{2}, {4}, {50}, needs_repair}, {{3}, {4}, {48}, false}};
 
         meta_world_arrive(&s.w);
         assert_true(meta_force(&s.w.meta, keyspace, (struct server_id){0}, &s.change));
@@ -194,8 +193,7 @@ static void a_doubtful_log_may_lead_and_makes_nothing_sure(void **state)
         assert_true(meta_decree(&s.w.meta, group, 1, reports, 3, &s.change));
         meta_world_commit(&s.w);
         assert_int_equal(first_of(&s.w, "p")->named.v, 2);
-        assert_int_equal(first_of(&s.w, "p")->heard,
-                         needs_repair ? 3 : 3 | META_HEARD_ENOUGH);
+        assert_int_equal(first_of(&s.w, "p")->heard, needs_repair ? 3 : 3 | META_HEARD_ENOUGH);
         scene_close(&s);
     }
 }
@@ -229,15 +227,13 @@ static void all_shards_are_given_to_another_or_none(void **state)
     struct scene s;
     (void)state;
     scene_open(&s);
-    (void)meta_world_command(&s.w,
-                             "KEYSPACE CREATE q MODE primary FAILOVER manual SHARDS 2");
+    (void)meta_world_command(&s.w, "KEYSPACE CREATE q MODE primary FAILOVER manual SHARDS 2");
     (void)meta_world_plan(&s.w);
     const uint32_t q = first_of(&s.w, "q")->keyspace;
     const struct server_id to = first_of(&s.w, "q")->learners[0];
     struct meta_shard *second = NULL;
     for (uint32_t i = 0; i < s.w.meta.n_shards; i++)
-        if (s.w.meta.shards[i] == meta_shard_of(&s.w.meta, q, 1))
-            second = s.w.meta.shards[i];
+        if (s.w.meta.shards[i] == meta_shard_of(&s.w.meta, q, 1)) second = s.w.meta.shards[i];
     assert_non_null(second);
     const struct meta_shard was = *second;
 

@@ -31,8 +31,8 @@ static bool rejoin(struct meta_world *w, struct call c, uint64_t absent_ms, uint
                                        .incarnation = {c.incarnation},
                                        .replace_lost = absent_ms != 0,
                                        .absent_ns = absent_ms * MS_NS};
-    const bool ok = meta_join(&w->meta, &judge, &joiner,
-                              &(struct meta_change){&w->effects}, &got, &why);
+    const bool ok = meta_join(&w->meta, &judge, &joiner, &(struct meta_change){&w->effects}, &got,
+                              &why);
 
     assert_int_equal(ok, why.len == 0);
     if (!ok) assert_int_equal(w->effects.len, 0);
@@ -277,16 +277,13 @@ static void a_server_brings_its_own_record_up_to_date(void **state)
     const struct bytes zone = BYTES_OF("z");
 
     meta_world_found(&w, "z");
-    assert_false(
-        meta_update_self(&w.meta, (struct server_id){9}, client, peer, zone, &change));
-    assert_true(
-        meta_update_self(&w.meta, (struct server_id){1}, client, peer, zone, &change));
+    assert_false(meta_update_self(&w.meta, (struct server_id){9}, client, peer, zone, &change));
+    assert_true(meta_update_self(&w.meta, (struct server_id){1}, client, peer, zone, &change));
     meta_world_commit(&w);
     assert_string_equal(w.meta.servers[0]->name.at, "n1");
     assert_string_equal(w.meta.servers[0]->client.at, "new:1");
     assert_string_equal(w.meta.servers[0]->peer.at, "new:2");
-    assert_false(
-        meta_update_self(&w.meta, (struct server_id){1}, client, peer, zone, &change));
+    assert_false(meta_update_self(&w.meta, (struct server_id){1}, client, peer, zone, &change));
     assert_int_equal(w.effects.len, 0);
     meta_world_free(&w);
 }

@@ -121,8 +121,7 @@ static void one_that_would_hide_keys_is_refused_with_their_number(void **state)
 
     w.hidden = 0;
     /* Keyspace ids are never reused. */
-    assert_string_equal(meta_world_command(&w, "KEYSPACE CREATE cart MODE raft"),
-                        ":3\r\n");
+    assert_string_equal(meta_world_command(&w, "KEYSPACE CREATE cart MODE raft"), ":3\r\n");
     assert_int_equal(meta_world_settle(&w), 1);
     assert_int_equal(state_of(&w, "cart"), KEYSPACE_ACTIVE);
     meta_world_free(&w);

@@ -121,14 +121,8 @@ static void an_effect_that_cannot_be_read_changes_nothing(void **state)
         {.kind = EFFECT_WIPE},
         {.kind = EFFECT_CLEAR, .key = BYTES_OF("c")},
         {.kind = EFFECT_CLEAR, .key = BYTES_OF("x/1")},
-        {.kind = EFFECT_PUT,
-         .type = ITEM_STRING,
-         .key = BYTES_OF("s/2"),
-         .value = BYTES_OF("\1")},
-        {.kind = EFFECT_PUT,
-         .type = ITEM_STRING,
-         .key = BYTES_OF("s/2"),
-         .field = BYTES_OF("f")},
+        {.kind = EFFECT_PUT, .type = ITEM_STRING, .key = BYTES_OF("s/2"), .value = BYTES_OF("\1")},
+        {.kind = EFFECT_PUT, .type = ITEM_STRING, .key = BYTES_OF("s/2"), .field = BYTES_OF("f")},
         {.kind = EFFECT_DEADLINE, .key = BYTES_OF("s/1"), .deadline_ms = 1},
         {.kind = EFFECT_REMOVE, .key = BYTES_OF("s/1")},
     };
@@ -318,8 +312,7 @@ static void an_empty_view_routes_nowhere(void **state)
     assert_null(meta_server(&m, (struct server_id){1}));
     assert_null(meta_shard(&m, (struct group_id){0}));
     assert_null(meta_shard_of(&m, 1, 0));
-    assert_false(meta_plan(&m, NULL, &(struct meta_planner){0},
-                           &(struct meta_change){&w.effects}));
+    assert_false(meta_plan(&m, NULL, &(struct meta_planner){0}, &(struct meta_change){&w.effects}));
     meta_free(&m);
     meta_world_free(&w);
 }

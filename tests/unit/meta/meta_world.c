@@ -33,8 +33,8 @@ void meta_world_found(struct meta_world *w, const char *zone)
     meta_text_set(&founder.client, BYTES_OF("h1:6379"));
     meta_text_set(&founder.peer, BYTES_OF("h1:16379"));
     meta_text_set(&founder.zone, bytes_of_str(zone));
-    meta_found(&(struct meta_change){&w->effects}, (struct cluster_id){77}, META_FEATURE,
-               0, &founder, EVICT_NONE);
+    meta_found(&(struct meta_change){&w->effects}, (struct cluster_id){77}, META_FEATURE, 0,
+               &founder, EVICT_NONE);
     meta_world_commit(w);
 }
 
@@ -71,8 +71,7 @@ struct server_id meta_world_join(struct meta_world *w, const char *zone)
                                        .zone = bytes_of_str(zone),
                                        .incarnation = {1}};
     const struct meta_judge judge = meta_world_judge(w);
-    check(meta_join(&w->meta, &judge, &joiner, &(struct meta_change){&w->effects}, &id,
-                    &why));
+    check(meta_join(&w->meta, &judge, &joiner, &(struct meta_change){&w->effects}, &id, &why));
     meta_world_commit(w);
     return id;
 }
@@ -153,16 +152,14 @@ static bool unfit(void *ctx, struct server_id id)
 
 struct meta_judge meta_world_judge(struct meta_world *w)
 {
-    return (struct meta_judge){
-        .health = health, .leader = leader, .ctx = w, .unfit = unfit};
+    return (struct meta_judge){.health = health, .leader = leader, .ctx = w, .unfit = unfit};
 }
 
 void meta_world_arrive(struct meta_world *w)
 {
     for (uint32_t i = 0; i < w->meta.n_shards; i++) {
         const struct meta_shard *s = w->meta.shards[i];
-        (void)meta_arrived(&w->meta, s->group, s->version,
-                           &(struct meta_change){&w->effects});
+        (void)meta_arrived(&w->meta, s->group, s->version, &(struct meta_change){&w->effects});
         meta_world_commit(w);
     }
 }

@@ -12,12 +12,10 @@ static void create_keyspaces(struct meta_world *w)
 {
     meta_world_found(w, "");
     meta_world_raise(w, META_FEATURE_DBS);
-    assert_int_equal(meta_world_command(w, "KEYSPACE CREATE m MODE raft SHARDS 4")[0],
+    assert_int_equal(meta_world_command(w, "KEYSPACE CREATE m MODE raft SHARDS 4")[0], ':');
+    assert_int_equal(meta_world_command(w, "KEYSPACE CREATE mm MODE raft SHARDS 2")[0], ':');
+    assert_int_equal(meta_world_command(w, "KEYSPACE CREATE n MODE raft SHARDS 8 DATABASE 1")[0],
                      ':');
-    assert_int_equal(meta_world_command(w, "KEYSPACE CREATE mm MODE raft SHARDS 2")[0],
-                     ':');
-    assert_int_equal(
-        meta_world_command(w, "KEYSPACE CREATE n MODE raft SHARDS 8 DATABASE 1")[0], ':');
 }
 
 static uint32_t count_shards(const struct meta *m, uint8_t database, const char *glob)
@@ -38,11 +36,10 @@ static void the_literal_prefix_excludes_shards(void **state)
         const char *glob;
         uint32_t in_database_0, in_database_1;
     } cases[] = {
-        {"*", 7, 8},      {"m*", 7, 8},     {"mm*", 3, 8},    {"x*", 1, 8},
-        {"n:*", 1, 8},    {"m:*", 4, 8},    {"{m:*", 4, 8},   {"m\\:*", 4, 8},
-        {"m:{t}*", 1, 1}, {"{m:t}*", 1, 1}, {"m:{t*}", 4, 8}, {"m:{}{t}*", 4, 8},
-        {"m:k", 1, 1},    {"m:k\\*", 1, 1}, {"m:*{t}", 4, 8}, {"m", 1, 1},
-        {"", 1, 1},       {"[m]:*", 7, 8},
+        {"*", 7, 8},      {"m*", 7, 8},       {"mm*", 3, 8},   {"x*", 1, 8},     {"n:*", 1, 8},
+        {"m:*", 4, 8},    {"{m:*", 4, 8},     {"m\\:*", 4, 8}, {"m:{t}*", 1, 1}, {"{m:t}*", 1, 1},
+        {"m:{t*}", 4, 8}, {"m:{}{t}*", 4, 8}, {"m:k", 1, 1},   {"m:k\\*", 1, 1}, {"m:*{t}", 4, 8},
+        {"m", 1, 1},      {"", 1, 1},         {"[m]:*", 7, 8},
     };
     struct meta_world w;
 
@@ -79,14 +76,13 @@ static void the_shard_of_a_matching_key_is_never_excluded(void **state)
     for (uint32_t i = 0; i < 100000; i++) {
         uint8_t key_text[8], glob_text[16];
         const struct bytes key = {key_text, sizeof key_text};
-        const struct bytes glob = {glob_text,
-                                   draw_key_and_glob(&prng, key_text, glob_text)};
+        const struct bytes glob = {glob_text, draw_key_and_glob(&prng, key_text, glob_text)};
         const uint8_t database = i % 2;
         struct key_pattern pattern;
         if (!glob_match(glob, key)) continue;
         key_pattern_parse(&pattern, glob);
-        assert_true(key_pattern_may_match(&pattern, &w.meta, database,
-                                          meta_route(&w.meta, database, key)));
+        assert_true(
+            key_pattern_may_match(&pattern, &w.meta, database, meta_route(&w.meta, database, key)));
         matches++;
     }
     assert_true(matches > 10000);

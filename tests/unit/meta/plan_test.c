@@ -191,8 +191,7 @@ static void a_shard_that_has_not_begun_keeps_its_first_voters(void **state)
     assert_memory_equal(s->voters, before.voters, sizeof s->voters);
     assert_non_null(strstr(meta_world_command(&w, "KEYSPACE ALTER cart ACK 1"),
                            "-ERR keyspace 'cart' has shards that have not started yet"));
-    assert_false(
-        meta_move_voter(&w.meta, 2, before.voters[0], &(struct meta_change){&w.effects}));
+    assert_false(meta_move_voter(&w.meta, 2, before.voters[0], &(struct meta_change){&w.effects}));
 
     meta_world_plan(&w); /* The other two voters have started the group. */
     assert_false(meta_unborn(s));
@@ -322,16 +321,13 @@ static void any_history_comes_to_rest(void **state)
         meta_world_found(&w, "z0");
         for (int i = 0; i < 40; i++) {
             const uint64_t what = prng_below(&p, 6);
-            const unsigned a = (unsigned)prng_below(&p, 5),
-                           b = (unsigned)prng_below(&p, 9);
+            const unsigned a = (unsigned)prng_below(&p, 5), b = (unsigned)prng_below(&p, 9);
             const char zone[] = {'z', (char)('0' + a % 4), '\0'};
             if (what == 0 && w.meta.n_servers < 16) meta_world_join(&w, zone);
-            snprintf(line, sizeof line, "KEYSPACE ALTER default REPLICAS %u LEARNERS %u",
-                     a + 1, b);
+            snprintf(line, sizeof line, "KEYSPACE ALTER default REPLICAS %u LEARNERS %u", a + 1, b);
             if (what == 1) meta_world_command(&w, line);
-            snprintf(line, sizeof line,
-                     "KEYSPACE CREATE k%u MODE raft SHARDS %u REPLICAS %u", a, b + 1,
-                     a + 1);
+            snprintf(line, sizeof line, "KEYSPACE CREATE k%u MODE raft SHARDS %u REPLICAS %u", a,
+                     b + 1, a + 1);
             if (what == 2) meta_world_command(&w, line);
             snprintf(line, sizeof line, "KEYSPACE DROP k%u", a);
             if (what == 3) meta_world_command(&w, line);
@@ -448,13 +444,11 @@ static void a_call_is_short_however_many_shards_there_are(void **state)
     for (int i = 1; i < SERVERS; i++)
         meta_world_join(&w, "");
     for (int i = 0; i < KEYSPACES; i++) {
-        snprintf(line, sizeof line, "KEYSPACE CREATE k%d MODE raft SHARDS %d", i,
-                 SHARDS_EACH);
+        snprintf(line, sizeof line, "KEYSPACE CREATE k%d MODE raft SHARDS %d", i, SHARDS_EACH);
         meta_world_command(&w, line);
     }
     meta_world_plan(&w);
-    assert_false(
-        meta_plan(&w.meta, &judge, &w.planner, &(struct meta_change){&w.effects}));
+    assert_false(meta_plan(&w.meta, &judge, &w.planner, &(struct meta_change){&w.effects}));
     assert_int_equal(w.planner.looked, 0);
 
     meta_world_join(&w, "");
@@ -633,8 +627,7 @@ static void a_server_is_forgotten_only_when_nobody_has_it(void **state)
 
     /* A report for an older target version is ignored. */
     assert_false(meta_arrived(&w.meta, (struct group_id){1},
-                              meta_shard(&w.meta, (struct group_id){1})->version - 1,
-                              &change));
+                              meta_shard(&w.meta, (struct group_id){1})->version - 1, &change));
     meta_world_arrive(&w);
     meta_world_plan(&w);
     assert_null(meta_server(&w.meta, (struct server_id){1}));
@@ -730,8 +723,8 @@ static void a_survivor_is_alone_with_what_it_has(void **state)
         record_put_shard(&w.effects, &s, false);
     }
     meta_world_commit(&w);
-    meta_recover(&w.meta, (struct server_id){2}, (struct cluster_id){99}, all_but_shard_3,
-                 NULL, &(struct meta_change){&w.effects});
+    meta_recover(&w.meta, (struct server_id){2}, (struct cluster_id){99}, all_but_shard_3, NULL,
+                 &(struct meta_change){&w.effects});
     meta_world_commit(&w);
     assert_int_equal(w.meta.cluster.id.v, 99);
     assert_int_equal(w.meta.n_servers, 1);
@@ -833,8 +826,7 @@ static void leaders_step(struct groups *g)
             assert_true(has_majority(g, next.voters, next.n_voters));
             *c = next;
         } else if (config_is(&target, c)) {
-            (void)meta_arrived(&w->meta, s->group, s->version,
-                               &(struct meta_change){&w->effects});
+            (void)meta_arrived(&w->meta, s->group, s->version, &(struct meta_change){&w->effects});
             meta_world_commit(w);
         }
     }
@@ -875,8 +867,7 @@ static void something_happens(struct groups *g, struct prng *p)
     if (what == 2 || what == 3) meta_world_command(w, line);
     snprintf(line, sizeof line, "SERVER REPLACE %s %s", s->name.at, t->name.at);
     if (what == 4) meta_world_command(w, line);
-    snprintf(line, sizeof line, "KEYSPACE ALTER wide REPLICAS %u",
-             (unsigned)prng_range(p, 1, 5));
+    snprintf(line, sizeof line, "KEYSPACE ALTER wide REPLICAS %u", (unsigned)prng_range(p, 1, 5));
     if (what == 5) meta_world_command(w, line);
 }
 
@@ -885,8 +876,7 @@ static void one_step(struct groups *g, struct prng *p)
     const struct meta_judge judge = meta_world_judge(g->w);
 
     if (prng_below(p, 2) == 0) leaders_step(g);
-    if (meta_plan(&g->w->meta, &judge, &g->w->planner,
-                  &(struct meta_change){&g->w->effects}))
+    if (meta_plan(&g->w->meta, &judge, &g->w->planner, &(struct meta_change){&g->w->effects}))
         meta_world_commit(g->w);
     any_server_that_was_forgotten_is_needed_by_nobody(g);
 }
@@ -913,8 +903,7 @@ static void any_coming_and_going_ends_well(void **state)
         g.down = w.silent = w.lost = 0;
         for (int i = 0; i < 400; i++)
             one_step(&g, &p);
-        assert_false(
-            meta_plan(&w.meta, NULL, &w.planner, &(struct meta_change){&w.effects}));
+        assert_false(meta_plan(&w.meta, NULL, &w.planner, &(struct meta_change){&w.effects}));
         for (uint32_t i = 0; i < w.meta.n_shards; i++) {
             const struct meta_shard *s = w.meta.shards[i];
             assert_true(s->settled && s->n_old == 0);
@@ -942,8 +931,7 @@ static bool yes(void *ctx, struct server_id id)
 static void a_leader_does_not_go_back_behind_a_target_that_was_followed(void **state)
 {
     (void)state;
-    const struct meta_target target = {
-        .version = 4, .n_voters = 3, .voters = {{1}, {2}, {3}}};
+    const struct meta_target target = {.version = 4, .n_voters = 3, .voters = {{1}, {2}, {3}}};
     struct raft_config c = {.version = 5, .n_voters = 1, .voters = {{1}}}, next;
 
     assert_false(next_config(&target, &c, yes, NULL, &next));
@@ -1026,8 +1014,7 @@ static void nothing_is_asked_for_in_a_joint_phase(void **state)
 {
     (void)state;
     const struct meta_target target = {.n_voters = 3, .voters = {{1}, {2}, {3}}};
-    const struct raft_config c = {
-        .n_voters = 1, .voters = {{1}}, .n_old = 1, .old = {{2}}};
+    const struct raft_config c = {.n_voters = 1, .voters = {{1}}, .n_old = 1, .old = {{2}}};
     struct raft_config next;
 
     assert_false(next_config(&target, &c, yes, NULL, &next));
@@ -1038,10 +1025,8 @@ static void who_is_not_in_the_target_goes_last(void **state)
     (void)state;
     const struct meta_target target = {
         .n_voters = 3, .voters = {{2}, {3}, {4}}, .n_learners = 1, .learners = {{5}}};
-    struct raft_config c = {.n_voters = 3,
-                            .voters = {{1}, {2}, {5}},
-                            .n_learners = 2,
-                            .learners = {{3}, {9}}};
+    struct raft_config c = {
+        .n_voters = 3, .voters = {{1}, {2}, {5}}, .n_learners = 2, .learners = {{3}, {9}}};
     struct raft_config next;
 
     assert_true(next_config(&target, &c, yes, NULL, &next));
@@ -1071,16 +1056,10 @@ static void beside_one_voter_a_copy_goes_when_another_is_there(void **state)
     (void)state;
     /* The voter either stays (1) or moves to another server (3). */
     for (uint32_t voter = 1; voter <= 3; voter += 2) {
-        const struct meta_target target = {.version = 1,
-                                           .n_voters = 1,
-                                           .voters = {{voter}},
-                                           .n_learners = 1,
-                                           .learners = {{4}}};
-        const struct raft_config c = {.version = 1,
-                                      .n_voters = 1,
-                                      .voters = {{1}},
-                                      .n_learners = 2,
-                                      .learners = {{3}, {4}}};
+        const struct meta_target target = {
+            .version = 1, .n_voters = 1, .voters = {{voter}}, .n_learners = 1, .learners = {{4}}};
+        const struct raft_config c = {
+            .version = 1, .n_voters = 1, .voters = {{1}}, .n_learners = 2, .learners = {{3}, {4}}};
         const struct raft_members now = raft_config_members(&c);
         struct raft_config next;
         uint32_t id = 4;

@@ -78,18 +78,16 @@ static void options_are_read_and_printed(void **state)
     (void)state;
     struct policy p = policy_default(MODE_RAFT);
 
-    assert_prints(&p,
-                  "MODE raft REPLICAS 3 LEARNERS 0 SHARDS 1 READ linearizable MAXLAG 0 "
-                  "MAXMEMORY 0");
+    assert_prints(&p, "MODE raft REPLICAS 3 LEARNERS 0 SHARDS 1 READ linearizable MAXLAG 0 "
+                      "MAXMEMORY 0");
     assert_true(parse(&p, true,
                       "mode RAFT shards 8 replicas 5 learners 2 read any "
                       "maxlag 250 maxmemory 64mb evict none"));
     assert_prints(&p, "MODE raft REPLICAS 5 LEARNERS 2 SHARDS 8 READ any MAXLAG 250 "
                       "MAXMEMORY 67108864");
     assert_true(parse(&p, true, "ACK 2 DURABILITY memory FAILOVER manual MODE primary"));
-    assert_prints(&p,
-                  "MODE primary REPLICAS 3 LEARNERS 0 SHARDS 1 ACK 2 DURABILITY memory "
-                  "FAILOVER manual READ any MAXLAG 0 MAXMEMORY 0");
+    assert_prints(&p, "MODE primary REPLICAS 3 LEARNERS 0 SHARDS 1 ACK 2 DURABILITY memory "
+                      "FAILOVER manual READ any MAXLAG 0 MAXMEMORY 0");
     assert_true(parse(&p, true, "MODE primary ACK 1 REPLICAS 2"));
     assert_true(parse(&p, true, "MODE primary ACK 2 REPLICAS 4"));
     assert_true(parse(&p, true, "MODE primary ACK 3 REPLICAS 4 FAILOVER manual"));
@@ -143,9 +141,8 @@ static void alter_changes_only_what_it_names(void **state)
     /* When the mode changes, options that both modes have are kept. The others get the
      * new mode's defaults. */
     assert_true(parse(&p, false, "MODE primary ACK 1"));
-    assert_prints(&p,
-                  "MODE primary REPLICAS 3 LEARNERS 0 SHARDS 8 ACK 1 DURABILITY fsync "
-                  "FAILOVER auto READ any MAXLAG 0 MAXMEMORY 0");
+    assert_prints(&p, "MODE primary REPLICAS 3 LEARNERS 0 SHARDS 8 ACK 1 DURABILITY fsync "
+                      "FAILOVER auto READ any MAXLAG 0 MAXMEMORY 0");
     assert_true(parse(&p, false, "MODE raft"));
     assert_int_equal(p.ack, ACK_ASYNC);
     assert_int_equal(p.read, READ_LINEARIZABLE);
@@ -236,8 +233,7 @@ static void refusals_say_what_to_do(void **state)
          "BADPOLICY CONFLICT 'last' is not known; use crdt, lww, siblings or merge"},
         {"MODE multi STRICT 1", "BADPOLICY STRICT '1' is not known; use no or yes"},
         {"MODE multi SCRIPT x=1", "BADPOLICY SCRIPT requires CONFLICT merge"},
-        {"MODE redis",
-         "BADPOLICY MODE 'redis' is not known; use primary, raft, paxos or multi"},
+        {"MODE redis", "BADPOLICY MODE 'redis' is not known; use primary, raft, paxos or multi"},
         {"MODE raft ACK 1",
          "BADPOLICY ACK requires MODE primary; raft always waits for a majority"},
         {"MODE raft DURABILITY fsync",
@@ -249,10 +245,8 @@ static void refusals_say_what_to_do(void **state)
         {"MODE raft SCRIPT x=1", "BADPOLICY SCRIPT requires MODE multi"},
         {"MODE raft REPLICAS 6", "BADPOLICY REPLICAS '6' is not a number from 1 to 5"},
         {"MODE raft REPLICAS 0", "BADPOLICY REPLICAS '0' is not a number from 1 to 5"},
-        {"MODE raft REPLICAS three",
-         "BADPOLICY REPLICAS 'three' is not a number from 1 to 5"},
-        {"MODE raft SHARDS 1025",
-         "BADPOLICY SHARDS '1025' is not a number from 1 to 1024"},
+        {"MODE raft REPLICAS three", "BADPOLICY REPLICAS 'three' is not a number from 1 to 5"},
+        {"MODE raft SHARDS 1025", "BADPOLICY SHARDS '1025' is not a number from 1 to 1024"},
         {"MODE raft LEARNERS 9", "BADPOLICY LEARNERS '9' is not a number from 0 to 8"},
         {"MODE raft SHARDS 2 shards 2", "BADPOLICY SHARDS is given twice"},
         {"MODE raft MODE raft", "BADPOLICY MODE is given twice"},
@@ -269,24 +263,20 @@ static void refusals_say_what_to_do(void **state)
          "BADPOLICY MAXMEMORY 'much' is not a size such as 0, 64mb or 2gb"},
         {"MODE paxos EVICT lru", "BADPOLICY EVICT requires MODE primary or raft; in MODE "
                                  "paxos, limit the data with TTLs"},
-        {"MODE primary READ linearizable",
-         "BADPOLICY READ linearizable requires MODE raft"},
-        {"MODE primary ACK 2 REPLICAS 2",
-         "BADPOLICY ACK 2 needs REPLICAS 3, and REPLICAS is 2"},
+        {"MODE primary READ linearizable", "BADPOLICY READ linearizable requires MODE raft"},
+        {"MODE primary ACK 2 REPLICAS 2", "BADPOLICY ACK 2 needs REPLICAS 3, and REPLICAS is 2"},
         {"MODE primary ACK 3", "BADPOLICY ACK 3 needs REPLICAS 5, and REPLICAS is 3"},
         {"MODE primary ACK 3 REPLICAS 4",
          "BADPOLICY ACK 3 needs REPLICAS 5, and REPLICAS is 4, including one learner, "
          "which ACK does not count"},
         {"MODE primary ACK 3 FAILOVER manual",
          "BADPOLICY ACK 3 needs REPLICAS 4, and REPLICAS is 3"},
-        {"MODE primary ACK 9",
-         "BADPOLICY ACK '9' is not async, all or a number from 1 to 4"},
+        {"MODE primary ACK 9", "BADPOLICY ACK '9' is not async, all or a number from 1 to 4"},
     };
 
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++)
         assert_refused(&raft, true, cases[i].line, cases[i].why);
-    assert_refused(&raft, false, "",
-                   "BADPOLICY KEYSPACE ALTER requires at least one option");
+    assert_refused(&raft, false, "", "BADPOLICY KEYSPACE ALTER requires at least one option");
 }
 
 /* Asserts that the policy in `line` survives encoding and decoding, and that truncated or
@@ -325,8 +315,7 @@ static void bytes_come_back_or_are_refused_whole(void **state)
     (void)state;
     assert_comes_back("MODE primary ACK all READ any MAXLAG 77 SHARDS 300 "
                       "MAXMEMORY 5gb LEARNERS 1");
-    assert_comes_back(
-        "MODE multi DURABILITY memory CONFLICT merge STRICT yes SCRIPT \n--");
+    assert_comes_back("MODE multi DURABILITY memory CONFLICT merge STRICT yes SCRIPT \n--");
     /* These bytes hold CONFLICT, STRICT and the length of the script. */
     for (size_t i = 25; i < 28; i++) {
         struct policy got;

@@ -41,21 +41,21 @@ static struct effect written(const char *key, bool fresh)
 
 /* Asserts that `decode` refuses every truncation of `value`, an extra byte, and an
  * unknown version, without changing the output. */
-#define ASSERT_ONLY_WHOLE(value, decode, type)                                           \
-    do {                                                                                 \
-        uint8_t copy_[1200];                                                             \
-        type out_, before_;                                                              \
-        memset(&out_, 0x5a, sizeof out_);                                                \
-        memcpy(&before_, &out_, sizeof out_);                                            \
-        assert_true((value).len < sizeof copy_);                                         \
-        memcpy(copy_, (value).at, (value).len);                                          \
-        copy_[(value).len] = 0;                                                          \
-        for (size_t len_ = 0; len_ < (value).len; len_++)                                \
-            assert_false(decode((struct bytes){copy_, len_}, &out_));                    \
-        assert_false(decode((struct bytes){copy_, (value).len + 1}, &out_));             \
-        copy_[0] = 2;                                                                    \
-        assert_false(decode((struct bytes){copy_, (value).len}, &out_));                 \
-        assert_memory_equal(&out_, &before_, sizeof out_);                               \
+#define ASSERT_ONLY_WHOLE(value, decode, type)                                                     \
+    do {                                                                                           \
+        uint8_t copy_[1200];                                                                       \
+        type out_, before_;                                                                        \
+        memset(&out_, 0x5a, sizeof out_);                                                          \
+        memcpy(&before_, &out_, sizeof out_);                                                      \
+        assert_true((value).len < sizeof copy_);                                                   \
+        memcpy(copy_, (value).at, (value).len);                                                    \
+        copy_[(value).len] = 0;                                                                    \
+        for (size_t len_ = 0; len_ < (value).len; len_++)                                          \
+            assert_false(decode((struct bytes){copy_, len_}, &out_));                              \
+        assert_false(decode((struct bytes){copy_, (value).len + 1}, &out_));                       \
+        copy_[0] = 2;                                                                              \
+        assert_false(decode((struct bytes){copy_, (value).len}, &out_));                           \
+        assert_memory_equal(&out_, &before_, sizeof out_);                                         \
     } while (0)
 
 static void a_cluster_comes_back(void **state)
@@ -104,9 +104,7 @@ static void a_server_comes_back(void **state)
 static void a_keyspace_comes_back(void **state)
 {
     (void)state;
-    struct meta_keyspace sent = {.id = 3,
-                                 .state = KEYSPACE_REFUSED,
-                                 .hidden = UINT64_C(1) << 40},
+    struct meta_keyspace sent = {.id = 3, .state = KEYSPACE_REFUSED, .hidden = UINT64_C(1) << 40},
                          got;
 
     meta_text_set(&sent.name, BYTES_OF("Cart_v2.x-y"));
@@ -196,9 +194,8 @@ static void keys_have_one_form(void **state)
     (void)state;
     struct record_key k = {.id = 1234};
     const char *const wrong[] = {
-        "",      "d",  "cc",   "c/1", "s/", "s/0",   "s/01",  "s/-1",   "s/4294967296",
-        "s/x",   "g/", "g/+1", "x/1", "k/", "k/a b", "k/a:b", "k/\xff", "s1",
-        "kname",
+        "",   "d",    "cc",  "c/1", "s/",    "s/0",   "s/01",   "s/-1", "s/4294967296", "s/x",
+        "g/", "g/+1", "x/1", "k/",  "k/a b", "k/a:b", "k/\xff", "s1",   "kname",
     };
 
     for (size_t i = 0; i < sizeof wrong / sizeof *wrong; i++) {

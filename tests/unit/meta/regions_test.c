@@ -90,8 +90,7 @@ static const char *layout(struct meta_world *w, uint32_t group)
     return (const char *)w->text.at;
 }
 
-static const char *move_home(struct meta_world *w, const char *name, const char *region,
-                             bool force)
+static const char *move_home(struct meta_world *w, const char *name, const char *region, bool force)
 {
     const struct meta_judge judge = meta_world_judge(w);
 
@@ -167,8 +166,7 @@ static void regions_wait_for_the_feature_level(void **state)
     meta_world_raise(&w, META_FEATURE_REGIONS - 1);
     set_region(&w, 1, "a");
     assert_int_equal(letter(&w, (struct server_id){1}), '-');
-    assert_has(meta_world_command(&w, "KEYSPACE ALTER default REGIONS a:1"),
-               "not available");
+    assert_has(meta_world_command(&w, "KEYSPACE ALTER default REGIONS a:1"), "not available");
     meta_world_raise(&w, META_FEATURE_REGIONS);
     set_region(&w, 1, "a");
     set_region(&w, 1, "not a name");
@@ -245,8 +243,7 @@ static void regions_can_be_changed_and_removed(void **state)
     (void)state;
     found(&w, "aaabbbc");
     run(&w, "KEYSPACE ALTER default REGIONS a:3,b:1");
-    assert_has(meta_world_command(&w, "KEYSPACE ALTER default REPLICAS 5"),
-               "REGIONS none");
+    assert_has(meta_world_command(&w, "KEYSPACE ALTER default REPLICAS 5"), "REGIONS none");
     run(&w, "KEYSPACE ALTER default MODE primary");
     assert_string_equal(layout(&w, 1), "aaa|b");
     run(&w, "KEYSPACE ALTER default REGIONS a:1,b:1,c:1 SURVIVE region");
@@ -376,9 +373,8 @@ static void voters_without_regions_are_spread(void **state)
 {
     /* The servers, the voters of the meta shard, and the voters of `default`. */
     static const char *const cases[][3] = {
-        {"aaabb", "aaabb", "aab"},   {"aabbb", "aabbb", "abb"},
-        {"bbbaaa", "aabbb", "abb"},  {"aaaaab", "aaaab", "aab"},
-        {"aaabbbc", "aabbc", "abc"}, {"aaaaabc", "abc", "abc"},
+        {"aaabb", "aaabb", "aab"},  {"aabbb", "aabbb", "abb"},   {"bbbaaa", "aabbb", "abb"},
+        {"aaaaab", "aaaab", "aab"}, {"aaabbbc", "aabbc", "abc"}, {"aaaaabc", "abc", "abc"},
     };
     struct meta_world w;
 
@@ -416,8 +412,7 @@ static void plan_within_regions(struct meta_world *w, struct meta_shard before)
         }
         meta_world_arrive(w);
         before = *shard(w, 2);
-        if (!meta_plan(&w->meta, &judge, &w->planner, &(struct meta_change){&w->effects}))
-            return;
+        if (!meta_plan(&w->meta, &judge, &w->planner, &(struct meta_change){&w->effects})) return;
         meta_world_commit(w);
         assert_true(steps < 200);
     }
@@ -436,12 +431,8 @@ static void change_something(struct meta_world *w, struct prng *p)
     case 0: w->silent ^= 1u << id; return;
     case 1: w->lost ^= 1u << id; return;
     case 2: set_region(w, id, (char[]){"abcd"[prng_below(p, 4)], '\0'}); return;
-    case 3:
-        snprintf(line, sizeof line, "SERVER %s n%u", verbs[prng_below(p, 3)], id);
-        break;
-    default:
-        snprintf(line, sizeof line, "KEYSPACE ALTER k REGIONS %s",
-                 lists[prng_below(p, 5)]);
+    case 3: snprintf(line, sizeof line, "SERVER %s n%u", verbs[prng_below(p, 3)], id); break;
+    default: snprintf(line, sizeof line, "KEYSPACE ALTER k REGIONS %s", lists[prng_below(p, 5)]);
     }
     (void)meta_world_command(w, line);
 }
@@ -456,8 +447,7 @@ static void any_history_stays_within_the_regions(void **state)
         struct prng p = prng_seed(seed);
         struct meta_world w;
         found(&w, "aaaabbbccd-");
-        snprintf(line, sizeof line, "KEYSPACE CREATE k MODE %s REGIONS a:3",
-                 modes[seed % 4]);
+        snprintf(line, sizeof line, "KEYSPACE CREATE k MODE %s REGIONS a:3", modes[seed % 4]);
         run(&w, line);
         for (uint32_t i = 0; i < 40; i++) {
             const struct meta_shard before = *shard(&w, 2);
@@ -546,21 +536,17 @@ static void the_loss_of_a_region_is_assessed(void **state)
         enum region_loss of_a, of_b;
     } cases[] = {
         {"aaabbc", "raft REGIONS a:3", REGION_LOSS_ALL_DATA, REGION_LOSS_NO_EFFECT},
-        {"aaabbc", "raft REGIONS a:3,b:1", REGION_LOSS_NEEDS_FORCE,
-         REGION_LOSS_NO_EFFECT},
-        {"aaabb", "raft REGIONS a:3,b:1", REGION_LOSS_NEEDS_RECOVER,
-         REGION_LOSS_NO_EFFECT},
+        {"aaabbc", "raft REGIONS a:3,b:1", REGION_LOSS_NEEDS_FORCE, REGION_LOSS_NO_EFFECT},
+        {"aaabb", "raft REGIONS a:3,b:1", REGION_LOSS_NEEDS_RECOVER, REGION_LOSS_NO_EFFECT},
         {"aaabb", "raft REGIONS b:1,a:1", REGION_LOSS_NO_EFFECT, REGION_LOSS_NEEDS_FORCE},
         {"aaabbc", "raft REGIONS a:2,b:2,c:1 SURVIVE region", REGION_LOSS_FAILOVER,
          REGION_LOSS_NO_EFFECT},
-        {"aaabbc", "primary REGIONS a:1,b:1,c:1 SURVIVE region",
-         REGION_LOSS_RECENT_WRITES, REGION_LOSS_NO_EFFECT},
+        {"aaabbc", "primary REGIONS a:1,b:1,c:1 SURVIVE region", REGION_LOSS_RECENT_WRITES,
+         REGION_LOSS_NO_EFFECT},
         {"aaabbc", "primary REGIONS a:1,b:1 ACK 1", REGION_LOSS_NEEDS_FORCE,
          REGION_LOSS_NEEDS_FORCE},
-        {"aaabbc", "paxos REGIONS a:2,b:1", REGION_LOSS_NEEDS_RECOVER,
-         REGION_LOSS_NO_EFFECT},
-        {"aaabbc", "multi REGIONS a:2,c:1", REGION_LOSS_RECENT_WRITES,
-         REGION_LOSS_NO_EFFECT},
+        {"aaabbc", "paxos REGIONS a:2,b:1", REGION_LOSS_NEEDS_RECOVER, REGION_LOSS_NO_EFFECT},
+        {"aaabbc", "multi REGIONS a:2,c:1", REGION_LOSS_RECENT_WRITES, REGION_LOSS_NO_EFFECT},
         {"aaabb", "raft", REGION_LOSS_NEEDS_RECOVER, REGION_LOSS_NO_EFFECT},
     };
     struct bytes regions[META_SERVERS_MAX];
@@ -574,10 +560,8 @@ static void the_loss_of_a_region_is_assessed(void **state)
         snprintf(line, sizeof line, "KEYSPACE CREATE k MODE %s", cases[i].options);
         run(&w, line);
         assert_int_equal(meta_regions(&w.meta, regions), 2 + has_three);
-        assert_int_equal(meta_region_loss(&w.meta, keyspace(&w, "k"), regions[0]),
-                         cases[i].of_a);
-        assert_int_equal(meta_region_loss(&w.meta, keyspace(&w, "k"), regions[1]),
-                         cases[i].of_b);
+        assert_int_equal(meta_region_loss(&w.meta, keyspace(&w, "k"), regions[0]), cases[i].of_a);
+        assert_int_equal(meta_region_loss(&w.meta, keyspace(&w, "k"), regions[1]), cases[i].of_b);
         assert_int_equal(meta_region_loss(&w.meta, NULL, regions[0]),
                          has_three ? REGION_LOSS_FAILOVER : REGION_LOSS_NEEDS_RECOVER);
         meta_world_free(&w);

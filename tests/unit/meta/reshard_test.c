@@ -206,8 +206,7 @@ static void keys_and_options_switch_at_the_cutover(void **state)
     assert_accepted(&w, "KEYSPACE CREATE a MODE primary SHARDS 2");
     const struct group_id source = route(&w, "a:1")->group;
     assert_accepted(&w, "KEYSPACE ALTER a SHARDS 5 READ any");
-    const struct group_id destination =
-        meta_reshard_destination(&w.meta, BYTES_OF("a:1"))->group;
+    const struct group_id destination = meta_reshard_destination(&w.meta, BYTES_OF("a:1"))->group;
     assert_int_equal(route(&w, "a:1")->group.v, source.v);
     assert_int_equal(named(&w, "a")->policy.shards, 2);
     assert_int_equal(w.meta.staging.policy.mode, MODE_RAFT);
@@ -238,14 +237,12 @@ static void assert_overlaps_agree(const struct meta *m)
 
     for (uint32_t j = 0; (to = meta_shard_of(m, m->staging.id, j)) != NULL; j++) {
         assert_true(meta_reshard_origin(m, to->group, &origin));
-        for (uint32_t i = 0; (from = meta_shard_of(m, m->reshard.source, i)) != NULL;
-             i++) {
+        for (uint32_t i = 0; (from = meta_shard_of(m, m->reshard.source, i)) != NULL; i++) {
             const bool overlap = from->slot_first <= to->slot_last &&
                                  to->slot_first <= from->slot_last;
             assert_int_equal(list_has(origin.sources, from->group), overlap);
-            assert_int_equal(
-                group_range_has(meta_reshard_destinations(m, from->group), to->group),
-                overlap);
+            assert_int_equal(group_range_has(meta_reshard_destinations(m, from->group), to->group),
+                             overlap);
         }
     }
 }
@@ -264,8 +261,7 @@ static void sources_and_destinations_are_paired_by_their_slots(void **state)
         assert_overlaps_agree(&w.meta);
         for (uint32_t k = 0; k < 2000; k++) {
             snprintf(line, sizeof line, "key%u", k);
-            const struct meta_shard *to = meta_reshard_destination(&w.meta,
-                                                                   bytes_of_str(line));
+            const struct meta_shard *to = meta_reshard_destination(&w.meta, bytes_of_str(line));
             assert_in_range(key_slot(bytes_of_str(line)), to->slot_first, to->slot_last);
         }
         cut_over(&w);
@@ -381,8 +377,8 @@ static void recovery_cancels_and_ends_rounds_that_it_cannot_know(void **state)
     found(&w);
     assert_accepted(&w, "KEYSPACE ALTER default SHARDS 4");
     step(&w, meta_reshard_seal);
-    meta_recover(&w.meta, (struct server_id){2}, (struct cluster_id){99}, next_epoch,
-                 NULL, CHANGE(&w));
+    meta_recover(&w.meta, (struct server_id){2}, (struct cluster_id){99}, next_epoch, NULL,
+                 CHANGE(&w));
     meta_world_commit(&w);
     assert_true(w.meta.reshard.cancelled);
     assert_int_equal(w.meta.reshard.failure, RESHARD_FAILURE_RECOVER);
@@ -406,8 +402,7 @@ static void the_history_is_limited_but_keeps_the_origin_of_every_shard(void **st
                     RESHARD_HISTORY_MAX + FORMER_RESHARDINGS_MAX + 3);
     assert_true(meta_reshard_origin(&w.meta, route(&w, "a:1")->group, &origin));
     assert_int_equal(origin.round, 1);
-    assert_int_equal(meta_reshard_successor(&w.meta, (struct group_id){GROUP_DEFAULT}),
-                     0);
+    assert_int_equal(meta_reshard_successor(&w.meta, (struct group_id){GROUP_DEFAULT}), 0);
     meta_world_free(&w);
 }
 
@@ -421,8 +416,7 @@ static void a_cutover_records_the_epoch_from_its_feature_level_on(void **state)
         meta_world_arrive(&w);
         const struct group_id source = route(&w, "a:1")->group;
         assert_accepted(&w, "KEYSPACE ALTER a SHARDS 2");
-        assert_true(
-            meta_force(&w.meta, named(&w, "a")->id, (struct server_id){0}, CHANGE(&w)));
+        assert_true(meta_force(&w.meta, named(&w, "a")->id, (struct server_id){0}, CHANGE(&w)));
         meta_world_commit(&w);
         w.meta.cluster.feature = META_FEATURE_CUTOVER_EPOCH - !is_known;
         cut_over(&w);
@@ -485,8 +479,8 @@ static void former_shards_end_with_their_keyspace_or_their_servers(void **state)
 
     w.lost = 0;
     reshard(&w, "default", 1);
-    meta_recover(&w.meta, (struct server_id){2}, (struct cluster_id){99}, next_epoch,
-                 NULL, CHANGE(&w));
+    meta_recover(&w.meta, (struct server_id){2}, (struct cluster_id){99}, next_epoch, NULL,
+                 CHANGE(&w));
     meta_world_commit(&w);
     assert_int_equal(count_former(&w), 0);
     meta_world_free(&w);

@@ -64,8 +64,7 @@ static void info_tells_the_policy_and_the_script(void **state)
                                  "$6\r\nstrict\r\n$2\r\nno\r\n"
                                  "$6\r\nscript\r\n$9\r\nreturn--\001\r\n"
                                  "$9\r\nmaxmemory\r\n:0\r\n"));
-    assert_string_equal(meta_world_command(&w, "KEYSPACE ALTER a CONFLICT crdt"),
-                        ":2\r\n");
+    assert_string_equal(meta_world_command(&w, "KEYSPACE ALTER a CONFLICT crdt"), ":2\r\n");
     info = meta_world_command(&w, "KEYSPACE INFO a");
     assert_memory_equal(info, "*20\r\n", 5);
     assert_null(strstr(info, "script"));
@@ -86,8 +85,8 @@ static void an_alter_makes_a_new_list_only_if_the_sites_must_follow(void **state
     meta_world_command(&w, "KEYSPACE ALTER a DURABILITY memory");
     assert_int_equal(s->version, 1);
     assert_false(s->settled);
-    const struct raft_rules rules = meta_rules(
-        &meta_keyspace_named(&w.meta, BYTES_OF("a"))->policy, 1);
+    const struct raft_rules rules = meta_rules(&meta_keyspace_named(&w.meta, BYTES_OF("a"))->policy,
+                                               1);
     assert_true(rules.memory);
     assert_false(rules.early);
     meta_world_free(&w);

@@ -34,8 +34,7 @@ static void begin_change(struct meta_world *w, const char *command)
     w->unsettled = true;
     (void)meta_world_command(w, command);
     do {
-        (void)meta_plan(&w->meta, &judge, &w->planner,
-                        &(struct meta_change){&w->effects});
+        (void)meta_plan(&w->meta, &judge, &w->planner, &(struct meta_change){&w->effects});
         meta_world_commit(w);
     } while (!w->planner.rests);
 }
@@ -45,10 +44,8 @@ static bool request(struct meta_world *w, bool withdraws, uint32_t id)
     struct meta_change change = {&w->effects};
     const struct server_id server = {id};
     const uint64_t version = record(w)->version;
-    const bool changed = withdraws
-                             ? meta_withdraw(&w->meta, group, server, version, false,
-                                             &change)
-                             : meta_readmit(&w->meta, group, server, version, &change);
+    const bool changed = withdraws ? meta_withdraw(&w->meta, group, server, version, false, &change)
+                                   : meta_readmit(&w->meta, group, server, version, &change);
 
     meta_world_commit(w);
     return changed;
@@ -166,8 +163,8 @@ static void test_an_outdated_request_is_ignored(void **state)
 
     (void)state;
     start(&w, "KEYSPACE CREATE k MODE paxos");
-    assert_false(meta_withdraw(&w.meta, group, (struct server_id){1},
-                               record(&w)->version + 1, false, &change));
+    assert_false(meta_withdraw(&w.meta, group, (struct server_id){1}, record(&w)->version + 1,
+                               false, &change));
     meta_world_free(&w);
 }
 

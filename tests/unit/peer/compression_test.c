@@ -99,8 +99,7 @@ static void frames_of_any_size_arrive_unchanged(void **state)
     assert_in_range(mem.used, 1, 2 << 20);
     for (uint32_t i = 0; i < 80; i++) {
         const size_t most = (size_t)COMPRESSION_BODY_MAX >> (i % 20);
-        put_random(&p, i < 20 ? most : 1 + prng_below(&p, most),
-                   i % 3 == 0 ? 256 : 1 + i);
+        put_random(&p, i < 20 ? most : 1 + prng_below(&p, most), i % 3 == 0 ? 256 : 1 + i);
         compress_plain();
         assert_in_range(body.len, 1, FRAME_MAX - FRAME_HEAD);
         expect_plain();
@@ -168,8 +167,7 @@ static void the_memory_limit_covers_the_streams(void **state)
     const size_t with_sender = mem.used;
     expect_plain();
     assert_in_range(with_sender - at_start, compressor_bytes() / 2, compressor_bytes());
-    assert_in_range(mem.used - with_sender, 1 << COMPRESSION_WINDOW_LOG,
-                    compressor_bytes());
+    assert_in_range(mem.used - with_sender, 1 << COMPRESSION_WINDOW_LOG, compressor_bytes());
 }
 
 static void an_obsolete_format_is_rejected(void **state)

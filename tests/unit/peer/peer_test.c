@@ -90,9 +90,7 @@ static void obey(struct lone *l, const struct server_action *a)
         server_wal_done(l->server, a->wal_op.id, 0, got);
         break;
     }
-    case SERVER_JOB:
-        server_job_done(l->server, a->job, kv_memory_run(l->kv, a->job, 0));
-        break;
+    case SERVER_JOB: server_job_done(l->server, a->job, kv_memory_run(l->kv, a->job, 0)); break;
     case SERVER_LOG:
         if (a->level >= LOG_WARNING) snprintf(l->log, sizeof l->log, "%s", a->text);
         break;
@@ -143,8 +141,7 @@ static void lone_start(struct lone *l, const char *secret, uint32_t feature)
     uint32_t n_files = 0;
 
     for (uint32_t i = 0; i < FILES_MAX; i++)
-        if (l->files[i].at != NULL)
-            files[n_files++] = (struct wal_file){i, l->files[i].length};
+        if (l->files[i].at != NULL) files[n_files++] = (struct wal_file){i, l->files[i].length};
     struct server_config config = {
         .name = BYTES_OF("s1"),
         .advertise_client = BYTES_OF("127.0.0.1:7001"),
@@ -231,8 +228,7 @@ static struct frame head_of(const struct lone *l, enum frame_kind kind)
     };
 }
 
-static void give_frame(struct lone *l, uint64_t conn, const struct frame *head,
-                       struct bytes body)
+static void give_frame(struct lone *l, uint64_t conn, const struct frame *head, struct bytes body)
 {
     struct buf out = buf_new(&l->outside);
     const size_t at = frame_begin(&out, head);
@@ -243,8 +239,8 @@ static void give_frame(struct lone *l, uint64_t conn, const struct frame *head,
     buf_free(&out);
 }
 
-static void answer_hello(struct lone *l, uint64_t conn, const struct frame *head,
-                         bool secret, uint32_t feature)
+static void answer_hello(struct lone *l, uint64_t conn, const struct frame *head, bool secret,
+                         uint32_t feature)
 {
     struct buf body = buf_new(&l->outside);
     const struct hello h = {
@@ -255,15 +251,14 @@ static void answer_hello(struct lone *l, uint64_t conn, const struct frame *head
     buf_free(&body);
 }
 
-static void give_hello_of(struct lone *l, uint64_t conn, const struct frame *head,
-                          bool secret, uint32_t feature)
+static void give_hello_of(struct lone *l, uint64_t conn, const struct frame *head, bool secret,
+                          uint32_t feature)
 {
     server_peer_open(l->server, (struct conn_id){conn}, BYTES_OF("127.0.0.1:9"), false);
     answer_hello(l, conn, head, secret, feature);
 }
 
-static void give_hello(struct lone *l, uint64_t conn, const struct frame *head,
-                       bool secret)
+static void give_hello(struct lone *l, uint64_t conn, const struct frame *head, bool secret)
 {
     give_hello_of(l, conn, head, secret, META_FEATURE);
 }
@@ -271,8 +266,8 @@ static void give_hello(struct lone *l, uint64_t conn, const struct frame *head,
 /* Finds frame number `nth` (from 0) of this kind among the frames that the server has
  * sent on `conn`. Returns false if there is none. `out` points into the test's buffer,
  * and the frame is not consumed. */
-static bool got_frame(const struct lone *l, uint64_t conn, enum frame_kind kind,
-                      uint32_t nth, struct frame *out)
+static bool got_frame(const struct lone *l, uint64_t conn, enum frame_kind kind, uint32_t nth,
+                      struct frame *out)
 {
     struct bytes left = buf_bytes(&l->sent[conn]);
     size_t used, want;
@@ -445,8 +440,7 @@ static void R44_nothing_is_heard_before_the_greeting(void **state)
     give_append(l, 1, &head, 99, (struct term){UINT64_C(1) << 30});
     expect_refused(l, 1, "before the handshake");
     server_peer_open(l->server, (struct conn_id){3}, BYTES_OF("127.0.0.1:9"), false);
-    static const uint8_t junk[64] =
-        "GET / HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n and so on and so on";
+    static const uint8_t junk[64] = "GET / HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n and so on and so on";
     give(l, 3, (struct bytes){junk, sizeof junk});
     turn(l);
     turn(l);
@@ -688,8 +682,7 @@ static void a_newer_version_raises_the_level_and_an_older_one_does_not_start(voi
     l->may_end = true;
     lone_start(l, "", 1);
     run(l, 3);
-    assert_non_null(
-        strstr(l->end, "supports at most feature level 1; start the newer version"));
+    assert_non_null(strstr(l->end, "supports at most feature level 1; start the newer version"));
     assert_false(l->ready);
     lone_stop(l);
     l->may_end = false;
@@ -750,8 +743,7 @@ static void give_forward(struct lone *l, uint64_t conn, uint64_t id, struct term
     buf_free(&batch);
 }
 
-static bool got_reply(const struct lone *l, uint64_t conn, uint64_t id,
-                      struct forward_reply *out)
+static bool got_reply(const struct lone *l, uint64_t conn, uint64_t id, struct forward_reply *out)
 {
     struct frame f;
 
@@ -847,8 +839,8 @@ static void R40_a_forward_whose_target_is_lost_is_uncertain(void **state)
 /* Finds forwarded request number `nth` (from 0) among those that the server has sent on
  * `conn`. Stores the request in `out` and the last argument of its command in `last`.
  * Returns false if there is none. */
-static bool got_forward(const struct lone *l, uint64_t conn, uint32_t nth,
-                        struct forward *out, struct bytes *last)
+static bool got_forward(const struct lone *l, uint64_t conn, uint32_t nth, struct forward *out,
+                        struct bytes *last)
 {
     struct frame f;
 
@@ -882,8 +874,8 @@ static void give_reply(struct lone *l, uint64_t conn, const struct forward_reply
     buf_free(&batch);
 }
 
-static void expect_forward(const struct lone *l, uint64_t conn, uint32_t nth,
-                           const char *last, struct forward *out)
+static void expect_forward(const struct lone *l, uint64_t conn, uint32_t nth, const char *last,
+                           struct forward *out)
 {
     struct bytes got;
 
@@ -925,10 +917,9 @@ static void what_is_refused_goes_before_what_came_after_it(void **state)
     term.v += 100;
     give_append(l, 1, &head, 99, term);
     for (uint32_t i = 0; i < 3; i++)
-        give_reply(
-            l, 1,
-            &(struct forward_reply){
-                .id = f[i].id, .status = FORWARD_REFUSED, .term = term, .leader = {2}});
+        give_reply(l, 1,
+                   &(struct forward_reply){
+                       .id = f[i].id, .status = FORWARD_REFUSED, .term = term, .leader = {2}});
     turn(l);
     for (uint32_t i = 0; i < 4; i++) {
         expect_forward(l, 1, i, text[i], &f[i]);
@@ -988,9 +979,9 @@ static void requests_of_a_client_do_not_overtake_on_a_new_connection(void **stat
     expect_forward(l, 3, 0, "a", &f);
     term.v += 100;
     give_append(l, 3, &head, 99, term);
-    give_reply(l, 3,
-               &(struct forward_reply){
-                   .id = f.id, .status = FORWARD_DONE, .bytes = BYTES_OF(":1\r\n")});
+    give_reply(
+        l, 3,
+        &(struct forward_reply){.id = f.id, .status = FORWARD_DONE, .bytes = BYTES_OF(":1\r\n")});
     turn(l);
     assert_true(heard(l, 21, ":1\r\n"));
     expect_forward(l, l->dialed.v, 0, "b", &f);
@@ -1086,8 +1077,7 @@ static void only_one_of_two_concurrent_dials_is_kept(void **state)
         run(l, 2500);
         const struct conn_id second = l->dialed;
         assert_int_not_equal(second.v, first.v);
-        if (second_is_open)
-            server_peer_open(l->server, second, BYTES_OF("127.0.0.1:8002"), true);
+        if (second_is_open) server_peer_open(l->server, second, BYTES_OF("127.0.0.1:8002"), true);
         answer_hello(l, first.v, &head, false, META_FEATURE);
         turn(l);
         assert_int_equal(l->closed[first.v], second_is_open);
@@ -1446,8 +1436,7 @@ int main(void)
         cmocka_unit_test(who_joins_must_speak_the_clusters_level),
         cmocka_unit_test(strangers_do_not_use_up_the_descriptors),
         cmocka_unit_test(a_stranger_is_not_waited_for_long),
-        cmocka_unit_test(
-            a_newer_version_raises_the_level_and_an_older_one_does_not_start),
+        cmocka_unit_test(a_newer_version_raises_the_level_and_an_older_one_does_not_start),
         cmocka_unit_test(an_older_version_ends_when_a_member_says_that_it_is_too_old),
         cmocka_unit_test(R40_a_request_for_another_term_is_refused),
         cmocka_unit_test(R40_a_forward_whose_target_is_lost_is_uncertain),

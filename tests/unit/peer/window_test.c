@@ -113,8 +113,7 @@ static void senders_that_start_later_share_the_link_and_the_queue(void **state)
     assert_in_range(run(&l, 60000, true), 93, 102);
     assert_in_range(l.queue_max_ms, 0, 300);
     for (uint32_t i = 1; i < SENDERS_MAX; i++)
-        assert_in_range(l.senders[i].bytes, l.senders[0].bytes / 2,
-                        l.senders[0].bytes * 2);
+        assert_in_range(l.senders[i].bytes, l.senders[0].bytes / 2, l.senders[0].bytes * 2);
 }
 
 static void a_longer_route_is_not_taken_for_a_queue(void **state)

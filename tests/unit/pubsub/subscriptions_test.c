@@ -11,8 +11,7 @@ enum { CHANNELS = 5000 };
 
 static struct bytes name_of(char text[16], uint32_t number)
 {
-    return (struct bytes){(const uint8_t *)text,
-                          (size_t)snprintf(text, 16, "channel-%u", number)};
+    return (struct bytes){(const uint8_t *)text, (size_t)snprintf(text, 16, "channel-%u", number)};
 }
 
 static void fill(struct subscriptions *r)
@@ -43,13 +42,10 @@ static void channels_are_found_by_kind_and_name(void **state)
     assert_null(subscriptions_find(&r, CHANNEL_NAME, name_of(text, 0)));
     fill(&r);
     for (uint32_t i = 0; i < CHANNELS; i += 2)
-        subscriptions_remove(&r,
-                             subscriptions_find(&r, CHANNEL_PATTERN, name_of(text, i)));
+        subscriptions_remove(&r, subscriptions_find(&r, CHANNEL_PATTERN, name_of(text, i)));
     for (uint32_t i = 0; i < CHANNELS; i++) {
-        assert_int_equal(subscriptions_find(&r, CHANNEL_NAME, name_of(text, i))->n,
-                         i + 1);
-        assert_int_equal(
-            subscriptions_find(&r, CHANNEL_PATTERN, name_of(text, i)) != NULL, i % 2);
+        assert_int_equal(subscriptions_find(&r, CHANNEL_NAME, name_of(text, i))->n, i + 1);
+        assert_int_equal(subscriptions_find(&r, CHANNEL_PATTERN, name_of(text, i)) != NULL, i % 2);
     }
     assert_int_equal(r.n[CHANNEL_PATTERN], CHANNELS / 2);
     assert_int_equal(count_patterns(&r), CHANNELS / 2);
@@ -86,21 +82,17 @@ static void a_paused_search_survives_the_removal_of_its_pattern(void **state)
     const struct bytes name = BYTES_OF("a-b-c");
     struct mem mem = mem_for_test();
     struct subscriptions r = subscriptions_new(&mem);
-    const struct channel *last = subscriptions_add(&r, CHANNEL_PATTERN, BYTES_OF("*c")),
-                         *found;
+    const struct channel *last = subscriptions_add(&r, CHANNEL_PATTERN, BYTES_OF("*c")), *found;
     struct glob_search match;
     uint64_t spent = 0;
 
     (void)subscriptions_add(&r, CHANNEL_PATTERN, BYTES_OF("*x"));
     struct channel *first = subscriptions_add(&r, CHANNEL_PATTERN, BYTES_OF("*a*b*"));
-    assert_int_equal(subscriptions_search(&r, name, &match, &spent, 1, &found),
-                     GLOB_UNDECIDED);
+    assert_int_equal(subscriptions_search(&r, name, &match, &spent, 1, &found), GLOB_UNDECIDED);
     subscriptions_remove(&r, first);
-    assert_int_equal(subscriptions_search(&r, name, &match, &spent, 1000, &found),
-                     GLOB_MATCH);
+    assert_int_equal(subscriptions_search(&r, name, &match, &spent, 1000, &found), GLOB_MATCH);
     assert_ptr_equal(found, last);
-    assert_int_equal(subscriptions_search(&r, name, &match, &spent, 1000, &found),
-                     GLOB_MISMATCH);
+    assert_int_equal(subscriptions_search(&r, name, &match, &spent, 1000, &found), GLOB_MISMATCH);
     assert_true(subscriptions_clear(&r, UINT32_MAX));
     assert_int_equal(r.pattern_bytes, 0);
 }

@@ -64,9 +64,9 @@ static struct story stories(const struct resp_limits *limits, const void *at, si
     resp_parser_init(&p, &mem);
     /* The shortcut for complete commands applies from a connection's second command on. */
     if (step >= len)
-        assert_int_equal(resp_parse(&p, &usual, BYTES_OF("*1\r\n$0\r\n\r\n"),
-                                    &(struct resp_parsed){0}),
-                         RESP_COMMAND);
+        assert_int_equal(
+            resp_parse(&p, &usual, BYTES_OF("*1\r\n$0\r\n\r\n"), &(struct resp_parsed){0}),
+            RESP_COMMAND);
     while (to < len && s.last != RESP_BROKEN) {
         to = len - to < step ? len : to + step;
         do {
@@ -136,8 +136,7 @@ static void malformed_arrays_are_refused_in_redis_words(void **state)
     expect("*20000000000000000000000\r\n", "!Protocol error: invalid multibulk length");
     expect("*1048577\r\n", "!Protocol error: invalid multibulk length");
     expect("*1\rx", "!Protocol error: invalid multibulk length");
-    expect("*3\r\n$3\r\nSET\r\n$1\r\nx\r\nfooz\r\n",
-           "!Protocol error: expected '$', got 'f'");
+    expect("*3\r\n$3\r\nSET\r\n$1\r\nx\r\nfooz\r\n", "!Protocol error: expected '$', got 'f'");
     expect("*1\r\n$-1\r\n", "!Protocol error: invalid bulk length");
     expect("*1\r\n$-10\r\n", "!Protocol error: invalid bulk length");
     expect("*1\r\n$2000000000\r\n", "!Protocol error: invalid bulk length");
@@ -156,10 +155,8 @@ static void endless_lines_are_refused(void **state)
     expect_with(&small, "abcdefgh\n", 9, "[abcdefgh]");
     expect_with(&small, "abcdefghi", 9, "!Protocol error: too big inline request");
     expect_with(&small, "*00000000", 9, "!Protocol error: too big mbulk count string");
-    expect_with(&small, "*1\r\n$00000000", 13,
-                "!Protocol error: too big bulk count string");
-    expect_with(&small, "*\0\0\0\0\0\0\0\0\0\0", 11,
-                "!Protocol error: too big mbulk count string");
+    expect_with(&small, "*1\r\n$00000000", 13, "!Protocol error: too big bulk count string");
+    expect_with(&small, "*\0\0\0\0\0\0\0\0\0\0", 11, "!Protocol error: too big mbulk count string");
 }
 
 static void strangers_are_told_that_they_are(void **state)
@@ -169,10 +166,8 @@ static void strangers_are_told_that_they_are(void **state)
                                          .args_max = RESP_UNAUTH_ARGS_MAX,
                                          .inline_max = 64 * 1024};
 
-    expect_with(&stranger, "*11\r\n", 5,
-                "!Protocol error: unauthenticated multibulk length");
-    expect_with(&stranger, "*1\r\n$16385\r\n", 12,
-                "!Protocol error: unauthenticated bulk length");
+    expect_with(&stranger, "*11\r\n", 5, "!Protocol error: unauthenticated multibulk length");
+    expect_with(&stranger, "*1\r\n$16385\r\n", 12, "!Protocol error: unauthenticated bulk length");
     expect_with(&stranger, "*10\r\n", 5, "");
 }
 
@@ -252,8 +247,7 @@ static void peek_behind(const char *in, const char *next, const char *last)
     struct resp_peeked got;
 
     assert_int_equal(resp_peek(bytes_of_str(in), &got), strlen(in));
-    assert_memory_equal(got.name.at, strchr(in + strlen("*1\r\n"), '\n') + 1,
-                        got.name.len);
+    assert_memory_equal(got.name.at, strchr(in + strlen("*1\r\n"), '\n') + 1, got.name.len);
     assert_true(got.name.len > 0);
     assert_true(bytes_equal(got.next, bytes_of_str(next)));
     assert_true(bytes_equal(got.last, bytes_of_str(last)));
@@ -261,8 +255,7 @@ static void peek_behind(const char *in, const char *next, const char *last)
 
 static void what_comes_next_is_known_by_its_first_argument(void **state)
 {
-    static const char set[] =
-        "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$2\r\nvv\r\n*1\r\n$4\r\nPING\r\n";
+    static const char set[] = "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$2\r\nvv\r\n*1\r\n$4\r\nPING\r\n";
     char part[sizeof set];
     (void)state;
 

@@ -11,20 +11,20 @@
 
 /* Runs `call` once for RESP2 and once for RESP3, and compares the output with `resp2` and
  * `resp3`. `call` must write to the reply `r`. */
-#define expect(call, resp2, resp3)                                                       \
-    do {                                                                                 \
-        struct mem mem = mem_for_test();                                                 \
-        struct buf out = buf_new(&mem);                                                  \
-        struct reply reply_2 = {&out, 2}, reply_3 = {&out, 3}, *r = &reply_2;            \
-        call;                                                                            \
-        buf_put_u8(&out, 0);                                                             \
-        assert_string_equal((const char *)out.at, resp2);                                \
-        out.len = 0;                                                                     \
-        r = &reply_3;                                                                    \
-        call;                                                                            \
-        buf_put_u8(&out, 0);                                                             \
-        assert_string_equal((const char *)out.at, resp3);                                \
-        buf_free(&out);                                                                  \
+#define expect(call, resp2, resp3)                                                                 \
+    do {                                                                                           \
+        struct mem mem = mem_for_test();                                                           \
+        struct buf out = buf_new(&mem);                                                            \
+        struct reply reply_2 = {&out, 2}, reply_3 = {&out, 3}, *r = &reply_2;                      \
+        call;                                                                                      \
+        buf_put_u8(&out, 0);                                                                       \
+        assert_string_equal((const char *)out.at, resp2);                                          \
+        out.len = 0;                                                                               \
+        r = &reply_3;                                                                              \
+        call;                                                                                      \
+        buf_put_u8(&out, 0);                                                                       \
+        assert_string_equal((const char *)out.at, resp3);                                          \
+        buf_free(&out);                                                                            \
     } while (0)
 
 static void both_versions_share_the_plain_types(void **state)
@@ -34,12 +34,10 @@ static void both_versions_share_the_plain_types(void **state)
     expect(reply_simple(r, "PONG"), "+PONG\r\n", "+PONG\r\n");
     expect(reply_int(r, 0), ":0\r\n", ":0\r\n");
     expect(reply_int(r, -12), ":-12\r\n", ":-12\r\n");
-    expect(reply_int(r, INT64_MIN), ":-9223372036854775808\r\n",
-           ":-9223372036854775808\r\n");
+    expect(reply_int(r, INT64_MIN), ":-9223372036854775808\r\n", ":-9223372036854775808\r\n");
     expect(reply_bulk(r, BYTES_OF("a\r\nb")), "$4\r\na\r\nb\r\n", "$4\r\na\r\nb\r\n");
     expect(reply_bulk(r, BYTES_OF("")), "$0\r\n\r\n", "$0\r\n\r\n");
-    expect(reply_bulk_str(r, "hello world!"), "$12\r\nhello world!\r\n",
-           "$12\r\nhello world!\r\n");
+    expect(reply_bulk_str(r, "hello world!"), "$12\r\nhello world!\r\n", "$12\r\nhello world!\r\n");
     expect(reply_bulk_int(r, -5), "$2\r\n-5\r\n", "$2\r\n-5\r\n");
     expect(reply_array(r, 3), "*3\r\n", "*3\r\n");
 }
@@ -70,10 +68,8 @@ static void doubles_take_the_shortest_form(void **state)
     (void)state;
     expect(reply_double(r, 3), "$1\r\n3\r\n", ",3\r\n");
     expect(reply_double(r, 0.1), "$3\r\n0.1\r\n", ",0.1\r\n");
-    expect(reply_double(r, 1.0 / 3), "$18\r\n0.3333333333333333\r\n",
-           ",0.3333333333333333\r\n");
-    expect(reply_double(r, 1e17), "$18\r\n100000000000000000\r\n",
-           ",100000000000000000\r\n");
+    expect(reply_double(r, 1.0 / 3), "$18\r\n0.3333333333333333\r\n", ",0.3333333333333333\r\n");
+    expect(reply_double(r, 1e17), "$18\r\n100000000000000000\r\n", ",100000000000000000\r\n");
     expect(reply_double(r, 1e20), "$5\r\n1e+20\r\n", ",1e+20\r\n");
     expect(reply_double(r, -1.5e22), "$8\r\n-1.5e+22\r\n", ",-1.5e+22\r\n");
     expect(reply_double(r, 1.25e-5), "$7\r\n1.25e-5\r\n", ",1.25e-5\r\n");
@@ -88,8 +84,7 @@ static void errors_stay_on_one_line(void **state)
 {
     (void)state;
     expect(reply_error(r, "ERR a\r\nb"), "-ERR a  b\r\n", "-ERR a  b\r\n");
-    expect(reply_errorf(r, "ERR %d '%s'", 7, "x\ny"), "-ERR 7 'x y'\r\n",
-           "-ERR 7 'x y'\r\n");
+    expect(reply_errorf(r, "ERR %d '%s'", 7, "x\ny"), "-ERR 7 'x y'\r\n", "-ERR 7 'x y'\r\n");
 }
 
 static void a_whole_reply_is_told_from_the_next(void **state)

@@ -34,17 +34,15 @@ static const struct pinned level_3[] = {
      "had to leave the keys to another one; the command may have been applied\r\n"},
     {ERROR_UNCERTAIN_LATE, "-UNCERTAIN the outcome is not known: no majority confirmed "
                            "in time; the command may have been applied\r\n"},
-    {ERROR_CLOSED,
-     "-TRYAGAIN a keyspace with this key's name is being created or dropped, or its "
-     "database swapped; nothing was applied, try again\r\n"},
+    {ERROR_CLOSED, "-TRYAGAIN a keyspace with this key's name is being created or dropped, or its "
+                   "database swapped; nothing was applied, try again\r\n"},
     {ERROR_CLAIMED, "-TRYAGAIN a transaction over several shards has this key, and its "
                     "outcome is not known yet; nothing was applied, try again\r\n"},
     {ERROR_STALE, "-STALE this replica can't be recent enough in time; read elsewhere or "
                   "try again\r\n"},
-    {ERROR_LOST,
-     "-LOST a failover discarded what this session, or this connection since WATCH or "
-     "before WAIT, wrote or saw in this shard, or too long ago for the shard to tell; "
-     "nothing was applied; begin a new session, or UNWATCH\r\n"},
+    {ERROR_LOST, "-LOST a failover discarded what this session, or this connection since WATCH or "
+                 "before WAIT, wrote or saw in this shard, or too long ago for the shard to tell; "
+                 "nothing was applied; begin a new session, or UNWATCH\r\n"},
     {ERROR_TXN_LARGE, "-ERR a transaction over several shards may take 16 MB from one to "
                       "another, and compute on 100000 elements; nothing was applied; "
                       "give all keys one {hash tag} and keyspace\r\n"},
@@ -60,9 +58,8 @@ static const struct pinned level_4[] = {
      "unreachable or stopped serving its keys; the command may have been applied\r\n"},
     {ERROR_UNCERTAIN_LATE, "-UNCERTAIN the outcome is not known: no majority confirmed "
                            "in time; the command may have been applied\r\n"},
-    {ERROR_CLOSED,
-     "-TRYAGAIN a keyspace with this key's name is being created or dropped, or its "
-     "database swapped; nothing was applied, try again\r\n"},
+    {ERROR_CLOSED, "-TRYAGAIN a keyspace with this key's name is being created or dropped, or its "
+                   "database swapped; nothing was applied, try again\r\n"},
     {ERROR_CLAIMED, "-TRYAGAIN this key is locked by a cross-shard transaction whose "
                     "outcome is not known yet; nothing was applied, try again\r\n"},
     {ERROR_STALE, "-STALE this replica did not catch up in time; try again, or read from "
@@ -104,8 +101,8 @@ static void older_peers_receive_the_released_errors(void **state)
         buf_putf(&now, "-%s\r\n", error_row(level_3[i].code)->text);
         assert_false(error_for_peer(buf_bytes(&now), 4, &out));
         const bool translated = error_for_peer(buf_bytes(&now), 3, &out);
-        assert_true(bytes_equal(buf_bytes(translated ? &out : &now),
-                                bytes_of_str(level_3[i].reply)));
+        assert_true(
+            bytes_equal(buf_bytes(translated ? &out : &now), bytes_of_str(level_3[i].reply)));
         buf_free(&now);
         buf_free(&out);
     }
@@ -121,9 +118,9 @@ static void translation_keeps_an_appended_detail(void **state)
     assert_false(error_for_peer(BYTES_OF("+OK\r\n"), 3, &out));
     buf_putf(&now, "-%s: detail\r\n", error_row(ERROR_STALE)->text);
     assert_true(error_for_peer(buf_bytes(&now), 3, &out));
-    assert_true(bytes_equal(buf_bytes(&out),
-                            BYTES_OF("-STALE this replica can't be recent enough in "
-                                     "time; read elsewhere or try again: detail\r\n")));
+    assert_true(
+        bytes_equal(buf_bytes(&out), BYTES_OF("-STALE this replica can't be recent enough in "
+                                              "time; read elsewhere or try again: detail\r\n")));
     buf_free(&now);
     buf_free(&out);
 }

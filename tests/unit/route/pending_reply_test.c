@@ -81,8 +81,7 @@ static void a_lost_gate_costs_one_error_for_each_reply(void **state)
     (void)state;
     struct half *h = half_new();
     struct client *c = half_client(h, 1);
-    const struct shard_reply_condition write = condition_at(1, true),
-                                       read = condition_at(1, false);
+    const struct shard_reply_condition write = condition_at(1, true), read = condition_at(1, false);
 
     reply_behind(c, "one", &write);
     reply_behind(c, "two", &read);
@@ -119,8 +118,7 @@ static void what_is_ready_leaves_without_what_came_after_it(void **state)
     (void)state;
     struct half *h = half_new();
     struct client *c = half_client(h, 1);
-    const struct shard_reply_condition open = {.term = {0}},
-                                       closed = condition_at(5, true);
+    const struct shard_reply_condition open = {.term = {0}}, closed = condition_at(5, true);
 
     reply_behind(c, "read", &open);
     reply_behind(c, "write", &closed);
@@ -187,8 +185,7 @@ static void a_gate_past_its_deadline_is_told_as_what_it_is(void **state)
     (void)state;
     struct half *h = half_new();
     struct client *c = half_client(h, 1), *d = half_client(h, 3);
-    const struct shard_reply_condition write = condition_at(1, true),
-                                       read = condition_at(1, false);
+    const struct shard_reply_condition write = condition_at(1, true), read = condition_at(1, false);
 
     reply_behind(c, "write", &write);
     reply_behind(d, "read", &read);
@@ -269,8 +266,7 @@ static void a_muted_reply_is_not_told(void **state)
     (void)state;
     struct half *h = half_new();
     struct client *c = half_client(h, 1);
-    const struct shard_reply_condition open = {.term = {0}},
-                                       closed = condition_at(1, true);
+    const struct shard_reply_condition open = {.term = {0}}, closed = condition_at(1, true);
 
     reply_behind(c, "one", &open);
     c->client_ctx.reply_skip = true;

@@ -115,8 +115,8 @@ bool peer_reachable(const struct server *s, struct server_id id)
     return id.v != w.gone;
 }
 
-void request_finish(struct server *s, struct request *r,
-                    const struct forward_reply *reply, enum error_code o)
+void request_finish(struct server *s, struct request *r, const struct forward_reply *reply,
+                    enum error_code o)
 {
     assert_null(reply);
     assert_int_equal(o, ERROR_NOLEADER);

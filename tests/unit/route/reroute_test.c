@@ -52,8 +52,7 @@ const struct policy *policy_of_group(const struct server *s, struct group_id gro
     return &w.policy;
 }
 
-bool request_belongs_here(struct server *s, struct group_id group,
-                          const struct decoded *d)
+bool request_belongs_here(struct server *s, struct group_id group, const struct decoded *d)
 {
     (void)s, (void)d;
     return group.v == DESTINATION;
@@ -90,8 +89,8 @@ void request_enter(struct server *s, struct request *r, enum request_state state
 
 /* ---- stubs that these tests must not reach ---- */
 
-void request_finish(struct server *s, struct request *r,
-                    const struct forward_reply *reply, enum error_code o)
+void request_finish(struct server *s, struct request *r, const struct forward_reply *reply,
+                    enum error_code o)
 {
     (void)s, (void)r, (void)reply, (void)o;
     abort();
@@ -189,9 +188,8 @@ static void begin(uint64_t timeout_ms)
                                .writes = true,
                                .deadline = {timeout_ms * MS_NS},
                                .body = buf_new(&w.mem)};
-    forward_encode(
-        &w.write.body,
-        &(struct forward){.kind = FORWARD_COMMANDS, .resp = 2, .n_commands = 1});
+    forward_encode(&w.write.body,
+                   &(struct forward){.kind = FORWARD_COMMANDS, .resp = 2, .n_commands = 1});
     forward_put_command(&w.write.body, &BYTES_OF("INCR"), 1);
 }
 

@@ -123,10 +123,8 @@ static void count_end(struct server *s, struct task *t)
     w.n_ended++;
 }
 
-static const struct task_kind plain = {.size = sizeof(struct count),
-                                       .step = count_step,
-                                       .too_late = count_too_late,
-                                       .end = count_end};
+static const struct task_kind plain = {
+    .size = sizeof(struct count), .step = count_step, .too_late = count_too_late, .end = count_end};
 static const struct task_kind stubborn = {
     .size = sizeof(struct count), .outlives = true, .step = count_step, .end = count_end};
 static const struct task_kind walk = {

@@ -55,16 +55,14 @@ static void a_script_is_found_by_the_sha1_of_its_text(void **state)
     struct script *script = scripts_keep(f.scripts, BYTES_OF("return 1"), &f.why);
     assert_string_equal(script->sha, "e0e1f9fabfc9d4800c877a703b823ac0578ff8db");
     assert_ptr_equal(scripts_find(f.scripts, bytes_of_str(script->sha)), script);
-    assert_ptr_equal(
-        scripts_find(f.scripts, BYTES_OF("E0E1F9FABFC9D4800C877A703B823AC0578FF8DB")),
-        script);
+    assert_ptr_equal(scripts_find(f.scripts, BYTES_OF("E0E1F9FABFC9D4800C877A703B823AC0578FF8DB")),
+                     script);
     assert_ptr_equal(scripts_keep(f.scripts, BYTES_OF("return 1"), &f.why), script);
     assert_null(scripts_find(f.scripts, BYTES_OF("e0e1")));
     assert_null(scripts_keep(f.scripts, BYTES_OF("no Lua"), &f.why));
     assert_true(f.why.len > 0);
     scripts_forget(f.scripts);
-    assert_null(
-        scripts_find(f.scripts, BYTES_OF("e0e1f9fabfc9d4800c877a703b823ac0578ff8db")));
+    assert_null(scripts_find(f.scripts, BYTES_OF("e0e1f9fabfc9d4800c877a703b823ac0578ff8db")));
     end(&f);
 }
 

@@ -62,8 +62,7 @@ static const char *run(struct fixture *f, const char *text)
 {
     f->said.len = 0;
     assert_true(sandbox_load(f->sandbox, "test", bytes_of_str(text), &f->said));
-    assert_true(sandbox_run(f->sandbox, bound, call, &f->said, &f->said) ||
-                f->said.len > 0);
+    assert_true(sandbox_run(f->sandbox, bound, call, &f->said, &f->said) || f->said.len > 0);
     buf_put_u8(&f->said, 0);
     return (const char *)f->said.at;
 }
@@ -97,8 +96,7 @@ static void a_new_cjson_has_settings_of_its_own(void **state)
 static void lists_with_holes_are_written_as_set(void **state)
 {
     struct fixture *f = *state;
-    expect(f, "cjson.encode_sparse_array(true) return cjson.encode({[11] = 1})",
-           "{\"11\":1}");
+    expect(f, "cjson.encode_sparse_array(true) return cjson.encode({[11] = 1})", "{\"11\":1}");
     expect(f, "cjson.encode_sparse_array(true, 3, 0) return cjson.encode({[3] = 1})",
            "[null,null,1]");
     expect(f, "cjson.encode_sparse_array(nil, 2, 0) return cjson.encode({[3] = 1})",

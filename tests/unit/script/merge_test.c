@@ -71,8 +71,7 @@ static void expect_text(struct buf *b, const char *text)
     assert_string_equal((const char *)b->at, text);
 }
 
-static void expect(struct fixture *f, const char *program, const char *values,
-                   const char *answer)
+static void expect(struct fixture *f, const char *program, const char *values, const char *answer)
 {
     struct merge *m = rule(f, program);
 
@@ -109,8 +108,7 @@ static void values_are_folded_as_the_program_says(void **state)
     struct fixture *f = *state;
 
     expect(f, "return math.max(unpack(values))", "9|10|-1", "10");
-    expect(f, "local n = 0 for _, v in ipairs(values) do n = n + v end return n",
-           "1|2|3.5", "6.5");
+    expect(f, "local n = 0 for _, v in ipairs(values) do n = n + v end return n", "1|2|3.5", "6.5");
     expect(f, "return key .. ': ' .. table.concat(values, ' ')", "first|then",
            "the key: first then");
     expect(f, "return #values", "", "0");
@@ -145,18 +143,15 @@ static void only_a_string_or_a_number_is_an_answer(void **state)
     expect(f, "return ''", "", "");
     expect_error(f, "", "merge: must return a string or a number, not nil");
     expect_error(f, "return {}", "merge: must return a string or a number, not table");
-    expect_error(f, "return true",
-                 "merge: must return a string or a number, not boolean");
+    expect_error(f, "return true", "merge: must return a string or a number, not boolean");
 }
 
 static void errors_name_the_line(void **state)
 {
     struct fixture *f = *state;
 
-    expect_refused(f, BYTES_OF("local x\nx = = 1"),
-                   "merge:2: unexpected symbol near '='");
-    expect_error(f, "local x\nreturn x.y",
-                 "merge:2: attempt to index local 'x' (a nil value)");
+    expect_refused(f, BYTES_OF("local x\nx = = 1"), "merge:2: unexpected symbol near '='");
+    expect_error(f, "local x\nreturn x.y", "merge:2: attempt to index local 'x' (a nil value)");
     expect_error(f, "\nerror('not ours')", "merge:2: not ours");
     expect_error(f, "\n\nreturn ('x'):rep({})",
                  "merge:3: bad argument #1 to 'rep' (number expected, got table)");
@@ -191,17 +186,13 @@ static void every_run_ends(void **state)
     expect_error(f, "return ('a'):rep(1e5):find(('a'):rep(5e4) .. 'b', 1, true)", steps);
     expect_error(f, "local t = {} for i = 1, 1e5 do table.insert(t, 1, i) end", steps);
     expect_error(f, "table.insert({}, -2^31, 1)", steps);
-    expect_error(f, "local t = {} for i = 1, 1e5 do t[i] = i % 7 end table.sort(t)",
-                 steps);
+    expect_error(f, "local t = {} for i = 1, 1e5 do t[i] = i % 7 end table.sort(t)", steps);
     expect_error(f, "local s = 'a' while true do s = s .. s end", memory);
     expect_error(f, "while true do pcall(string.rep, ('a'):rep(1e5), 1e5) end", memory);
     expect_error(f, "local t = {} for i = 1, 1e6 do t[i] = {} end", memory);
-    expect_error(f, "local function f() return 1 + f() end f()",
-                 "merge:1: stack overflow");
-    expect_error(f, "local function f() return ('a'):gsub('a', f) end f()",
-                 "C stack overflow");
-    expect_error(f, "return unpack({}, 0, 2^31 - 1)",
-                 "merge:1: too many results to unpack");
+    expect_error(f, "local function f() return 1 + f() end f()", "merge:1: stack overflow");
+    expect_error(f, "local function f() return ('a'):gsub('a', f) end f()", "C stack overflow");
+    expect_error(f, "return unpack({}, 0, 2^31 - 1)", "merge:1: too many results to unpack");
     expect_error(f, "return ('a'):rep(100):find(('a?'):rep(100))",
                  "merge:1: pattern has more than 60 repeated items");
 }
@@ -209,8 +200,7 @@ static void every_run_ends(void **state)
 static void large_values_do_not_count(void **state)
 {
     struct fixture *f = *state;
-    struct merge *m = rule(f,
-                           "return #values[1] > #values[2] and values[1] or values[2]");
+    struct merge *m = rule(f, "return #values[1] > #values[2] and values[1] or values[2]");
     const size_t len = 2 * MERGE_BYTES_MAX;
     uint8_t *large = test_calloc(1, len);
 
@@ -281,11 +271,10 @@ static void no_address_shows(void **state)
 {
     struct fixture *f = *state;
 
-    expect(f, "return tostring({}) .. tostring(error) .. tostring(nil) .. tostring(true)",
-           "", "tablefunctionniltrue");
-    expect(f,
-           "return tostring(setmetatable({}, {__tostring = function() return 'x' end}))",
-           "", "x");
+    expect(f, "return tostring({}) .. tostring(error) .. tostring(nil) .. tostring(true)", "",
+           "tablefunctionniltrue");
+    expect(f, "return tostring(setmetatable({}, {__tostring = function() return 'x' end}))", "",
+           "x");
     expect_error(f, "return ('%s'):format({})",
                  "merge:1: bad argument #1 to 'format' (string expected, got table)");
     expect_error(f, "for k in pairs({x = 1, [{}] = 1}) do return k end",

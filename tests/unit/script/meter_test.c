@@ -15,8 +15,7 @@ static bool succeeds(bool legacy, const char *program)
 {
     struct mem mem = mem_for_test();
     struct buf out = buf_new(&mem), why = buf_new(&mem);
-    struct merge *m = (legacy ? merge_new_legacy : merge_new)(&mem, bytes_of_str(program),
-                                                              &why);
+    struct merge *m = (legacy ? merge_new_legacy : merge_new)(&mem, bytes_of_str(program), &why);
 
     assert_non_null(m);
     const bool done = merge_run(m, BYTES_OF("key"), NULL, 0, &out, &why);
@@ -33,8 +32,7 @@ static bool loop_succeeds(bool legacy, const char *setup, const char *body, int 
 {
     char program[PROGRAM_MAX];
 
-    snprintf(program, sizeof program, "%s for i = 1, %d do %s end return 1", setup,
-             rounds, body);
+    snprintf(program, sizeof program, "%s for i = 1, %d do %s end return 1", setup, rounds, body);
     return succeeds(legacy, program);
 }
 
@@ -97,8 +95,7 @@ static void a_legacy_merge_stops_at_the_same_step_as_level_3(void **state)
     } loops[] = {
         {"", "tonumber(i) math.max(i, 1) select(1, i)", 76922},
         {"local s = ('a'):rep(2000)", "local x = s:sub(2) < s", 166664},
-        {"local t = {} for i = 1, 9 do t[i] = '' end", "table.concat(t) unpack(t)",
-         124996},
+        {"local t = {} for i = 1, 9 do t[i] = '' end", "table.concat(t) unpack(t)", 124996},
         {"local s = ('a'):rep(1e5)", "pairs({})", 2506},
         {"local t = {} for i = 1, 50 do t[i .. ('k'):rep(40)] = i end", "pairs(t)", 3483},
         {"", "('%s'):format(('a b'):gsub(' ', ('-'):rep(20)))", 71499},
@@ -116,11 +113,11 @@ static void a_legacy_merge_stops_at_the_same_step_as_level_3(void **state)
 static void similar_long_strings_are_distinct_and_found_again(void **state)
 {
     (void)state;
-    assert_true(succeeds(
-        false, "local t, pad = {}, ('x'):rep(100) "
-               "for i = 1, 10000 do t[pad .. i .. pad] = i end "
-               "for i = 1, 10000 do assert(t[pad .. i .. pad] == i) end "
-               "assert(('x'):rep(32) == 'xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx') return 1"));
+    assert_true(succeeds(false,
+                         "local t, pad = {}, ('x'):rep(100) "
+                         "for i = 1, 10000 do t[pad .. i .. pad] = i end "
+                         "for i = 1, 10000 do assert(t[pad .. i .. pad] == i) end "
+                         "assert(('x'):rep(32) == 'xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx') return 1"));
 }
 
 static uint64_t clock_reads;
@@ -146,8 +143,8 @@ static bool ends_in_time(const char *program)
 
     assert_true(sandbox_load(sandbox, "test", bytes_of_str(program), &why));
     sandbox_set_timer(sandbox, (struct sandbox_timer){counting_clock, 200 * 1000 * 1000});
-    const bool done = sandbox_run(sandbox, (struct sandbox_bound){SIZE_MAX, 64 << 20},
-                                  call_program, NULL, &why);
+    const bool done = sandbox_run(sandbox, (struct sandbox_bound){SIZE_MAX, 64 << 20}, call_program,
+                                  NULL, &why);
     buf_put_u8(&why, 0);
     assert_int_equal(sandbox_was_stopped(sandbox), !done);
     if (!done) assert_non_null(strstr((const char *)why.at, "more than 200 ms;"));
@@ -160,11 +157,10 @@ static void the_clock_is_read_more_often_as_objects_grow(void **state)
 {
     (void)state;
     assert_true(ends_in_time("for i = 1, 10000 do end"));
-    assert_false(
-        ends_in_time("while true do pcall(function() while true do end end) end"));
+    assert_false(ends_in_time("while true do pcall(function() while true do end end) end"));
     assert_true(ends_in_time("local s = 'a' for i = 1, 22 do s = s .. s end"));
-    assert_false(ends_in_time(
-        "local s = 'a' for i = 1, 22 do s = s .. s end for i = 1, 10000 do end"));
+    assert_false(
+        ends_in_time("local s = 'a' for i = 1, 22 do s = s .. s end for i = 1, 10000 do end"));
 }
 
 int main(void)

@@ -84,8 +84,8 @@ static void expect_same(struct both *b, const char *text, const char *pattern)
     lua_call(L, 0, 1);
     const char *expected = lua_tostring(L, -1);
     if (!bytes_equal(buf_bytes(&b->answer), bytes_of_str(expected)))
-        fail_msg("'%s' with '%s'\n  ours %.*s\n  Lua  %s", text, pattern,
-                 (int)b->answer.len, (const char *)b->answer.at, expected);
+        fail_msg("'%s' with '%s'\n  ours %.*s\n  Lua  %s", text, pattern, (int)b->answer.len,
+                 (const char *)b->answer.at, expected);
     lua_settop(L, 1);
 }
 
@@ -131,8 +131,7 @@ static void patterns_mean_what_they_mean_in_lua(void **state)
     end(&b);
 }
 
-static void join_pieces(struct prng *prng, const char *const *pieces, uint32_t n,
-                        char *out)
+static void join_pieces(struct prng *prng, const char *const *pieces, uint32_t n, char *out)
 {
     out[0] = 0;
     for (uint64_t left = prng_below(prng, 9); left > 0; left--)
@@ -148,8 +147,7 @@ static void random_patterns_mean_what_they_mean_in_lua(void **state)
         "()",     "(a",      ".-)", "^", "$",  "%1", "%2", "%b()", "%bab",
         "%f[%a]", "%f[^ab]", "%",   "[", "]",  " ",  "%s", "[%w]", "%(",
     };
-    static const char *const words[] = {"a", "b", "ab", "c", "aa", "(",
-                                        ")", " ", "1",  "-", "ba"};
+    static const char *const words[] = {"a", "b", "ab", "c", "aa", "(", ")", " ", "1", "-", "ba"};
     struct prng prng = prng_seed(14);
     struct both b;
     char text[64], pattern[64];

@@ -141,8 +141,8 @@ void group_state_watch(struct server *s, struct group_state *gs)
     (void)gs;
 }
 
-enum shard_condition_state shard_reply_condition(
-    const struct shard *s, const struct shard_reply_condition *condition)
+enum shard_condition_state shard_reply_condition(const struct shard *s,
+                                                 const struct shard_reply_condition *condition)
 {
     (void)s;
     if (condition->term.v != half->term.v) return CONDITION_LOST;
@@ -168,8 +168,8 @@ void request_expect(const struct server *s, const struct resp_peeked *keys, uint
     (void)n;
 }
 
-void request_condition_result(struct server *s, struct request *r,
-                              struct pending_reply *a, enum error_code o)
+void request_condition_result(struct server *s, struct request *r, struct pending_reply *a,
+                              enum error_code o)
 {
     (void)s;
     (void)a;
@@ -235,8 +235,7 @@ bool session_wants_keys(const struct command *command)
     return command != NULL && command->id == COMMAND_GET;
 }
 
-void undo_pop(struct server *s, struct group_id group, struct popped from,
-              struct bytes reply)
+void undo_pop(struct server *s, struct group_id group, struct popped from, struct bytes reply)
 {
     (void)s;
     (void)group;
@@ -344,8 +343,8 @@ void backup_end(struct server *s, struct client_ctx *c)
 }
 
 /* These tests never pause clients and never run an EXEC in steps. */
-bool pause_postpones(const struct server *s, const struct client *c,
-                     const struct command *command, uint32_t n_args)
+bool pause_postpones(const struct server *s, const struct client *c, const struct command *command,
+                     uint32_t n_args)
 {
     (void)s;
     (void)c;
@@ -439,8 +438,7 @@ void cross_shard_resume(struct server *s)
 
 /* ---- these tests have no audit log and no logins ---- */
 
-void audit_put_actor(struct buf *fields, const char *event, struct bytes user,
-                     const char *address)
+void audit_put_actor(struct buf *fields, const char *event, struct bytes user, const char *address)
 {
     (void)fields;
     (void)event;
@@ -457,8 +455,7 @@ void audit_put_name(struct buf *fields, const char *field, struct bytes name)
     abort();
 }
 
-void audit_write(struct server *s, struct bytes fields, const char *result,
-                 struct bytes error_code)
+void audit_write(struct server *s, struct bytes fields, const char *result, struct bytes error_code)
 {
     (void)s;
     (void)fields;
@@ -502,8 +499,7 @@ bool client_may_see_command(const struct client_ctx *c, enum command_id via,
     abort();
 }
 
-void session_client_describe(const struct server *s, const struct client_ctx *c,
-                             struct buf *out)
+void session_client_describe(const struct server *s, const struct client_ctx *c, struct buf *out)
 {
     (void)s;
     (void)c;

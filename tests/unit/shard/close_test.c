@@ -10,8 +10,7 @@
 #define CART BYTES_OF("cart")
 #define EVERY ((struct bytes){NULL, 0})
 
-static void close_to(struct shards *w, uint32_t id, struct bytes name,
-                     enum shard_closing level)
+static void close_to(struct shards *w, uint32_t id, struct bytes name, enum shard_closing level)
 {
     assert_int_equal(shard_close(w->at[id].shard, name, 5, level), SHARD_TAKEN);
 }

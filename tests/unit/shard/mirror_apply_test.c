@@ -17,21 +17,18 @@ static const char *const writes[KEYS][9] = {
     {"SET K M", "INCR K", "APPEND K L", "SETRANGE K 70000 M", "SETBIT K N 1", "DEL O",
      "PEXPIRE O 9000000", "PERSIST O", "RENAME O O"},
     {"HSET K M N", "HSET K * M N", "HDEL K M", "HINCRBY K M N", "HSET K M L", "COPY O O",
-     "HPEXPIRE K 9000000 FIELDS 2 M M", "HPERSIST K FIELDS 1 M",
-     "HPEXPIRE K 1 FIELDS 1 M"},
+     "HPEXPIRE K 9000000 FIELDS 2 M M", "HPERSIST K FIELDS 1 M", "HPEXPIRE K 1 FIELDS 1 M"},
     {"SADD K M", "SADD K * M", "SREM K M", "SPOP K N", "SUNIONSTORE K K", "SREM K * M",
      "SMOVE K K M", "SINTERSTORE O K", "SPOP K"},
     {"ZADD K N M", "ZADD K * N M", "ZREM K M", "ZINCRBY K N M", "ZUNIONSTORE K 1 K",
-     "ZREMRANGEBYRANK K N N", "ZREMRANGEBYSCORE K N N", "ZPOPMIN K N",
-     "ZRANGESTORE O K 0 N"},
-    {"RPUSH K M", "LPUSH K * N", "LPOP K N", "LINSERT K BEFORE N M", "LREM K 0 N",
-     "LTRIM K 1 -2", "LSET K 0 L", "LMOVE K K LEFT RIGHT", "SORT K ALPHA STORE O"},
-    {"XADD K @ M N", "XGROUP CREATE K g 0 MKSTREAM",
-     "XREADGROUP GROUP g M COUNT 2 STREAMS K >", "XTRIM K MAXLEN 3",
-     "XAUTOCLAIM K g M 0 0", "XGROUP DELCONSUMER K g M", "XADD K @ f L",
+     "ZREMRANGEBYRANK K N N", "ZREMRANGEBYSCORE K N N", "ZPOPMIN K N", "ZRANGESTORE O K 0 N"},
+    {"RPUSH K M", "LPUSH K * N", "LPOP K N", "LINSERT K BEFORE N M", "LREM K 0 N", "LTRIM K 1 -2",
+     "LSET K 0 L", "LMOVE K K LEFT RIGHT", "SORT K ALPHA STORE O"},
+    {"XADD K @ M N", "XGROUP CREATE K g 0 MKSTREAM", "XREADGROUP GROUP g M COUNT 2 STREAMS K >",
+     "XTRIM K MAXLEN 3", "XAUTOCLAIM K g M 0 0", "XGROUP DELCONSUMER K g M", "XADD K @ f L",
      "XADD K @ a M b M", "XGROUP DESTROY K h"},
-    {"ZADD K N M", "ZADD K N M N M", "ZREM K M", "ZREMRANGEBYRANK K 0 1", "ZPOPMAX K",
-     "SET K M", "DEL K", "COPY O K REPLACE", "PEXPIRE K 1"},
+    {"ZADD K N M", "ZADD K N M N M", "ZREM K M", "ZREMRANGEBYRANK K 0 1", "ZPOPMAX K", "SET K M",
+     "DEL K", "COPY O K REPLACE", "PEXPIRE K 1"},
 };
 
 static const char *const reads[] = {"DUMP K",
@@ -91,8 +88,8 @@ static struct bytes run(struct side *s, const struct bytes *args, uint32_t n)
 
     s->w->reply.len = 0;
     /* Writes wait while the log is behind. */
-    for (int attempt = 0; shard_run(s->shard, &q, &(struct reply){&s->w->reply, 2},
-                                    &s->w->condition) != SHARD_TAKEN;
+    for (int attempt = 0;
+         shard_run(s->shard, &q, &(struct reply){&s->w->reply, 2}, &s->w->condition) != SHARD_TAKEN;
          attempt++) {
         assert_true(attempt < 100);
         shards_run(s->w, 1);
@@ -169,8 +166,8 @@ static void assert_same_keys(struct side *source, struct side *mirror)
     /* The source must not remove expired keys while they are compared. */
     source->w->imports = source->shard->limit.mirror = true;
     for (uint64_t key = 0; key < KEYS; key++) {
-        assert_true(bytes_equal(run_pattern(source, "DUMP K", key),
-                                run_pattern(mirror, "DUMP K", key)));
+        assert_true(
+            bytes_equal(run_pattern(source, "DUMP K", key), run_pattern(mirror, "DUMP K", key)));
         assert_true(bytes_equal(run_pattern(source, "PEXPIRETIME K", key),
                                 run_pattern(mirror, "PEXPIRETIME K", key)));
     }
@@ -221,9 +218,7 @@ static void corrupt_effect(struct effect *e, const struct effect *other)
     case 1: e->field = other->field; break;
     case 2: e->value = other->value; break;
     case 3: e->value = other->field; break;
-    case 4:
-        e->flags ^= (uint8_t)(1U << prng_below(&prng, 8)) & (uint8_t)~EFFECT_META;
-        break;
+    case 4: e->flags ^= (uint8_t)(1U << prng_below(&prng, 8)) & (uint8_t)~EFFECT_META; break;
     case 5: e->type = (enum item_type)prng_range(&prng, 1, ITEM_TYPE_END - 1); break;
     case 6: e->kind = (enum effect_kind)prng_range(&prng, 1, EFFECT_KIND_END - 1); break;
     default: e->field.len = prng_below(&prng, e->field.len + 1); break;
@@ -246,8 +241,7 @@ static void corrupt(struct bytes effects, struct buf *out)
     if (how == 0) all[at] = other;
     if (how == 1 || how == 2) corrupt_effect(&all[at], &other);
     for (uint32_t i = 0; i < n; i++)
-        if ((i != at || how != 3) && effect_is_sound(&all[i]))
-            effect_encode(out, &all[i]);
+        if ((i != at || how != 3) && effect_is_sound(&all[i])) effect_encode(out, &all[i]);
     if (how >= 4 && out->len > 0)
         out->at[prng_below(&prng, out->len)] ^= (uint8_t)(1U << prng_below(&prng, 8));
 }

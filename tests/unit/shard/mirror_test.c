@@ -128,12 +128,10 @@ static void a_decision_is_reported_only_once_it_is_committed(void **state)
     w->txn = &txn;
     shards_expect(w, id, "INCR n", ":2\r\n");
     assert_int_equal(shard_settle(s, &txn.id, TXN_COMMITS, &w->condition), SHARD_TAKEN);
-    assert_int_equal(shard_tell(s, &txn.id, false, &reported, &w->condition),
-                     SHARD_TAKEN);
+    assert_int_equal(shard_tell(s, &txn.id, false, &reported, &w->condition), SHARD_TAKEN);
     assert_int_equal(reported, TXN_PREPARED);
     shards_run(w, 100);
-    assert_int_equal(shard_tell(s, &txn.id, false, &reported, &w->condition),
-                     SHARD_TAKEN);
+    assert_int_equal(shard_tell(s, &txn.id, false, &reported, &w->condition), SHARD_TAKEN);
     assert_int_equal(reported, TXN_DONE);
     shards_free(w);
 }

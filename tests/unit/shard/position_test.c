@@ -5,8 +5,7 @@
  * (POSITION_AHEAD), or never will (POSITION_LOST). */
 #include "shard/shard_world.h"
 
-static enum shard_position_state at(const struct shards *w, uint32_t id,
-                                    struct shard_position p)
+static enum shard_position_state at(const struct shards *w, uint32_t id, struct shard_position p)
 {
     return shard_position(w->at[id].shard, &p);
 }
@@ -250,8 +249,7 @@ static void writes_of_a_turn_share_an_entry_up_to_a_watch(void **state)
     assert_int_equal(shards_exec(w, id, lines, 1, &watch, 1), SHARD_TAKEN);
     assert_string_equal((const char *)w->reply.at, "*-1\r\n");
     shards_run(w, 300);
-    assert_string_equal(shards_committed(w, shards_follower(w, id, 0), "a"),
-                        "$1\r\n2\r\n");
+    assert_string_equal(shards_committed(w, shards_follower(w, id, 0), "a"), "$1\r\n2\r\n");
     shards_assert_equal(w);
     shards_free(w);
 }

@@ -34,12 +34,11 @@ static void cut_off(struct shards *w, uint32_t leader, bool cut)
 {
     for (uint32_t id = 1; id < LEARNER; id++)
         if (id != leader)
-            w->cut[id][leader] = w->cut[leader][id] = w->cut[id][LEARNER] =
-                w->cut[LEARNER][id] = cut;
+            w->cut[id][leader] = w->cut[leader][id] = w->cut[id][LEARNER] = w->cut[LEARNER][id] =
+                cut;
 }
 
-static const char *get(struct shards *w, uint32_t id, const char *key,
-                       enum policy_read read)
+static const char *get(struct shards *w, uint32_t id, const char *key, enum policy_read read)
 {
     shard_show(w->at[id].shard, read);
     shard_verify(w->at[id].shard);
@@ -64,8 +63,7 @@ static void what_has_arrived_is_shown_with_its_position(void **state)
     assert_int_equal(shards_ask(w, leader, "SET a 2"), SHARD_TAKEN);
     shards_run(w, 20);
     assert_int_equal(shards_condition(w, leader), CONDITION_MET);
-    const struct shard_position wrote = shard_position_at(w->at[leader].shard,
-                                                          w->condition.saw);
+    const struct shard_position wrote = shard_position_at(w->at[leader].shard, w->condition.saw);
     assert_int_equal(shard_position(s, &wrote), POSITION_AHEAD);
     assert_string_equal(get(w, LEARNER, "a", READ_ANY), "$1\r\n2\r\n");
     assert_int_equal(shard_position(s, &wrote), POSITION_HERE);

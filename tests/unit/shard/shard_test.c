@@ -53,15 +53,13 @@ static void a_disk_that_stands_still_holds_one_answer_for_all_rounds(void **stat
     }
     assert_in_range(s->n_held, 1, 3); /* At most one delayed reply per unsynced write. */
     shard_verify(s);
-    assert_true(
-        raft_peer_of(shard_raft(w->at[leader].shard), (struct server_id){slow}, &peer));
+    assert_true(raft_peer_of(shard_raft(w->at[leader].shard), (struct server_id){slow}, &peer));
     assert_true(peer.match.v < shards_info(w, leader).last.v);
     w->at[slow].disk_held = false;
     /* No time passes, so only the delayed replies can update the leader. */
     shards_pump(w);
     assert_int_equal(s->n_held, 0);
-    assert_true(
-        raft_peer_of(shard_raft(w->at[leader].shard), (struct server_id){slow}, &peer));
+    assert_true(raft_peer_of(shard_raft(w->at[leader].shard), (struct server_id){slow}, &peer));
     assert_int_equal(peer.match.v, shards_info(w, leader).last.v);
     shards_free(w);
 }
@@ -84,11 +82,10 @@ static void what_a_slow_disk_has_is_acknowledged_while_more_comes(void **state)
     shards_expect(w, leader, "SET a 3", "+OK\r\n");
     for (const uint64_t before = r->log->durable; r->log->durable == before;)
         assert_true(world_perform(r->log));
-    shard_durable(r->shard, (struct lsn){r->log->durable}, (struct lsn){r->log->durable},
-                  true, w->now);
+    shard_durable(r->shard, (struct lsn){r->log->durable}, (struct lsn){r->log->durable}, true,
+                  w->now);
     shards_expect(w, leader, "SET a 4", "+OK\r\n");
-    assert_true(
-        raft_peer_of(shard_raft(w->at[leader].shard), (struct server_id){slow}, &peer));
+    assert_true(raft_peer_of(shard_raft(w->at[leader].shard), (struct server_id){slow}, &peer));
     assert_int_equal(peer.match.v, first.v);
     r->disk_held = false;
     shards_pump(w);
@@ -193,10 +190,8 @@ static void R69_what_a_deposed_leader_staged_is_dropped(void **state)
     assert_string_equal((const char *)w->reply.at, "$1\r\n2\r\n");
     const struct shard_reply_condition read = w->condition;
     for (uint32_t i = 0; i < 400 && shards_info(w, old).role == RAFT_LEADER; i++) {
-        assert_int_equal(shard_reply_condition(w->at[old].shard, &write),
-                         CONDITION_PENDING);
-        assert_int_equal(shard_reply_condition(w->at[old].shard, &read),
-                         CONDITION_PENDING);
+        assert_int_equal(shard_reply_condition(w->at[old].shard, &write), CONDITION_PENDING);
+        assert_int_equal(shard_reply_condition(w->at[old].shard, &read), CONDITION_PENDING);
         shards_run(w, 5);
     }
     assert_int_equal(shard_reply_condition(w->at[old].shard, &write), CONDITION_LOST);
@@ -296,12 +291,11 @@ static void R67_replicas_are_equal_whatever_they_would_have_drawn(void **state)
         }
         if (round == 1) /* Only this replica writes a checkpoint. */
             shard_want_checkpoint(w->at[id].shard);
-        while (shard_expire(w->at[id].shard,
-                            (struct wall){w->wall.ms + w->at[id].wall_ms}, w->now))
+        while (shard_expire(w->at[id].shard, (struct wall){w->wall.ms + w->at[id].wall_ms}, w->now))
             shards_run(w, 20);
         shards_assert_equal(w);
-        shard_transfer(w->at[id].shard,
-                       (struct server_id){shards_follower(w, id, round % 2)}, w->now);
+        shard_transfer(w->at[id].shard, (struct server_id){shards_follower(w, id, round % 2)},
+                       w->now);
         shards_run(w, 500);
     }
     shards_free(w);
@@ -387,8 +381,7 @@ static void writes_are_refused_when_too_much_waits_for_the_disk(void **state)
     /* A read of an expired key is refused, because the read would have to log the
      * expiry. */
     assert_int_equal(shards_ask(w, 1, "GET due"), SHARD_THROTTLED);
-    assert_int_equal(shards_ask(w, 1, "EVAL_RO redis.call('GET','due') 0"),
-                     SHARD_THROTTLED);
+    assert_int_equal(shards_ask(w, 1, "EVAL_RO redis.call('GET','due') 0"), SHARD_THROTTLED);
     assert_string_equal((const char *)w->reply.at, "");
     w->at[1].disk_held = false;
     shards_run(w, 5);
@@ -555,8 +548,7 @@ static uint32_t mix_in(struct shards *w, uint32_t from, struct raft_msg *m)
     struct shard *const s = w->at[m->to.v].shard;
 
     (void)from;
-    if (m->kind != RAFT_SNAPSHOT || w->passed == 3 || m->offset != s->install.received)
-        return 1;
+    if (m->kind != RAFT_SNAPSHOT || w->passed == 3 || m->offset != s->install.received) return 1;
     for (uint32_t i = 1; i < kept_back.n; i++) {
         struct raft_msg stale = kept_back.m[i];
         if (stale.offset != m->offset || stale.index.v == m->index.v) continue;
@@ -748,8 +740,7 @@ static void what_follows_a_snapshot_at_once_outlives_a_restart(void **state)
 
     const struct log_index base = store_base(r->shard->store).index;
     struct raft_entry next;
-    assert_true(
-        raft_entry_at(w->at[other].shard->raft, (struct log_index){base.v + 1}, &next));
+    assert_true(raft_entry_at(w->at[other].shard->raft, (struct log_index){base.v + 1}, &next));
     shard_receive(r->shard,
                   &(struct raft_msg){.kind = RAFT_APPEND,
                                      .from = {other},
@@ -970,8 +961,7 @@ static void R97_an_old_copy_of_a_disk_is_found_out_and_repaired(void **state)
     assert_int_equal(shards_ask(w, leader, "SET a 4"), SHARD_TAKEN);
     const struct shard_reply_condition condition = w->condition;
     shards_run(w, 300);
-    assert_int_equal(shard_reply_condition(w->at[leader].shard, &condition),
-                     CONDITION_PENDING);
+    assert_int_equal(shard_reply_condition(w->at[leader].shard, &condition), CONDITION_PENDING);
     /* The follower still knows after a crash that it needs repair. */
     shards_crash(w, victim);
     shards_start(w, victim, false);

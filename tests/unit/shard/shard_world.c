@@ -131,8 +131,7 @@ void shards_start(struct shards *w, uint32_t id, bool doubt)
     r->shard = shard_new(&config, w->now);
     for (size_t i = 0; i < r->log->recovered.n; i++) {
         const struct wal_record *record = &r->log->recovered.at[i].record;
-        if (record->kind != WAL_MARK && record->kind != WAL_FORGET)
-            shard_restore(r->shard, record);
+        if (record->kind != WAL_MARK && record->kind != WAL_FORGET) shard_restore(r->shard, record);
     }
     if (doubt) shard_doubt(r->shard);
     shard_begin(r->shard, w->now);
@@ -165,8 +164,7 @@ void shards_crash(struct shards *w, uint32_t id)
     }
     w->n_wire = kept;
     for (uint32_t i = 1; i <= w->n; i++)
-        if (w->at[i].shard != NULL)
-            shard_peer_lost(w->at[i].shard, (struct server_id){id}, w->now);
+        if (w->at[i].shard != NULL) shard_peer_lost(w->at[i].shard, (struct server_id){id}, w->now);
 }
 
 static struct wall wall_of(const struct shards *w, const struct replica *r)
@@ -188,8 +186,7 @@ static void post_letter(struct shards *w, uint32_t from, const struct causal_msg
     struct packet *p = &w->wire[w->n_wire++];
     *p = (struct packet){from, m->to.v, buf_new(&w->mem), true};
     buf_put(&p->bytes, m->body.at, m->body.len);
-    if (m->far.block != NULL)
-        buf_put(&p->bytes, m->far.block->bytes.at + m->far.from, m->far.len);
+    if (m->far.block != NULL) buf_put(&p->bytes, m->far.block->bytes.at + m->far.from, m->far.len);
 }
 
 static void load(struct shards *w, struct replica *r, struct raft_load wanted)
@@ -220,15 +217,14 @@ static void turn(struct shards *w, struct replica *r)
     if (out.job != NULL) r->job = out.job;
     if (out.accused.v != 0) r->accused = out.accused;
     r->wake = out.wake;
-    if (out.released.v != 0)
-        wal_release(r->log->wal, (struct group_id){GROUP}, out.released);
+    if (out.released.v != 0) wal_release(r->log->wal, (struct group_id){GROUP}, out.released);
     if (r->disk_held) {
         world_turn(r->log);
     } else {
         const uint64_t before = r->log->durable;
         world_run(r->log);
-        shard_durable(r->shard, (struct lsn){r->log->durable},
-                      (struct lsn){r->log->durable}, true, w->now);
+        shard_durable(r->shard, (struct lsn){r->log->durable}, (struct lsn){r->log->durable}, true,
+                      w->now);
         if (r->log->durable > before) r->wake = w->now;
     }
     if (out.load_wanted) load(w, r, out.load);
@@ -253,8 +249,8 @@ static void deliver(struct shards *w, struct packet *p)
     uint32_t times = 1;
 
     if (to->shard != NULL && !w->cut[p->from][p->to] && p->letter) {
-        assert_true(shard_hear(to->shard, (struct server_id){p->from},
-                               buf_bytes(&p->bytes), NULL, true, w->now, wall_of(w, to)));
+        assert_true(shard_hear(to->shard, (struct server_id){p->from}, buf_bytes(&p->bytes), NULL,
+                               true, w->now, wall_of(w, to)));
     } else if (to->shard != NULL && !w->cut[p->from][p->to]) {
         assert_true(raft_msg_decode(buf_bytes(&p->bytes), &m, entries, 128));
         if (w->passes != NULL) times = w->passes(w, p->from, &m);
@@ -351,8 +347,7 @@ static struct raft_config voters_to(uint32_t n)
     return c;
 }
 
-static struct shards *world_of(uint32_t n, uint32_t founders,
-                               const struct policy *of_many)
+static struct shards *world_of(uint32_t n, uint32_t founders, const struct policy *of_many)
 {
     struct shards *w = calloc(1, sizeof *w);
     const struct raft_config config = voters_to(founders);
@@ -434,9 +429,8 @@ static void split(const char *line, struct words *words)
     }
 }
 
-enum shard_refusal shards_exec(struct shards *w, uint32_t id, const char *const *lines,
-                               uint32_t n, const struct shard_watch *watches,
-                               uint32_t n_watches)
+enum shard_refusal shards_exec(struct shards *w, uint32_t id, const char *const *lines, uint32_t n,
+                               const struct shard_watch *watches, uint32_t n_watches)
 {
     struct words words[LINES_MAX];
     const struct command *commands[LINES_MAX], *container;
@@ -475,10 +469,10 @@ enum shard_refusal shards_exec(struct shards *w, uint32_t id, const char *const 
     w->reply.len = 0;
     struct reply reply = {&w->reply, 2};
     w->condition = (struct shard_reply_condition){0};
-    const enum shard_refusal refusal =
-        w->txn == NULL
-            ? shard_run(w->at[id].shard, &q, &reply, &w->condition)
-            : shard_prepare(w->at[id].shard, &q, w->txn, &reply, &w->condition, &w->vote);
+    const enum shard_refusal refusal = w->txn == NULL
+                                           ? shard_run(w->at[id].shard, &q, &reply, &w->condition)
+                                           : shard_prepare(w->at[id].shard, &q, w->txn, &reply,
+                                                           &w->condition, &w->vote);
     if (!w->one_turn && w->of_many == NULL) evaluation_close(w->at[id].shard);
     buf_put_u8(&w->reply, 0);
     return refusal;
@@ -493,10 +487,8 @@ enum shard_refusal shards_watch(struct shards *w, uint32_t id, struct bytes key,
                                 struct log_index *change)
 {
     const struct shard_watch watch = {.key = key};
-    const struct shard_request q = {.watches = &watch,
-                                    .n_watches = 1,
-                                    .position = w->position,
-                                    .now = wall_of(w, &w->at[id])};
+    const struct shard_request q = {
+        .watches = &watch, .n_watches = 1, .position = w->position, .now = wall_of(w, &w->at[id])};
 
     return shard_watch(w->at[id].shard, &q, change, &w->condition);
 }

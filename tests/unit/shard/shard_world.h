@@ -119,9 +119,8 @@ void shards_start(struct shards *w, uint32_t id, bool doubt);
 enum shard_refusal shards_ask(struct shards *w, uint32_t id, const char *line);
 /* Like shards_ask(), but submits `n` commands. Several commands, or any with `watches`,
  * run as one EXEC. */
-enum shard_refusal shards_exec(struct shards *w, uint32_t id, const char *const *lines,
-                               uint32_t n, const struct shard_watch *watches,
-                               uint32_t n_watches);
+enum shard_refusal shards_exec(struct shards *w, uint32_t id, const char *const *lines, uint32_t n,
+                               const struct shard_watch *watches, uint32_t n_watches);
 /* Runs WATCH on `key`, and sets `*change` to the index of the key's last change. Returns
  * SHARD_TAKEN or the reason for the refusal. */
 enum shard_refusal shards_watch(struct shards *w, uint32_t id, struct bytes key,

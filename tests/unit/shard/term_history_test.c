@@ -4,15 +4,13 @@
 
 #include "shard/shard_world.h"
 
-static struct log_comparison compare(struct shards *w, uint32_t id, uint32_t member,
-                                     uint32_t epoch)
+static struct log_comparison compare(struct shards *w, uint32_t id, uint32_t member, uint32_t epoch)
 {
     struct buf history = buf_new(&w->mem);
     struct log_comparison c = {0};
 
     shard_put_term_history(w->at[member].shard, &history);
-    assert_true(
-        shard_compare_term_history(w->at[id].shard, buf_bytes(&history), epoch, &c));
+    assert_true(shard_compare_term_history(w->at[id].shard, buf_bytes(&history), epoch, &c));
     buf_free(&history);
     return c;
 }
@@ -63,8 +61,7 @@ static void entries_before_the_oldest_term_stay_unknown(void **state)
 
     (void)isolate_with_writes(w, old);
     buf_put_varint(&history, shards_info(w, old).term.v + 90);
-    assert_false(
-        shard_compare_term_history(w->at[old].shard, buf_bytes(&history), 0, &c));
+    assert_false(shard_compare_term_history(w->at[old].shard, buf_bytes(&history), 0, &c));
     buf_put_varint(&history, 100);
     assert_true(shard_compare_term_history(w->at[old].shard, buf_bytes(&history), 0, &c));
     buf_free(&history);

@@ -35,14 +35,13 @@ static void reopen(struct rig *r)
     bool found;
 
     if (r->store != NULL) store_free(r->store);
-    r->store = store_open(
-        &(struct store_config){.group = {1}, .kv = r->kv, .mem = &r->mem}, &found);
+    r->store = store_open(&(struct store_config){.group = {1}, .kv = r->kv, .mem = &r->mem},
+                          &found);
 }
 
 static void checkpoint(struct rig *r)
 {
-    run(r, store_checkpoint(r->store,
-                            &(struct store_base){.index = {r->index}, .term = {1}}));
+    run(r, store_checkpoint(r->store, &(struct store_base){.index = {r->index}, .term = {1}}));
     reopen(r);
 }
 
@@ -57,12 +56,11 @@ static void put_field(struct rig *r, uint8_t number, uint8_t flags)
 {
     const uint8_t field[] = {PART_FIELDS, number};
 
-    put(r,
-        (struct effect){.flags = flags,
-                        .type = ITEM_HASH,
-                        .key = BYTES_OF("hash"),
-                        .field = {field, sizeof field},
-                        .value = BYTES_OF("a value that helps to fill several pages")});
+    put(r, (struct effect){.flags = flags,
+                           .type = ITEM_HASH,
+                           .key = BYTES_OF("hash"),
+                           .field = {field, sizeof field},
+                           .value = BYTES_OF("a value that helps to fill several pages")});
 }
 
 /* Stores a string with a TTL and metadata, a system item and a hash with several pages. */
@@ -80,8 +78,7 @@ static void rig_open(struct rig *r, bool checksums, bool large)
                            .meta = BYTES_OF("meta"),
                            .value = BYTES_OF("v"),
                            .deadline_ms = 5});
-    put(r, (struct effect){.flags = EFFECT_CREATED | EFFECT_SYSTEM,
-                           .key = {lock, sizeof lock}});
+    put(r, (struct effect){.flags = EFFECT_CREATED | EFFECT_SYSTEM, .key = {lock, sizeof lock}});
     for (uint32_t i = 0; i < FIELDS; i++)
         put_field(r, (uint8_t)i, i == 0 ? EFFECT_CREATED : 0);
     if (large)
@@ -305,8 +302,7 @@ static void hide(struct rig *r, struct bytes name)
 
 static struct kv_job *checkpoint_job(struct rig *r)
 {
-    return store_checkpoint(r->store,
-                            &(struct store_base){.index = {r->index}, .term = {1}});
+    return store_checkpoint(r->store, &(struct store_base){.index = {r->index}, .term = {1}});
 }
 
 static bool can_send_snapshot(struct rig *r)
@@ -323,10 +319,8 @@ static void create_again(struct rig *r)
 {
     static const uint8_t lock[] = {SYSTEM_LOCK, 'l'};
 
-    put(r, (struct effect){
-               .flags = EFFECT_CREATED, .key = BYTES_OF("string"), .deadline_ms = 9});
-    put(r, (struct effect){.flags = EFFECT_CREATED | EFFECT_SYSTEM,
-                           .key = {lock, sizeof lock}});
+    put(r, (struct effect){.flags = EFFECT_CREATED, .key = BYTES_OF("string"), .deadline_ms = 9});
+    put(r, (struct effect){.flags = EFFECT_CREATED | EFFECT_SYSTEM, .key = {lock, sizeof lock}});
 }
 
 static void expect_totals(struct rig *r, uint64_t keys)
@@ -507,8 +501,7 @@ static void adding_checksums_changes_no_data(void **state)
     verify_all(&r, &j.step);
     assert_int_equal(j.step.unchecked, 0);
     assert_int_equal(digest(&r), mixed);
-    assert_true(snapshot(&r, &after) &&
-                bytes_equal(buf_bytes(&before), buf_bytes(&after)));
+    assert_true(snapshot(&r, &after) && bytes_equal(buf_bytes(&before), buf_bytes(&after)));
     buf_free(&before);
     buf_free(&after);
     scrub_step_free(&j.step, r.kv);

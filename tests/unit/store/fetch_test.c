@@ -53,15 +53,13 @@ static int set_up(void **state)
     (void)state;
     mem = mem_for_test();
     engine = kv_memory_new(&mem);
-    shared = (struct store_shared){.fetching = hmap_new(&mem),
-                                   .new_fetches = buf_new(&mem)};
+    shared = (struct store_shared){.fetching = hmap_new(&mem), .new_fetches = buf_new(&mem)};
     open_store();
     apply(put_string, EFFECT_CREATED);
     for (uint32_t i = 0; i < FIELDS; i++)
-        apply(put_field((const uint8_t[]){PART_FIELDS, (uint8_t)i}),
-              i == 0 ? EFFECT_CREATED : 0);
-    struct kv_job *job = store_checkpoint(
-        store, &(struct store_base){.index = last_index, .term = {1}});
+        apply(put_field((const uint8_t[]){PART_FIELDS, (uint8_t)i}), i == 0 ? EFFECT_CREATED : 0);
+    struct kv_job *job = store_checkpoint(store,
+                                          &(struct store_base){.index = last_index, .term = {1}});
     store_job_done(store, job, kv_memory_run(engine, job, 0));
     store_free(store);
     open_store();

@@ -24,8 +24,7 @@ static void reopen(void)
     bool found;
 
     if (store != NULL) store_free(store);
-    store = store_open(&(struct store_config){.group = GROUP, .kv = kv, .mem = &mem},
-                       &found);
+    store = store_open(&(struct store_config){.group = GROUP, .kv = kv, .mem = &mem}, &found);
 }
 
 static void apply(struct effect e)
@@ -36,17 +35,14 @@ static void apply(struct effect e)
 
 static void put(struct bytes key, uint8_t flags)
 {
-    apply((struct effect){.kind = EFFECT_PUT,
-                          .type = ITEM_STRING,
-                          .flags = flags,
-                          .key = key,
-                          .value = key});
+    apply((struct effect){
+        .kind = EFFECT_PUT, .type = ITEM_STRING, .flags = flags, .key = key, .value = key});
 }
 
 static void checkpoint(void)
 {
-    struct kv_job *job = store_checkpoint(
-        store, &(struct store_base){.index = last_index, .term = {1}});
+    struct kv_job *job = store_checkpoint(store,
+                                          &(struct store_base){.index = last_index, .term = {1}});
 
     store_job_done(store, job, kv_memory_run(kv.engine, job, 0));
 }
@@ -73,8 +69,7 @@ static int lose_record(struct kv_job *job, struct kv_txn *txn)
 
 static void lose(struct lost_range range, uint32_t times)
 {
-    struct loss loss = {
-        {.run = lose_record, .writes = true, .ops = kv.ops}, range, times};
+    struct loss loss = {{.run = lose_record, .writes = true, .ops = kv.ops}, range, times};
 
     assert_int_equal(kv_memory_run(kv.engine, &loss.job, 0), 0);
     reopen();

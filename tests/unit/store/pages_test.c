@@ -80,8 +80,7 @@ static void on_read_page(void *ctx, struct tree_id id, uint64_t number, struct b
     store_read_page(w->store, id, number, out);
 }
 
-static void on_read(void *ctx, struct bytes key, uint64_t from, uint64_t len,
-                    struct buf *out)
+static void on_read(void *ctx, struct bytes key, uint64_t from, uint64_t len, struct buf *out)
 {
     const struct world *w = ctx;
 
@@ -188,8 +187,7 @@ static void act(struct world *w)
 
     /* Choose the commands that remove much data (from index 21) only rarely. */
     uint64_t which = prng_below(&w->prng, 28);
-    if (which >= 21 && !prng_chance(&w->prng, w->grows ? 3 : 150))
-        which = prng_below(&w->prng, 21);
+    if (which >= 21 && !prng_chance(&w->prng, w->grows ? 3 : 150)) which = prng_below(&w->prng, 21);
     snprintf(line, sizeof line, "%s", lines[which]);
     for (char *word = strtok(line, " "); word != NULL; word = strtok(NULL, " ")) {
         const char kind = n > 0 && word[1] == 0 ? *word : 0;
@@ -205,8 +203,7 @@ static void act(struct world *w)
         } else if (kind == 'K') {
             args[n] = words(room, "k%d", prng_below(&w->prng, KEYS));
         } else if (kind >= '0' && kind <= '9' && n == 1) {
-            args[n] = words(room, "k%d",
-                            (uint64_t)(kind - '0') + 4 * prng_below(&w->prng, 2));
+            args[n] = words(room, "k%d", (uint64_t)(kind - '0') + 4 * prng_below(&w->prng, 2));
         } else {
             args[n] = words(room, "%d", 0);
             args[n].len = (size_t)snprintf(room, 40, "%s", word);
@@ -319,8 +316,7 @@ static void copy(struct world *w)
         piece.len = 0;
         store_snapshot_read(snap, at, 100000, &piece, &end);
         at += piece.len;
-        assert_int_not_equal(store_install_take(to, buf_bytes(&piece)),
-                             STORE_INSTALL_BROKEN);
+        assert_int_not_equal(store_install_take(to, buf_bytes(&piece)), STORE_INSTALL_BROKEN);
         struct kv_job *j = store_install_job(to);
         if (j != NULL) job(w, to, j);
     }
@@ -341,8 +337,8 @@ static void sweep(struct world *w)
     memcpy(key, dead.at, dead.len);
     w->index++;
     w->made.len = 0;
-    on_emit(w, &(struct effect){
-                   .kind = EFFECT_SWEEP, .flags = EFFECT_SYSTEM, .key = {key, dead.len}});
+    on_emit(w,
+            &(struct effect){.kind = EFFECT_SWEEP, .flags = EFFECT_SYSTEM, .key = {key, dead.len}});
     buf_put(&entries[w->index].effects, w->made.at, w->made.len);
 }
 
@@ -383,8 +379,7 @@ static void assert_same_digest(struct world *w, struct world *other)
 /* ---- backlogs ---- */
 
 /* Runs and commits a command, and asserts that the reply starts with `reply`. */
-static void expect(struct world *w, const char *reply, uint32_t n,
-                   const struct bytes *args)
+static void expect(struct world *w, const char *reply, uint32_t n, const struct bytes *args)
 {
     struct buf out = buf_new(&w->mem);
 
@@ -415,17 +410,16 @@ static void memory_keeps_a_set_and_leaves_a_backlog_to_the_engine(void **state)
 
     w->kept.bytes_max = 1 << 30;
     for (uint32_t i = 0; i < N; i++)
-        expect(
-            w, ":1", 3,
-            (struct bytes[]){BYTES_OF("SADD"), BYTES_OF("s"), words(room, "%016d", i)});
+        expect(w, ":1", 3,
+               (struct bytes[]){BYTES_OF("SADD"), BYTES_OF("s"), words(room, "%016d", i)});
     const uint64_t set = kept_at_rest(w);
     assert_true(set > N * 16);
     for (uint32_t i = 0; i < N; i++) {
         const struct bytes value = words(room, "%016d", i);
         expect(w, ":", 3, (struct bytes[]){BYTES_OF("LPUSH"), BYTES_OF("l"), value});
-        expect(w, "$", 5,
-               (struct bytes[]){BYTES_OF("XADD"), BYTES_OF("x"), BYTES_OF("*"),
-                                BYTES_OF("f"), value});
+        expect(
+            w, "$", 5,
+            (struct bytes[]){BYTES_OF("XADD"), BYTES_OF("x"), BYTES_OF("*"), BYTES_OF("f"), value});
     }
     assert_true(store_evict_first_bytes(w->store) > 2 * N * 16);
     assert_in_range(kept_at_rest(w), N * 16, set + 2 * N * 4);
@@ -434,8 +428,7 @@ static void memory_keeps_a_set_and_leaves_a_backlog_to_the_engine(void **state)
         expect(w, reply, 2, (struct bytes[]){BYTES_OF("RPOP"), BYTES_OF("l")});
     }
     expect(w, "*20000", 4,
-           (struct bytes[]){BYTES_OF("XRANGE"), BYTES_OF("x"), BYTES_OF("-"),
-                            BYTES_OF("+")});
+           (struct bytes[]){BYTES_OF("XRANGE"), BYTES_OF("x"), BYTES_OF("-"), BYTES_OF("+")});
     assert_in_range(kept_at_rest(w), N * 16, set + 2 * N * 4);
     world_free(w);
 }
@@ -462,8 +455,7 @@ static void play(uint64_t seed)
     for (uint32_t i = 0; i < 6000; i++) {
         enter(w);
         if (i % 8 == 0) sweep(w);
-        if (prng_chance(&w->prng, 300))
-            store_commit(w->store, (struct log_index){w->index});
+        if (prng_chance(&w->prng, 300)) store_commit(w->store, (struct log_index){w->index});
         if (!prng_chance(&w->prng, 20)) continue;
         store_commit(w->store, (struct log_index){w->index});
         problem(w);
@@ -530,8 +522,7 @@ static uint32_t lead_with_lag(struct world *w, struct world *plain)
         if (store_is_frozen(w->store)) {
             checkpoint(w, w->store, plain->index);
             checkpoint(plain, plain->store, plain->index);
-            assert_int_equal(digest_of(w, w->store).hash,
-                             digest_of(plain, plain->store).hash);
+            assert_int_equal(digest_of(w, w->store).hash, digest_of(plain, plain->store).hash);
         } else {
             const struct store_base base = base_at(committed);
             overlaps += !page_undo_is_empty(w->store);
@@ -572,8 +563,7 @@ static void one_entry_takes_room_by_its_elements(void **state)
     w->index = 1;
     for (uint32_t i = 0; i < MEMBERS; i++) {
         char room[40];
-        const struct bytes args[] = {BYTES_OF("SADD"), BYTES_OF("k"),
-                                     words(room, "member %d", i)};
+        const struct bytes args[] = {BYTES_OF("SADD"), BYTES_OF("k"), words(room, "member %d", i)};
         out.len = w->made.len = 0;
         run(w, 3, args, &out);
     }
@@ -592,13 +582,11 @@ static void a_sweep_that_is_lost_is_due_again(void **state)
 
     (void)state;
     w->index = 1;
-    run(w, 3, (struct bytes[]){BYTES_OF("RPUSH"), BYTES_OF("l"), {apart, sizeof apart}},
-        &out);
+    run(w, 3, (struct bytes[]){BYTES_OF("RPUSH"), BYTES_OF("l"), {apart, sizeof apart}}, &out);
     run(w, 2, (struct bytes[]){BYTES_OF("DEL"), BYTES_OF("l")}, &out);
     store_commit(w->store, (struct log_index){w->index++});
     assert_true(store_dead(w->store, &dead));
-    on_emit(w,
-            &(struct effect){.kind = EFFECT_SWEEP, .flags = EFFECT_SYSTEM, .key = dead});
+    on_emit(w, &(struct effect){.kind = EFFECT_SWEEP, .flags = EFFECT_SYSTEM, .key = dead});
     assert_false(store_dead(w->store, &dead));
     store_drop_staged(w->store);
     assert_true(store_dead(w->store, &dead));
@@ -642,13 +630,12 @@ static void draw_command(struct prng *prng, struct drawn *d, uint32_t nth, bool 
     d->n = kind < 3 ? 4 : 3;
 }
 
-static void run_batch(struct world *w, const struct drawn *batch, uint32_t n,
-                      struct buf *out)
+static void run_batch(struct world *w, const struct drawn *batch, uint32_t n, struct buf *out)
 {
     for (uint32_t i = 0; w->view.finger != NULL && i < n; i++) {
         const struct bytes *args = batch[i].args;
-        store_prefetch_command(w->store, &(struct resp_peeked){args[0], args[1], args[2],
-                                                               args[batch[i].n - 1]});
+        store_prefetch_command(
+            w->store, &(struct resp_peeked){args[0], args[1], args[2], args[batch[i].n - 1]});
     }
     store_expected(w->store);
     w->index++;
@@ -674,8 +661,7 @@ static void prefetching_changes_no_result(void **state)
     for (uint32_t done = 0; done < ALL;) {
         for (uint32_t i = 0; i < BATCH; i++, done++)
             draw_command(&prng, &batch[i],
-                         done < FILLED ? done : (uint32_t)prng_below(&prng, FILLED),
-                         done < FILLED);
+                         done < FILLED ? done : (uint32_t)prng_below(&prng, FILLED), done < FILLED);
         run_batch(w, batch, BATCH, &got);
         run_batch(plain, batch, BATCH, &wanted);
         assert_true(bytes_equal(buf_bytes(&got), buf_bytes(&wanted)));

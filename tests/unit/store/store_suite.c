@@ -268,8 +268,7 @@ static int run_failing(struct kv_job *kv, struct kv_txn *txn)
 
 static void fail_job(struct world *w, struct store *s, struct kv_job *job)
 {
-    struct failing f = {{.run = run_failing, .writes = job->writes, .ops = job->ops},
-                        job};
+    struct failing f = {{.run = run_failing, .writes = job->writes, .ops = job->ops}, job};
 
     assert_int_equal(run(w, &f.kv), ENOSPC);
     store_job_done(s, job, ENOSPC);
@@ -308,8 +307,7 @@ static struct staged random_op(struct world *w, uint64_t index)
     op.seed = (uint32_t)prng_next(rng);
     op.len = prng_below(rng, dice % 10 == 0 ? 20000 : 100);
     if (dice % 200 == 107)
-        op.len = prng_range(rng, (1 << 20) - 1,
-                            prng_chance(rng, 500) ? 1 << 20 : VALUE_LARGEST);
+        op.len = prng_range(rng, (1 << 20) - 1, prng_chance(rng, 500) ? 1 << 20 : VALUE_LARGEST);
     if (prng_chance(rng, 400)) op.deadline_ms = w->now_ms + (int64_t)prng_below(rng, 50);
     op.was_key = is_key(c);
     if (!is_system(op.key) && prng_chance(rng, 300))
@@ -492,8 +490,7 @@ static void same_far_value(struct store *s, uint32_t k, struct bytes value)
     buf_free(&read);
 }
 
-static void same_item(struct store *s, uint32_t k, const struct cell *c,
-                      const struct item *item)
+static void same_item(struct store *s, uint32_t k, const struct cell *c, const struct item *item)
 {
     const struct bytes value = value_of(c->seed, c->len);
 
@@ -521,8 +518,8 @@ static void compare_finds(struct store *s, const struct model *m)
     assert_int_equal(store_count_system(s), m->system);
 }
 
-static void compare_walk_over(struct store *s, const struct model *m, uint32_t first,
-                              uint32_t end, struct key_place from)
+static void compare_walk_over(struct store *s, const struct model *m, uint32_t first, uint32_t end,
+                              struct key_place from)
 {
     uint32_t skip = 0;
 
@@ -582,8 +579,7 @@ static bool may_be_due(const struct world *w, uint32_t k)
 {
     const struct cell *c = &w->committed.cells[k];
 
-    return c->there && c->deadline_ms > 0 && !w->wipe_staged &&
-           !w->newest.cells[k].staged;
+    return c->there && c->deadline_ms > 0 && !w->wipe_staged && !w->newest.cells[k].staged;
 }
 
 static uint32_t key_named(struct bytes key)
@@ -643,8 +639,7 @@ static void stage_entry(struct world *w)
         /* The comparison searches for expired keys, which updates the store's expiry
          * state. */
         if (prng_chance(&w->rng, 20)) compare(w);
-        if (prng_chance(&w->rng, 20))
-            commit(w, prng_range(&w->rng, w->committed.index, index - 1));
+        if (prng_chance(&w->rng, 20)) commit(w, prng_range(&w->rng, w->committed.index, index - 1));
     }
     if (prng_chance(&w->rng, 300)) unstage(w, index);
 }
@@ -767,11 +762,9 @@ static void what_is_staged_is_seen_and_can_be_forgotten(void **state)
     for (uint32_t k = 0; k < 40; k++)
         put(w, k, 10, 0);
     checkpoint(w);
-    stage(w,
-          (struct staged){.index = 41, .kind = EFFECT_CLEAR, .key = 1, .was_key = true});
+    stage(w, (struct staged){.index = 41, .kind = EFFECT_CLEAR, .key = 1, .was_key = true});
     stage(w, (struct staged){.index = 42, .kind = EFFECT_WIPE});
-    stage(w, (struct staged){
-                 .index = 43, .kind = EFFECT_PUT, .key = 2, .seed = 9, .len = 5});
+    stage(w, (struct staged){.index = 43, .kind = EFFECT_PUT, .key = 2, .seed = 9, .len = 5});
     assert_int_equal(store_count(w->store), 1);
     compare(w);
     checkpoint(w); /* The checkpoint contains none of the staged changes. */
@@ -946,8 +939,7 @@ static struct transfer transfer_begin(struct world *w, struct store *to)
 static bool transfer_step(struct transfer *t)
 {
     struct buf out = buf_new(&t->w->mem), again = buf_new(&t->w->mem);
-    const size_t max = prng_range(&t->w->rng, 1,
-                                  prng_chance(&t->w->rng, 900) ? 262144 : 40);
+    const size_t max = prng_range(&t->w->rng, 1, prng_chance(&t->w->rng, 900) ? 262144 : 40);
     bool end;
 
     assert_false(t->end);
@@ -1065,8 +1057,7 @@ static void check_value(const struct cell *c, uint64_t at, struct bytes piece)
     assert_true(piece.len == 0 || memcmp(whole.at + at, piece.at, piece.len) == 0);
 }
 
-static void check_record(struct model *m, const struct backup_record *r, uint32_t *k,
-                         uint64_t *at)
+static void check_record(struct model *m, const struct backup_record *r, uint32_t *k, uint64_t *at)
 {
     switch (r->kind) {
     case BACKUP_HEAD:
@@ -1235,8 +1226,7 @@ static void a_damaged_stream_is_refused(void **state)
     (void)state;
     struct world *w = world_new(suite, 10);
     for (uint32_t k = 0; k < KEYS; k++)
-        if (k % 6 == 0 && keys[k].len < 1000)
-            put(w, k, 30, k % 4 == 0 && !is_system(k) ? 100 : 0);
+        if (k % 6 == 0 && keys[k].len < 1000) put(w, k, 30, k % 4 == 0 && !is_system(k) ? 100 : 0);
     checkpoint(w);
     struct store *copy = open_copy(w, false);
     struct store_snapshot *from = store_snapshot_open(w->store);
@@ -1249,8 +1239,7 @@ static void a_damaged_stream_is_refused(void **state)
     for (size_t at = 0; at < stream.len; at++) {
         stream.at[at] ^= (uint8_t)(1u << (at % 8));
         store_install_begin(copy, &base);
-        assert_int_not_equal(store_install_take(copy, buf_bytes(&stream)),
-                             STORE_INSTALL_WHOLE);
+        assert_int_not_equal(store_install_take(copy, buf_bytes(&stream)), STORE_INSTALL_WHOLE);
         assert_null(store_install_job(copy));
         stream.at[at] ^= (uint8_t)(1u << (at % 8));
     }
@@ -1287,8 +1276,7 @@ static void a_stream_that_lies_does_no_harm(void **state)
     (void)state;
     struct world *w = world_new(suite, 12);
     for (uint32_t k = 0; k < KEYS; k++)
-        if (k % 5 == 0 && keys[k].len < 1000)
-            put(w, k, 12, k % 4 == 0 && !is_system(k) ? 100 : 0);
+        if (k % 5 == 0 && keys[k].len < 1000) put(w, k, 12, k % 4 == 0 && !is_system(k) ? 100 : 0);
     checkpoint(w);
     struct store *copy = open_copy(w, false);
     struct store_snapshot *from = store_snapshot_open(w->store);
@@ -1379,25 +1367,20 @@ static int kv_trial_run(struct kv_job *kv, struct kv_txn *txn)
 
         assert_int_equal(kv->ops->txn_get(txn, key, &value), t->now->seed[k] != 0);
         if (t->now->seed[k] != 0) assert_int_equal(value.len, kv_len(t->now->seed[k]));
-        const bool found = kv->ops->txn_seek(txn, key, &at, &value) &&
-                           bytes_equal(at, key);
+        const bool found = kv->ops->txn_seek(txn, key, &at, &value) && bytes_equal(at, key);
         assert_int_equal(found, start.seed[k] != 0);
         if (found) assert_int_equal(value.len, kv_len(start.seed[k]));
-        t->now->seed[k] = prng_chance(t->rng, 400)
-                              ? 0
-                              : (uint32_t)prng_range(t->rng, 1, 1 << 20);
+        t->now->seed[k] = prng_chance(t->rng, 400) ? 0 : (uint32_t)prng_range(t->rng, 1, 1 << 20);
         const int rc = t->now->seed[k] == 0
                            ? kv->ops->remove(txn, key)
-                           : kv->ops->put(
-                                 txn, key,
-                                 value_of(t->now->seed[k], kv_len(t->now->seed[k])));
+                           : kv->ops->put(txn, key,
+                                          value_of(t->now->seed[k], kv_len(t->now->seed[k])));
         assert_int_equal(rc, 0);
     }
     return t->error;
 }
 
-static void kv_compare(const struct kv *kv, struct kv_reader *r,
-                       const struct kv_state *was)
+static void kv_compare(const struct kv *kv, struct kv_reader *r, const struct kv_state *was)
 {
     uint32_t sorted[KV_KEYS];
     uint8_t room[KV_KEY_MAX];
@@ -1434,8 +1417,7 @@ static void a_reader_sees_one_commit_until_it_is_renewed(void **state)
         readers[i] = e.kv.ops->reader_open(e.kv.engine);
     for (int turn = 0; turn < 200; turn++) {
         const struct kv_state before = now;
-        struct kv_trial t = {
-            {.run = kv_trial_run, .writes = true, .ops = e.kv.ops}, &rng, &now, 0};
+        struct kv_trial t = {{.run = kv_trial_run, .writes = true, .ops = e.kv.ops}, &rng, &now, 0};
 
         if (turn % 5 == 4) t.error = ECANCELED;
         assert_int_equal(e.run(&e, &t.kv), t.error);

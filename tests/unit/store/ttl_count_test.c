@@ -57,9 +57,9 @@ static void rig_begin(struct rig *r)
     r->engine = kv_memory_new(&r->mem);
     open_store(r);
     for (uint32_t key = 0; key < KEYS; key++)
-        stage(r, key,
-              (struct effect){
-                  .kind = EFFECT_PUT, .flags = EFFECT_CREATED, .deadline_ms = EXPIRY_MS});
+        stage(
+            r, key,
+            (struct effect){.kind = EFFECT_PUT, .flags = EFFECT_CREATED, .deadline_ms = EXPIRY_MS});
     checkpoint(r);
     assert_int_equal(store_ttls(r->store).keys, KEYS);
     store_free(r->store);
@@ -92,8 +92,7 @@ static void changes_during_the_count_are_counted_once(void **state)
         stage(&r, 100 + key, (struct effect){.kind = EFFECT_CLEAR});
         /* The commit skips the delete, and sees a new key that is still on disk. */
         stage(&r, 200 + key, (struct effect){.kind = EFFECT_CLEAR});
-        stage(&r, 200 + key,
-              (struct effect){.kind = EFFECT_PUT, .flags = EFFECT_CREATED});
+        stage(&r, 200 + key, (struct effect){.kind = EFFECT_PUT, .flags = EFFECT_CREATED});
     }
     checkpoint(&r);
     rig_end(&r, KEYS - 300);
@@ -108,8 +107,7 @@ static void a_wipe_discards_a_running_count(void **state)
     struct kv_job *job = store_count_ttls(r.store);
     stage(&r, 0, (struct effect){.kind = EFFECT_WIPE});
     stage(&r, 0,
-          (struct effect){
-              .kind = EFFECT_PUT, .flags = EFFECT_CREATED, .deadline_ms = EXPIRY_MS});
+          (struct effect){.kind = EFFECT_PUT, .flags = EFFECT_CREATED, .deadline_ms = EXPIRY_MS});
     store_commit(r.store, r.index);
     run(&r, job);
     rig_end(&r, 1);

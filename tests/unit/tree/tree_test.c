@@ -59,8 +59,7 @@ static void shelf_put(void *ctx, uint64_t number, struct bytes content, bool apa
 }
 
 /* Edits a page in place, and checks that the inverse of the edit restores the page. */
-static bool shelf_edit(void *ctx, uint64_t number, struct bytes page,
-                       const struct page_edit *edit)
+static bool shelf_edit(void *ctx, uint64_t number, struct bytes page, const struct page_edit *edit)
 {
     struct shelf *s = ctx;
 
@@ -318,8 +317,8 @@ static struct pair draw(struct pack *p, uint32_t kind, uint64_t range)
         break;
     case 1: /* A hash followed by a field name. */
         store_u64be(pair.key, n * UINT64_C(0x9e3779b97f4a7c15));
-        pair.key_len = 4 + (uint32_t)snprintf((char *)pair.key + 4, KEY_ROOM - 4, "f%u",
-                                              (unsigned)n);
+        pair.key_len = 4 +
+                       (uint32_t)snprintf((char *)pair.key + 4, KEY_ROOM - 4, "f%u", (unsigned)n);
         break;
     case 2: /* Short keys that are prefixes of each other. */
         while (pair.key_len < KEY_ROOM && prng_below(&p->prng, 5) > 0)
@@ -440,8 +439,7 @@ static void remove_marked(struct pack *p, uint64_t percent)
     struct tree t = tree_of(p);
 
     for (uint32_t bit = 0; bit < 8 * sizeof marks; bit++)
-        if (prng_below(&p->prng, 100) < percent)
-            marks[bit / 8] |= (uint8_t)(1 << bit % 8);
+        if (prng_below(&p->prng, 100) < percent) marks[bit / 8] |= (uint8_t)(1 << bit % 8);
     tree_remove_marked(&t, rank, (struct bytes){marks, sizeof marks});
     store(p, &t);
     for (uint32_t bit = 0; rank + bit < m->count; bit++)

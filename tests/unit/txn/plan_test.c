@@ -15,11 +15,9 @@
 
 /* ---- stubs for other modules ---- */
 
-static const struct meta_shard shards[] = {
-    {.group = {1}}, {.group = {2}}, {.group = {3}}};
+static const struct meta_shard shards[] = {{.group = {1}}, {.group = {2}}, {.group = {3}}};
 
-const struct meta_shard *meta_route(const struct meta *m, uint8_t database,
-                                    struct bytes key)
+const struct meta_shard *meta_route(const struct meta *m, uint8_t database, struct bytes key)
 {
     (void)database;
     (void)m;
@@ -50,23 +48,20 @@ bool request_route(struct server *s, uint8_t database, const struct command *com
     (void)keyspace;
     *o = ERROR_NONE;
     while (at != 0) {
-        if (meta_route(&s->meta, database, args[at]) !=
-            meta_route(&s->meta, database, args[first]))
+        if (meta_route(&s->meta, database, args[at]) != meta_route(&s->meta, database, args[first]))
             *o = ERROR_CROSSSLOT;
         at = command_next_key(command, at, args, n_args);
     }
     return *o == ERROR_NONE;
 }
 
-struct shard_position client_ctx_position(const struct client_ctx *c,
-                                          struct group_id group)
+struct shard_position client_ctx_position(const struct client_ctx *c, struct group_id group)
 {
     (void)c;
     return (struct shard_position){.index = {group.v}};
 }
 
-struct shard_position client_ctx_must_see(const struct client_ctx *c,
-                                          struct group_id group)
+struct shard_position client_ctx_must_see(const struct client_ctx *c, struct group_id group)
 {
     (void)c;
     (void)group;
@@ -190,8 +185,7 @@ static void a_value_moves_as_the_commands_before_left_it(void **state)
     expect_part(r, 0, "INCR a, " DUMP_A ", DEL a");
     expect_part(r, 1, "RESTORE b 90 7 REPLACE ABSTTL, GET b");
     plan_expects(r->plan, 0, &expects);
-    assert_memory_equal(expects.at, "\1\0\0\0\7$1\r\n7\r\n\2\0\0\0\5:90\r\n",
-                        expects.len);
+    assert_memory_equal(expects.at, "\1\0\0\0\7$1\r\n7\r\n\2\0\0\0\5:90\r\n", expects.len);
     assert_int_equal(expects.len, 22);
     assert_false(plan_learn(r->plan, 0, bytes_of_str(first)));
     expect_joined(r, ":7\r\n$1\r\n7\r\n:90\r\n:1\r\n", "+OK\r\n$1\r\n7\r\n",

@@ -132,11 +132,8 @@ static void the_room_of_a_burst_is_given_back_once_it_is_synced(void **state)
 {
     static const uint8_t body[10000];
     struct world *w = world_new(1, 16 << 20);
-    struct wal_record record = {.kind = WAL_ENTRY,
-                                .group = {1},
-                                .term = {1},
-                                .lazy = true,
-                                .body = {body, sizeof body}};
+    struct wal_record record = {
+        .kind = WAL_ENTRY, .group = {1}, .term = {1}, .lazy = true, .body = {body, sizeof body}};
     (void)state;
     w->config.sync_every_ns = SEC_NS;
     world_start(w);

@@ -72,8 +72,7 @@ static void write_settle(struct disk *disk, struct disk_file *f, struct disk_wri
         for (uint64_t at = from; at < upto;) {
             uint64_t next = (at / 512 + 1) * 512;
             if (next > upto) next = upto;
-            if (prng_below(&disk->prng, 2) == 0)
-                memcpy(f->durable + at, f->cached + at, next - at);
+            if (prng_below(&disk->prng, 2) == 0) memcpy(f->durable + at, f->cached + at, next - at);
             at = next;
         }
         return;
@@ -205,8 +204,7 @@ static int op_lacks(struct disk *disk, const struct wal_op *op)
     return disk->lack;
 }
 
-static int op_perform(struct disk *disk, const struct wal_op *op, uint64_t *got,
-                      bool *powered)
+static int op_perform(struct disk *disk, const struct wal_op *op, uint64_t *got, bool *powered)
 {
     disk->n_ops++;
     *got = 0;
@@ -224,8 +222,7 @@ static int op_perform(struct disk *disk, const struct wal_op *op, uint64_t *got,
         return 0;
     case WAL_OP_REMOVE:
         check(disk_find(disk, op->file) != NULL);
-        if (*powered || prng_below(&disk->prng, 2) == 0)
-            file_drop(disk_find(disk, op->file));
+        if (*powered || prng_below(&disk->prng, 2) == 0) file_drop(disk_find(disk, op->file));
         return 0;
     }
     return EINVAL;

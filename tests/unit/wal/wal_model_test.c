@@ -79,8 +79,7 @@ static void read_check(struct model *m)
     world_read(w, group, from, m->last[group], prng_below(&m->prng, 20000));
     if (!w->powered || w->failed) return;
     assert_true(w->read_done);
-    if (w->read_failed && w->disk->n_ops >= w->disk->error_at && w->disk->error_at > 0)
-        return;
+    if (w->read_failed && w->disk->n_ops >= w->disk->error_at && w->disk->error_at > 0) return;
     assert_false(w->read_failed);
     assert_true(w->read.n > 0);
     for (size_t i = 0; i < w->read.n; i++) {
@@ -107,10 +106,8 @@ static void work(struct model *m, uint32_t steps)
         } else if (dice < 64) {
             if (wal_room(w->wal)) state_put(m, group);
         } else if (dice < 70) {
-            if (m->last[group] > m->released[group] + 5)
-                m->released[group] = m->last[group] - 5;
-            wal_release(w->wal, (struct group_id){group},
-                        (struct log_index){m->released[group]});
+            if (m->last[group] > m->released[group] + 5) m->released[group] = m->last[group] - 5;
+            wal_release(w->wal, (struct group_id){group}, (struct log_index){m->released[group]});
         } else if (dice < 74) {
             read_check(m);
         } else if (dice < 76) {
@@ -330,8 +327,7 @@ static void flip_somewhere(struct model *m)
     do
         f = &disk->files[prng_below(&m->prng, disk->n_files)];
     while (!f->there || f->length == 0);
-    f->cached[prng_below(&m->prng, f->length)] ^= (uint8_t)(1u
-                                                            << prng_below(&m->prng, 8));
+    f->cached[prng_below(&m->prng, f->length)] ^= (uint8_t)(1u << prng_below(&m->prng, 8));
 }
 
 /* R102: after any single bit flip the log opens and loses at most one record. If a record

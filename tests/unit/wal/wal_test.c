@@ -344,8 +344,7 @@ static void the_mutant_that_cuts_at_damage_is_seen(void **state)
     world_start(w);
     entries_put(w, 1, 9, 37);
     world_idle(w);
-    flip_each(w, 64 + 3 * wal_record_size(45) + 20, 64 + 3 * wal_record_size(45) + 24,
-              judge_torn);
+    flip_each(w, 64 + 3 * wal_record_size(45) + 20, 64 + 3 * wal_record_size(45) + 24, judge_torn);
     world_free(w);
 }
 
@@ -522,8 +521,7 @@ static void damage_in_an_older_segment_is_reported_with_its_range(void **state)
     assert_int_equal(w->damage[0].file, second.file);
     assert_true(w->damage[0].from.v >= second.base);
     assert_true(w->damage[0].upto.v - w->damage[0].from.v >= 512);
-    assert_true(w->damage[0].upto.v - w->damage[0].from.v <=
-                512 + 2 * wal_record_size(48));
+    assert_true(w->damage[0].upto.v - w->damage[0].from.v <= 512 + 2 * wal_record_size(48));
     assert_int_equal(w->recovered.at[w->recovered.n - 1].record.index.v, 200);
     world_free(w);
 }
@@ -606,8 +604,7 @@ static void a_lost_write_over_an_earlier_life_is_damage(void **state)
     memcpy(stale, f->cached + 1024, sizeof stale);
     const uint64_t seq = last->seq;
     uint64_t at = 400;
-    while (wal_segment_last(w->wal)->seq == seq ||
-           wal_segment_last(w->wal)->file != f->file ||
+    while (wal_segment_last(w->wal)->seq == seq || wal_segment_last(w->wal)->file != f->file ||
            wal_segment_last(w->wal)->end - wal_segment_last(w->wal)->base < 2048) {
         at++;
         world_entry(w, 1, at, at, 40);
@@ -698,8 +695,7 @@ static void without_descriptors_it_waits(void **state)
 }
 
 /* If the disk stalls, wal_room() returns false once a full batch is waiting. */
-static void there_is_room_for_no_more_than_a_batch_behind_a_disk_that_stands_still(
-    void **state)
+static void there_is_room_for_no_more_than_a_batch_behind_a_disk_that_stands_still(void **state)
 {
     (void)state;
     struct world *w = world_new(36, 1 << 20);
@@ -766,8 +762,7 @@ static void a_stream_of_writes_uses_its_segments_again(void **state)
         world_entry(w, 1, n, n, 40);
         world_turn(w); /* Some entries are appended while a batch is in flight. */
         if (n % 10 == 0) world_run(w);
-        if (n % 300 == 0)
-            wal_release(w->wal, (struct group_id){1}, (struct log_index){n});
+        if (n % 300 == 0) wal_release(w->wal, (struct group_id){1}, (struct log_index){n});
         if (n == 2000) files = w->disk->n_files;
     }
     /* No file was created after the first 2000 entries. */
@@ -1049,14 +1044,10 @@ static void state_and_base_outlive_their_segments(void **state)
     (void)state;
     struct world *w = world_new(22, 4096);
     world_start(w);
-    struct wal_record r = {
-        .kind = WAL_STATE, .group = {7}, .term = {9}, .body = BYTES_OF("vote3")};
+    struct wal_record r = {.kind = WAL_STATE, .group = {7}, .term = {9}, .body = BYTES_OF("vote3")};
     world_append(w, &r);
-    r = (struct wal_record){.kind = WAL_BASE,
-                            .group = {7},
-                            .index = {42},
-                            .term = {8},
-                            .body = BYTES_OF("\1base")};
+    r = (struct wal_record){
+        .kind = WAL_BASE, .group = {7}, .index = {42}, .term = {8}, .body = BYTES_OF("\1base")};
     world_append(w, &r);
     world_entry(w, 7, 43, 43, 8);
     wal_release(w->wal, (struct group_id){7}, (struct log_index){43});
@@ -1245,8 +1236,7 @@ static void reads_give_what_was_asked_in_bounds(void **state)
     world_read(w, 9, 1, 5, 3000);
     assert_true(w->read_failed);
     for (int i = 0; i < 40; i++)
-        wal_read(w->wal, 1, (struct group_id){9}, (struct log_index){1},
-                 (struct log_index){2}, 1);
+        wal_read(w->wal, 1, (struct group_id){9}, (struct log_index){1}, (struct log_index){2}, 1);
     uint32_t answered = 0;
     for (int i = 0; i < 40; i++) {
         world_turn(w);
@@ -1379,8 +1369,7 @@ int main(void)
         cmocka_unit_test(a_lost_write_over_an_earlier_life_is_damage),
         cmocka_unit_test(a_full_disk_refuses_and_recovers),
         cmocka_unit_test(without_descriptors_it_waits),
-        cmocka_unit_test(
-            there_is_room_for_no_more_than_a_batch_behind_a_disk_that_stands_still),
+        cmocka_unit_test(there_is_room_for_no_more_than_a_batch_behind_a_disk_that_stands_still),
         cmocka_unit_test(a_full_disk_is_freed_by_a_release),
         cmocka_unit_test(a_write_that_lacked_room_leaves_the_rest_to_deletes),
         cmocka_unit_test(a_stream_of_writes_uses_its_segments_again),

@@ -8,18 +8,18 @@
 
 /* Asserts that `decode` refuses every truncation of the body `b`, and the body with an
  * extra byte, without changing the output. */
-#define ASSERT_ONLY_WHOLE(b, decode, type)                                               \
-    do {                                                                                 \
-        type out_, before_;                                                              \
-        memset(&out_, 0x5a, sizeof out_);                                                \
-        memcpy(&before_, &out_, sizeof out_);                                            \
-        buf_put_u8((b), 0);                                                              \
-        for (size_t len_ = 0; len_ <= (b)->len; len_++) {                                \
-            if (len_ == (b)->len - 1) continue;                                          \
-            assert_false(decode((struct bytes){(b)->at, len_}, &out_));                  \
-            assert_memory_equal(&out_, &before_, sizeof out_);                           \
-        }                                                                                \
-        (b)->len--;                                                                      \
+#define ASSERT_ONLY_WHOLE(b, decode, type)                                                         \
+    do {                                                                                           \
+        type out_, before_;                                                                        \
+        memset(&out_, 0x5a, sizeof out_);                                                          \
+        memcpy(&before_, &out_, sizeof out_);                                                      \
+        buf_put_u8((b), 0);                                                                        \
+        for (size_t len_ = 0; len_ <= (b)->len; len_++) {                                          \
+            if (len_ == (b)->len - 1) continue;                                                    \
+            assert_false(decode((struct bytes){(b)->at, len_}, &out_));                            \
+            assert_memory_equal(&out_, &before_, sizeof out_);                                     \
+        }                                                                                          \
+        (b)->len--;                                                                                \
     } while (0)
 
 static void a_hello_comes_back_or_is_refused_whole(void **state)
@@ -27,10 +27,9 @@ static void a_hello_comes_back_or_is_refused_whole(void **state)
     (void)state;
     struct mem mem = mem_for_test();
     struct buf b = buf_new(&mem);
-    struct hello got, sent = {.name = BYTES_OF("a-server"),
-                              .to_name = BYTES_OF("b"),
-                              .secret = true,
-                              .feature = 7};
+    struct hello got,
+        sent = {
+            .name = BYTES_OF("a-server"), .to_name = BYTES_OF("b"), .secret = true, .feature = 7};
 
     for (size_t i = 0; i < sizeof sent.nonce; i++)
         sent.nonce[i] = (uint8_t)(i * 17);
@@ -75,12 +74,9 @@ static void a_join_comes_back_or_is_refused_whole(void **state)
     struct mem mem = mem_for_test();
     struct buf b = buf_new(&mem);
     struct join got;
-    const struct join sent = {BYTES_OF("n2"),
-                              BYTES_OF("10.0.0.2:6379"),
-                              BYTES_OF("10.0.0.2:16379"),
-                              BYTES_OF(""),
-                              false,
-                              BYTES_OF("")};
+    const struct join sent = {
+        BYTES_OF("n2"), BYTES_OF("10.0.0.2:6379"), BYTES_OF("10.0.0.2:16379"), BYTES_OF(""), false,
+        BYTES_OF("")};
 
     join_encode(&b, &sent);
     assert_true(join_decode(buf_bytes(&b), &got));

@@ -49,8 +49,7 @@ static void a_forward_comes_back_as_it_was_sent(void **state)
     assert_int_equal(f.n_watches, 2);
     assert_int_equal(f.n_commands, 2);
     struct forward again;
-    forward_address(b.at, 78, (struct term){6}, 15,
-                    &(struct forward_position){{9}, {6}, false});
+    forward_address(b.at, 78, (struct term){6}, 15, &(struct forward_position){{9}, {6}, false});
     assert_true(forward_decode(buf_bytes(&b), &again));
     assert_int_equal(again.id, 78);
     assert_int_equal(again.term.v, 6);
@@ -147,8 +146,8 @@ static void what_could_not_be_carried_out_is_refused(void **state)
     assert_false(decodes(&b, FORWARD_COMMANDS, 2, 0, 1, BYTES_OF("\2\4PING")));
     assert_false(decodes(&b, FORWARD_COMMANDS, 2, 0, FORWARD_COMMANDS_MAX + 1, ping));
     assert_false(decodes(&b, FORWARD_COMMANDS, 2, UINT64_MAX, 1, ping));
-    assert_false(decodes(&b, FORWARD_COMMANDS, 2, 0, 1,
-                         BYTES_OF("\xff\xff\xff\xff\xff\xff\xff\xff\xff\1")));
+    assert_false(
+        decodes(&b, FORWARD_COMMANDS, 2, 0, 1, BYTES_OF("\xff\xff\xff\xff\xff\xff\xff\xff\xff\1")));
     buf_free(&b);
 }
 

@@ -120,8 +120,7 @@ static void what_is_wrong_has_a_name(void **state)
     struct frame f;
 
     put_frame(&b, &head_of_batch, "0123456789");
-    assert_int_equal(frame_decode(BYTES_OF("PING\r\n\r\n"), &used, &want, &f),
-                     FRAME_MAGIC);
+    assert_int_equal(frame_decode(BYTES_OF("PING\r\n\r\n"), &used, &want, &f), FRAME_MAGIC);
     b.at[6] = 2;
     assert_int_equal(frame_decode(buf_bytes(&b), &used, &want, &f), FRAME_VERSION_OTHER);
     b.at[6] = 1;

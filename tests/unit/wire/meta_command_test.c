@@ -9,9 +9,9 @@
 #include "wire/meta_command.h"
 
 /* Like BYTES_OF(), but usable in a static initializer. */
-#define TEXT(text_)                                                                      \
-    {                                                                                    \
-        (const uint8_t *)(text_), sizeof(text_) - 1                                      \
+#define TEXT(text_)                                                                                \
+    {                                                                                              \
+        (const uint8_t *)(text_), sizeof(text_) - 1                                                \
     }
 
 static const struct travels {
@@ -47,8 +47,7 @@ static const struct travels {
       .rows = {{{5}, 0x80000004, .last_term = {3}, .last = {258}}}},
      TEXT("\3\6FENCED\4\2\0\0\0\30\5\0\0\0\4\0\0\x80\3\0\0\0\0\0\0\0\2\1\0\0\0\0\0\0")},
     {{.kind = META_COMMAND_DATABASE, .databases = {3}}, TEXT("\2\10DATABASE\4\3\0\0\0")},
-    {{.kind = META_COMMAND_SWAP, .databases = {3, 6}},
-     TEXT("\2\4SWAP\10\3\0\0\0\6\0\0\0")},
+    {{.kind = META_COMMAND_SWAP, .databases = {3, 6}}, TEXT("\2\4SWAP\10\3\0\0\0\6\0\0\0")},
     {{.kind = META_COMMAND_REJOIN,
       .name = TEXT("n"),
       .client = TEXT("c:1"),

@@ -14,10 +14,7 @@ static const struct report_row replicas[] = {
      .applied = {7},
      .commit = {9},
      .keys = 3},
-    {.group = {5},
-     .role = REPORT_LEADER,
-     .leader = {1},
-     .problem = {(const uint8_t *)"is ill", 6}},
+    {.group = {5}, .role = REPORT_LEADER, .leader = {1}, .problem = {(const uint8_t *)"is ill", 6}},
     {.group = {UINT32_MAX}, .role = REPORT_LEARNER, .keys = UINT64_MAX},
 };
 
@@ -26,8 +23,7 @@ static const struct report_row digests[] = {
     {.group = {2}, .applied = {13}, .digest = 1},
 };
 
-static struct buf encoded(struct mem *mem, const struct report *r,
-                          const struct report_row *rows)
+static struct buf encoded(struct mem *mem, const struct report *r, const struct report_row *rows)
 {
     struct buf b = buf_new(mem);
 
@@ -79,8 +75,8 @@ static void replicas_come_back_or_are_refused_whole(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct buf b = encoded(
-        &mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 3}, replicas);
+    struct buf b = encoded(&mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 3},
+                           replicas);
     struct report got;
 
     assert_true(report_decode(buf_bytes(&b), &got));
@@ -123,8 +119,8 @@ static void an_acceptor_comes_back_with_those_that_it_reaches(void **state)
     report_put_acceptor(&said, &sent);
     buf_put_u32(&said, 9);
     row = (struct report_row){.role = REPORT_ACCEPTOR, .more = buf_bytes(&said)};
-    struct buf b = encoded(
-        &mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 1}, &row);
+    struct buf b = encoded(&mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 1},
+                           &row);
     assert_true(report_decode(buf_bytes(&b), &got));
     report_next_row(&got, &row);
     assert_true(report_acceptor(row.more, &a));
@@ -136,8 +132,7 @@ static void an_acceptor_comes_back_with_those_that_it_reaches(void **state)
 
     buf_free(&b);
     row.more = (struct bytes){said.at, said.len - 1};
-    b = encoded(&mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 1},
-                &row);
+    b = encoded(&mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 1}, &row);
     assert_false(report_decode(buf_bytes(&b), &got));
     buf_free(&b);
     buf_free(&said);
@@ -148,13 +143,9 @@ static void a_site_comes_back_with_what_it_sends(void **state)
     (void)state;
     struct mem mem = mem_for_test();
     struct buf said = buf_new(&mem);
-    const struct report_send sends[] = {{{2}, 1240, 350, UINT64_MAX},
-                                        {{3}, REPORT_UNKNOWN, 0, 0}};
-    struct report_site site = {.to_forget = 5,
-                               .to_forget_ms = 7,
-                               .waits_for = {3},
-                               .conflicts = 9,
-                               .conflicts_lately = 8};
+    const struct report_send sends[] = {{{2}, 1240, 350, UINT64_MAX}, {{3}, REPORT_UNKNOWN, 0, 0}};
+    struct report_site site = {
+        .to_forget = 5, .to_forget_ms = 7, .waits_for = {3}, .conflicts = 9, .conflicts_lately = 8};
     struct report_send send;
     struct report_row row;
     struct report got;
@@ -163,8 +154,8 @@ static void a_site_comes_back_with_what_it_sends(void **state)
     report_put_send(&said, &sends[0]);
     report_put_send(&said, &sends[1]);
     row = (struct report_row){.role = REPORT_SITE, .more = buf_bytes(&said)};
-    struct buf b = encoded(
-        &mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 1}, &row);
+    struct buf b = encoded(&mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 1},
+                           &row);
     assert_true(report_decode(buf_bytes(&b), &got));
     report_next_row(&got, &row);
     assert_true(report_site(row.more, &site));
@@ -186,8 +177,7 @@ static void a_site_comes_back_with_what_it_sends(void **state)
     buf_free(&b);
     /* The blob itself is complete, but its content is truncated. */
     row.more = (struct bytes){said.at, said.len - 1};
-    b = encoded(&mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 1},
-                &row);
+    b = encoded(&mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 1}, &row);
     assert_false(report_decode(buf_bytes(&b), &got));
     buf_free(&b);
     buf_free(&said);
@@ -197,8 +187,8 @@ static void digests_come_back_or_are_refused_whole(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct buf b = encoded(
-        &mem, &(struct report){.kind = REPORT_DIGESTS, .id = 3, .n_rows = 2}, digests);
+    struct buf b = encoded(&mem, &(struct report){.kind = REPORT_DIGESTS, .id = 3, .n_rows = 2},
+                           digests);
     struct report got;
 
     assert_true(report_decode(buf_bytes(&b), &got));
@@ -214,11 +204,10 @@ static void digests_come_back_or_are_refused_whole(void **state)
     buf_free(&b);
 }
 
-static void assert_refused(struct mem *mem, enum report_kind kind,
-                           const struct report_row *rows, uint32_t n)
+static void assert_refused(struct mem *mem, enum report_kind kind, const struct report_row *rows,
+                           uint32_t n)
 {
-    struct buf b = encoded(mem, &(struct report){.kind = kind, .id = 3, .n_rows = n},
-                           rows);
+    struct buf b = encoded(mem, &(struct report){.kind = kind, .id = 3, .n_rows = n}, rows);
     struct report got;
 
     assert_false(report_decode(buf_bytes(&b), &got));
@@ -240,8 +229,8 @@ static void what_no_version_1_sender_says_is_refused(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct buf b = encoded(
-        &mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 3}, replicas);
+    struct buf b = encoded(&mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 3},
+                           replicas);
     enum { AT_VERSION = 0, AT_KIND = 1, AT_ROLE = 2 + 8 + 1 + 4 };
     const struct {
         size_t at;
@@ -268,10 +257,9 @@ static void a_trouble_longer_than_255_bytes_is_refused(void **state)
     (void)state;
     struct mem mem = mem_for_test();
     uint8_t text[REPORT_PROBLEM_MAX + 1] = {0};
-    const struct report_row row = {.role = REPORT_LEADER,
-                                   .problem = {text, REPORT_PROBLEM_MAX}};
-    struct buf b = encoded(
-        &mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 1}, &row);
+    const struct report_row row = {.role = REPORT_LEADER, .problem = {text, REPORT_PROBLEM_MAX}};
+    struct buf b = encoded(&mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 1},
+                           &row);
     struct report got;
 
     assert_true(report_decode(buf_bytes(&b), &got));
@@ -281,8 +269,7 @@ static void a_trouble_longer_than_255_bytes_is_refused(void **state)
     buf_free(&b);
 }
 
-static void more_rows_than_there_may_be_are_refused_before_they_are_looked_for(
-    void **state)
+static void more_rows_than_there_may_be_are_refused_before_they_are_looked_for(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -307,8 +294,7 @@ int main(void)
         cmocka_unit_test(rows_out_of_order_or_twice_are_refused),
         cmocka_unit_test(what_no_version_1_sender_says_is_refused),
         cmocka_unit_test(a_trouble_longer_than_255_bytes_is_refused),
-        cmocka_unit_test(
-            more_rows_than_there_may_be_are_refused_before_they_are_looked_for),
+        cmocka_unit_test(more_rows_than_there_may_be_are_refused_before_they_are_looked_for),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -20,8 +20,7 @@ static struct manifest sample(void)
     memcpy(m.version, "0.1.0", 5);
     m.time_ms = INT64_C(1795539703653);
     for (uint32_t i = 0; i < 2; i++)
-        manifest_add_keyspace(&m, bytes_of_str(names[i]),
-                              BYTES_OF("MODE raft REPLICAS 3"));
+        manifest_add_keyspace(&m, bytes_of_str(names[i]), BYTES_OF("MODE raft REPLICAS 3"));
     for (uint32_t i = 0; i < 20; i++) {
         struct manifest_shard *s = manifest_add_shard(&m);
         *s = (struct manifest_shard){
@@ -81,8 +80,7 @@ static void a_changed_or_cut_one_is_refused(void **state)
     manifest_print(&m, &text);
     manifest_free(&m);
     for (size_t len = 0; len < text.len; len++)
-        assert_true(manifest_parse(&mem, (struct bytes){text.at, len}, &back) !=
-                    MANIFEST_OK);
+        assert_true(manifest_parse(&mem, (struct bytes){text.at, len}, &back) != MANIFEST_OK);
     for (size_t at = 0; at < text.len; at++) {
         text.at[at] ^= 1;
         assert_true(manifest_parse(&mem, buf_bytes(&text), &back) != MANIFEST_OK);
@@ -110,8 +108,8 @@ static enum manifest_result parse_lines(const char *lines)
 
 #define HEAD "sennit-backup 1\ncluster 0123456789abcdef version 0.1.0 time 1\n"
 #define DEFAULT "keyspace default MODE raft\n"
-#define SHARD(id, keyspace, slots)                                                       \
-    "shard " id " keyspace " keyspace " slots " slots                                    \
+#define SHARD(id, keyspace, slots)                                                                 \
+    "shard " id " keyspace " keyspace " slots " slots                                              \
     " epoch 0 term 1 index 2 time 3 keys 4 bytes 5 size 6 xxh3 0123456789abcdef\n"
 
 static void what_checks_but_makes_no_sense_is_refused(void **state)
@@ -119,8 +117,7 @@ static void what_checks_but_makes_no_sense_is_refused(void **state)
     (void)state;
     mem = mem_for_test();
     assert_int_equal(parse_lines(HEAD), MANIFEST_OK);
-    assert_int_equal(parse_lines(HEAD DEFAULT SHARD("1", "default", "0-16383")),
-                     MANIFEST_OK);
+    assert_int_equal(parse_lines(HEAD DEFAULT SHARD("1", "default", "0-16383")), MANIFEST_OK);
     static const char *const wrong[] = {
         "sennit-backup 1\n",
         HEAD HEAD,

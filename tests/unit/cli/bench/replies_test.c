@@ -20,9 +20,9 @@ static const char stream[] = "+OK\r\n"
                              "*-1\r\n"
                              "*3\r\n-NOLEADER shard 1 has none\r\n-ERR\r\n$-1\r\n"
                              "+OK\r\n";
-static const enum reply replies[] = {
-    REPLY_GOOD, REPLY_GOOD, REPLY_NIL,  REPLY_GOOD, REPLY_ERROR, REPLY_GOOD,  REPLY_GOOD,
-    REPLY_GOOD, REPLY_GOOD, REPLY_GOOD, REPLY_NIL,  REPLY_NIL,   REPLY_ERROR, REPLY_GOOD};
+static const enum reply replies[] = {REPLY_GOOD, REPLY_GOOD, REPLY_NIL,   REPLY_GOOD, REPLY_ERROR,
+                                     REPLY_GOOD, REPLY_GOOD, REPLY_GOOD,  REPLY_GOOD, REPLY_GOOD,
+                                     REPLY_NIL,  REPLY_NIL,  REPLY_ERROR, REPLY_GOOD};
 enum { STREAM = sizeof stream - 1, REPLIES = sizeof replies / sizeof replies[0] };
 
 static uint32_t take(struct replies *r, size_t from, size_t to, uint32_t n)

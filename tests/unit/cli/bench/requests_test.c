@@ -78,9 +78,8 @@ static void commands_are_sent_as_they_are_written(void **state)
     (void)state;
     struct traffic t = traffic_of("set", 3, 3);
     struct requests r;
-    static const char wanted[] =
-        "*1\r\n$5\r\nMULTI\r\n"
-        "*3\r\n$3\r\nSET\r\n$26\r\nbank:{a}key:000000000042:x\r\n$3\r\n";
+    static const char wanted[] = "*1\r\n$5\r\nMULTI\r\n"
+                                 "*3\r\n$3\r\nSET\r\n$26\r\nbank:{a}key:000000000042:x\r\n$3\r\n";
     static const char last[] = "\r\n*2\r\n$3\r\nGET\r\n$21\r\nbank:key:000000000043\r\n";
 
     t.commands = " MULTI;SET {a}__key__:x  __data__ ; GET __key__";

@@ -8,8 +8,7 @@
 #include "data/collection/field_ttl.h"
 #include "data/naive_view.h"
 
-#define told(n, line, reply_)                                                            \
-    (naive_run(n, line), assert_string_equal((n)->reply, reply_))
+#define told(n, line, reply_) (naive_run(n, line), assert_string_equal((n)->reply, reply_))
 
 /* Adds `count` fields f0, f1, ... to hash h, each with a TTL of 100 ms. */
 static void put_timed(struct naive *n, uint32_t count)

@@ -31,8 +31,7 @@ static void a_cover_has_each_point_of_its_area_once(void **state)
     (void)state;
     for (uint32_t i = 0; i < 50000; i++) {
         const double far = 180.0 / (1 << i % 23);
-        struct point p = {between(&prng, -180, 180),
-                          between(&prng, -85.05112878, 85.05112878)};
+        struct point p = {between(&prng, -180, 180), between(&prng, -85.05112878, 85.05112878)};
         struct area a = {.centre = {p.longitude + between(&prng, -far, far),
                                     p.latitude + between(&prng, -far, far)},
                          .is_box = i % 2};

@@ -41,8 +41,7 @@ static void expect_order(struct naive *n, const uint32_t *fields, uint32_t count
 
     for (uint32_t i = 0; i < count; i++) {
         const int digits = snprintf(name, sizeof name, "%u", fields[i]);
-        len += snprintf(wanted + len, sizeof wanted - (size_t)len, " $%d %s", digits,
-                        name);
+        len += snprintf(wanted + len, sizeof wanted - (size_t)len, " $%d %s", digits, name);
     }
     expect(n, "HKEYS h", wanted, "");
     assert_true(hash_order_is_sound(n->entries[0].value));
@@ -77,8 +76,7 @@ static void a_hash_that_exceeds_a_limit_loses_its_order_permanently(void **state
     naive_run(n, "HDEL h 1 2");
     naive_run(n, "HSET h 1 v");
     assert_false(is_ordered(n));
-    for (int digits = HASH_ORDER_BYTES_MAX; digits <= HASH_ORDER_BYTES_MAX + 1;
-         digits++) {
+    for (int digits = HASH_ORDER_BYTES_MAX; digits <= HASH_ORDER_BYTES_MAX + 1; digits++) {
         for (int is_name = 0; is_name <= 1; is_name++) {
             naive_run(n, "DEL h");
             snprintf(line, sizeof line, "HSET h 0 v %0*d %0*d", is_name ? digits : 1, 0,
@@ -140,8 +138,7 @@ static void a_corrupt_order_is_detected(void **state)
     const struct {
         size_t at;
         uint8_t byte;
-    } changes[] = {
-        {at, 3}, {at, record.at[at + 1]}, {at + 3 /* the number of fields */, 2}};
+    } changes[] = {{at, 3}, {at, record.at[at + 1]}, {at + 3 /* the number of fields */, 2}};
 
     for (size_t i = 0; i < sizeof changes / sizeof *changes; i++) {
         memcpy(copy, record.at, record.len);

@@ -8,9 +8,9 @@
 #include "data/feed/encoder.h"
 #include "mem_test_alloc.h"
 
-#define TEXT(literal)                                                                    \
-    {                                                                                    \
-        (const uint8_t *)(literal), sizeof(literal) - 1                                  \
+#define TEXT(literal)                                                                              \
+    {                                                                                              \
+        (const uint8_t *)(literal), sizeof(literal) - 1                                            \
     }
 
 struct example {
@@ -51,10 +51,7 @@ static const struct example examples[] = {
       .value = TEXT("\1\2\1p\xff")},
      "[{'op':'put','key':'','type':'stream','field':'5-1','value_base64':['cA==','/"
      "w==']}]"},
-    {{.kind = EFFECT_PUT,
-      .type = ITEM_STREAM,
-      .field = TEXT("\4"),
-      .value = TEXT("\5\1\0\0")},
+    {{.kind = EFFECT_PUT, .type = ITEM_STREAM, .field = TEXT("\4"), .value = TEXT("\5\1\0\0")},
      "[{'op':'put','key':'','type':'stream','last_id':'5-1'}]"},
     {{.kind = EFFECT_PUT, .type = ITEM_STREAM, .field = TEXT("\5group")}, "[]"},
     {{.kind = EFFECT_PUT,
@@ -72,16 +69,12 @@ static const struct example examples[] = {
      "'to':{'score':'inf','member':'n'}}]"},
     {{.kind = EFFECT_CUT, .field = TEXT("\x32"), .value = TEXT("\2\3\x7f")},
      "[{'op':'remove','key':'','field':'7f'}]"},
-    {{.kind = EFFECT_CUT, .field = TEXT("\x31\0\0\0\0\0\0\0\1"), .value = TEXT("\1")},
-     "[]"},
-    {{.kind = EFFECT_CUT,
-      .field = TEXT("\x11"),
-      .value = TEXT("\x11\0\0\0\0\0\0\0\1\1x")},
+    {{.kind = EFFECT_CUT, .field = TEXT("\x31\0\0\0\0\0\0\0\1"), .value = TEXT("\1")}, "[]"},
+    {{.kind = EFFECT_CUT, .field = TEXT("\x11"), .value = TEXT("\x11\0\0\0\0\0\0\0\1\1x")},
      "[{'op':'remove','key':'','field':'x','expired':true}]"},
     {{.kind = EFFECT_REMOVE, .field = TEXT("\x10\0\0\0\0x")},
      "[{'op':'expire','key':'','field':'x','expire_at_ms':0}]"},
-    {{.kind = EFFECT_CLEAR, .flags = EFFECT_EVICTED},
-     "[{'op':'delete','key':'','evicted':true}]"},
+    {{.kind = EFFECT_CLEAR, .flags = EFFECT_EVICTED}, "[{'op':'delete','key':'','evicted':true}]"},
     {{.kind = EFFECT_RENAME, .key = TEXT("a"), .value = TEXT("b")},
      "[{'op':'rename','key':'a','to':'b'}]"},
     {{.kind = EFFECT_WIPE}, "[{'op':'flush','first_slot':0,'last_slot':16383}]"},
@@ -115,8 +108,8 @@ static int tear_down(void **state)
     return 0;
 }
 
-static enum feed_result encode(struct rig *r, enum feed_form form,
-                               struct feed_filter filter, size_t each)
+static enum feed_result encode(struct rig *r, enum feed_form form, struct feed_filter filter,
+                               size_t each)
 {
     struct feed_encoder enc;
     enum feed_result result;
@@ -170,9 +163,9 @@ static void internal_effects_are_omitted(void **state)
                                                 .flags = EFFECT_SYSTEM,
                                                 .type = ITEM_STRING,
                                                 .key = TEXT("\4lock")});
-    effect_encode(&r->payload, &(struct effect){.kind = EFFECT_SWEEP,
-                                                .flags = EFFECT_SYSTEM,
-                                                .key = TEXT("\x08")});
+    effect_encode(
+        &r->payload,
+        &(struct effect){.kind = EFFECT_SWEEP, .flags = EFFECT_SYSTEM, .key = TEXT("\x08")});
     effect_encode(&r->payload, &(struct effect){.kind = EFFECT_IMPORT,
                                                 .flags = EFFECT_CREATED,
                                                 .type = ITEM_SET,
@@ -194,19 +187,18 @@ static void hidden_names_never_appear(void **state)
     const struct feed_filter filter = {.shows = is_not_secret};
     struct rig *r = *state;
 
-    effect_encode(&r->payload,
-                  &(struct effect){.kind = EFFECT_CLEAR, .key = TEXT("secret")});
-    effect_encode(&r->payload, &(struct effect){.kind = EFFECT_RENAME,
-                                                .key = TEXT("a"),
-                                                .value = TEXT("secret")});
+    effect_encode(&r->payload, &(struct effect){.kind = EFFECT_CLEAR, .key = TEXT("secret")});
+    effect_encode(
+        &r->payload,
+        &(struct effect){.kind = EFFECT_RENAME, .key = TEXT("a"), .value = TEXT("secret")});
     assert_int_equal(encode(r, FEED_JSON, filter, 1), FEED_DONE);
     expect_json(r, "[{'op':'delete','key':'a'}]");
     assert_int_equal(encode(r, FEED_RAW, filter, 1), FEED_DONE);
     assert_true(bytes_equal(buf_bytes(&r->out), BYTES_OF("\5\x40\1a")));
 
-    effect_encode(&r->payload, &(struct effect){.kind = EFFECT_RENAME,
-                                                .key = TEXT("secret"),
-                                                .value = TEXT("a")});
+    effect_encode(
+        &r->payload,
+        &(struct effect){.kind = EFFECT_RENAME, .key = TEXT("secret"), .value = TEXT("a")});
     assert_int_equal(encode(r, FEED_JSON, filter, 1), FEED_GAP);
 }
 

@@ -43,12 +43,9 @@ static void expire_gives_a_deadline(void **state)
     expect(n, "EXPIREAT k 2000", ":1", "deadline k 2000000");
     expect(n, "PEXPIREAT k 2000001", ":1", "deadline k 2000001");
     expect(n, "EXPIRE k x", "-ERR value is not an integer or out of range", "");
-    expect(n, "EXPIRE k 9223372036854775807",
-           "-ERR invalid expire time in 'expire' command", "");
-    expect(n, "EXPIRE k -9223372036854775808",
-           "-ERR invalid expire time in 'expire' command", "");
-    expect(n, "PEXPIRE k 9223372036854775807",
-           "-ERR invalid expire time in 'pexpire' command", "");
+    expect(n, "EXPIRE k 9223372036854775807", "-ERR invalid expire time in 'expire' command", "");
+    expect(n, "EXPIRE k -9223372036854775808", "-ERR invalid expire time in 'expire' command", "");
+    expect(n, "PEXPIRE k 9223372036854775807", "-ERR invalid expire time in 'pexpire' command", "");
     expect(n, "PEXPIREAT k 9223372036854775807", ":1", "deadline k 9223372036854775807");
     expect(n, "GET k", "$1 v", "");
 }
@@ -56,9 +53,8 @@ static void expire_gives_a_deadline(void **state)
 static void expire_in_the_past_deletes(void **state)
 {
     struct naive *n = *state;
-    const char *const past[] = {"EXPIRE k 0", "EXPIRE k -1",
-                                "PEXPIRE k -9223372036854775808", "EXPIREAT k 1000",
-                                "PEXPIREAT k 0"};
+    const char *const past[] = {"EXPIRE k 0", "EXPIRE k -1", "PEXPIRE k -9223372036854775808",
+                                "EXPIREAT k 1000", "PEXPIREAT k 0"};
     for (size_t i = 0; i < sizeof past / sizeof *past; i++) {
         naive_run(n, "SET k v");
         expect(n, past[i], ":1", "clear k");
@@ -81,8 +77,7 @@ static void expire_conditions_are_kept(void **state)
            "-ERR NX and XX, GT or LT options at the same time are not compatible", "");
     expect(n, "EXPIRE k 9 GT NX",
            "-ERR NX and XX, GT or LT options at the same time are not compatible", "");
-    expect(n, "EXPIRE k 9 GT LT",
-           "-ERR GT and LT options at the same time are not compatible", "");
+    expect(n, "EXPIRE k 9 GT LT", "-ERR GT and LT options at the same time are not compatible", "");
     expect(n, "EXPIRE k 9 AB", "-ERR Unsupported option AB", "");
     expect(n, "EXPIRE k -1 GT", ":0", "");
     expect(n, "EXPIRE k -1 LT", ":1", "clear k");
@@ -140,8 +135,7 @@ static void copy_copies_value_and_deadline(void **state)
     expect(n, "COPY a c db 0 replace", ":1", "put c 1 until 1000005");
     expect(n, "COPY a c DB 16", "-ERR DB index is out of range", "");
     expect(n, "COPY a c DB 2147483648",
-           "-ERR value is out of range, value must between -2147483648 and 2147483647",
-           "");
+           "-ERR value is out of range, value must between -2147483648 and 2147483647", "");
     expect(n, "COPY a c DB x", "-ERR value is not an integer or out of range", "");
     expect(n, "COPY a c DB", "-ERR syntax error", "");
     expect(n, "COPY a c what", "-ERR syntax error", "");

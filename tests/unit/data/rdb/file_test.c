@@ -71,9 +71,8 @@ static bool read_file(struct bytes file, struct result *r)
         r->keys++;
         r->key = record;
         r->parts = r->bytes = 0;
-        assert_true(record.type == ITEM_STRING
-                        ? rdb_key_string(&r->f, &record, take_piece, r)
-                        : rdb_key_parts(&r->f, &record, take_part, r));
+        assert_true(record.type == ITEM_STRING ? rdb_key_string(&r->f, &record, take_piece, r)
+                                               : rdb_key_parts(&r->f, &record, take_part, r));
     }
     note_memory(r);
     rdb_file_close(&r->f);
@@ -127,13 +126,11 @@ static void opcodes_describe_only_the_next_key(void **state)
     assert_int_equal(r.key.idle_s, 9);
     assert_int_equal(r.key.frequency, 255);
     /* The first key is an empty set, which is skipped. Version 4 has no checksum. */
-    assert_true(
-        read_file(BYTES_OF("REDIS0004\xfd\2\0\0\0\xf9\1\2\1s\0\0\1k\1v\xff"), &r));
+    assert_true(read_file(BYTES_OF("REDIS0004\xfd\2\0\0\0\xf9\1\2\1s\0\0\1k\1v\xff"), &r));
     assert_int_equal(r.keys, 1);
     assert_true(r.key.expiry_ms == 0 && r.key.frequency == -1 && r.key.idle_s == -1);
     /* The expiry time 0 has passed. */
-    assert_true(
-        read_file(BYTES_OF(HEADER "\xfc\0\0\0\0\0\0\0\0\0\1k\1v" NO_CHECKSUM), &r));
+    assert_true(read_file(BYTES_OF(HEADER "\xfc\0\0\0\0\0\0\0\0\0\1k\1v" NO_CHECKSUM), &r));
     assert_int_equal(r.key.expiry_ms, 1);
 }
 
@@ -149,8 +146,7 @@ static void the_version_decides_what_a_type_means(void **state)
     assert_false(read_file(BYTES_OF(HEADER VALKEY_22), &r));
     assert_false(read_file(BYTES_OF("VALKEY080" REDIS_22), &r));
     assert_true(read_file(
-        BYTES_OF("REDIS0013\x1a\1k" EMPTY_STREAM "\x40\x64\x40\x64\0\0\0" NO_CHECKSUM),
-        &r));
+        BYTES_OF("REDIS0013\x1a\1k" EMPTY_STREAM "\x40\x64\x40\x64\0\0\0" NO_CHECKSUM), &r));
     assert_true(read_file(BYTES_OF("REDIS0015\0\1k\1v" NO_CHECKSUM), &r));
     assert_true(read_file(BYTES_OF("VALKEY081\0\1k\1v" NO_CHECKSUM), &r));
     REFUSED("VALKEY080\x18\1k", 9, "unknown type 24 in RDB version 80 of Valkey");
@@ -198,8 +194,7 @@ static void values_that_restore_refuses_are_found(void **state)
     buf_putf(&file, HEADER "\2\1k\1");
     dump_put_length(&file, 65521);
     memset(buf_extend(&file, 65521), 'm', 65521);
-    expect_refusal(buf_bytes(&file), 13,
-                   "has 65521 bytes, and sennit allows at most 65520");
+    expect_refusal(buf_bytes(&file), 13, "has 65521 bytes, and sennit allows at most 65520");
     file.len = 0;
     rdb_put_header(&file, 10);
     for (uint32_t i = 0; i <= 128; i++)

@@ -18,11 +18,11 @@ static void run(struct naive *n, const char *script)
     naive_run_args(n, args, sizeof args / sizeof *args);
 }
 
-#define expect_run(n, script, reply_, effects_)                                          \
-    do {                                                                                 \
-        run(n, script);                                                                  \
-        assert_string_equal((n)->reply, reply_);                                         \
-        assert_string_equal((n)->effects, effects_);                                     \
+#define expect_run(n, script, reply_, effects_)                                                    \
+    do {                                                                                           \
+        run(n, script);                                                                            \
+        assert_string_equal((n)->reply, reply_);                                                   \
+        assert_string_equal((n)->effects, effects_);                                               \
     } while (0)
 
 static void expect_error(struct naive *n, const char *script, const char *part)
@@ -35,8 +35,8 @@ static void expect_error(struct naive *n, const char *script, const char *part)
 static void effects_are_those_of_its_commands(void **state)
 {
     struct naive *n = *state;
-    expect_run(n, "redis.call('SET', KEYS[1], ARGV[1]) return redis.call('GET', KEYS[1])",
-               "$1 v", "put a v new");
+    expect_run(n, "redis.call('SET', KEYS[1], ARGV[1]) return redis.call('GET', KEYS[1])", "$1 v",
+               "put a v new");
     expect_run(n, "return redis.call('MSET', KEYS[1], 1, KEYS[2], 2)", "+OK",
                "put a 1; put b 2 new");
     expect_run(n, "return redis.call('DEL', unpack(KEYS))", ":2", "clear a; clear b");
@@ -50,8 +50,7 @@ static void values_of_lua_become_replies(void **state)
     expect_run(n, "return 3.99", ":3", "");
     expect_run(n, "return -1e300", ":-9223372036854775808", "");
     expect_run(n, "return 0/0", ":-9223372036854775808", "");
-    expect_run(n, "return {1, {}, {false, {'x'}}, nil, 5}", "*3 :1 *0 *2 $-1 *1 $1 x",
-               "");
+    expect_run(n, "return {1, {}, {false, {'x'}}, nil, 5}", "*3 :1 *0 *2 $-1 *1 $1 x", "");
     expect_run(n, "return {ok = 'two\\nlines'}", "+two lines", "");
     expect_run(n, "return {err = 'NO such'}", "-NO such", "");
     expect_run(n, "return {map = {a = {double = 2.5}}}", "*2 $1 a $3 2.5", "");
@@ -65,12 +64,10 @@ static void values_of_lua_become_replies(void **state)
 static void replies_become_values_of_lua(void **state)
 {
     struct naive *n = *state;
-    expect_run(n, "return type(redis.call('INCR', KEYS[1]))", "$6 number",
-               "add a 1 1 new");
+    expect_run(n, "return type(redis.call('INCR', KEYS[1]))", "$6 number", "add a 1 1 new");
     expect_run(n, "return redis.call('MGET', KEYS[2], KEYS[1])[2]", "$1 1", "");
     expect_run(n, "return tostring(redis.call('MGET', KEYS[2])[1])", "$5 false", "");
-    expect_run(n, "redis.setresp(3) return tostring(redis.call('GET', KEYS[2]))",
-               "$3 nil", "");
+    expect_run(n, "redis.setresp(3) return tostring(redis.call('GET', KEYS[2]))", "$3 nil", "");
     expect_run(n, "return redis.pcall('INCR', KEYS[1], 1).err",
                "$58 ERR Wrong number of args calling Redis command from script", "");
 }
@@ -79,8 +76,7 @@ static void tohex_takes_any_width(void **state)
 {
     struct naive *n = *state;
     expect_run(n, "return bit.tohex(255, -2^31)", "$8 000000FF", "");
-    expect_run(n, "return bit.tohex(255, 2^31) .. bit.tohex(255, 3)", "$11 000000ff0ff",
-               "");
+    expect_run(n, "return bit.tohex(255, 2^31) .. bit.tohex(255, 3)", "$11 000000ff0ff", "");
 }
 
 static void a_stopped_script_says_so(void **state)
@@ -97,8 +93,8 @@ static void a_stopped_script_says_so(void **state)
 static void it_is_asked_whether_other_keys_may_be_touched(void **state)
 {
     struct naive *n = *state;
-    expect_run(n, "redis.call('GET', KEYS[2]) return redis.call('MSET', 'a', 1, 'c', 2)",
-               "+OK", "touch to write c; put a 1 new; put c 2 new");
+    expect_run(n, "redis.call('GET', KEYS[2]) return redis.call('MSET', 'a', 1, 'c', 2)", "+OK",
+               "touch to write c; put a 1 new; put c 2 new");
     expect_run(n, "return redis.call('GET', 'c')", "$1 2", "touch c");
     n->touched = ERROR_CLOSED;
     expect_run(n, "return redis.call('GET', KEYS[1])", "$1 1", "");
@@ -159,8 +155,7 @@ static void keys_are_told_by_their_number(void **state)
     expect(n, "COMMAND GETKEYS EVAL x 2 a b c", "*2 $1 a $1 b", "");
     expect(n, "COMMAND GETKEYS EVAL x 0 a", "*0", "");
     expect(n, "COMMAND GETKEYS EVALSHA x 9 a", "*0", "");
-    expect(n, "EVAL x 2 a", "-ERR Number of keys can't be greater than number of args",
-           "");
+    expect(n, "EVAL x 2 a", "-ERR Number of keys can't be greater than number of args", "");
 }
 
 #define TEST(f) cmocka_unit_test_setup_teardown(f, naive_setup, naive_teardown)

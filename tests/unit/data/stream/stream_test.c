@@ -17,12 +17,10 @@ static void an_entry_is_one_effect(void **state)
     expect(n, "XADD s 1 a 1", "$3 1-0", "put s new");
     expect(n, "XADD s MAXLEN ~ 1 2 b 2 c x", "$3 2-0", "put s");
     expect(n, "XADD s MAXLEN 1 3 a 1", "$3 3-0", "put s; cut s");
-    expect(n, "XDEL s 3 x", "-ERR Invalid stream ID specified as stream command argument",
-           "");
+    expect(n, "XDEL s 3 x", "-ERR Invalid stream ID specified as stream command argument", "");
     expect(n, "XDEL s 3", ":1", "remove s");
     expect(n, "XSETID s 2",
-           "-ERR The ID specified in XSETID is smaller than current max_deleted_entry_id",
-           "");
+           "-ERR The ID specified in XSETID is smaller than current max_deleted_entry_id", "");
     expect(n, "COPY s t", ":1", "put t new");
     expect(n, "TYPE t", "+stream", "");
     expect(n, "XADD t 3-* a 1", "$3 3-1", "put t");
@@ -65,8 +63,8 @@ static void an_entry_is_claimed_once_it_is_idle(void **state)
     n->now.ms -= 10;
     expect(n, "XPENDING s g - + 1", "*1 *4 $3 1-0 $1 c :0 :1", "");
     n->now.ms += 59;
-    expect(n, "XINFO CONSUMERS s g",
-           "*1 *8 $4 name $1 c $7 pending :1 $4 idle :49 $8 inactive :49", "");
+    expect(n, "XINFO CONSUMERS s g", "*1 *8 $4 name $1 c $7 pending :1 $4 idle :49 $8 inactive :49",
+           "");
     expect(n, "XCLAIM s g d 50 1 JUSTID", "*0", "put s");
     n->now.ms++;
     expect(n, "XCLAIM s g d 50 1 JUSTID IDLE 7", "*1 $3 1-0", "put s; put s");
@@ -91,15 +89,13 @@ static void lag_is_told_unless_a_gap_lies_ahead(void **state)
     for (size_t i = 0; i < sizeof steps / sizeof *steps; i++) {
         naive_run(n, steps[i][0]);
         naive_run(n, "XINFO GROUPS s");
-        assert_string_equal(strstr(n->reply, "entries-read") + sizeof "entries-read",
-                            steps[i][1]);
+        assert_string_equal(strstr(n->reply, "entries-read") + sizeof "entries-read", steps[i][1]);
     }
 }
 
 static void only_entries_that_fit_the_reply_are_delivered(void **state)
 {
-    static const char refusal[] =
-        "-ERR reply too large: at most 544 MB; request fewer values";
+    static const char refusal[] = "-ERR reply too large: at most 544 MB; request fewer values";
     struct naive *n = *state;
 
     naive_run(n, "XADD s 1 a 1");
@@ -131,8 +127,8 @@ static void names_are_bounded(void **state)
     naive_run(n, "XGROUP CREATE s g 0");
     for (size_t i = 0; i < sizeof lines / sizeof *lines; i++) {
         for (int more = 0; more <= 1; more++) {
-            snprintf(line, sizeof line, "%s %0*d %s", lines[i][0], STREAM_NAME_MAX + more,
-                     0, lines[i][1]);
+            snprintf(line, sizeof line, "%s %0*d %s", lines[i][0], STREAM_NAME_MAX + more, 0,
+                     lines[i][1]);
             naive_run(n, line);
             assert_int_equal(n->reply[0] == '-', more);
             assert_int_equal(n->effects[0] == 0, more);

@@ -85,10 +85,8 @@ static void set_takes_every_kind_of_deadline(void **state)
     expect(n, "SET k w EX x", "-ERR value is not an integer or out of range", "");
     expect(n, "SET k w EX 0", "-ERR invalid expire time in 'set' command", "");
     expect(n, "SET k w PX -1", "-ERR invalid expire time in 'set' command", "");
-    expect(n, "SET k w EX 9223372036854775807",
-           "-ERR invalid expire time in 'set' command", "");
-    expect(n, "SET k w PX 9223372036854775807",
-           "-ERR invalid expire time in 'set' command", "");
+    expect(n, "SET k w EX 9223372036854775807", "-ERR invalid expire time in 'set' command", "");
+    expect(n, "SET k w PX 9223372036854775807", "-ERR invalid expire time in 'set' command", "");
     expect(n, "SETEX k 0 v", "-ERR invalid expire time in 'setex' command", "");
     expect(n, "SETEX k 7 v", "+OK", "put k v until 1007000");
     expect(n, "PSETEX k 7 v", "+OK", "put k v until 1000007");
@@ -227,8 +225,7 @@ static void decimal_numbers_print_as_redis_prints_them(void **state)
     expect(n, "INCRBYFLOAT k 0e-5000", "$4 5200", "put k 5200 until 1000005");
     expect(n, "INCRBYFLOAT k 0x10", "$4 5216", "put k 5216 until 1000005");
     expect(n, "INCRBYFLOAT k inf", "-ERR increment would produce NaN or Infinity", "");
-    expect(n, "INCRBYFLOAT k -Infinity", "-ERR increment would produce NaN or Infinity",
-           "");
+    expect(n, "INCRBYFLOAT k -Infinity", "-ERR increment would produce NaN or Infinity", "");
     expect(n, "SET k 3", "+OK", "put k 3");
     expect(n, "INCRBYFLOAT k 1.1", "$3 4.1", "put k 4.1");
     expect(n, "SET k 0", "+OK", "put k 0");
@@ -331,8 +328,7 @@ static void a_key_too_long_is_refused_before_anything(void **state)
     for (size_t i = 0; i < KEY_MAX + 1; i++)
         text[i] = 'x';
     naive_run_args(n, args, 5);
-    assert_string_equal(n->reply,
-                        "-ERR key too long: at most 65536 bytes; use a shorter key");
+    assert_string_equal(n->reply, "-ERR key too long: at most 65536 bytes; use a shorter key");
     assert_string_equal(n->effects, "");
     args[3].len--;
     naive_run_args(n, args, 5);

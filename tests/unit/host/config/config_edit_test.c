@@ -20,8 +20,8 @@ static void assert_edit(const char *at_start, const char *now, enum setting_id i
 
     config_default(&c);
     config_parse_text(&c, bytes_of_str(at_start), &problems);
-    const bool replaced = config_edit(
-        bytes_of_str(now), &(struct config_change){id, value, c.file_hashes[id]}, &out);
+    const bool replaced = config_edit(bytes_of_str(now),
+                                      &(struct config_change){id, value, c.file_hashes[id]}, &out);
     buf_put_u8(&out, 0);
     assert_string_equal((const char *)out.at, expected);
     assert_int_equal(replaced, strstr(expected, "replaced by") != NULL);
@@ -56,8 +56,7 @@ static void empty_values_are_read_and_written(void **state)
     const char *full = "notify-keyspace-events = AKE # all\n";
 
     (void)state;
-    assert_edit(empty, empty, SETTING_NOTIFY, "AKE",
-                "notify-keyspace-events = AKE # none\n");
+    assert_edit(empty, empty, SETTING_NOTIFY, "AKE", "notify-keyspace-events = AKE # none\n");
     assert_edit(full, full, SETTING_NOTIFY, "", "notify-keyspace-events = \"\" # all\n");
 }
 

@@ -42,7 +42,7 @@ static void save(const void *at, size_t len)
 
 /* ---- ways to write a line of a config file ---- */
 
-#define JUST(before, between, after)                                                     \
+#define JUST(before, between, after)                                                               \
     snprintf(out, TEXT_MAX, "%s" before "%s" between "%s" after, "", name, value)
 
 static void as_clean(char *out, const char *name, const char *value)
@@ -212,8 +212,7 @@ static size_t values_of(const struct setting *at, const char *out[VALUES_MAX],
     return n;
 }
 
-static bool load(struct config *c, struct config_error *why, int n,
-                 const char *const *args)
+static bool load(struct config *c, struct config_error *why, int n, const char *const *args)
 {
     static struct config_problems problems;
 
@@ -237,8 +236,8 @@ static void assert_same(const struct config *a, const struct config *b, const ch
         config_value(a, id, one, sizeof one);
         config_value(b, id, other, sizeof other);
         if (strcmp(one, other) != 0)
-            fail_msg("%s, with %s: %s is '%s' instead of '%s'", name, what,
-                     settings[id].name, other, one);
+            fail_msg("%s, with %s: %s is '%s' instead of '%s'", name, what, settings[id].name,
+                     other, one);
     }
 }
 
@@ -338,8 +337,7 @@ static void every_flag_is_in_the_help(void **state)
         if (id > 0) assert_non_null(strstr((const char *)text.at, flag));
         assert_true(settings[id].wants != NULL || settings[id].kind == SETTING_IS_SWITCH);
     }
-    for (const char *line = strtok((char *)text.at, "\n"); line != NULL;
-         line = strtok(NULL, "\n"))
+    for (const char *line = strtok((char *)text.at, "\n"); line != NULL; line = strtok(NULL, "\n"))
         assert_in_range(strlen(line), 1, 80);
     buf_free(&text);
 }

@@ -27,26 +27,23 @@ static bool is_valid(struct config_error *why)
     return true;
 }
 
-static bool finish_with(struct config *c, struct config_error *why, int n,
-                        const char *const *args)
+static bool finish_with(struct config *c, struct config_error *why, int n, const char *const *args)
 {
     config_parse_args(c, n, args, &problems);
     config_finish(c, &problems);
     return is_valid(why);
 }
 
-static bool from_args(struct config *c, struct config_error *why, int n,
-                      const char *const *args)
+static bool from_args(struct config *c, struct config_error *why, int n, const char *const *args)
 {
     begin(c);
     return finish_with(c, why, n, args);
 }
 
-#define ARGS(...)                                                                        \
-    (int)(sizeof((const char *const[]){__VA_ARGS__}) / sizeof(char *)),                  \
-        (const char *const[])                                                            \
-    {                                                                                    \
-        __VA_ARGS__                                                                      \
+#define ARGS(...)                                                                                  \
+    (int)(sizeof((const char *const[]){__VA_ARGS__}) / sizeof(char *)), (const char *const[])      \
+    {                                                                                              \
+        __VA_ARGS__                                                                                \
     }
 
 static bool from_text(struct config *c, struct config_error *why, const char *text)
@@ -82,8 +79,8 @@ static void flags_are_taken_in_both_forms(void **state)
     (void)state;
     assert_true(from_args(&c, &why,
                           ARGS("--name", "a.b_c-1", "--client=[::1]:7000", "--memory=1gb",
-                               "--request-timeout", "250ms", "--log-level", "debug",
-                               "--http", "off", "--join", "db2:17001")));
+                               "--request-timeout", "250ms", "--log-level", "debug", "--http",
+                               "off", "--join", "db2:17001")));
     assert_string_equal(c.name, "a.b_c-1");
     assert_string_equal(c.client.host, "::1");
     assert_int_equal(c.peer.port, 17000);
@@ -101,8 +98,7 @@ static void a_flag_beats_the_file(void **state)
     struct config_error why;
 
     (void)state;
-    assert_true(
-        from_text(&c, &why, "# first\n\nname = from-file\r\n zone =east # here\n"));
+    assert_true(from_text(&c, &why, "# first\n\nname = from-file\r\n zone =east # here\n"));
     assert_true(finish_with(&c, &why, ARGS("--name", "from-flag")));
     assert_string_equal(c.name, "from-flag");
     assert_string_equal(c.zone, "east");
@@ -215,11 +211,10 @@ static void times_of_the_first_release_are_seconds_without_a_unit(void **state)
 
 static void numbers_have_bounds(void **state)
 {
-    static const char *const names[] = {
-        "--memory",         "--maxclients",    "--request-timeout", "--wal-keep",
-        "--max-clock-skew", "--replace-after", "--transfer-rate"};
-    static const char *const wrong[] = {"-1", "9223372036854775807",
-                                        "18446744073709551615"};
+    static const char *const names[] = {"--memory",       "--maxclients",     "--request-timeout",
+                                        "--wal-keep",     "--max-clock-skew", "--replace-after",
+                                        "--transfer-rate"};
+    static const char *const wrong[] = {"-1", "9223372036854775807", "18446744073709551615"};
     struct config c;
     struct config_error why;
 
@@ -249,16 +244,13 @@ static void what_is_reachable_from_outside_wants_a_secret(void **state)
     (void)state;
     assert_false(from_args(&c, &why, ARGS("--client", "10.0.0.1:6379")));
     assert_non_null(strstr(why.text, "--password-file"));
-    assert_false(
-        from_args(&c, &why, ARGS("--client", "10.0.0.1:6379", "--password-file", "p")));
+    assert_false(from_args(&c, &why, ARGS("--client", "10.0.0.1:6379", "--password-file", "p")));
     assert_non_null(strstr(why.text, "--cluster-secret-file"));
-    assert_true(from_args(&c, &why,
-                          ARGS("--client", "10.0.0.1:6379", "--password-file", "p",
-                               "--cluster-secret-file", "s")));
-    assert_false(
-        from_args(&c, &why, ARGS("--insecure", "no", "--client", "10.0.0.1:6379")));
-    assert_true(
-        from_args(&c, &why, ARGS("--insecure", "yes", "--client", "10.0.0.1:6379")));
+    assert_true(from_args(
+        &c, &why,
+        ARGS("--client", "10.0.0.1:6379", "--password-file", "p", "--cluster-secret-file", "s")));
+    assert_false(from_args(&c, &why, ARGS("--insecure", "no", "--client", "10.0.0.1:6379")));
+    assert_true(from_args(&c, &why, ARGS("--insecure", "yes", "--client", "10.0.0.1:6379")));
     assert_true(from_args(&c, &why, ARGS("--client", "10.0.0.1:6379", "--insecure")));
     assert_false(from_args(&c, &why, ARGS("--client", "127.example.org:6379")));
     assert_true(from_args(&c, &why, ARGS("--client", "127.0.0.5:6379")));
@@ -266,8 +258,8 @@ static void what_is_reachable_from_outside_wants_a_secret(void **state)
     assert_false(from_args(&c, &why, ARGS("--advertise-client", "0.0.0.0:6379")));
 }
 
-static bool from_args_on(const char *machine, struct config *c, struct config_error *why,
-                         int n, const char *const *args)
+static bool from_args_on(const char *machine, struct config *c, struct config_error *why, int n,
+                         const char *const *args)
 {
     begin(c);
     memcpy(c->machine, machine, strlen(machine) + 1);
@@ -280,8 +272,7 @@ static void who_listens_everywhere_is_told_of_by_name(void **state)
     struct config_error why;
 
     (void)state;
-    assert_true(
-        from_args_on("db1", &c, &why, ARGS("--insecure", "--client", "0.0.0.0:7000")));
+    assert_true(from_args_on("db1", &c, &why, ARGS("--insecure", "--client", "0.0.0.0:7000")));
     assert_string_equal(c.client.host, "0.0.0.0");
     assert_string_equal(c.advertise_client.host, "db1");
     assert_int_equal(c.advertise_client.port, 7000);
@@ -289,16 +280,14 @@ static void who_listens_everywhere_is_told_of_by_name(void **state)
     assert_string_equal(c.advertise_peer.host, "db1");
     assert_int_equal(c.advertise_peer.port, 17000);
 
-    assert_true(
-        from_args_on("db1", &c, &why, ARGS("--insecure", "--peer", "[::]:17000")));
+    assert_true(from_args_on("db1", &c, &why, ARGS("--insecure", "--peer", "[::]:17000")));
     assert_string_equal(c.advertise_client.host, "127.0.0.1");
     assert_string_equal(c.advertise_peer.host, "db1");
 
     /* Explicit --advertise flags take precedence, so the machine needs no host name. */
-    assert_true(
-        from_args_on("", &c, &why,
-                     ARGS("--insecure", "--client", "0.0.0.0:7000", "--advertise-client",
-                          "10.0.0.1:7001", "--advertise-peer", "10.0.0.1:17001")));
+    assert_true(from_args_on("", &c, &why,
+                             ARGS("--insecure", "--client", "0.0.0.0:7000", "--advertise-client",
+                                  "10.0.0.1:7001", "--advertise-peer", "10.0.0.1:17001")));
     assert_string_equal(c.advertise_client.host, "10.0.0.1");
     assert_int_equal(c.advertise_peer.port, 17001);
 }
@@ -307,23 +296,21 @@ static void nobody_is_told_to_dial_all_addresses(void **state)
 {
     static const char *const nameless[] = {"",    "localhost", "(none)",
                                            "a b", "127.0.0.1", "0.0.0.0"};
-    static const char *const all[] = {"0.0.0.0:7000", "0:7000", "[::]:7000",
-                                      "[0::0]:7000"};
+    static const char *const all[] = {"0.0.0.0:7000", "0:7000", "[::]:7000", "[0::0]:7000"};
     struct config c;
     struct config_error why;
 
     (void)state;
     for (size_t i = 0; i < sizeof nameless / sizeof nameless[0]; i++) {
-        assert_false(from_args_on(nameless[i], &c, &why,
-                                  ARGS("--insecure", "--client", "0.0.0.0:7000")));
+        assert_false(
+            from_args_on(nameless[i], &c, &why, ARGS("--insecure", "--client", "0.0.0.0:7000")));
         assert_non_null(strstr(why.text, "--advertise-client"));
-        assert_false(from_args_on(nameless[i], &c, &why,
-                                  ARGS("--insecure", "--peer", "[::]:17000")));
+        assert_false(
+            from_args_on(nameless[i], &c, &why, ARGS("--insecure", "--peer", "[::]:17000")));
         assert_non_null(strstr(why.text, "--advertise-peer"));
     }
     for (size_t i = 0; i < sizeof all / sizeof all[0]; i++) {
-        assert_true(
-            from_args_on("db1", &c, &why, ARGS("--insecure", "--client", all[i])));
+        assert_true(from_args_on("db1", &c, &why, ARGS("--insecure", "--client", all[i])));
         assert_string_equal(c.advertise_client.host, "db1");
         assert_false(from_args_on("db1", &c, &why, ARGS("--advertise-client", all[i])));
         assert_false(from_args_on("db1", &c, &why, ARGS("--advertise-peer", all[i])));

@@ -100,12 +100,10 @@ static void what_is_written_is_read_back(void **state)
         data[i] = (uint8_t)(i * 7 + 1);
     memset(back, 0xee, sizeof back);
     push(b, (struct wal_op){.kind = WAL_OP_CREATE, .file = 1, .length = FILE_BYTES});
-    push(b,
-         (struct wal_op){
-             .kind = WAL_OP_WRITE, .file = 1, .offset = 777, .data = run_of(data, 5000)});
-    push(b, (struct wal_op){.kind = WAL_OP_SYNC, .file = 1});
     push(b, (struct wal_op){
-                .kind = WAL_OP_READ, .file = 1, .length = sizeof back, .into = back});
+                .kind = WAL_OP_WRITE, .file = 1, .offset = 777, .data = run_of(data, 5000)});
+    push(b, (struct wal_op){.kind = WAL_OP_SYNC, .file = 1});
+    push(b, (struct wal_op){.kind = WAL_OP_READ, .file = 1, .length = sizeof back, .into = back});
     settle(b);
     for (size_t i = 0; i < b->n_dones; i++)
         assert_int_equal(b->dones[i].error, 0);
@@ -199,12 +197,10 @@ static void more_files_than_descriptors_are_served(void **state)
     for (uint32_t i = 0; i < 3 * WAL_FDS_MAX; i++) {
         data[i] = (uint8_t)(i + 1);
         push(b, (struct wal_op){.kind = WAL_OP_CREATE, .file = i, .length = 16});
-        push(b, (struct wal_op){
-                    .kind = WAL_OP_WRITE, .file = i, .data = run_of(data + i, 1)});
+        push(b, (struct wal_op){.kind = WAL_OP_WRITE, .file = i, .data = run_of(data + i, 1)});
     }
     for (uint32_t i = 0; i < 3 * WAL_FDS_MAX; i++)
-        push(b, (struct wal_op){
-                    .kind = WAL_OP_READ, .file = i, .length = 1, .into = back + i});
+        push(b, (struct wal_op){.kind = WAL_OP_READ, .file = i, .length = 1, .into = back + i});
     settle(b);
     assert_memory_equal(back, data, sizeof data);
 }
@@ -221,11 +217,9 @@ static void all_is_done_in_order(void **state)
 
     push(b, (struct wal_op){.kind = WAL_OP_CREATE, .file = 3, .length = 4096});
     for (uint32_t i = 0; i < 1000; i++) {
-        push(b,
-             (struct wal_op){
-                 .kind = WAL_OP_WRITE, .file = 3, .offset = i, .data = run_of(data, 64)});
-        if (prng_chance(&random, 200))
-            push(b, (struct wal_op){.kind = WAL_OP_SYNC, .file = 3});
+        push(b, (struct wal_op){
+                    .kind = WAL_OP_WRITE, .file = 3, .offset = i, .data = run_of(data, 64)});
+        if (prng_chance(&random, 200)) push(b, (struct wal_op){.kind = WAL_OP_SYNC, .file = 3});
         if (prng_chance(&random, 300)) wal_thread_kick(b->thread);
         if (prng_chance(&random, 50)) settle(b);
     }

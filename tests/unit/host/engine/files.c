@@ -40,8 +40,7 @@ bool files_exist(const char *path)
     return access(path, F_OK) == 0;
 }
 
-static int remove_entry(const char *path, const struct stat *file, int type,
-                        struct FTW *at)
+static int remove_entry(const char *path, const struct stat *file, int type, struct FTW *at)
 {
     (void)file, (void)type, (void)at;
     return remove(path);
@@ -50,8 +49,7 @@ static int remove_entry(const char *path, const struct stat *file, int type,
 void files_remove(const char *path)
 {
     if (files_exist(path))
-        assert_int_equal(nftw(path, remove_entry, OPEN_DIRS_MAX, FTW_DEPTH | FTW_PHYS),
-                         0);
+        assert_int_equal(nftw(path, remove_entry, OPEN_DIRS_MAX, FTW_DEPTH | FTW_PHYS), 0);
 }
 
 static int copy_entry(const char *path, const struct stat *file, int type, struct FTW *at)

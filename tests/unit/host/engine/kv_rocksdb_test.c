@@ -23,11 +23,10 @@ static void open_engine(enum kv_rocksdb_mode mode)
 {
     struct kv_rocksdb_error error;
 
-    engine = kv_rocksdb_open(&(struct kv_rocksdb_config){.dir = "db",
-                                                         .mode = mode,
-                                                         .memory_bytes = 64 << 20,
-                                                         .identity_path = "IDENTITY"},
-                             &error);
+    engine = kv_rocksdb_open(
+        &(struct kv_rocksdb_config){
+            .dir = "db", .mode = mode, .memory_bytes = 64 << 20, .identity_path = "IDENTITY"},
+        &error);
     if (engine == NULL) fail_msg("%s", error.text);
     kv = kv_rocksdb_kv(engine);
 }
@@ -84,8 +83,7 @@ static int suite_run_job(struct suite_engine *e, struct kv_job *job)
 
 static int run(int (*function)(struct kv_job *job, struct kv_txn *txn))
 {
-    return kv_rocksdb_run(
-        engine, &(struct kv_job){.run = function, .writes = true, .ops = kv.ops});
+    return kv_rocksdb_run(engine, &(struct kv_job){.run = function, .writes = true, .ops = kv.ops});
 }
 
 static void write_rounds(uint32_t first, uint32_t end)
@@ -108,8 +106,7 @@ static void expect_record(struct kv_reader *reader, const char *key, const char 
     assert_true(bytes_equal(value, bytes_of_str(wanted)));
 }
 
-static void put(const struct kv_job *job, struct kv_txn *txn, const char *key,
-                const char *value)
+static void put(const struct kv_job *job, struct kv_txn *txn, const char *key, const char *value)
 {
     assert_int_equal(job->ops->put(txn, bytes_of_str(key), bytes_of_str(value)), 0);
 }
@@ -212,8 +209,7 @@ static void expect_borrowed(struct kv_reader *reader)
     struct bytes value;
 
     for (size_t i = 0; i < 2; i++) {
-        assert_true(
-            kv.ops->get(reader, i == 0 ? BYTES_OF("Da") : BYTES_OF("Db"), &value));
+        assert_true(kv.ops->get(reader, i == 0 ? BYTES_OF("Da") : BYTES_OF("Db"), &value));
         assert_true(bytes_equal(value, (struct bytes){borrowed + i, borrowed_len}));
     }
 }
@@ -271,8 +267,7 @@ static void a_failed_write_reports_its_cause_and_can_be_repeated(void **state)
 
     assert_int_equal(run(put_small), 0);
     assert_int_equal(getrlimit(RLIMIT_FSIZE, &before), 0);
-    assert_int_equal(setrlimit(RLIMIT_FSIZE, &(struct rlimit){1 << 20, before.rlim_max}),
-                     0);
+    assert_int_equal(setrlimit(RLIMIT_FSIZE, &(struct rlimit){1 << 20, before.rlim_max}), 0);
     const int error = run(put_large);
     assert_int_equal(setrlimit(RLIMIT_FSIZE, &before), 0);
     assert_int_equal(error, EFBIG);
@@ -321,10 +316,9 @@ static void a_seek_finds_the_same_key_from_any_cursor_position(void **state)
     static const struct {
         const char *from, *found;
         uint32_t prefix_len;
-    } seeks[] = {{"D", "Da1", 0},   {"Da1", "Da1", 0},  {"Da2", "Db1", 0},
-                 {"Db2", "Db2", 0}, {"Db3", "Dc1", 1},  {"Db3", NULL, 2},
-                 {"Db", "Db1", 2},  {"Db11", "Db2", 2}, {"Dc1", "Dc1", 0},
-                 {"Dc2", NULL, 0}};
+    } seeks[] = {{"D", "Da1", 0},   {"Da1", "Da1", 0}, {"Da2", "Db1", 0}, {"Db2", "Db2", 0},
+                 {"Db3", "Dc1", 1}, {"Db3", NULL, 2},  {"Db", "Db1", 2},  {"Db11", "Db2", 2},
+                 {"Dc1", "Dc1", 0}, {"Dc2", NULL, 0}};
     const size_t n = sizeof seeks / sizeof seeks[0];
     struct bytes key, value;
 
@@ -332,11 +326,10 @@ static void a_seek_finds_the_same_key_from_any_cursor_position(void **state)
     struct kv_reader *reader = kv.ops->reader_open(engine);
     for (size_t step = 0; step < 2 * n * n; step++) {
         const size_t i = step % 2 == 0 ? step / 2 / n : step / 2 % n;
-        const bool found = kv.ops->seek_in(reader, bytes_of_str(seeks[i].from),
-                                           seeks[i].prefix_len, &key, &value);
+        const bool found = kv.ops->seek_in(reader, bytes_of_str(seeks[i].from), seeks[i].prefix_len,
+                                           &key, &value);
         assert_int_equal(found, seeks[i].found != NULL);
-        if (seeks[i].found != NULL)
-            assert_true(bytes_equal(key, bytes_of_str(seeks[i].found)));
+        if (seeks[i].found != NULL) assert_true(bytes_equal(key, bytes_of_str(seeks[i].found)));
     }
     kv.ops->reader_close(engine, reader);
 }
@@ -409,8 +402,7 @@ static void asking_for_the_cache_changes_no_result(void **state)
         write_rounds(round, round + 1);
         reopen();
     }
-    struct kv_reader *asking = kv.ops->reader_open(engine),
-                     *plain = kv.ops->reader_open(engine);
+    struct kv_reader *asking = kv.ops->reader_open(engine), *plain = kv.ops->reader_open(engine);
     for (uint32_t i = 0; i < SAMPLE_RECORDS; i++) {
         const struct ekey key = sample_key(i * 997 % SAMPLE_RECORDS);
         struct bytes value = {0}, wanted = {0};
@@ -448,11 +440,9 @@ static void expect_control_records(struct kv_reader *reader)
     struct bytes key, value;
 
     assert_true(kv.ops->seek_in(reader, BYTES_OF("R"), 1, &key, &value));
-    assert_true(bytes_equal(key, BYTES_OF("R1")) &&
-                bytes_equal(value, BYTES_OF("first")));
+    assert_true(bytes_equal(key, BYTES_OF("R1")) && bytes_equal(value, BYTES_OF("first")));
     assert_true(kv.ops->next(reader, &key, &value));
-    assert_true(bytes_equal(key, BYTES_OF("R2")) &&
-                bytes_equal(value, BYTES_OF("second")));
+    assert_true(bytes_equal(key, BYTES_OF("R2")) && bytes_equal(value, BYTES_OF("second")));
     assert_false(kv.ops->next(reader, &key, &value));
     kv.ops->release(reader, NULL, 0);
     expect_record(reader, "R2", "second");

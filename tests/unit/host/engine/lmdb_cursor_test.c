@@ -43,8 +43,8 @@ static int setup(void **state)
     if (engine == NULL) return 1;
     kv = kv_lmdb_kv(engine);
     kv.ops->enable_checksums(engine);
-    return kv_lmdb_run(
-        engine, &(struct kv_job){.run = put_every_second, .writes = true, .ops = kv.ops});
+    return kv_lmdb_run(engine,
+                       &(struct kv_job){.run = put_every_second, .writes = true, .ops = kv.ops});
 }
 
 static int teardown(void **state)
@@ -67,8 +67,7 @@ static off_t offset_of(uint32_t n)
     (void)key_of(n, room);
     for (ssize_t at = len - KEY_BYTES - 13; at >= 0; at--)
         if (file[at] == 'D' && memcmp(file + at, room, KEY_BYTES) == 0 &&
-            file[at + KEY_BYTES] == 0 &&
-            memcmp(file + at + KEY_BYTES + 9, &n, sizeof n) == 0)
+            file[at + KEY_BYTES] == 0 && memcmp(file + at + KEY_BYTES + 9, &n, sizeof n) == 0)
             return at;
     return -1;
 }
@@ -147,10 +146,9 @@ static void a_key_with_several_changed_bytes_is_corrupt_and_not_missing(void **s
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test_setup_teardown(one_changed_byte_of_a_key_hides_no_record, setup,
-                                        teardown),
-        cmocka_unit_test_setup_teardown(
-            a_key_with_several_changed_bytes_is_corrupt_and_not_missing, setup, teardown),
+        cmocka_unit_test_setup_teardown(one_changed_byte_of_a_key_hides_no_record, setup, teardown),
+        cmocka_unit_test_setup_teardown(a_key_with_several_changed_bytes_is_corrupt_and_not_missing,
+                                        setup, teardown),
     };
 
     if (mkdtemp(dir) == NULL) return 1;

@@ -45,8 +45,7 @@ static struct data_dir_error why;
 static const struct store_dir_config config = {.dir = &dir, .log = &test_log};
 static struct kv_rocksdb *engine;
 static struct kv kv;
-static char
-    trial[FILES_PATH_MAX + 100]; /* Describes the running trial, if there is one. */
+static char trial[FILES_PATH_MAX + 100]; /* Describes the running trial, if there is one. */
 
 static uint64_t given(const char *name, uint64_t otherwise)
 {
@@ -127,8 +126,7 @@ static int put_probe(struct kv_job *job, struct kv_txn *txn)
 
 static int run(int (*function)(struct kv_job *job, struct kv_txn *txn))
 {
-    return kv_rocksdb_run(
-        engine, &(struct kv_job){.run = function, .writes = true, .ops = kv.ops});
+    return kv_rocksdb_run(engine, &(struct kv_job){.run = function, .writes = true, .ops = kv.ops});
 }
 
 static void make_templates(const char *closed, const char *running, bool checksums)
@@ -181,8 +179,8 @@ static int run_until_crash(void *to, struct kv_job *job)
 static struct kv_rocksdb *open_engine(const char *path, enum kv_rocksdb_mode mode)
 {
     struct kv_rocksdb_error error;
-    struct kv_rocksdb *e = kv_rocksdb_open(
-        &(struct kv_rocksdb_config){.dir = path, .mode = mode}, &error);
+    struct kv_rocksdb *e = kv_rocksdb_open(&(struct kv_rocksdb_config){.dir = path, .mode = mode},
+                                           &error);
 
     if (e == NULL) fail_msg("%s", error.text);
     return e;
@@ -331,8 +329,7 @@ static void expect_downgraded(bool checksums)
     assert_int_equal(has_checksums(kv_lmdb_kv(l), BYTES_OF("D")), checksums);
     kv_lmdb_close(l);
     assert_int_equal(format(), DATA_DIR_FORMAT_LMDB);
-    assert_false(files_exist(DB) || files_exist(IDENTITY) ||
-                 files_exist("data/store/data.new"));
+    assert_false(files_exist(DB) || files_exist(IDENTITY) || files_exist("data/store/data.new"));
 }
 
 static void a_downgraded_store_converts_again(void **state)
@@ -621,8 +618,7 @@ static void run_trial(struct outcomes *outcomes)
 
 static void print_outcomes(const struct outcomes *o)
 {
-    print_message("%u intact, %u salvaged, %u replaced\n", o->intact, o->salvaged,
-                  o->replaced);
+    print_message("%u intact, %u salvaged, %u replaced\n", o->intact, o->salvaged, o->replaced);
 }
 
 /* Half of the offsets are near the end, where a table file has its index, filter, properties and
@@ -631,14 +627,12 @@ static size_t random_offset(struct prng *prng, size_t size)
 {
     const size_t tail = (size_t)64 << prng_below(prng, 9);
 
-    return size - 1 -
-           prng_below(prng, prng_chance(prng, 500) && tail < size ? tail : size);
+    return size - 1 - prng_below(prng, prng_chance(prng, 500) && tail < size ? tail : size);
 }
 
 static void corrupt_random_file(uint64_t seed)
 {
-    static const char *const names[] = {"flip", "overwrite", "zero", "truncate",
-                                        "delete"};
+    static const char *const names[] = {"flip", "overwrite", "zero", "truncate", "delete"};
     static const uint8_t kinds[] = {0, 0, 0, 0, 1, 1, 2, 2, 3, 3, 4};
     struct prng prng = prng_seed(seed);
     const char *template = templates[prng_below(&prng, TEMPLATES)];
@@ -647,21 +641,17 @@ static void corrupt_random_file(uint64_t seed)
     const struct file_list files = files_list(
         prng_chance(&prng, 400)
             ? DB "/*.sst"
-            : "{" DB "/{*.sst,*.log,MANIFEST-*,OPTIONS-*,CURRENT,IDENTITY}," IDENTITY
-              "}");
+            : "{" DB "/{*.sst,*.log,MANIFEST-*,OPTIONS-*,CURRENT,IDENTITY}," IDENTITY "}");
     const struct file *file = &files.at[prng_below(&prng, files.n)];
     const size_t at = random_offset(&prng, file->size);
     const size_t len = prng_range(&prng, 1, (uint64_t)2 << prng_below(&prng, 14));
     const uint8_t kind = kinds[prng_below(&prng, sizeof kinds)];
 
-    snprintf(trial, sizeof trial,
-             "seed %llu: %s %s of the %s store at %zu of %zu, length %zu",
+    snprintf(trial, sizeof trial, "seed %llu: %s %s of the %s store at %zu of %zu, length %zu",
              (unsigned long long)seed, names[kind], file->path, template, at, file->size,
              kind == 0 ? 1 : len);
     switch (kind) {
-    case 0:
-        files_change(file->path, at, 1, UINT8_MAX, (uint8_t)(1 << prng_below(&prng, 8)));
-        break;
+    case 0: files_change(file->path, at, 1, UINT8_MAX, (uint8_t)(1 << prng_below(&prng, 8))); break;
     case 1: files_change(file->path, at, len, 0, (uint8_t)prng_next(&prng)); break;
     case 2: files_change(file->path, at, len, 0, 0); break;
     case 3: assert_int_equal(truncate(file->path, (off_t)at), 0); break;
@@ -698,11 +688,10 @@ static void footers_may_have_any_changed_byte(void **state)
         const struct file *file = &tables.at[i % tables.n];
         const size_t from_end = tail > 0 ? i / tables.n / 8 : FOOTER_BYTES - 1 - i;
         const unsigned bit = i / tables.n % 8;
-        snprintf(trial, sizeof trial, "bit %u of byte %zu from the end of %s", bit,
-                 from_end, file->path);
+        snprintf(trial, sizeof trial, "bit %u of byte %zu from the end of %s", bit, from_end,
+                 file->path);
         files_copy("converted", "data");
-        files_change(file->path, file->size - 1 - from_end, 1, UINT8_MAX,
-                     (uint8_t)(1 << bit));
+        files_change(file->path, file->size - 1 - from_end, 1, UINT8_MAX, (uint8_t)(1 << bit));
         run_trial(&outcomes);
     }
     print_outcomes(&outcomes);

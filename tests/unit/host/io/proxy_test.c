@@ -165,8 +165,7 @@ void server_client_open(struct server *s, struct conn_id conn, struct bytes addr
     s->conns[conn.v / 2].id = conn;
 }
 
-void server_client_tls(struct server *s, struct conn_id conn,
-                       struct bytes certificate_user)
+void server_client_tls(struct server *s, struct conn_id conn, struct bytes certificate_user)
 {
     (void)s, (void)conn, (void)certificate_user;
     fail();
@@ -189,10 +188,9 @@ void server_client_data(struct server *s, struct conn_id conn, size_t len)
     struct conn *c = open_conn(s, conn);
 
     require(s, !c->is_paused, WHILE_PAUSED);
-    require(s,
-            len <= c->written - c->received &&
-                memcmp(s->space, c->input.at + c->received, len) == 0,
-            WRONG_INPUT);
+    require(
+        s, len <= c->written - c->received && memcmp(s->space, c->input.at + c->received, len) == 0,
+        WRONG_INPUT);
     c->received += len;
 }
 
@@ -229,8 +227,7 @@ void server_client_closed(struct server *s, struct conn_id conn)
     struct conn *c = open_conn(s, conn);
 
     assert_null(c->sending);
-    require(s,
-            c->ending == CLIENT_ABORTS || (c->has_shut_down && c->received == c->written),
+    require(s, c->ending == CLIENT_ABORTS || (c->has_shut_down && c->received == c->written),
             INPUT_LOST);
     c->is_closed = true;
 }
@@ -248,8 +245,7 @@ static void core_send(struct server *s, struct conn *c)
 
 static void core_act(struct server *s, struct conn *c)
 {
-    const bool must_pause = !s->is_ending &&
-                            c->is_paused != (bool)prng_chance(&s->prng, 100);
+    const bool must_pause = !s->is_ending && c->is_paused != (bool)prng_chance(&s->prng, 100);
 
     if (c->id.v == 0 || c->is_closed) return;
     if (c->sending == NULL && !c->is_blocked && c->sent < c->output.len) core_send(s, c);
@@ -308,9 +304,8 @@ static struct bytes random_stream(struct server *s)
 {
     const uint8_t *at = pattern + prng_below(&s->prng, STREAM_MAX_BYTES);
 
-    return (struct bytes){at, prng_chance(&s->prng, 100)
-                                  ? STREAM_MAX_BYTES
-                                  : random_size(s, STREAM_MAX_BYTES)};
+    return (struct bytes){at, prng_chance(&s->prng, 100) ? STREAM_MAX_BYTES
+                                                         : random_size(s, STREAM_MAX_BYTES)};
 }
 
 static void client_connect(struct server *s, struct conn *c)
@@ -319,18 +314,16 @@ static void client_connect(struct server *s, struct conn *c)
     int pair[2];
 
     assert_int_equal(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, pair), 0);
-    assert_int_equal(
-        setsockopt(pair[1], SOL_SOCKET, SO_SNDBUF, &server_buffer_bytes, sizeof(int)), 0);
-    assert_int_equal(
-        setsockopt(pair[0], SOL_SOCKET, SO_SNDBUF, &(int){200 << 10}, sizeof(int)), 0);
+    assert_int_equal(setsockopt(pair[1], SOL_SOCKET, SO_SNDBUF, &server_buffer_bytes, sizeof(int)),
+                     0);
+    assert_int_equal(setsockopt(pair[0], SOL_SOCKET, SO_SNDBUF, &(int){200 << 10}, sizeof(int)), 0);
     c->fd = pair[0];
     c->server_fd = pair[1];
     c->ending = (enum ending)prng_below(&s->prng, ENDINGS);
     c->input = random_stream(s);
     c->output = random_stream(s);
     c->read_per_thousand = (uint32_t)random_size(s, 1000);
-    io_proxy_add(s->loop.io, (struct conn_id){(uint64_t)(c - s->conns) * 2 + 1}, pair[1],
-                 "client");
+    io_proxy_add(s->loop.io, (struct conn_id){(uint64_t)(c - s->conns) * 2 + 1}, pair[1], "client");
 }
 
 static bool client_write(struct server *s, struct conn *c)
@@ -392,9 +385,7 @@ static void check_limits(struct server *s, const struct conn *c)
             c->written - c->received <=
                 unread_bytes(c->server_fd) + IO_INPUT_MAX_BYTES + NET_SLICE_BYTES,
             INPUT_LIMIT);
-    require(s,
-            c->sent <=
-                c->read + unread_bytes(c->fd) + IO_COPY_BYTES + CLIENT_SEND_COPY_MAX,
+    require(s, c->sent <= c->read + unread_bytes(c->fd) + IO_COPY_BYTES + CLIENT_SEND_COPY_MAX,
             OUTPUT_LIMIT);
 }
 

@@ -55,13 +55,11 @@ static void each_line_gets_its_own(void **state)
         uint8_t back[SOCKET_BATCH_MAX][TEXT + 1];
 
         for (uint32_t i = 0; i < n; i++)
-            parts[i] = (struct socket_batch_part){lines[i].near, lines[i].text,
-                                                  1 + i % TEXT, 0};
+            parts[i] = (struct socket_batch_part){lines[i].near, lines[i].text, 1 + i % TEXT, 0};
         socket_batch_send(b, parts, n);
         for (uint32_t i = 0; i < n; i++) {
             assert_int_equal(parts[i].done, 1 + i % TEXT);
-            parts[i] = (struct socket_batch_part){lines[i].far, back[i], sizeof back[i],
-                                                  0};
+            parts[i] = (struct socket_batch_part){lines[i].far, back[i], sizeof back[i], 0};
         }
         socket_batch_receive(b, parts, n);
         for (uint32_t i = 0; i < n; i++) {

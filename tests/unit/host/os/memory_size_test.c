@@ -24,8 +24,7 @@ static int enter_directory(void **state)
     return mkdtemp(directory) == NULL || chdir(directory) != 0;
 }
 
-static int remove_entry(const char *path, const struct stat *st, int type,
-                        struct FTW *ftw)
+static int remove_entry(const char *path, const struct stat *st, int type, struct FTW *ftw)
 {
     (void)st;
     (void)type;

@@ -38,8 +38,8 @@ struct options {
 
 static void add_common_name(X509 *certificate, const char *name)
 {
-    check(X509_NAME_add_entry_by_txt(X509_get_subject_name(certificate), "CN",
-                                     MBSTRING_UTF8, (const uint8_t *)name, -1, -1, 0));
+    check(X509_NAME_add_entry_by_txt(X509_get_subject_name(certificate), "CN", MBSTRING_UTF8,
+                                     (const uint8_t *)name, -1, -1, 0));
 }
 
 static X509 *self_signed(EVP_PKEY *key, const struct options *o)
@@ -67,8 +67,7 @@ static void remember_ssl(const SSL *ssl, int where, int returned)
 {
     (void)where;
     (void)returned;
-    (SSL_is_server(ssl) ? &current->server : &current->client)->ssl =
-        (SSL *)(uintptr_t)ssl;
+    (SSL_is_server(ssl) ? &current->server : &current->client)->ssl = (SSL *)(uintptr_t)ssl;
 }
 
 /* Both ends present and trust the same certificate. */
@@ -133,8 +132,7 @@ static bool handshake(struct pair *p, size_t piece)
 
 /* Reads all output of `from`, in pieces of `piece` bytes and into spaces of `room` bytes.
  * Returns the number of bytes of plain text. */
-static size_t receive(struct end *e, struct end *from, size_t piece, size_t room,
-                      uint8_t *plain)
+static size_t receive(struct end *e, struct end *from, size_t piece, size_t room, uint8_t *plain)
 {
     size_t total = 0;
 
@@ -388,8 +386,8 @@ static void no_plain_text_peer_starts_like_tls(void **state)
         struct buf out = buf_new(&mem);
         const size_t start = frame_begin(&out, &(struct frame){.kind = FRAME_HELLO});
 
-        hello_encode(&out, &(struct hello){.name = {name, len / 2},
-                                           .to_name = {name, len - len / 2}});
+        hello_encode(&out,
+                     &(struct hello){.name = {name, len / 2}, .to_name = {name, len - len / 2}});
         frame_end(&out, start);
         assert_int_not_equal(out.at[0], TLS_FIRST_BYTE);
         buf_free(&out);

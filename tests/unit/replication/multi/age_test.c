@@ -6,8 +6,7 @@
 
 /* Updates `age` at `second`, and returns the age in seconds. The peer has `sent` writes of
  * writer 2, of which `received` have arrived. The peer lacks one write of writer 1. */
-static uint64_t age_at(struct causal_age *age, uint64_t second, uint64_t sent,
-                       uint64_t received)
+static uint64_t age_at(struct causal_age *age, uint64_t second, uint64_t sent, uint64_t received)
 {
     struct dot peer[] = {{1, second}, {2, sent}};
     struct dot own[] = {{1, second + 1}, {2, received}};

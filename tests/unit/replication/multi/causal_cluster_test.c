@@ -86,8 +86,7 @@ struct world {
     uint32_t n_wire, n_writes;
     struct write writes[WRITES_MAX];
     bool calm, forgets;
-    bool
-        has_regions; /* The odd sites are in one region, and the even sites in another. */
+    bool has_regions; /* The odd sites are in one region, and the even sites in another. */
     char wrong[200];
 };
 
@@ -125,9 +124,9 @@ static void PRINTF_LIKE(2, 3) story(const struct world *w, const char *format, .
     va_end(args);
 }
 
-#define WRONG(w, ...)                                                                    \
-    do {                                                                                 \
-        if ((w)->wrong[0] == 0) snprintf((w)->wrong, sizeof(w)->wrong, __VA_ARGS__);     \
+#define WRONG(w, ...)                                                                              \
+    do {                                                                                           \
+        if ((w)->wrong[0] == 0) snprintf((w)->wrong, sizeof(w)->wrong, __VA_ARGS__);               \
     } while (0)
 
 /* ---- a site ---- */
@@ -174,16 +173,14 @@ static void check_arrival(struct node *n, uint32_t i)
     if (x->time < n->settled_ms * 1000)
         WRONG(w, "write %u came to %u, and is older than settled", i, n->id);
     if (unseen != 0 && !x->is_odd)
-        WRONG(w, "write %u came to %u, and has not seen %u, which is settled", i, n->id,
-              unseen);
+        WRONG(w, "write %u came to %u, and has not seen %u, which is settled", i, n->id, unseen);
 }
 
 static void log_write(struct node *n, uint32_t i, const struct stamp *stamp)
 {
     check_arrival(n, i);
-    story(n->w, "%u takes %u (%lu:%lu) time %ld", n->id, i,
-          n->w->writes[i].dot.writer >> 32, n->w->writes[i].dot.n,
-          n->w->writes[i].time / 1000);
+    story(n->w, "%u takes %u (%lu:%lu) time %ld", n->id, i, n->w->writes[i].dot.writer >> 32,
+          n->w->writes[i].dot.n, n->w->writes[i].time / 1000);
     log_add(n, i);
     set_add(&n->seen, i);
     causal_logged(n->core, (struct log_index){n->disk.last}, stamp);
@@ -201,8 +198,7 @@ static bool take(void *ctx, const struct causal_entry *e)
     return true;
 }
 
-static enum causal_at entry_at(void *ctx, struct log_index index,
-                               struct causal_entry *out)
+static enum causal_at entry_at(void *ctx, struct log_index index, struct causal_entry *out)
 {
     struct node *n = ctx;
     const uint32_t i = n->disk.log[index.v];
@@ -254,8 +250,7 @@ static void post(struct world *w, uint32_t from, const struct causal_msg *m)
 {
     const uint32_t copies = w->calm ? 1 : 1 + (uint32_t)prng_chance(&w->prng, 30);
 
-    if (!is_up(w, from, m->to.v))
-        WRONG(w, "%u speaks to %u, which is not there", from, m->to.v);
+    if (!is_up(w, from, m->to.v)) WRONG(w, "%u speaks to %u, which is not there", from, m->to.v);
     if (w->deaf[from][m->to.v] || (!w->calm && prng_chance(&w->prng, 20))) return;
     story(w, "%u says %u to %u: %lu bytes", from, m->body.at[0], m->to.v, m->body.len);
     seen.asks += m->body.at[0] == CAUSAL_ASK;
@@ -309,8 +304,7 @@ static void end_turn(struct node *n)
         const struct settled s = causal_settled(n->core);
         if (s.time_ms < n->settled_ms) WRONG(w, "%u: settled has gone back", n->id);
         n->settled_ms = s.time_ms;
-        story(w, "%u settles %ld index %lu list %u", n->id, s.time_ms, s.index.v,
-              n->list);
+        story(w, "%u settles %ld index %lu list %u", n->id, s.time_ms, s.index.v, n->list);
         for (uint64_t k = 1; k <= s.index.v; k++)
             if (n->disk.log[k] != 0) set_add(&n->settled, n->disk.log[k]);
         seen.settled++;
@@ -330,8 +324,8 @@ static void deliver(struct world *w, uint32_t i)
 
     w->wire[i] = w->wire[--w->n_wire];
     if (n->core != NULL) {
-        if (!causal_receive(n->core, (struct server_id){k.from}, buf_bytes(&k.bytes),
-                            NULL, now_of(w), wall_of(n)))
+        if (!causal_receive(n->core, (struct server_id){k.from}, buf_bytes(&k.bytes), NULL,
+                            now_of(w), wall_of(n)))
             WRONG(w, "a message of %u is malformed", k.from);
         end_turn(n);
     }
@@ -467,8 +461,7 @@ static void start(struct node *n)
     config.self.v = n->id;
     config.start = prng_next(&w->prng) | 1;
     config.ctx = n;
-    n->core = causal_new(&config, buf_bytes(&n->disk.saved),
-                         (struct log_index){n->disk.base});
+    n->core = causal_new(&config, buf_bytes(&n->disk.saved), (struct log_index){n->disk.base});
     check(n->core != NULL);
     n->seen = n->settled = (struct set){0};
     n->settled_ms = 0;
@@ -649,8 +642,7 @@ static void check_equal(struct world *w, int64_t since_ms)
             WRONG(w, "%u and %u have equal vectors, and not the same", first->id, n->id);
         if (!n->disk.ready) WRONG(w, "%u never has what it joined with", n->id);
         if (n->settled_ms < since_ms)
-            WRONG(w, "%u never settles, and waits for %u", n->id,
-                  causal_waits_for(n->core).v);
+            WRONG(w, "%u never settles, and waits for %u", n->id, causal_waits_for(n->core).v);
     }
 }
 

@@ -100,11 +100,11 @@ static void what_makes_no_sense_is_refused(void **state)
 
     (void)state;
     for (uint32_t i = 0; i < sizeof wrong / sizeof *wrong; i++)
-        assert_false(causal_receive(r->sites[1].core, (struct server_id){2}, wrong[i],
-                                    NULL, r->now, r->wall));
+        assert_false(causal_receive(r->sites[1].core, (struct server_id){2}, wrong[i], NULL, r->now,
+                                    r->wall));
     /* A message from a server that is not a member is ignored. */
-    assert_true(causal_receive(r->sites[1].core, (struct server_id){9}, BYTES_OF("\5"),
-                               NULL, r->now, r->wall));
+    assert_true(causal_receive(r->sites[1].core, (struct server_id){9}, BYTES_OF("\5"), NULL,
+                               r->now, r->wall));
     expect_silence(r);
     rig_free(r);
 }

@@ -11,8 +11,7 @@ static struct rig *regions_new(bool supports_relays)
     for (uint32_t i = 1; i <= RIG_SITES; i++) {
         causal_window(r->sites[i].core, 1 << 20, supports_relays);
         for (uint32_t k = 1; k <= RIG_SITES; k++)
-            causal_peer_distant(r->sites[i].core, (struct server_id){k},
-                                (i == 3) != (k == 3));
+            causal_peer_distant(r->sites[i].core, (struct server_id){k}, (i == 3) != (k == 3));
     }
     rig_pass(r, 10 * MS_NS);
     return r;

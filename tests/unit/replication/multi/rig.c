@@ -30,8 +30,7 @@ static bool take(void *ctx, const struct causal_entry *e)
     return true;
 }
 
-static enum causal_at entry_at(void *ctx, struct log_index index,
-                               struct causal_entry *out)
+static enum causal_at entry_at(void *ctx, struct log_index index, struct causal_entry *out)
 {
     const struct rig_site *s = ctx;
 
@@ -185,8 +184,7 @@ void rig_deliver(struct rig *r)
     memmove(r->wire, r->wire + 1, r->n_wire * sizeof *r->wire);
     struct block *block = block_take(&p.bytes);
     const bool is_whole = causal_receive(s->core, (struct server_id){p.from},
-                                         buf_bytes(&block->bytes), block, r->now,
-                                         r->wall);
+                                         buf_bytes(&block->bytes), block, r->now, r->wall);
     check(is_whole);
     block_unref(block);
 }
@@ -219,8 +217,7 @@ void rig_pass(struct rig *r, uint64_t ns)
 bool rig_says(const struct rig *r, uint32_t from, uint32_t to, enum causal_kind kind)
 {
     for (uint32_t i = 0; i < r->n_wire; i++)
-        if (r->wire[i].from == from && r->wire[i].to == to &&
-            r->wire[i].bytes.at[0] == kind)
+        if (r->wire[i].from == from && r->wire[i].to == to && r->wire[i].bytes.at[0] == kind)
             return true;
     return false;
 }

@@ -9,8 +9,7 @@
 static void a_stamp_that_was_encoded_decodes_to_the_same(void **state)
 {
     struct mem mem = mem_for_test();
-    const struct dot others[] = {
-        {1, 300}, {UINT64_C(7) << 32, 1}, {UINT64_MAX, UINT64_MAX}};
+    const struct dot others[] = {{1, 300}, {UINT64_C(7) << 32, 1}, {UINT64_MAX, UINT64_MAX}};
     const struct stamp s = {{5, 2}, 300, -3, others, 3};
     struct vector grew = vector_new(&mem);
     struct buf meta = buf_new(&mem);
@@ -29,8 +28,7 @@ static void a_stamp_that_was_encoded_decodes_to_the_same(void **state)
     assert_int_equal(meta.len, 2 + 8 + 1 + 8 + (8 + 2) + (8 + 1) + (8 + 10));
     for (size_t len = 0; len < meta.len; len++) {
         const bool ends_between = len == 19 || len == 29 || len == 38;
-        assert_int_equal(stamp_decode((struct bytes){meta.at, len}, &grew, &again),
-                         ends_between);
+        assert_int_equal(stamp_decode((struct bytes){meta.at, len}, &grew, &again), ends_between);
     }
     buf_free(&meta);
     vector_free(&grew);

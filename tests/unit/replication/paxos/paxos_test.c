@@ -37,8 +37,7 @@ static void each_rule_is_needed(void **state)
         uint64_t seed = 1;
         while (seed <= BROKEN_SEEDS && rig_play(seed, rules[i].rule) == NULL)
             seed++;
-        if (seed > BROKEN_SEEDS)
-            fail_msg("nothing shows that '%s' is broken", rules[i].name);
+        if (seed > BROKEN_SEEDS) fail_msg("nothing shows that '%s' is broken", rules[i].name);
     }
 }
 
@@ -65,9 +64,8 @@ static void stories_end_well_with_their_rule_alone(void **state)
          "Ca C>D D>C C>D D>C C>D D>C Ar A>B B>A"},
         /* C accepts B's write without having promised B's round, and then accepts an
          * older state from A. */
-        {RULE_ACCEPT_PROMISES,
-         "Aa A>C C>A A/C Aa A]C C>A A>B B>A Ba B/C B>A A>B B/A B>C C>B "
-         "B>C C>B A>C Ar A>C C>A"},
+        {RULE_ACCEPT_PROMISES, "Aa A>C C>A A/C Aa A]C C>A A>B B>A Ba B/C B>A A>B B/A B>C C>B "
+                               "B>C C>B A>C Ar A>C C>A"},
         /* An old state is delivered a second time. */
         {RULE_NEVER_BACK, "Aa A>C C>A A/C Aa A>C C>A A=C C>A Aa A]C C>A A>C A/B "
                           "Ba B>C C>B B>C C>B B>C C>B"},
@@ -81,9 +79,8 @@ static void stories_end_well_with_their_rule_alone(void **state)
          "Aa A>C C>A A>C C/A A! A/B Ba B/C B>A A>B Bf B/A B/C At A/B A>C C>A A>C C>A A/C "
          "Ar A>C C>A A/C A/B B! Ba B>C C>B B>C C>B B>C C>B"},
         /* A never had the key, B has deleted the key, and C still has the key. */
-        {RULE_LAST_DELETION,
-         "Ba B>A B>C A>B C>B B>A B>C A>B C>B Bx B/A B>C C>B Bd Bf B/A B/C "
-         "Aq A>B B>A A/C Cx C/B C>A A>C C>A A>C C>A A>C"},
+        {RULE_LAST_DELETION, "Ba B>A B>C A>B C>B B>A B>C A>B C>B Bx B/A B>C C>B Bd Bf B/A B/C "
+                             "Aq A>B B>A A/C Cx C/B C>A A>C C>A A>C C>A A>C"},
         /* B preempts A and continues without A's write. */
         {RULE_ANCESTRY, "A. Aa A>B B>A A/B A/C Ba B>C C>B B>C C>B"},
         {RULE_IN_DOUBT, "A. Aa A>B B>A A/B A/C Ba B>C C>B B>C C>B"},
@@ -91,9 +88,8 @@ static void stories_end_well_with_their_rule_alone(void **state)
         {RULE_IN_DOUBT, "A. Ak Aa A>B B>A A/B A/C Ba B/C B>A A>B B>A A>B"},
         /* A finds its own write when it acquires the hash slot again, and restarts before
          * another member has the write. */
-        {RULE_ANCESTRY_CHOSEN,
-         "Aa A>B B>A Af A/B A/C Bt B/C B>A A/B A/C B! Aw Af A>C C>A "
-         "Af A/B A/C A! Ba B/A B>C C>B B>C C>B"},
+        {RULE_ANCESTRY_CHOSEN, "Aa A>B B>A Af A/B A/C Bt B/C B>A A/B A/C B! Aw Af A>C C>A "
+                               "Af A/B A/C A! Ba B/A B>C C>B B>C C>B"},
         /* B has a majority with C, but waits for A, which has a pending write. */
         {RULE_RIVALS, "AT A. Ak Aa A>C C>A A/B A/C Ba Bf B>C C>B B>C C>B"},
     };
@@ -135,8 +131,8 @@ static uint64_t promise_for(struct server_id from, uint64_t round, bool is_sound
     buf_put_varint(&letter, 1); /* The epoch. */
     buf_put_varint(&letter, 0); /* The hash slot. */
     buf_put_varint(&letter, round);
-    assert_int_equal(
-        paxos_receive(p, from, buf_bytes(&letter), NULL, (struct instant){1}), is_sound);
+    assert_int_equal(paxos_receive(p, from, buf_bytes(&letter), NULL, (struct instant){1}),
+                     is_sound);
     paxos_free(p);
     buf_free(&letter);
     return promised;
@@ -212,12 +208,8 @@ static void prefetched_slots_are_passed_on_together(void **state)
     struct proposer self = {0};
     struct instant now = {SEC_NS};
     struct paxos_out out;
-    struct paxos *p = self.core = paxos_new(&(struct paxos_config){.mem = &mem,
-                                                                   .self = ids[1],
-                                                                   .resend_ns = MS_NS,
-                                                                   .pause_ns = 1,
-                                                                   .log = &log,
-                                                                   .ctx = &self});
+    struct paxos *p = self.core = paxos_new(&(struct paxos_config){
+        .mem = &mem, .self = ids[1], .resend_ns = MS_NS, .pause_ns = 1, .log = &log, .ctx = &self});
 
     (void)state;
     paxos_members(p, 1, ids, 2, NULL, 0);

@@ -119,22 +119,20 @@ static bool change(struct state *s, struct bytes change, struct ballot ballot)
     return false;
 }
 
-static enum paxos_took write_entry(void *ctx, const struct paxos_stamp *s,
-                                   struct bytes payload, struct block *block)
+static enum paxos_took write_entry(void *ctx, const struct paxos_stamp *s, struct bytes payload,
+                                   struct block *block)
 {
     struct node *n = ctx;
     struct cursor in = entry_effects(payload, NULL);
     struct state after = n->now;
 
     (void)block;
-    const bool deletes = change(&after, (struct bytes){in.at, cursor_left(&in)},
-                                s->ballot);
+    const bool deletes = change(&after, (struct bytes){in.at, cursor_left(&in)}, s->ballot);
     append(n, s, &after, deletes);
     return PAXOS_TOOK;
 }
 
-static enum paxos_took take_state(void *ctx, const struct paxos_stamp *s,
-                                  struct bytes state)
+static enum paxos_took take_state(void *ctx, const struct paxos_stamp *s, struct bytes state)
 {
     struct node *n = ctx;
     struct state after;
@@ -241,8 +239,7 @@ static void turn(struct rig *r, struct node *n)
 {
     struct paxos_out out;
 
-    paxos_begin_iteration(n->core, &(struct paxos_network){.has_turns = r->has_turns},
-                          r->time);
+    paxos_begin_iteration(n->core, &(struct paxos_network){.has_turns = r->has_turns}, r->time);
     paxos_end_iteration(n->core, r->time, &out);
     for (uint32_t i = 0; i < out.n_msgs && r->n_wire < RIG_WIRE_MAX; i++) {
         const struct paxos_msg *m = &out.msgs[i];
@@ -279,8 +276,8 @@ static void deliver(struct rig *r, uint32_t at, bool keeps)
     struct node *n = &r->nodes[p.to];
 
     if (!keeps) r->wire[at] = r->wire[--r->n_wire];
-    const bool ok = paxos_receive(n->core, r->nodes[p.from].id,
-                                  (struct bytes){p.at, p.len}, NULL, r->time);
+    const bool ok = paxos_receive(n->core, r->nodes[p.from].id, (struct bytes){p.at, p.len}, NULL,
+                                  r->time);
     check(ok);
     if (!keeps) free(p.at);
     turn(r, n);
@@ -462,8 +459,7 @@ static const char *wrong(const struct rig *r)
             problem = wrong_pair(r, i, &r->calls[j]);
         if (problem != NULL) return problem;
         for (int k = 0; k < a->saw.n; k++)
-            if (place_of(&a->saw, a->saw.by[k]) != k)
-                return "a call was carried out twice";
+            if (place_of(&a->saw, a->saw.by[k]) != k) return "a call was carried out twice";
     }
     return NULL;
 }
@@ -610,8 +606,8 @@ static void post(struct rig *r, uint32_t from, uint32_t to, char how)
         const bool meant = p->from == from && p->to == to && (how != ']' || i == last);
         const bool stays = !meant || how == '=';
         if (meant && how != '/')
-            check(paxos_receive(r->nodes[to].core, r->nodes[from].id,
-                                (struct bytes){p->at, p->len}, NULL, r->time));
+            check(paxos_receive(r->nodes[to].core, r->nodes[from].id, (struct bytes){p->at, p->len},
+                                NULL, r->time));
         if (stays)
             wire[left++] = *p;
         else

@@ -32,8 +32,7 @@ static void R1_no_request_leaves_before_the_own_vote_is_durable(void **state)
         assert_int_equal(rig.out.state.vote.v, 1);
         assert_int_equal(rig.out.state.term.v, 1);
         assert_int_equal(rig_count(&rig, RAFT_VOTE), 2);
-        assert_int_equal(rig_sent(&rig, RAFT_VOTE, 2)->after,
-                         mutant == 1 ? 0 : rig.out.mark);
+        assert_int_equal(rig_sent(&rig, RAFT_VOTE, 2)->after, mutant == 1 ? 0 : rig.out.mark);
         rig_close(&rig);
     }
 }
@@ -54,8 +53,7 @@ static void R3_a_vote_is_granted_only_when_it_is_durable(void **state)
     /* The vote survives a restart. Advance the clock, because a restarted server ignores
      * vote requests for one election timeout. */
     rig_open(&rig, 1, rig_settings(),
-             (struct raft_start){.state = {.term = {4}, .vote = {2}},
-                                 .config = rig_voters(3)});
+             (struct raft_start){.state = {.term = {4}, .vote = {2}}, .config = rig_voters(3)});
     rig.now.ns += SEC_NS;
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE, .from = {3}, .term = {4}});
     assert_true(rig_sent(&rig, RAFT_VOTE_REPLY, 3)->flags & RAFT_REJECT);
@@ -132,8 +130,7 @@ static uint64_t elections_of_two(struct rig *a, struct rig *b)
                 rig_turn(both[i]);
         }
         for (uint32_t i = 0; i < 2; i++)
-            if (both[i]->raft->role == RAFT_LEADER)
-                return a->raft->elections + b->raft->elections;
+            if (both[i]->raft->role == RAFT_LEADER) return a->raft->elections + b->raft->elections;
     }
     return 0;
 }
@@ -155,13 +152,11 @@ static void R19_two_that_suspect_the_leader_at_once_elect_one(void **state)
         for (uint32_t i = 0; i < 2; i++) {
             rig_append(both[i], 3, 1, 0, 0, NO_ENTRIES, 0);
             if (seed % 3 == 0) /* The old leader held a read lease. */
-                rig_recv(both[i], (struct raft_msg){.kind = RAFT_APPEND,
-                                                    .flags = RAFT_LEASE,
-                                                    .from = {3},
-                                                    .term = {1}});
+                rig_recv(both[i],
+                         (struct raft_msg){
+                             .kind = RAFT_APPEND, .flags = RAFT_LEASE, .from = {3}, .term = {1}});
             if (seed % 2 == 0) /* The connections to the old leader break immediately. */
-                rig_step(both[i],
-                         (struct raft_event){.kind = RAFT_PEER_LOST, .peer = {3}});
+                rig_step(both[i], (struct raft_event){.kind = RAFT_PEER_LOST, .peer = {3}});
         }
         const uint64_t elections = elections_of_two(&a, &b);
         assert_true(elections > 0);
@@ -234,13 +229,11 @@ static void R12_R13_late_answers_of_another_ballot_do_not_count(void **state)
     rig_open_voter(&rig, 1, 5);
     rig_stand(&rig);
     for (uint32_t id = 2; id <= 5; id++)
-        rig_recv(&rig, (struct raft_msg){
-                           .kind = RAFT_PREVOTE_REPLY, .from = {id}, .term = {1}});
+        rig_recv(&rig, (struct raft_msg){.kind = RAFT_PREVOTE_REPLY, .from = {id}, .term = {1}});
     assert_int_equal(rig_info(&rig).role, RAFT_CANDIDATE);
     rig_append(&rig, 3, 1, 0, 0, NO_ENTRIES, 0);
     for (uint32_t id = 2; id <= 5; id++)
-        rig_recv(&rig,
-                 (struct raft_msg){.kind = RAFT_VOTE_REPLY, .from = {id}, .term = {1}});
+        rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE_REPLY, .from = {id}, .term = {1}});
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
     rig_close(&rig);
 }
@@ -251,10 +244,8 @@ static void R14_a_pre_candidate_that_is_behind_learns_the_term(void **state)
     (void)state;
     rig_open_voter(&rig, 1, 3);
     rig_tick_after(&rig, 3 * SEC_NS);
-    rig_recv(&rig, (struct raft_msg){.kind = RAFT_PREVOTE_REPLY,
-                                     .flags = RAFT_REJECT,
-                                     .from = {2},
-                                     .term = {6}});
+    rig_recv(&rig, (struct raft_msg){
+                       .kind = RAFT_PREVOTE_REPLY, .flags = RAFT_REJECT, .from = {2}, .term = {6}});
     assert_int_equal(rig_info(&rig).term.v, 6);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
     rig_tick_after(&rig, 3 * SEC_NS);
@@ -309,8 +300,8 @@ static void R21_R23_R24_a_learner_votes_but_never_stands(void **state)
     (void)state;
     rig_open(&rig, 1, rig_settings(), (struct raft_start){.config = learner_1_of(3)});
     rig_append(&rig, 2, 1, 0, 0, NO_ENTRIES, 0);
-    rig_recv(&rig, (struct raft_msg){
-                       .kind = RAFT_TIMEOUT_NOW, .from = {2}, .term = {1}, .round = 1});
+    rig_recv(&rig,
+             (struct raft_msg){.kind = RAFT_TIMEOUT_NOW, .from = {2}, .term = {1}, .round = 1});
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
     rig_tick_after(&rig, 3 * SEC_NS);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
@@ -358,8 +349,7 @@ static void a_promise_outlives_the_connection(void **state)
     (void)state;
     rig_open_voter(&rig, 1, 3);
     rig_recv(&rig,
-             (struct raft_msg){
-                 .kind = RAFT_APPEND, .flags = RAFT_LEASE, .from = {2}, .term = {1}});
+             (struct raft_msg){.kind = RAFT_APPEND, .flags = RAFT_LEASE, .from = {2}, .term = {1}});
     const uint64_t until = rig.now.ns + SEC_NS;
     assert_true(rig_sent(&rig, RAFT_APPEND_REPLY, 2)->flags & RAFT_LEASE);
     rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_LOST, .peer = {2}});
@@ -488,15 +478,12 @@ static void impossible_messages_are_counted_and_ignored(void **state)
     rig_lead(&rig);
     const uint64_t before = rig_info(&rig).refused;
     rig_append(&rig, 2, 1, 0, 0, NO_ENTRIES, 0); /* A second leader in the same term. */
-    rig_ack(&rig, 2, 99); /* An acknowledgement past the end of the log. */
-    rig_recv(&rig, (struct raft_msg){.kind = RAFT_APPEND,
-                                     .from = {2},
-                                     .term = {(UINT64_C(1) << 44) - 1}});
+    rig_ack(&rig, 2, 99);                        /* An acknowledgement past the end of the log. */
+    rig_recv(&rig, (struct raft_msg){
+                       .kind = RAFT_APPEND, .from = {2}, .term = {(UINT64_C(1) << 44) - 1}});
+    rig_recv(&rig, (struct raft_msg){.kind = RAFT_APPEND_REPLY, .from = {1}, .term = {1}});
     rig_recv(&rig,
-             (struct raft_msg){.kind = RAFT_APPEND_REPLY, .from = {1}, .term = {1}});
-    rig_recv(&rig,
-             (struct raft_msg){
-                 .kind = RAFT_APPEND_REPLY, .from = {2}, .term = {1}, .round = 1000});
+             (struct raft_msg){.kind = RAFT_APPEND_REPLY, .from = {2}, .term = {1}, .round = 1000});
     assert_int_equal(rig_info(&rig).refused, before + 5);
     assert_int_equal(rig_info(&rig).role, RAFT_LEADER);
     assert_int_equal(rig_info(&rig).commit.v, 1);

@@ -19,9 +19,8 @@ static void fence(struct rig *rig, uint32_t epoch)
 
 static void decree(struct rig *rig, uint32_t epoch, const struct raft_config *config)
 {
-    rig_step(rig, (struct raft_event){.kind = RAFT_DECREE,
-                                      .term = term_of_epoch(epoch),
-                                      .config = config});
+    rig_step(rig, (struct raft_event){
+                      .kind = RAFT_DECREE, .term = term_of_epoch(epoch), .config = config});
 }
 
 /* P5, P13: a new epoch from the meta shard ends the old epoch, however high the old
@@ -71,11 +70,8 @@ static void nobody_is_elected_in_an_epoch_that_has_not_begun(void **state)
 static void a_decree_needs_nobody_elses_vote_or_copy(void **state)
 {
     struct rig rig;
-    struct raft_config config = {.n_voters = 1,
-                                 .voters = {{1}},
-                                 .n_learners = 1,
-                                 .learners = {{2}},
-                                 .rules = async};
+    struct raft_config config = {
+        .n_voters = 1, .voters = {{1}}, .n_learners = 1, .learners = {{2}}, .rules = async};
     (void)state;
     rig_open(&rig, 1, rig_settings(), (struct raft_start){.config = rig_voters(3)});
     rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1), 1);
@@ -142,10 +138,8 @@ static void what_an_epoch_gives_up_is_known_after_a_restart(void **state)
     struct rig rig;
     (void)state;
     rig_open(&rig, 1, rig_settings(),
-             (struct raft_start){.state = {.term = {1}},
-                                 .base = {6},
-                                 .base_term = {1},
-                                 .config = rig_voters(3)});
+             (struct raft_start){
+                 .state = {.term = {1}}, .base = {6}, .base_term = {1}, .config = rig_voters(3)});
     rig_restore(&rig, TERMS(1, 1, 1, 1, 1, 1, 1, 1));
     raft_restored(rig.raft);
     fence(&rig, 1);
@@ -185,11 +179,9 @@ static void an_empty_probe_below_commit_takes_nothing_back(void **state)
     rig_close(&rig);
 }
 
-static void append_in(struct rig *rig, struct term term, uint64_t prev,
-                      struct term prev_term)
+static void append_in(struct rig *rig, struct term term, uint64_t prev, struct term prev_term)
 {
-    const struct raft_entry entry = {
-        {prev + 1}, term, RAFT_COMMAND, BYTES_OF("new"), NULL};
+    const struct raft_entry entry = {{prev + 1}, term, RAFT_COMMAND, BYTES_OF("new"), NULL};
 
     rig_recv(rig, (struct raft_msg){.kind = RAFT_APPEND,
                                     .from = {2},
@@ -236,8 +228,7 @@ static void who_committed_what_the_epoch_lacks_is_apart(void **state)
         rig_append(&rig, 3, 1, 0, 0, TERMS(1, 1, 1), 3);
         rig_durable(&rig);
         rig_apply(&rig);
-        if (below_base)
-            rig_step(&rig, (struct raft_event){.kind = RAFT_COMPACT, .index = {3}});
+        if (below_base) rig_step(&rig, (struct raft_event){.kind = RAFT_COMPACT, .index = {3}});
         append_in(&rig, in_epoch(1, 1), 1, (struct term){1});
         assert_true(rig.out.apart);
         assert_true(rig_info(&rig).apart);
@@ -328,30 +319,26 @@ static void a_snapshot_of_another_epoch_is_not_laid_over_a_log(void **state)
 /* Delivers a part of a snapshot that ends with entry 9 of term 1. */
 static void offer_snapshot(struct rig *rig, uint32_t from, struct term term)
 {
-    rig_recv(rig, (struct raft_msg){.kind = RAFT_SNAPSHOT,
-                                    .from = {from},
-                                    .term = term,
-                                    .index = {9},
-                                    .log_term = {1}});
+    rig_recv(
+        rig,
+        (struct raft_msg){
+            .kind = RAFT_SNAPSHOT, .from = {from}, .term = term, .index = {9}, .log_term = {1}});
 }
 
 static void install_snapshot(struct rig *rig)
 {
     const struct raft_config config = rig_voters(3);
 
-    rig_step(rig,
-             (struct raft_event){
-                 .kind = RAFT_INSTALLED, .index = {9}, .term = {1}, .config = &config});
+    rig_step(rig, (struct raft_event){
+                      .kind = RAFT_INSTALLED, .index = {9}, .term = {1}, .config = &config});
 }
 
 /* Delivers the heartbeat that a leader sends while the follower needs a snapshot. */
 static void heartbeat_at_start(struct rig *rig, struct term term)
 {
-    rig_recv(rig, (struct raft_msg){.kind = RAFT_APPEND,
-                                    .from = {2},
-                                    .term = term,
-                                    .index = {1},
-                                    .log_term = {1}});
+    rig_recv(rig,
+             (struct raft_msg){
+                 .kind = RAFT_APPEND, .from = {2}, .term = term, .index = {1}, .log_term = {1}});
 }
 
 static void assert_acknowledges(const struct rig *rig, uint64_t index)

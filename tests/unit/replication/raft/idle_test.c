@@ -18,8 +18,7 @@ static struct raft_settings settings_of(uint32_t self)
 
 static void open(struct rig *rig, uint32_t self, uint32_t voters)
 {
-    rig_open(rig, self, settings_of(self),
-             (struct raft_start){.config = rig_voters(voters)});
+    rig_open(rig, self, settings_of(self), (struct raft_start){.config = rig_voters(voters)});
     rig_turn(rig);
     for (uint32_t id = 1; id <= voters; id++)
         rig_step(rig, (struct raft_event){.kind = RAFT_PEER_UP, .peer = {id}});
@@ -170,15 +169,9 @@ static void a_leader_wakes_its_followers_before_it_serves(void **state)
         case 0: assert_int_equal(rig_propose(&rig, "x").v, 2); break;
         case 1: assert_true(raft_read(rig.raft, RAFT_READ_ROUND, rig.now) > 0); break;
         case 2: assert_true(raft_read(rig.raft, RAFT_READ_LEASE, rig.now) > 0); break;
-        case 3:
-            rig_step(&rig, (struct raft_event){.kind = RAFT_CHANGE, .config = &four});
-            break;
-        case 4:
-            rig_step(&rig, (struct raft_event){.kind = RAFT_TRANSFER_TO, .peer = {2}});
-            break;
-        case 5:
-            rig_step(&rig, (struct raft_event){.kind = RAFT_SILENT, .peer = {3}});
-            break;
+        case 3: rig_step(&rig, (struct raft_event){.kind = RAFT_CHANGE, .config = &four}); break;
+        case 4: rig_step(&rig, (struct raft_event){.kind = RAFT_TRANSFER_TO, .peer = {2}}); break;
+        case 5: rig_step(&rig, (struct raft_event){.kind = RAFT_SILENT, .peer = {3}}); break;
         }
         if (what < 3) rig_turn(&rig);
         expect_awake(&rig);
@@ -306,12 +299,11 @@ static void R114_a_silent_follower_elects_within_a_timeout(void **state)
 
         follow_silently(&rig);
         rig.now.ns += 3600 * SEC_NS;
-        rig_step(&rig, (struct raft_event){
-                           .kind = what == 0   ? RAFT_SILENT
-                                   : what == 1 ? RAFT_PEER_LOST
-                                               : RAFT_WAKE,
-                           /* Server 3 is not the leader, so this has no effect. */
-                           .peer = {3}});
+        rig_step(&rig, (struct raft_event){.kind = what == 0   ? RAFT_SILENT
+                                                   : what == 1 ? RAFT_PEER_LOST
+                                                               : RAFT_WAKE,
+                                           /* Server 3 is not the leader, so this has no effect. */
+                                           .peer = {3}});
         assert_true(rig.out.quiet);
         rig_step(&rig, (struct raft_event){.kind = what == 0   ? RAFT_SILENT
                                                    : what == 1 ? RAFT_PEER_LOST
@@ -334,10 +326,8 @@ static void a_silent_follower_refuses_who_would_depose_its_leader(void **state)
 
     follow_silently(&rig);
     rig.now.ns += 3600 * SEC_NS;
-    rig_recv(
-        &rig,
-        (struct raft_msg){
-            .kind = RAFT_VOTE, .from = {3}, .term = {2}, .index = {1}, .log_term = {1}});
+    rig_recv(&rig, (struct raft_msg){
+                       .kind = RAFT_VOTE, .from = {3}, .term = {2}, .index = {1}, .log_term = {1}});
     assert_null(rig_sent(&rig, RAFT_VOTE_REPLY, 3));
     assert_int_equal(rig_info(&rig).term.v, 1);
     rig_close(&rig);

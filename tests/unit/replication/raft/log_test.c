@@ -74,12 +74,10 @@ static void compare(const struct log *log, const struct model *m, struct prng *p
         compare_entry(log, m, i);
         while (meet > m->base && m->terms[meet] > term)
             meet--;
-        assert_int_equal(log_find_term(log, (struct log_index){i}, (struct term){term}).v,
-                         meet);
+        assert_int_equal(log_find_term(log, (struct log_index){i}, (struct term){term}).v, meet);
     }
     assert_int_equal(log_term_at(log, (struct log_index){m->last + 1}).v, 0);
-    if (m->base > 0)
-        assert_int_equal(log_term_at(log, (struct log_index){m->base - 1}).v, 0);
+    if (m->base > 0) assert_int_equal(log_term_at(log, (struct log_index){m->base - 1}).v, 0);
 }
 
 static void model_cut_front(struct model *m, uint64_t mem_first)
@@ -261,12 +259,10 @@ static void a_log_that_moves_along_allocates_nothing(void **state)
     (void)state;
     log_init(&log, &mem, (struct log_index){0}, (struct term){0});
     for (uint64_t i = 1; i <= 100000; i++) {
-        log_append(&log, (struct term){1}, RAFT_COMMAND, (struct bytes){payload, 100},
-                   NULL);
+        log_append(&log, (struct term){1}, RAFT_COMMAND, (struct bytes){payload, 100}, NULL);
         if (i % 100 == 0) log_evict(&log, (struct log_index){i}, 100000);
         if (i == 10000) used = mem.used;
-        if (i > 10000)
-            assert_true(mem.used <= used + (LOG_SPARE_MAX + 1) * LOG_CHUNK_BYTES);
+        if (i > 10000) assert_true(mem.used <= used + (LOG_SPARE_MAX + 1) * LOG_CHUNK_BYTES);
     }
     log_free(&log);
     assert_int_equal(mem.used, 0);
@@ -319,8 +315,7 @@ static void a_log_reaches_back_to_what_led_up_to_it(void **state)
         for (uint64_t i = 11; i <= 60; i++) {
             const struct term term = {1 + i / prng_range(&p, 9, 12)};
             const struct term last = log_term_at(&whole, whole.last);
-            log_append(&whole, term.v > last.v ? term : last, RAFT_COMMAND, BYTES_OF("x"),
-                       NULL);
+            log_append(&whole, term.v > last.v ? term : last, RAFT_COMMAND, BYTES_OF("x"), NULL);
         }
         for (uint64_t i = 11; i <= cut; i++)
             log_pass(&before, log_term_at(&whole, (struct log_index){i}));
@@ -354,8 +349,7 @@ static void a_log_at_rest_holds_little_and_goes_on(void **state)
 
     log_init(&log, &mem, (struct log_index){0}, (struct term){0});
     for (uint32_t i = 0; i < 5000; i++)
-        log_append(&log, (struct term){1}, RAFT_COMMAND, BYTES_OF("some hundred bytes"),
-                   NULL);
+        log_append(&log, (struct term){1}, RAFT_COMMAND, BYTES_OF("some hundred bytes"), NULL);
     assert_true(log_rest(&log));
     log_verify(&log);
     assert_true(mem.used < 2 * LOG_REST_BYTES);
@@ -369,8 +363,7 @@ static void a_log_at_rest_holds_little_and_goes_on(void **state)
     append_small(&log, 3 * LOG_PIECE);
     log_verify(&log);
     assert_int_equal(log_at(&log, log.last)->index.v, 5001 + 3 * LOG_PIECE);
-    assert_true(
-        bytes_equal(log_at(&log, (struct log_index){5001})->payload, BYTES_OF("more")));
+    assert_true(bytes_equal(log_at(&log, (struct log_index){5001})->payload, BYTES_OF("more")));
     assert_true(log_rest(&log));
     log_verify(&log);
     log_compact(&log, log.last);

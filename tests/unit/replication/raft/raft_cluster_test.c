@@ -108,8 +108,7 @@ struct world {
     uint32_t leader_of[TERMS_MAX];
     uint32_t n_leaders;
     bool calm;
-    uint32_t reads_done, snapshots, loads, joints, cleared, follower_reads_done,
-        lease_reads;
+    uint32_t reads_done, snapshots, loads, joints, cleared, follower_reads_done, lease_reads;
     uint32_t transfers_done;
     char wrong[200];
 };
@@ -126,9 +125,9 @@ _Noreturn void check_failed(const char *what, const char *file, int line)
     abort();
 }
 
-#define WRONG(w, ...)                                                                    \
-    do {                                                                                 \
-        if ((w)->wrong[0] == 0) snprintf((w)->wrong, sizeof(w)->wrong, __VA_ARGS__);     \
+#define WRONG(w, ...)                                                                              \
+    do {                                                                                           \
+        if ((w)->wrong[0] == 0) snprintf((w)->wrong, sizeof(w)->wrong, __VA_ARGS__);               \
     } while (0)
 
 static uint64_t chance(struct world *w, uint32_t per_100k)
@@ -167,16 +166,14 @@ static void check_commit(struct world *w, uint32_t id, uint64_t commit)
         const uint64_t hash = entry_hash(e.kind, e.payload);
         if (i <= w->n_committed) {
             if (w->committed_term[i].v != e.term.v || w->committed_hash[i] != hash)
-                WRONG(w, "n%u: entry %lu committed twice, differently", id,
-                      (unsigned long)i);
+                WRONG(w, "n%u: entry %lu committed twice, differently", id, (unsigned long)i);
             continue;
         }
         w->n_committed = i;
         w->committed_term[i] = e.term;
         w->committed_hash[i] = hash;
         w->committed_config[i] = w->committed_config[i - 1];
-        if (e.kind == RAFT_CONFIG &&
-            !raft_config_decode(e.payload, &w->committed_config[i]))
+        if (e.kind == RAFT_CONFIG && !raft_config_decode(e.payload, &w->committed_config[i]))
             WRONG(w, "config does not decode");
         if (e.kind == RAFT_CONFIG && w->committed_config[i].n_old > 0) w->joints++;
     }
@@ -193,8 +190,7 @@ static void check_leader(struct world *w, uint32_t id)
     if (info.role != RAFT_LEADER) return;
     for (uint32_t i = 0; i < w->n_leaders; i++) {
         if (w->leader_term[i] != info.term.v) continue;
-        if (w->leader_of[i] != id)
-            WRONG(w, "two leaders in term %lu", (unsigned long)info.term.v);
+        if (w->leader_of[i] != id) WRONG(w, "two leaders in term %lu", (unsigned long)info.term.v);
         return;
     }
     if (w->n_leaders == TERMS_MAX) return;
@@ -203,16 +199,15 @@ static void check_leader(struct world *w, uint32_t id)
     for (uint64_t i = info.base.v + 1; i <= w->n_committed; i++) {
         const struct term t = raft_term_at(w->nodes[id].raft, (struct log_index){i});
         if (t.v == w->committed_term[i].v) continue;
-        WRONG(w, "leader %u of term %lu lacks committed entry %lu", id,
-              (unsigned long)info.term.v, (unsigned long)i);
+        WRONG(w, "leader %u of term %lu lacks committed entry %lu", id, (unsigned long)info.term.v,
+              (unsigned long)i);
         return;
     }
 }
 
 static bool same_config(const struct raft_config *a, const struct raft_config *b)
 {
-    return a->n_voters == b->n_voters && a->n_old == b->n_old &&
-           a->n_learners == b->n_learners &&
+    return a->n_voters == b->n_voters && a->n_old == b->n_old && a->n_learners == b->n_learners &&
            memcmp(a->voters, b->voters, a->n_voters * sizeof a->voters[0]) == 0 &&
            memcmp(a->old, b->old, a->n_old * sizeof a->old[0]) == 0 &&
            memcmp(a->learners, b->learners, a->n_learners * sizeof a->learners[0]) == 0;
@@ -408,12 +403,9 @@ static void load(struct world *w, uint32_t id, struct raft_load wanted)
     for (uint64_t i = wanted.from.v; i <= wanted.upto.v && count < 16; i++) {
         if (i > n->disk.last || i <= n->disk.base) break;
         const struct disk_entry *d = &n->disk.log[i];
-        entries[count++] = (struct raft_entry){
-            {i}, d->term, d->kind, {d->payload, d->len}, NULL};
+        entries[count++] = (struct raft_entry){{i}, d->term, d->kind, {d->payload, d->len}, NULL};
     }
-    step(
-        w, id,
-        (struct raft_event){.kind = RAFT_LOADED, .entries = entries, .n_entries = count});
+    step(w, id, (struct raft_event){.kind = RAFT_LOADED, .entries = entries, .n_entries = count});
 }
 
 static void finish_reads(struct world *w, uint32_t id, const struct raft_out *out)
@@ -492,8 +484,8 @@ static void start(struct world *w, uint32_t id)
     n->applied = n->disk.base;
     for (uint64_t i = n->disk.base + 1; i <= n->disk.last; i++) {
         const struct disk_entry *d = &n->disk.log[i];
-        raft_restore(n->raft, &(struct raft_entry){
-                                  {i}, d->term, d->kind, {d->payload, d->len}, NULL});
+        raft_restore(n->raft,
+                     &(struct raft_entry){{i}, d->term, d->kind, {d->payload, d->len}, NULL});
     }
     n->n_reads = n->n_follower_reads = 0;
     n->dirty = true;
@@ -571,10 +563,8 @@ static void install(struct world *w, uint32_t id, const struct raft_msg *m)
         return;
     }
     step(w, id,
-         (struct raft_event){.kind = RAFT_INSTALLED,
-                             .index = m->index,
-                             .term = m->log_term,
-                             .config = &config});
+         (struct raft_event){
+             .kind = RAFT_INSTALLED, .index = m->index, .term = m->log_term, .config = &config});
     struct raft_info info;
     raft_info(n->raft, &info);
     n->applied = m->index.v;
@@ -603,8 +593,7 @@ static void deliver(struct world *w, struct packet k)
             WRONG(w, "a message does not decode");
         } else {
             step(w, k.to, (struct raft_event){.kind = RAFT_RECV, .msg = &m});
-            if (m.kind == RAFT_SNAPSHOT && raft_snapshot_welcome(n->raft, &m))
-                install(w, k.to, &m);
+            if (m.kind == RAFT_SNAPSHOT && raft_snapshot_welcome(n->raft, &m)) install(w, k.to, &m);
         }
     }
     buf_free(&k.bytes);
@@ -616,9 +605,8 @@ static void do_read(struct world *w, uint32_t id)
 {
     struct node *n = &w->nodes[id];
     struct raft_info info;
-    const enum raft_read_mode mode = w->plan.lease && prng_chance(&w->prng, 700)
-                                         ? RAFT_READ_LEASE
-                                         : RAFT_READ_ROUND;
+    const enum raft_read_mode mode = w->plan.lease && prng_chance(&w->prng, 700) ? RAFT_READ_LEASE
+                                                                                 : RAFT_READ_ROUND;
 
     raft_info(n->raft, &info);
     const bool leads = info.role == RAFT_LEADER;
@@ -643,8 +631,7 @@ static void do_change(struct world *w, uint32_t id)
     /* With disk corruption, keep at least three voters. One or two voters cannot repair a
      * replica. */
     const uint32_t least = w->plan.damage > 0 ? 3 : 1;
-    const uint32_t voters = least +
-                            (uint32_t)prng_below(&w->prng, w->plan.nodes - least + 1);
+    const uint32_t voters = least + (uint32_t)prng_below(&w->prng, w->plan.nodes - least + 1);
     uint32_t order[NODES_MAX];
 
     for (uint32_t i = 0; i < w->plan.nodes; i++) {
@@ -674,9 +661,7 @@ static void do_compact(struct world *w, uint32_t id)
     n->disk.config = config;
     n->disk.base = n->applied;
     if (n->disk.last < n->disk.base) n->disk.last = n->disk.base;
-    step(
-        w, id,
-        (struct raft_event){.kind = RAFT_COMPACT, .index = {n->applied}, .keep = {keep}});
+    step(w, id, (struct raft_event){.kind = RAFT_COMPACT, .index = {n->applied}, .keep = {keep}});
 }
 
 static void do_cut(struct world *w)
@@ -747,8 +732,7 @@ static void run_disk(struct world *w, uint32_t id)
         step(w, id, (struct raft_event){.kind = RAFT_DURABLE, .mark = wr.mark});
         held_release(w, id, wr.mark);
     }
-    if (before != RAFT_TRUST_WHOLE && n->disk.state.trust == RAFT_TRUST_WHOLE)
-        w->cleared++;
+    if (before != RAFT_TRUST_WHOLE && n->disk.state.trust == RAFT_TRUST_WHOLE) w->cleared++;
 }
 
 static uint64_t next_moment(const struct world *w)
@@ -869,8 +853,7 @@ static struct plan lossy_of(uint64_t seed)
 
 enum weather { WEATHER_USUAL = 0, WEATHER_STORM, WEATHER_LOSSY, WEATHER_CLOCKS };
 
-static struct world *world_new(uint64_t seed, struct raft_settings settings,
-                               enum weather weather)
+static struct world *world_new(uint64_t seed, struct raft_settings settings, enum weather weather)
 {
     struct world *w = calloc(1, sizeof *w);
 
@@ -937,15 +920,13 @@ static void calm_down(struct world *w)
     }
     struct raft *raft = w->nodes[leader].raft;
     const uint64_t v = ++w->value;
-    const struct log_index at = raft_propose(raft, (struct bytes){(const uint8_t *)&v, 8},
-                                             NULL);
+    const struct log_index at = raft_propose(raft, (struct bytes){(const uint8_t *)&v, 8}, NULL);
     w->nodes[leader].dirty = true;
     run_until(w, w->now + 1000 * MS_NS);
     if (w->wrong[0] != 0) return;
     struct raft_info info;
     raft_info(raft, &info);
-    if (at.v == 0 || info.commit.v < at.v || info.joint)
-        WRONG(w, "no commit in calm weather");
+    if (at.v == 0 || info.commit.v < at.v || info.joint) WRONG(w, "no commit in calm weather");
     for (uint32_t i = 1; i <= w->plan.nodes; i++) {
         struct raft_info of;
         raft_info(w->nodes[i].raft, &of);
@@ -973,8 +954,7 @@ static struct raft_settings usual(void)
 }
 
 static struct {
-    uint64_t commits, reads, follower_reads, lease_reads, snapshots, loads, joints,
-        cleared;
+    uint64_t commits, reads, follower_reads, lease_reads, snapshots, loads, joints, cleared;
     uint64_t leaders;
 } seen;
 
@@ -1095,13 +1075,13 @@ static void assert_caught(struct raft_settings settings)
     assert_true(caught);
 }
 
-#define MUTANT(name)                                                                     \
-    static void name##_is_caught(void **state)                                           \
-    {                                                                                    \
-        struct raft_settings s = usual();                                                \
-        (void)state;                                                                     \
-        s.name = true;                                                                   \
-        assert_caught(s);                                                                \
+#define MUTANT(name)                                                                               \
+    static void name##_is_caught(void **state)                                                     \
+    {                                                                                              \
+        struct raft_settings s = usual();                                                          \
+        (void)state;                                                                               \
+        s.name = true;                                                                             \
+        assert_caught(s);                                                                          \
     }
 
 MUTANT(bug_commit_quorum_one_short)

@@ -33,10 +33,8 @@ static void s5_1_a_higher_term_in_an_answer_ends_leadership(void **state)
     (void)state;
     rig_open_voter(&rig, 1, 3);
     rig_lead(&rig);
-    rig_recv(&rig, (struct raft_msg){.kind = RAFT_APPEND_REPLY,
-                                     .flags = RAFT_REJECT,
-                                     .from = {2},
-                                     .term = {9}});
+    rig_recv(&rig, (struct raft_msg){
+                       .kind = RAFT_APPEND_REPLY, .flags = RAFT_REJECT, .from = {2}, .term = {9}});
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
     assert_int_equal(rig_info(&rig).term.v, 9);
     assert_true(rig.out.write_state);
@@ -85,11 +83,9 @@ static void s5_2_a_majority_elects(void **state)
     (void)state;
     rig_open_voter(&rig, 1, 5);
     rig_tick_after(&rig, 3 * SEC_NS);
-    rig_recv(&rig,
-             (struct raft_msg){.kind = RAFT_PREVOTE_REPLY, .from = {2}, .term = {1}});
+    rig_recv(&rig, (struct raft_msg){.kind = RAFT_PREVOTE_REPLY, .from = {2}, .term = {1}});
     assert_int_equal(rig_info(&rig).role, RAFT_PRECANDIDATE);
-    rig_recv(&rig,
-             (struct raft_msg){.kind = RAFT_PREVOTE_REPLY, .from = {3}, .term = {1}});
+    rig_recv(&rig, (struct raft_msg){.kind = RAFT_PREVOTE_REPLY, .from = {3}, .term = {1}});
     assert_int_equal(rig_info(&rig).role, RAFT_CANDIDATE);
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE_REPLY, .from = {2}, .term = {1}});
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE_REPLY, .from = {2}, .term = {1}});
@@ -109,8 +105,8 @@ static void s5_2_a_candidate_gives_way_to_the_leader_of_its_term(void **state)
         rig_open_voter(&rig, 1, 5);
         rig_tick_after(&rig, 3 * SEC_NS);
         for (uint32_t id = 2; id <= 3; id++)
-            rig_recv(&rig, (struct raft_msg){
-                               .kind = RAFT_PREVOTE_REPLY, .from = {id}, .term = {1}});
+            rig_recv(&rig,
+                     (struct raft_msg){.kind = RAFT_PREVOTE_REPLY, .from = {id}, .term = {1}});
         assert_int_equal(rig_info(&rig).role, RAFT_CANDIDATE);
         rig_append(&rig, 3, term, 0, 0, NO_ENTRIES, 0);
         assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
@@ -301,8 +297,7 @@ static void s5_4_2_old_entries_are_not_committed_by_counting(void **state)
         struct rig rig;
         struct raft_settings s = rig_settings();
         s.bug_commit_old_term = mutant == 1;
-        rig_open(&rig, 1, s,
-                 (struct raft_start){.state = {.term = {3}}, .config = rig_voters(5)});
+        rig_open(&rig, 1, s, (struct raft_start){.state = {.term = {3}}, .config = rig_voters(5)});
         rig_restore(&rig, TERMS(1, 2));
         rig_elect(&rig);
         rig_ack(&rig, 2, 2);
@@ -424,9 +419,8 @@ static void s7_a_snapshot_of_a_prefix_keeps_what_follows(void **state)
     (void)state;
     rig_open_voter(&rig, 1, 3);
     rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1, 1), 0);
-    rig_step(&rig,
-             (struct raft_event){
-                 .kind = RAFT_INSTALLED, .index = {2}, .term = {1}, .config = &config});
+    rig_step(&rig, (struct raft_event){
+                       .kind = RAFT_INSTALLED, .index = {2}, .term = {1}, .config = &config});
     assert_int_equal(rig_info(&rig).base.v, 2);
     assert_int_equal(rig_info(&rig).last.v, 4);
     assert_int_equal(rig_info(&rig).commit.v, 2);
@@ -443,9 +437,8 @@ static void s7_a_snapshot_of_another_history_ends_the_log(void **state)
     rig_open_voter(&rig, 1, 3);
     rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1, 1), 0);
     rig_append(&rig, 3, 2, 0, 0, NO_ENTRIES, 0);
-    rig_step(&rig,
-             (struct raft_event){
-                 .kind = RAFT_INSTALLED, .index = {2}, .term = {2}, .config = &config});
+    rig_step(&rig, (struct raft_event){
+                       .kind = RAFT_INSTALLED, .index = {2}, .term = {2}, .config = &config});
     assert_int_equal(rig_info(&rig).base.v, 2);
     assert_int_equal(rig_info(&rig).last.v, 2);
     const struct raft_msg *reply = rig_sent(&rig, RAFT_APPEND_REPLY, 3);

@@ -62,11 +62,8 @@ static void R55_R62_followers_ask_once_a_turn_and_answers_are_for_all(void **sta
     rig_turn(&rig);
     assert_int_equal(rig_count(&rig, RAFT_READ_INDEX), 1);
     assert_int_equal(rig_sent(&rig, RAFT_READ_INDEX, 2)->round, number);
-    const struct raft_msg answer = {.kind = RAFT_READ_INDEX_REPLY,
-                                    .from = {2},
-                                    .term = {1},
-                                    .index = {2},
-                                    .round = number};
+    const struct raft_msg answer = {
+        .kind = RAFT_READ_INDEX_REPLY, .from = {2}, .term = {1}, .index = {2}, .round = number};
     rig_recv(&rig, answer);
     assert_int_equal(rig.out.n_reads, 1);
     assert_int_equal(rig.out.reads[0].round, number);
@@ -100,8 +97,8 @@ static void R52_R55_a_leader_answers_followers_after_a_round(void **state)
     (void)state;
     rig_open_voter(&rig, 1, 3);
     rig_elect(&rig);
-    rig_recv(&rig, (struct raft_msg){
-                       .kind = RAFT_READ_INDEX, .from = {3}, .term = {1}, .round = 77});
+    rig_recv(&rig,
+             (struct raft_msg){.kind = RAFT_READ_INDEX, .from = {3}, .term = {1}, .round = 77});
     rig_ack(&rig, 2, 0);
     /* The leader does not reply before its no-op is committed. */
     assert_null(rig_sent(&rig, RAFT_READ_INDEX_REPLY, 3));
@@ -113,8 +110,7 @@ static void R52_R55_a_leader_answers_followers_after_a_round(void **state)
      * confirmed. */
     for (uint64_t n = 78; n <= 80; n++) {
         rig_recv(&rig,
-                 (struct raft_msg){
-                     .kind = RAFT_READ_INDEX, .from = {3}, .term = {1}, .round = n});
+                 (struct raft_msg){.kind = RAFT_READ_INDEX, .from = {3}, .term = {1}, .round = n});
         assert_null(rig_sent(&rig, RAFT_READ_INDEX_REPLY, 3));
     }
     rig_ack(&rig, 2, 1);
@@ -123,8 +119,7 @@ static void R52_R55_a_leader_answers_followers_after_a_round(void **state)
     rig_close(&rig);
 }
 
-static void ack_with_lease(struct rig *rig, uint32_t from, uint64_t sent_ns,
-                           uint64_t round)
+static void ack_with_lease(struct rig *rig, uint32_t from, uint64_t sent_ns, uint64_t round)
 {
     rig_recv(rig, (struct raft_msg){.kind = RAFT_APPEND_REPLY,
                                     .flags = RAFT_LEASE,
@@ -194,12 +189,10 @@ static void R59_a_transfer_ends_the_lease_first(void **state)
 static void R59_a_timeout_now_older_than_a_round_seen_is_ignored(void **state)
 {
     struct rig rig;
-    struct raft_msg now = {
-        .kind = RAFT_TIMEOUT_NOW, .from = {2}, .term = {1}, .round = 3};
+    struct raft_msg now = {.kind = RAFT_TIMEOUT_NOW, .from = {2}, .term = {1}, .round = 3};
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_recv(&rig, (struct raft_msg){
-                       .kind = RAFT_APPEND, .from = {2}, .term = {1}, .round = 4});
+    rig_recv(&rig, (struct raft_msg){.kind = RAFT_APPEND, .from = {2}, .term = {1}, .round = 4});
     rig_recv(&rig, now);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
     now.round = 4;

@@ -10,12 +10,8 @@
 static void R72_a_snapshot_of_what_we_have_is_answered_with_our_position(void **state)
 {
     struct rig rig;
-    struct raft_msg piece = {.kind = RAFT_SNAPSHOT,
-                             .from = {2},
-                             .to = {1},
-                             .term = {1},
-                             .index = {2},
-                             .log_term = {1}};
+    struct raft_msg piece = {
+        .kind = RAFT_SNAPSHOT, .from = {2}, .to = {1}, .term = {1}, .index = {2}, .log_term = {1}};
     (void)state;
     rig_open_voter(&rig, 1, 3);
     rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1), 2);
@@ -36,23 +32,16 @@ static void R74_what_was_overwritten_does_not_come_back(void **state)
     struct rig rig;
     (void)state;
     rig_open(&rig, 1, rig_settings(),
-             (struct raft_start){.state = {.term = {3}},
-                                 .base = {3},
-                                 .base_term = {2},
-                                 .config = rig_voters(3)});
+             (struct raft_start){
+                 .state = {.term = {3}}, .base = {3}, .base_term = {2}, .config = rig_voters(3)});
     for (uint64_t i = 1; i <= 6; i++)
-        raft_restore(rig.raft,
-                     &(struct raft_entry){{i}, {2}, RAFT_COMMAND, BYTES_OF("x"), NULL});
+        raft_restore(rig.raft, &(struct raft_entry){{i}, {2}, RAFT_COMMAND, BYTES_OF("x"), NULL});
     assert_int_equal(rig_info(&rig).last.v, 6);
-    raft_restore(rig.raft,
-                 &(struct raft_entry){{2}, {2}, RAFT_COMMAND, BYTES_OF("y"), NULL});
+    raft_restore(rig.raft, &(struct raft_entry){{2}, {2}, RAFT_COMMAND, BYTES_OF("y"), NULL});
     assert_int_equal(rig_info(&rig).last.v, 3);
-    raft_restore(rig.raft,
-                 &(struct raft_entry){{4}, {2}, RAFT_COMMAND, BYTES_OF("z"), NULL});
-    raft_restore(rig.raft,
-                 &(struct raft_entry){{5}, {2}, RAFT_COMMAND, BYTES_OF("z"), NULL});
-    raft_restore(rig.raft,
-                 &(struct raft_entry){{5}, {3}, RAFT_COMMAND, BYTES_OF("w"), NULL});
+    raft_restore(rig.raft, &(struct raft_entry){{4}, {2}, RAFT_COMMAND, BYTES_OF("z"), NULL});
+    raft_restore(rig.raft, &(struct raft_entry){{5}, {2}, RAFT_COMMAND, BYTES_OF("z"), NULL});
+    raft_restore(rig.raft, &(struct raft_entry){{5}, {3}, RAFT_COMMAND, BYTES_OF("w"), NULL});
     rig_turn(&rig);
     assert_int_equal(rig_info(&rig).last.v, 5);
     assert_int_equal(rig_info(&rig).durable.v, 5);
@@ -64,18 +53,16 @@ static void R74_what_was_overwritten_does_not_come_back(void **state)
 
 static void restore(struct rig *rig, uint64_t index, uint64_t term)
 {
-    raft_restore(rig->raft, &(struct raft_entry){
-                                {index}, {term}, RAFT_COMMAND, BYTES_OF("x"), NULL});
+    raft_restore(rig->raft,
+                 &(struct raft_entry){{index}, {term}, RAFT_COMMAND, BYTES_OF("x"), NULL});
 }
 
 /* Opens a core whose store has a checkpoint at index 6, term 2. */
 static void open_with_six(struct rig *rig)
 {
     rig_open(rig, 1, rig_settings(),
-             (struct raft_start){.state = {.term = {2}},
-                                 .base = {6},
-                                 .base_term = {2},
-                                 .config = rig_voters(3)});
+             (struct raft_start){
+                 .state = {.term = {2}}, .base = {6}, .base_term = {2}, .config = rig_voters(3)});
 }
 
 static void a_start_knows_its_log_below_the_checkpoint(void **state)
@@ -112,8 +99,7 @@ static void a_start_reads_no_less_than_the_life_before(void **state)
         open_with_six(&rig);
         restore(&rig, 7, 2);
         restore(&rig, 8, 2);
-        raft_restore_state(rig.raft,
-                           &(struct raft_state){.term = {2}, .commit = {noted}});
+        raft_restore_state(rig.raft, &(struct raft_state){.term = {2}, .commit = {noted}});
         assert_false(rig_info(&rig).regained);
         raft_restored(rig.raft);
         rig_turn(&rig);
@@ -195,8 +181,7 @@ static void what_does_not_lead_up_to_the_checkpoint_does_not_count(void **state)
         if (way == 1) restore(&rig, 6, 2);
         for (uint64_t i = 4; i <= 6 && way == 2; i++)
             restore(&rig, i, 1);
-        if (way == 3)
-            raft_restore_base(rig.raft, (struct log_index){6}, (struct term){2}, true);
+        if (way == 3) raft_restore_base(rig.raft, (struct log_index){6}, (struct term){2}, true);
         if (way != 2) restore(&rig, 7, 2);
         raft_restored(rig.raft);
         rig_turn(&rig);
@@ -213,8 +198,7 @@ static void a_log_with_a_hole_is_doubtful(void **state)
     (void)state;
     rig_open_voter(&rig, 1, 3);
     rig_restore(&rig, TERMS(1, 1));
-    raft_restore(rig.raft,
-                 &(struct raft_entry){{5}, {1}, RAFT_COMMAND, BYTES_OF("x"), NULL});
+    raft_restore(rig.raft, &(struct raft_entry){{5}, {1}, RAFT_COMMAND, BYTES_OF("x"), NULL});
     rig_turn(&rig);
     assert_true(rig_info(&rig).needs_repair);
     assert_true(rig.out.write_state);
@@ -274,16 +258,14 @@ static void R75_a_snapshot_brings_its_config_and_newer_ones_stay(void **state)
         s.bug_snapshot_drops_config = mutant == 1;
         rig_open(&rig, 1, s, (struct raft_start){.config = rig_voters(3)});
         rig_append(&rig, 2, 1, 0, 0, NO_ENTRIES, 0);
-        rig_step(&rig,
-                 (struct raft_event){
-                     .kind = RAFT_INSTALLED, .index = {5}, .term = {1}, .config = &four});
+        rig_step(&rig, (struct raft_event){
+                           .kind = RAFT_INSTALLED, .index = {5}, .term = {1}, .config = &four});
         assert_int_equal(rig_info(&rig).config.n_voters, mutant == 1 ? 3 : 4);
         rig_append_config(&rig, 2, 1, 5, 1, &five, 5);
         rig_append(&rig, 2, 1, 6, 1, TERMS(1), 5);
         rig_append(&rig, 2, 1, 7, 1, NO_ENTRIES, 5);
-        rig_step(&rig,
-                 (struct raft_event){
-                     .kind = RAFT_INSTALLED, .index = {6}, .term = {1}, .config = &five});
+        rig_step(&rig, (struct raft_event){
+                           .kind = RAFT_INSTALLED, .index = {6}, .term = {1}, .config = &five});
         assert_int_equal(rig_info(&rig).config.n_voters, mutant == 1 ? 3 : 5);
         assert_int_equal(rig_info(&rig).last.v, 7);
         rig_close(&rig);
@@ -304,11 +286,9 @@ static void R78_a_snapshot_comes_between_appends_and_cuts(void **state)
     rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1, 1, 1), 1);
     rig_apply(&rig);
     const uint64_t first = rig.out.mark;
-    rig_recv(&rig, (struct raft_msg){.kind = RAFT_SNAPSHOT,
-                                     .from = {3},
-                                     .term = {2},
-                                     .index = {9},
-                                     .log_term = {2}});
+    rig_recv(&rig,
+             (struct raft_msg){
+                 .kind = RAFT_SNAPSHOT, .from = {3}, .term = {2}, .index = {9}, .log_term = {2}});
     rig_append(&rig, 3, 2, 2, 1, TERMS(2, 2), 1); /* Truncates entries 3 to 5. */
     assert_int_equal(rig_info(&rig).last.v, 4);
     assert_int_equal(rig.out.append_from.v, 3);
@@ -349,17 +329,14 @@ static void R77_R78_an_older_snapshot_changes_nothing(void **state)
     rig_open_voter(&rig, 1, 3);
     rig_append(&rig, 2, 4, 0, 0, TERMS(1, 2, 2), 3);
     rig_apply(&rig);
-    rig_step(&rig,
-             (struct raft_event){
-                 .kind = RAFT_INSTALLED, .index = {2}, .term = {2}, .config = &config});
+    rig_step(&rig, (struct raft_event){
+                       .kind = RAFT_INSTALLED, .index = {2}, .term = {2}, .config = &config});
     assert_int_equal(rig_info(&rig).base.v, 0);
     assert_int_equal(rig_info(&rig).term.v, 4);
-    rig_step(&rig,
-             (struct raft_event){
-                 .kind = RAFT_INSTALLED, .index = {9}, .term = {3}, .config = &config});
-    rig_step(&rig,
-             (struct raft_event){
-                 .kind = RAFT_INSTALLED, .index = {9}, .term = {3}, .config = &config});
+    rig_step(&rig, (struct raft_event){
+                       .kind = RAFT_INSTALLED, .index = {9}, .term = {3}, .config = &config});
+    rig_step(&rig, (struct raft_event){
+                       .kind = RAFT_INSTALLED, .index = {9}, .term = {3}, .config = &config});
     assert_int_equal(rig_info(&rig).base.v, 9);
     assert_int_equal(rig_info(&rig).last.v, 9);
     assert_int_equal(rig_info(&rig).durable.v, 9);
@@ -381,11 +358,9 @@ static void R102_R103_a_doubtful_replica_neither_votes_nor_stands(void **state)
         rig_tick_after(&rig, 3 * SEC_NS);
         rig_tick_after(&rig, 3 * SEC_NS);
         assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
-        rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE,
-                                         .from = {2},
-                                         .term = {3},
-                                         .index = {9},
-                                         .log_term = {2}});
+        rig_recv(&rig,
+                 (struct raft_msg){
+                     .kind = RAFT_VOTE, .from = {2}, .term = {3}, .index = {9}, .log_term = {2}});
         const struct raft_msg *reply = rig_sent(&rig, RAFT_VOTE_REPLY, 2);
         assert_int_equal(reply->flags, RAFT_REJECT | RAFT_NEEDS_REPAIR);
         rig_close(&rig);
@@ -413,8 +388,7 @@ static void R102_a_doubtful_follower_counts_for_nothing_until_it_is_whole(void *
         rig_open(&rig, 1, s, (struct raft_start){.config = rig_voters(3)});
         rig_lead(&rig);
         ack_doubtful(&rig, 2, 0, rig.raft->round);
-        rig_recv(&rig, (struct raft_msg){
-                           .kind = RAFT_SNAPSHOT_REPLY, .from = {2}, .term = {1}});
+        rig_recv(&rig, (struct raft_msg){.kind = RAFT_SNAPSHOT_REPLY, .from = {2}, .term = {1}});
         /* Only an append reply can end the repair; a snapshot reply cannot. */
         assert_true(rig_peer(&rig, 2).needs_repair);
         rig_propose(&rig, "a");
@@ -625,10 +599,8 @@ static void R97_who_is_told_of_its_loss_believes_it(void **state)
     assert_false(rig.out.write_state); /* The state is written only once. */
     rig_tick_after(&rig, 5 * SEC_NS);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
-    rig_recv(
-        &rig,
-        (struct raft_msg){
-            .kind = RAFT_VOTE, .from = {3}, .term = {2}, .index = {9}, .log_term = {1}});
+    rig_recv(&rig, (struct raft_msg){
+                       .kind = RAFT_VOTE, .from = {3}, .term = {2}, .index = {9}, .log_term = {1}});
     assert_true(rig_sent(&rig, RAFT_VOTE_REPLY, 3)->flags & RAFT_REJECT);
     rig_close(&rig);
 }

@@ -339,9 +339,8 @@ static void R47_a_follower_behind_the_log_is_sent_a_snapshot(void **state)
     rig_turn(&rig);
     /* The snapshot is requested only once. */
     assert_int_equal(rig.out.n_snapshots_wanted, 0);
-    rig_step(&rig,
-             (struct raft_event){
-                 .kind = RAFT_SNAPSHOT_READY, .peer = {3}, .index = {10}, .term = {1}});
+    rig_step(&rig, (struct raft_event){
+                       .kind = RAFT_SNAPSHOT_READY, .peer = {3}, .index = {10}, .term = {1}});
     /* Compaction keeps the entries that follow the snapshot being sent. */
     for (uint32_t i = 0; i < 5; i++)
         rig_propose(&rig, "b");
@@ -353,17 +352,14 @@ static void R47_a_follower_behind_the_log_is_sent_a_snapshot(void **state)
     assert_int_equal(rig_info(&rig).base.v, 10);
     /* After a failed transfer, the leader waits one heartbeat interval before requesting
      * another snapshot. */
-    rig_step(&rig,
-             (struct raft_event){.kind = RAFT_SNAPSHOT_SENT, .peer = {3}, .ok = false});
+    rig_step(&rig, (struct raft_event){.kind = RAFT_SNAPSHOT_SENT, .peer = {3}, .ok = false});
     assert_int_equal(rig.out.n_snapshots_wanted, 0);
     rig.now.ns += 100 * MS_NS;
     rig_ack(&rig, 2, 15);
     assert_int_equal(rig.out.n_snapshots_wanted, 1);
-    rig_step(&rig,
-             (struct raft_event){
-                 .kind = RAFT_SNAPSHOT_READY, .peer = {3}, .index = {15}, .term = {1}});
-    rig_step(&rig,
-             (struct raft_event){.kind = RAFT_SNAPSHOT_SENT, .peer = {3}, .ok = true});
+    rig_step(&rig, (struct raft_event){
+                       .kind = RAFT_SNAPSHOT_READY, .peer = {3}, .index = {15}, .term = {1}});
+    rig_step(&rig, (struct raft_event){.kind = RAFT_SNAPSHOT_SENT, .peer = {3}, .ok = true});
     assert_int_equal(rig_sent(&rig, RAFT_APPEND, 3)->index.v, 15);
     rig_ack(&rig, 3, 15);
     assert_false(rig_peer(&rig, 3).probing);
@@ -430,11 +426,9 @@ static void R71_R81_any_snapshot_serves_that_the_log_connects_to(void **state)
     assert_int_equal(rig.out.n_snapshots_wanted, 0);
     rig_recv(&rig, rig_refusal(&rig, 3, 10, 0, 0)); /* Server 3 replies again. */
     assert_int_equal(rig.out.n_snapshots_wanted, 1);
-    rig_step(&rig,
-             (struct raft_event){
-                 .kind = RAFT_SNAPSHOT_READY, .peer = {3}, .index = {8}, .term = {1}});
-    rig_step(&rig,
-             (struct raft_event){.kind = RAFT_SNAPSHOT_SENT, .peer = {3}, .ok = true});
+    rig_step(&rig, (struct raft_event){
+                       .kind = RAFT_SNAPSHOT_READY, .peer = {3}, .index = {8}, .term = {1}});
+    rig_step(&rig, (struct raft_event){.kind = RAFT_SNAPSHOT_SENT, .peer = {3}, .ok = true});
     const struct raft_msg *m = rig_sent(&rig, RAFT_APPEND, 3);
     assert_int_equal(m->index.v, 8);
     assert_int_equal(m->n_entries, 2);
@@ -526,10 +520,8 @@ static void evicted_entries_are_loaded_for_who_needs_them(void **state)
     rig_turn(&rig);
     assert_false(rig.out.load_wanted); /* Only one load is pending at a time. */
     for (uint64_t i = 2; i <= 4; i++)
-        entries[i - 2] = (struct raft_entry){
-            {i}, {1}, RAFT_COMMAND, BYTES_OF("aaaa"), NULL};
-    rig_step(&rig, (struct raft_event){
-                       .kind = RAFT_LOADED, .entries = entries, .n_entries = 3});
+        entries[i - 2] = (struct raft_entry){{i}, {1}, RAFT_COMMAND, BYTES_OF("aaaa"), NULL};
+    rig_step(&rig, (struct raft_event){.kind = RAFT_LOADED, .entries = entries, .n_entries = 3});
     const struct raft_msg *m = rig_sent(&rig, RAFT_APPEND, 3);
     assert_int_equal(m->index.v, 1);
     assert_int_equal(m->n_entries, 3);

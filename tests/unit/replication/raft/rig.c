@@ -41,8 +41,7 @@ void rig_open(struct rig *rig, uint32_t self, struct raft_settings settings,
 
 void rig_open_voter(struct rig *rig, uint32_t self, uint32_t voters)
 {
-    rig_open(rig, self, rig_settings(),
-             (struct raft_start){.config = rig_voters(voters)});
+    rig_open(rig, self, rig_settings(), (struct raft_start){.config = rig_voters(voters)});
     rig_turn(rig);
 }
 
@@ -87,8 +86,7 @@ void rig_apply(struct rig *rig)
     rig_step(rig, (struct raft_event){.kind = RAFT_APPLIED, .index = rig->out.commit});
 }
 
-const struct raft_msg *rig_sent(const struct rig *rig, enum raft_msg_kind kind,
-                                uint32_t to)
+const struct raft_msg *rig_sent(const struct rig *rig, enum raft_msg_kind kind, uint32_t to)
 {
     const struct raft_msg *found = NULL;
 
@@ -175,8 +173,8 @@ struct log_index rig_propose(struct rig *rig, const char *text)
     return raft_propose(rig->raft, bytes_of_str(text), NULL);
 }
 
-void rig_append(struct rig *rig, uint32_t from, uint64_t term, uint64_t prev,
-                uint64_t prev_term, const uint64_t *terms, uint32_t n, uint64_t commit)
+void rig_append(struct rig *rig, uint32_t from, uint64_t term, uint64_t prev, uint64_t prev_term,
+                const uint64_t *terms, uint32_t n, uint64_t commit)
 {
     struct raft_entry entries[RIG_MSGS_MAX];
 
@@ -199,14 +197,12 @@ void rig_append(struct rig *rig, uint32_t from, uint64_t term, uint64_t prev,
 }
 
 void rig_append_config(struct rig *rig, uint32_t from, uint64_t term, uint64_t prev,
-                       uint64_t prev_term, const struct raft_config *config,
-                       uint64_t commit)
+                       uint64_t prev_term, const struct raft_config *config, uint64_t commit)
 {
     struct buf encoded = buf_new(&rig->mem);
 
     raft_config_encode(&encoded, config);
-    const struct raft_entry e = {
-        {prev + 1}, {term}, RAFT_CONFIG, buf_bytes(&encoded), NULL};
+    const struct raft_entry e = {{prev + 1}, {term}, RAFT_CONFIG, buf_bytes(&encoded), NULL};
     rig_recv(rig, (struct raft_msg){.kind = RAFT_APPEND,
                                     .from = {from},
                                     .term = {term},
@@ -218,8 +214,8 @@ void rig_append_config(struct rig *rig, uint32_t from, uint64_t term, uint64_t p
     buf_free(&encoded);
 }
 
-struct raft_msg rig_refusal(const struct rig *rig, uint32_t from, uint64_t prev,
-                            uint64_t hint, uint64_t hint_term)
+struct raft_msg rig_refusal(const struct rig *rig, uint32_t from, uint64_t prev, uint64_t hint,
+                            uint64_t hint_term)
 {
     return (struct raft_msg){.kind = RAFT_APPEND_REPLY,
                              .flags = RAFT_REJECT,
@@ -234,8 +230,7 @@ struct raft_msg rig_refusal(const struct rig *rig, uint32_t from, uint64_t prev,
 void rig_restore(struct rig *rig, const uint64_t *terms, uint32_t n)
 {
     for (uint32_t i = 0; i < n; i++)
-        raft_restore(rig->raft,
-                     &(struct raft_entry){
-                         {i + 1}, {terms[i]}, RAFT_COMMAND, BYTES_OF("old"), NULL});
+        raft_restore(rig->raft, &(struct raft_entry){
+                                    {i + 1}, {terms[i]}, RAFT_COMMAND, BYTES_OF("old"), NULL});
     rig_turn(rig);
 }

@@ -43,8 +43,7 @@ void rig_apply(struct rig *rig);   /* Reports all committed entries as applied. 
 
 /* Returns the last message of this kind to server `to` in `out`, or NULL. If `to` is 0,
  * any recipient matches. */
-const struct raft_msg *rig_sent(const struct rig *rig, enum raft_msg_kind kind,
-                                uint32_t to);
+const struct raft_msg *rig_sent(const struct rig *rig, enum raft_msg_kind kind, uint32_t to);
 /* Returns the number of messages of this kind in `out`. */
 uint32_t rig_count(const struct rig *rig, enum raft_msg_kind kind);
 /* Returns the core's status. */
@@ -64,19 +63,18 @@ struct log_index rig_propose(struct rig *rig, const char *text);
 
 /* Delivers an append of `n` entries with the given terms, which follow the entry (prev,
  * prev_term). */
-void rig_append(struct rig *rig, uint32_t from, uint64_t term, uint64_t prev,
-                uint64_t prev_term, const uint64_t *terms, uint32_t n, uint64_t commit);
+void rig_append(struct rig *rig, uint32_t from, uint64_t term, uint64_t prev, uint64_t prev_term,
+                const uint64_t *terms, uint32_t n, uint64_t commit);
 #define TERMS(...) (const uint64_t[]){__VA_ARGS__}, sizeof((uint64_t[]){__VA_ARGS__}) / 8
 #define NO_ENTRIES NULL, 0
 /* Delivers an append with one configuration entry, which follows the entry (prev,
  * prev_term). */
 void rig_append_config(struct rig *rig, uint32_t from, uint64_t term, uint64_t prev,
-                       uint64_t prev_term, const struct raft_config *config,
-                       uint64_t commit);
+                       uint64_t prev_term, const struct raft_config *config, uint64_t commit);
 /* Returns the rejection that a follower sends if its log does not match at index
  * `prev`. */
-struct raft_msg rig_refusal(const struct rig *rig, uint32_t from, uint64_t prev,
-                            uint64_t hint, uint64_t hint_term);
+struct raft_msg rig_refusal(const struct rig *rig, uint32_t from, uint64_t prev, uint64_t hint,
+                            uint64_t hint_term);
 /* Restores `n` entries with the given terms, as at startup. Call this directly after
  * rig_open(). */
 void rig_restore(struct rig *rig, const uint64_t *terms, uint32_t n);

@@ -338,15 +338,13 @@ static void P2_elections_meet_a_minority_of_copies(void **state)
         rig_turn(&rig);
         rig_tick_after(&rig, 3 * SEC_NS);
         for (uint32_t id = 2; id <= 4; id++)
-            rig_recv(&rig, (struct raft_msg){
-                               .kind = RAFT_PREVOTE_REPLY, .from = {id}, .term = {1}});
+            rig_recv(&rig,
+                     (struct raft_msg){.kind = RAFT_PREVOTE_REPLY, .from = {id}, .term = {1}});
         assert_int_equal(rig_info(&rig).role, RAFT_CANDIDATE);
         for (uint32_t id = 2; id <= 3; id++)
-            rig_recv(&rig, (struct raft_msg){
-                               .kind = RAFT_VOTE_REPLY, .from = {id}, .term = {1}});
+            rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE_REPLY, .from = {id}, .term = {1}});
         assert_int_equal(rig_info(&rig).role == RAFT_LEADER, mutant == 1);
-        rig_recv(&rig,
-                 (struct raft_msg){.kind = RAFT_VOTE_REPLY, .from = {4}, .term = {1}});
+        rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE_REPLY, .from = {4}, .term = {1}});
         assert_int_equal(rig_info(&rig).role, RAFT_LEADER);
         rig_durable(&rig);
         assert_int_equal(rig.out.commit.v, 0);
@@ -390,11 +388,9 @@ static void P12_a_longer_log_of_an_older_term_wins_nothing(void **state)
         rig_durable(&rig);
         /* Wait until no leader is active and no lease promise applies. */
         rig_tick_after(&rig, 2 * SEC_NS);
-        rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE,
-                                         .from = {2},
-                                         .term = {9},
-                                         .index = {7},
-                                         .log_term = {2}});
+        rig_recv(&rig,
+                 (struct raft_msg){
+                     .kind = RAFT_VOTE, .from = {2}, .term = {9}, .index = {7}, .log_term = {2}});
         const struct raft_msg *m = rig_sent(&rig, RAFT_VOTE_REPLY, 2);
         assert_non_null(m);
         assert_int_equal((m->flags & RAFT_REJECT) == 0, mutant == 1);
@@ -436,8 +432,7 @@ static void P29_only_entries_may_wait_for_their_sync(void **state)
 
 /* Opens a replica whose log was written under the machine's boot id `written`. The
  * current boot id is `boot`. */
-static void open_after(struct rig *rig, struct raft_rules rules, uint64_t written,
-                       uint64_t boot)
+static void open_after(struct rig *rig, struct raft_rules rules, uint64_t written, uint64_t boot)
 {
     struct raft_settings s = rig_settings();
 
@@ -489,11 +484,10 @@ static void a_boot_that_is_not_known_is_not_the_same(void **state)
     }
 }
 
-static void vote_reply(struct rig *rig, enum raft_msg_kind kind, uint32_t from,
-                       uint64_t term, uint8_t flags)
+static void vote_reply(struct rig *rig, enum raft_msg_kind kind, uint32_t from, uint64_t term,
+                       uint8_t flags)
 {
-    rig_recv(rig, (struct raft_msg){
-                      .kind = kind, .from = {from}, .term = {term}, .flags = flags});
+    rig_recv(rig, (struct raft_msg){.kind = kind, .from = {from}, .term = {term}, .flags = flags});
 }
 
 /* A rebooted replica may have lost unsynced writes, so its vote counts only if all voters
@@ -542,10 +536,8 @@ static void who_is_rebooted_votes_and_says_so(void **state)
     open_in_boot(&rig, in_memory, 8);
     rig_durable(&rig);
     rig.now.ns += 2 * SEC_NS; /* Wait until any lease promise has expired. */
-    rig_recv(
-        &rig,
-        (struct raft_msg){
-            .kind = RAFT_VOTE, .from = {2}, .term = {4}, .index = {2}, .log_term = {1}});
+    rig_recv(&rig, (struct raft_msg){
+                       .kind = RAFT_VOTE, .from = {2}, .term = {4}, .index = {2}, .log_term = {1}});
     const struct raft_msg *m = rig_sent(&rig, RAFT_VOTE_REPLY, 2);
     assert_non_null(m);
     assert_int_equal(m->flags, RAFT_NEEDS_REPAIR);
@@ -665,9 +657,8 @@ static void what_a_snapshot_takes_the_place_of_is_told(void **state)
     /* A later snapshot of the same leader includes all three entries. */
     assert_false(raft_gives_way(rig.raft, (struct log_index){9}, (struct term){1}));
     assert_true(raft_gives_way(rig.raft, (struct log_index){9}, (struct term){4}));
-    rig_step(&rig,
-             (struct raft_event){
-                 .kind = RAFT_INSTALLED, .index = {9}, .term = {4}, .config = &config});
+    rig_step(&rig, (struct raft_event){
+                       .kind = RAFT_INSTALLED, .index = {9}, .term = {4}, .config = &config});
     assert_int_equal(rig.out.n_discarded, 0);
     assert_false(raft_gives_way(rig.raft, (struct log_index){20}, (struct term){4}));
     rig_close(&rig);
@@ -678,12 +669,9 @@ static void a_start_meets_what_was_discarded_again(void **state)
     struct rig rig;
     (void)state;
     rig_open(&rig, 1, rig_settings(), (struct raft_start){.config = ruled(3, async)});
-    raft_restore(rig.raft,
-                 &(struct raft_entry){{1}, {1}, RAFT_COMMAND, BYTES_OF("a"), NULL});
-    raft_restore(rig.raft,
-                 &(struct raft_entry){{2}, {1}, RAFT_COMMAND, BYTES_OF("b"), NULL});
-    raft_restore(rig.raft,
-                 &(struct raft_entry){{2}, {3}, RAFT_COMMAND, BYTES_OF("c"), NULL});
+    raft_restore(rig.raft, &(struct raft_entry){{1}, {1}, RAFT_COMMAND, BYTES_OF("a"), NULL});
+    raft_restore(rig.raft, &(struct raft_entry){{2}, {1}, RAFT_COMMAND, BYTES_OF("b"), NULL});
+    raft_restore(rig.raft, &(struct raft_entry){{2}, {3}, RAFT_COMMAND, BYTES_OF("c"), NULL});
     raft_restored(rig.raft);
     /* No leader commits the replacement, so the entry's outcome stays unknown. */
     rig_tick_after(&rig, 60 * SEC_NS);
@@ -757,8 +745,7 @@ static void lag_is_the_age_of_the_newest_echo_whose_entries_are_applied(void **s
     rig_close(&rig);
 }
 
-static void a_leader_echoes_the_newest_stamp_and_forgets_it_with_the_connection(
-    void **state)
+static void a_leader_echoes_the_newest_stamp_and_forgets_it_with_the_connection(void **state)
 {
     struct rig rig;
     (void)state;
@@ -801,10 +788,9 @@ static void rules_survive_their_encoding_and_unsound_ones_are_refused(void **sta
 {
     struct mem mem = mem_for_test();
     struct buf b = buf_new(&mem);
-    struct raft_config c = ruled(5, (struct raft_rules){.early = true,
-                                                        .memory = true,
-                                                        .ack = 1,
-                                                        .copies = 2}),
+    struct raft_config c = ruled(5,
+                                 (struct raft_rules){
+                                     .early = true, .memory = true, .ack = 1, .copies = 2}),
                        got;
     (void)state;
     raft_config_encode(&b, &c);
@@ -854,8 +840,7 @@ int main(void)
         cmocka_unit_test(a_start_meets_what_was_discarded_again),
         cmocka_unit_test(a_start_meets_at_once_what_was_discarded_in_turn),
         cmocka_unit_test(lag_is_the_age_of_the_newest_echo_whose_entries_are_applied),
-        cmocka_unit_test(
-            a_leader_echoes_the_newest_stamp_and_forgets_it_with_the_connection),
+        cmocka_unit_test(a_leader_echoes_the_newest_stamp_and_forgets_it_with_the_connection),
         cmocka_unit_test(who_begins_to_lead_is_no_fresher_than_before),
         cmocka_unit_test(rules_survive_their_encoding_and_unsound_ones_are_refused),
     };

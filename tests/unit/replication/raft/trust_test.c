@@ -43,8 +43,7 @@ static enum raft_trust expected(enum raft_trust from, enum raft_trust_event even
     case RAFT_TRUST_ON_ACCUSED: return whole ? RAFT_TRUST_DAMAGED : from;
     case RAFT_TRUST_ON_CLEARED:
     case RAFT_TRUST_ON_DECREED: return RAFT_TRUST_WHOLE;
-    case RAFT_TRUST_ON_ELECTED:
-        return raft_trust_elects(from) ? RAFT_TRUST_WHOLE : RAFT_TRUST_END;
+    case RAFT_TRUST_ON_ELECTED: return raft_trust_elects(from) ? RAFT_TRUST_WHOLE : RAFT_TRUST_END;
     case RAFT_TRUST_EVENT_END: break;
     }
     return RAFT_TRUST_END;
@@ -55,8 +54,8 @@ static void each_event_moves_each_state_as_its_rule_says(void **state)
     (void)state;
     for (uint32_t from = 0; from < RAFT_TRUST_END; from++)
         for (uint32_t event = 1; event < RAFT_TRUST_EVENT_END; event++)
-            assert_int_equal(after(from, event), expected((enum raft_trust)from,
-                                                          (enum raft_trust_event)event));
+            assert_int_equal(after(from, event),
+                             expected((enum raft_trust)from, (enum raft_trust_event)event));
 }
 
 static void what_is_no_state_or_no_event_is_a_failed_check(void **state)

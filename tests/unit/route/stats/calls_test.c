@@ -82,9 +82,8 @@ static void a_call_lasts_from_its_turn_to_its_answer(void **state)
     answered(h, a, "+OK\r\n");
     assert_int_equal(of(h, COMMAND_SET)->calls, 1);
     assert_int_equal(of(h, COMMAND_SET)->ns, 25 * MS_NS);
-    expect_told(
-        h, "*1\r\n*6\r\n:0\r\n:1700000000\r\n:25000\r\n*3\r\n$3\r\nset\r\n$1\r\nk\r\n"
-           "$1\r\nk\r\n$11\r\n127.0.0.1:5\r\n$0\r\n\r\n");
+    expect_told(h, "*1\r\n*6\r\n:0\r\n:1700000000\r\n:25000\r\n*3\r\n$3\r\nset\r\n$1\r\nk\r\n"
+                   "$1\r\nk\r\n$11\r\n127.0.0.1:5\r\n$0\r\n\r\n");
     half_free(h);
 }
 

@@ -90,10 +90,8 @@ static void answer(struct rig *r, uint32_t from, enum report_kind kind, uint64_t
     struct buf b = buf_new(&r->mem);
     const bool rows = kind != REPORT_TAKEN;
     const struct report head = {.kind = kind, .id = id, .n_rows = rows};
-    const struct report_row row = {.group = {4},
-                                   .role = REPORT_FOLLOWER,
-                                   .term = {from * 10},
-                                   .problem = BYTES_OF("none")};
+    const struct report_row row = {
+        .group = {4}, .role = REPORT_FOLLOWER, .term = {from * 10}, .problem = BYTES_OF("none")};
     struct report got;
 
     report_encode(&b, &head);

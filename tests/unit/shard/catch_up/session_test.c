@@ -28,8 +28,7 @@ static bool next_record(void *ctx, uint64_t *place, struct bytes *record)
     *place = UINT64_MAX / 2 / r->n * r->next + prng_below(&p, UINT64_MAX / 2 / r->n);
     for (uint32_t i = 0; i < r->bytes; i += 8)
         store_u64le(r->record + i, prng_next(&p));
-    if (r->changes_every != 0 && r->next % r->changes_every == 0)
-        r->record[r->bytes / 2]++;
+    if (r->changes_every != 0 && r->next % r->changes_every == 0) r->record[r->bytes / 2]++;
     *record = (struct bytes){r->record, r->bytes};
     r->next++;
     return true;
@@ -60,12 +59,12 @@ static struct pair *pair_new(const struct records *sent, const struct records *o
                                            .is_initiator = true,
                                            .records = {next_record, &p->sent},
                                        });
-    p->receiver = catch_up_new(
-        p->shard, &(struct catch_up_config){
-                      .peer = {2},
-                      .old = {{next_record, &p->old[0]}, {next_record, &p->old[1]}},
-                      .record_bytes_max = sizeof sent->record,
-                  });
+    p->receiver = catch_up_new(p->shard,
+                               &(struct catch_up_config){
+                                   .peer = {2},
+                                   .old = {{next_record, &p->old[0]}, {next_record, &p->old[1]}},
+                                   .record_bytes_max = sizeof sent->record,
+                               });
     return p;
 }
 
@@ -86,8 +85,7 @@ static void step(struct pair *p, struct catch_up *from, struct catch_up *to)
     assert_in_range(catch_up_work(from, 1000), 0, 1100);
     for (; catch_up_next_message(from, &space, &message); message.len = 0) {
         p->bytes += message.len;
-        if (p->loses_every != 0 && prng_below(&p->w->starts, p->loses_every) == 0)
-            continue;
+        if (p->loses_every != 0 && prng_below(&p->w->starts, p->loses_every) == 0) continue;
         for (uint32_t i = 0; to != NULL && i < 2; i++)
             assert_true(catch_up_receive(to, buf_bytes(&message)));
     }
@@ -134,14 +132,13 @@ static void the_traffic_follows_the_difference(void **state)
     (void)state;
 
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
-        struct pair *p = pair_new(
-            &(struct records){.n = cases[i].n,
-                              .bytes = cases[i].bytes,
-                              .changes_every = cases[i].changes_every,
-                              .lacks_every = cases[i].lacks_every},
-            &(struct records){.n = cases[i].old_n,
-                              .bytes = cases[i].bytes,
-                              .lacks_every = cases[i].old_lacks_every});
+        struct pair *p = pair_new(&(struct records){.n = cases[i].n,
+                                                    .bytes = cases[i].bytes,
+                                                    .changes_every = cases[i].changes_every,
+                                                    .lacks_every = cases[i].lacks_every},
+                                  &(struct records){.n = cases[i].old_n,
+                                                    .bytes = cases[i].bytes,
+                                                    .lacks_every = cases[i].old_lacks_every});
         assert_int_equal(run(p), CATCH_UP_COMPLETE);
         assert_in_range(p->bytes, 0, cases[i].bytes_max);
         pair_free(p);
@@ -152,9 +149,8 @@ static void lost_messages_are_sent_again(void **state)
 {
     (void)state;
     for (uint32_t every = 5; every < 12; every += 3) {
-        struct pair *p = pair_new(
-            &(struct records){.n = 3000, .bytes = 240, .changes_every = 9},
-            &(struct records){.n = 3000, .bytes = 240});
+        struct pair *p = pair_new(&(struct records){.n = 3000, .bytes = 240, .changes_every = 9},
+                                  &(struct records){.n = 3000, .bytes = 240});
         p->loses_every = every;
         assert_int_equal(run(p), CATCH_UP_COMPLETE);
         pair_free(p);
@@ -174,8 +170,7 @@ static void old_data_that_changes_between_the_scans_fails_verification(void **st
 
 static void a_distant_sender_keeps_8_mb_in_flight(void **state)
 {
-    struct pair *p = pair_new(&(struct records){.n = 200, .bytes = 1 << 17},
-                              &(struct records){0});
+    struct pair *p = pair_new(&(struct records){.n = 200, .bytes = 1 << 17}, &(struct records){0});
     struct rtt_table rtts = rtt_table_new(&p->w->mem);
     (void)state;
 
@@ -269,11 +264,9 @@ static void malformed_summaries_are_refused(void **state)
     (void)state;
 
     assert_true(accepts_summaries(BYTES_OF("\x08\x01hash\x08\x01hash")));
-    assert_false(accepts_summaries(BYTES_OF("\x08\x01hash\x08\x01has"))); /* Truncated. */
-    assert_false(
-        accepts_summaries(BYTES_OF("\x08\x01hash\x88\x01hash"))); /* A bad flag. */
-    assert_false(
-        accepts_summaries(BYTES_OF("\x08\x01hash\x08\x00hash"))); /* Unordered. */
+    assert_false(accepts_summaries(BYTES_OF("\x08\x01hash\x08\x01has")));  /* Truncated. */
+    assert_false(accepts_summaries(BYTES_OF("\x08\x01hash\x88\x01hash"))); /* A bad flag. */
+    assert_false(accepts_summaries(BYTES_OF("\x08\x01hash\x08\x00hash"))); /* Unordered. */
     assert_false(accepts_summaries(BYTES_OF("\x08\x01hash\x3f\x02hash"))); /* Overflow. */
     memset(many, 1, sizeof many);
     assert_true(accepts_summaries((struct bytes){many, sizeof many - 6}));

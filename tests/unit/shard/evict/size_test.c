@@ -19,8 +19,7 @@ static int remove_record(struct kv_job *job, struct kv_txn *txn)
 static void hide(struct shards *w, uint32_t id, struct bytes name)
 {
     struct kv_memory *kv = w->at[id].kv;
-    struct removal j = {
-        .job = {.run = remove_record, .writes = true, .ops = kv_memory_kv(kv).ops}};
+    struct removal j = {.job = {.run = remove_record, .writes = true, .ops = kv_memory_kv(kv).ops}};
 
     (void)shards_digest(w, id);
     shards_crash(w, id);
@@ -32,8 +31,7 @@ static void hide(struct shards *w, uint32_t id, struct bytes name)
 static void set_limit(struct shards *w)
 {
     for (uint32_t id = 1; id <= w->n; id++)
-        w->at[id].shard->limit.maxmemory_bytes = w->at[id].shard->limit.part_bytes =
-            1 << 20;
+        w->at[id].shard->limit.maxmemory_bytes = w->at[id].shard->limit.part_bytes = 1 << 20;
 }
 
 static void transfer(struct shards *w, uint32_t to)
@@ -65,8 +63,7 @@ static void test_a_repair_corrects_the_size_that_a_damaged_leader_logged(void **
     transfer(w, healthy);
     assert_int_equal(shard_data_size(leader).bytes, 2 * bytes);
 
-    shard_send_snapshot(leader, (struct server_id){damaged}, shard_applied(leader),
-                        w->now);
+    shard_send_snapshot(leader, (struct server_id){damaged}, shard_applied(leader), w->now);
     shards_run(w, 500);
     for (uint32_t id = 1; id <= w->n; id++)
         assert_int_equal(shard_data_size(w->at[id].shard).bytes, bytes);

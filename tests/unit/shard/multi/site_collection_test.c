@@ -25,8 +25,7 @@ static struct shards *three_sites(void)
     return sites_under(CONFLICT_CRDT);
 }
 
-__attribute__((format(printf, 3, 4))) static const char *ask(struct shards *w,
-                                                             uint32_t id,
+__attribute__((format(printf, 3, 4))) static const char *ask(struct shards *w, uint32_t id,
                                                              const char *format, ...)
 {
     char line[4000];
@@ -97,11 +96,7 @@ static const char *const writes[][2] = {
     {"ZINCRBY", "2 a"}, {"RPUSH", "a b"},    {"SET", "5"},       {"HDEL", "a"},
     {"ZADD", "1 a"},    {"LPOP", ""},        {"DEL", ""},        {"PEXPIRE", "100"},
 };
-enum {
-    FIRSTS = 7,
-    WRITES = sizeof writes / sizeof *writes,
-    KEYS = FIRSTS * WRITES * WRITES
-};
+enum { FIRSTS = 7, WRITES = sizeof writes / sizeof *writes, KEYS = FIRSTS * WRITES * WRITES };
 
 static void write_nth(struct shards *w, uint32_t id, uint32_t key, uint32_t n)
 {
@@ -372,10 +367,8 @@ static void writes_that_no_command_makes_are_refused(void **state)
     assert_false(takes(ITEM_MARK, field, (struct write){.kind = WRITE_REMOVE}));
     assert_false(takes(ITEM_TYPE_END, field, put));
     assert_false(takes(ITEM_HASH, field, (struct write){.kind = WRITE_ADD}));
-    assert_false(
-        takes(ITEM_HASH, field, (struct write){.kind = WRITE_PUT, .deadline_ms = 1}));
-    assert_false(
-        site_collection_takes(&(struct effect){.kind = EFFECT_REMOVE}, empty, false));
+    assert_false(takes(ITEM_HASH, field, (struct write){.kind = WRITE_PUT, .deadline_ms = 1}));
+    assert_false(site_collection_takes(&(struct effect){.kind = EFFECT_REMOVE}, empty, false));
     score_store(score, NAN);
     assert_false(takes(ITEM_ZSET, field, put));
     buf_free(&name);
@@ -390,11 +383,10 @@ static bool offer_mass_write(struct shards *w, struct dot dot)
 
     buf_put_u8(&meta, ITEM_HASH | SITE_MASS);
     mass_encode(&meta, &(struct mass_write){.dot = dot});
-    effect_encode(&effects, &(struct effect){.kind = EFFECT_REMOVE,
-                                             .key = BYTES_OF("h"),
-                                             .meta = buf_bytes(&meta)});
-    const bool is_ready = site_mass_prepare(w->at[1].shard, dot,
-                                            cursor_of(buf_bytes(&effects)));
+    effect_encode(
+        &effects,
+        &(struct effect){.kind = EFFECT_REMOVE, .key = BYTES_OF("h"), .meta = buf_bytes(&meta)});
+    const bool is_ready = site_mass_prepare(w->at[1].shard, dot, cursor_of(buf_bytes(&effects)));
     buf_free(&effects);
     buf_free(&meta);
     return is_ready;

@@ -67,8 +67,7 @@ static void a_transaction_is_seen_whole(void **state)
         shards_run(w, 5);
         const char *reads[] = {"GET x", "GET y", "EXISTS z"};
         assert_int_equal(shards_exec(w, 2, reads, 3, NULL, 0), SHARD_TAKEN);
-        if (strcmp((const char *)w->reply.at, "*3\r\n$1\r\n2\r\n$1\r\n1\r\n:0\r\n") == 0)
-            break;
+        if (strcmp((const char *)w->reply.at, "*3\r\n$1\r\n2\r\n$1\r\n1\r\n:0\r\n") == 0) break;
         assert_string_equal((const char *)w->reply.at, "*3\r\n$-1\r\n$-1\r\n:1\r\n");
         assert_true(i < 99);
     }
@@ -100,8 +99,7 @@ static void a_crash_within_a_checkpoint_counts_no_key_twice(void **state)
         shard_want_checkpoint(w->at[1].shard);
         shards_pump(w); /* Each iteration writes one part of the checkpoint. */
         struct term term;
-        for (int i = 0; i < 3 && store_mixed(shard_store(w->at[1].shard), &term).v == 0;
-             i++)
+        for (int i = 0; i < 3 && store_mixed(shard_store(w->at[1].shard), &term).v == 0; i++)
             shards_run(w, 5);
         shards_crash(w, 1);
         shards_start(w, 1, false);
@@ -275,9 +273,8 @@ static void a_context_replaces_what_it_names(void **state)
     assert_non_null(strstr((const char *)w->reply.at, "*2\r\n$1\r\na\r\n$1\r\nb\r\n"));
     shards_expect(w, 2, "SET other 1", "+OK\r\n");
     snprintf(line, sizeof line, "VSET other %s c", context);
-    shards_expect(
-        w, 2, line,
-        "-ERR invalid context; use a context that VGET returned for this key\r\n");
+    shards_expect(w, 2, line,
+                  "-ERR invalid context; use a context that VGET returned for this key\r\n");
     snprintf(line, sizeof line, "VSET k %s c", context);
     shards_expect(w, 2, line, "+OK\r\n");
     shards_run(w, 500);
@@ -330,8 +327,7 @@ static void a_client_that_moves_waits_for_its_write_even_if_the_site_is_down(voi
 
     shards_isolate(w, 2, true);
     shards_expect(w, 1, "SET k a", "+OK\r\n");
-    const struct shard_position session = shard_position_at(w->at[1].shard,
-                                                            (struct log_index){0});
+    const struct shard_position session = shard_position_at(w->at[1].shard, (struct log_index){0});
     struct shard_position wrote = session;
     wrote.settled = false;
     w->position = wrote;
@@ -368,8 +364,8 @@ static void put_copy(struct shard *s, struct buf *text)
         at += used;
         if (r.kind == BACKUP_BESIDE) buf_putf(text, "%d:", (int)r.values);
         if (r.kind == BACKUP_KEY)
-            buf_putf(text, "%.*s=%.*s ", (int)r.key.len, (const char *)r.key.at,
-                     (int)r.value.len, (const char *)r.value.at);
+            buf_putf(text, "%.*s=%.*s ", (int)r.key.len, (const char *)r.key.at, (int)r.value.len,
+                     (const char *)r.value.at);
     }
     assert_true(reader.ended);
     buf_put_u8(text, 0);
@@ -463,8 +459,8 @@ static void versions_of_one_turn_stay_apart(void **state)
     shards_run(w, 500);
     for (uint32_t id = 1; id <= 2; id++) {
         assert_int_equal(shards_ask(w, id, "VGET k"), SHARD_TAKEN);
-        assert_non_null(strstr((const char *)w->reply.at,
-                               "*3\r\n$2\r\nv1\r\n$2\r\nv2\r\n$2\r\nv3\r\n"));
+        assert_non_null(
+            strstr((const char *)w->reply.at, "*3\r\n$2\r\nv1\r\n$2\r\nv2\r\n$2\r\nv3\r\n"));
     }
     shards_free(w);
 }
@@ -499,8 +495,7 @@ int main(void)
         cmocka_unit_test(a_context_replaces_what_it_names),
         cmocka_unit_test(sites_with_the_same_writes_have_the_same_digest),
         cmocka_unit_test(a_copy_has_all_that_readers_see),
-        cmocka_unit_test(
-            a_client_that_moves_waits_for_its_write_even_if_the_site_is_down),
+        cmocka_unit_test(a_client_that_moves_waits_for_its_write_even_if_the_site_is_down),
         cmocka_unit_test(what_a_turn_writes_is_one_entry),
         cmocka_unit_test(versions_of_one_turn_stay_apart),
         cmocka_unit_test(a_watch_hears_of_a_write_in_the_same_turn),

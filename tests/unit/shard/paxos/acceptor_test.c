@@ -37,8 +37,8 @@ static void expect(struct shards *w, uint32_t id, const char *line, const char *
     assert_string_equal((const char *)w->reply.at, reply);
 }
 
-static void expect_once(struct shards *w, uint32_t id, const char *dedup,
-                        const char *line, const char *reply)
+static void expect_once(struct shards *w, uint32_t id, const char *dedup, const char *line,
+                        const char *reply)
 {
     w->dedup = dedup;
     expect(w, id, line, reply);
@@ -122,11 +122,10 @@ static void ids_are_forgotten_when_they_are_old(void **state)
 
 static struct paxos_stamp next_state(uint32_t bucket, uint64_t number)
 {
-    return (struct paxos_stamp){
-        .kind = PAXOS_STATE,
-        .epoch = 1,
-        .bucket = bucket,
-        .ballot = {UINT64_C(99) << ROUND_SERVER_BITS | 1, number}};
+    return (struct paxos_stamp){.kind = PAXOS_STATE,
+                                .epoch = 1,
+                                .bucket = bucket,
+                                .ballot = {UINT64_C(99) << ROUND_SERVER_BITS | 1, number}};
 }
 
 static void spoil(struct prng *prng, struct buf *text)
@@ -136,8 +135,7 @@ static void spoil(struct prng *prng, struct buf *text)
         if (prng_chance(prng, 300))
             text->len = at;
         else
-            text->at[at] = (uint8_t)(prng_chance(prng, 500) ? prng_next(prng)
-                                                            : text->at[at] ^ 1u);
+            text->at[at] = (uint8_t)(prng_chance(prng, 500) ? prng_next(prng) : text->at[at] ^ 1u);
     }
 }
 
@@ -147,8 +145,7 @@ static void a_damaged_state_is_taken_whole_or_not_at_all(void **state)
     struct shards *w = three();
     struct shard *from = w->at[1].shard, *to = w->at[2].shard;
     const uint32_t bucket = key_slot(BYTES_OF("{a}"));
-    struct buf known = buf_new(&w->mem), sound = buf_new(&w->mem),
-               text = buf_new(&w->mem);
+    struct buf known = buf_new(&w->mem), sound = buf_new(&w->mem), text = buf_new(&w->mem);
     struct prng prng = prng_seed(7);
     uint32_t took = 0, senseless = 0;
     (void)state;
@@ -178,8 +175,7 @@ static void a_damaged_state_is_taken_whole_or_not_at_all(void **state)
     const struct paxos_stamp last = next_state(bucket, 20001);
     assert_int_equal(acceptor_log.state(to, &last, buf_bytes(&sound)), PAXOS_TOOK);
     shards_run(w, 100);
-    expect(w, 3, "MGET {a}1 {a}2 {a}3",
-           "*3\r\n$3\r\none\r\n$3\r\ntwo\r\n$5\r\nthree\r\n");
+    expect(w, 3, "MGET {a}1 {a}2 {a}3", "*3\r\n$3\r\none\r\n$3\r\ntwo\r\n$5\r\nthree\r\n");
     expect_once(w, 3, "id", "SET {a}3 three", "+OK\r\n");
     buf_free(&known);
     buf_free(&sound);
@@ -236,14 +232,11 @@ static void a_second_large_slot_waits_for_the_next_iteration(void **state)
     (void)state;
 
     shards_isolate(w, 3, true);
-    expect(w, 1, "EVAL for\ti=1,3000\tdo\tredis.call('RPUSH',KEYS[1],i)end 1 {a}",
-           "$-1\r\n");
-    expect(w, 1, "EVAL for\ti=1,3000\tdo\tredis.call('SADD',KEYS[1],i)end 1 {b}",
-           "$-1\r\n");
+    expect(w, 1, "EVAL for\ti=1,3000\tdo\tredis.call('RPUSH',KEYS[1],i)end 1 {a}", "$-1\r\n");
+    expect(w, 1, "EVAL for\ti=1,3000\tdo\tredis.call('SADD',KEYS[1],i)end 1 {b}", "$-1\r\n");
     put_fill(w, BYTES_OF("{a}"), &fills);
     put_fill(w, BYTES_OF("{b}"), &fills);
-    assert_true(
-        acceptor_receive(to, (struct server_id){1}, buf_bytes(&fills), NULL, true));
+    assert_true(acceptor_receive(to, (struct server_id){1}, buf_bytes(&fills), NULL, true));
     assert_int_equal(store_count(to->store), 1);
     shards_run(w, 20);
     assert_int_equal(store_count(to->store), 2);
@@ -309,8 +302,7 @@ static void a_write_of_other_keys_is_refused_whole(void **state)
     entry_put_meta(&payload, buf_bytes(&meta));
     effect_encode(&payload, &mine);
     effect_encode(&payload, &other);
-    assert_int_equal(acceptor_log.write(s, &stamp, buf_bytes(&payload), NULL),
-                     PAXOS_SENSELESS);
+    assert_int_equal(acceptor_log.write(s, &stamp, buf_bytes(&payload), NULL), PAXOS_SENSELESS);
     expect(w, 2, "EXISTS {a}1", ":0\r\n");
     buf_free(&meta);
     buf_free(&payload);

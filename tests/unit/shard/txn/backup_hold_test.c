@@ -29,8 +29,7 @@ static void commit(struct shards *w, uint32_t id, const struct txn *txn)
 {
     struct shard_reply_condition condition;
 
-    assert_int_equal(shard_settle(w->at[id].shard, &txn->id, TXN_COMMITS, &condition),
-                     SHARD_TAKEN);
+    assert_int_equal(shard_settle(w->at[id].shard, &txn->id, TXN_COMMITS, &condition), SHARD_TAKEN);
 }
 
 static void expect_copy(struct store_export *copy, const char *key, const char *value)
@@ -46,13 +45,11 @@ static void expect_copy(struct store_export *copy, const char *key, const char *
     while (store_export_read(copy, 1 << 20, &bytes))
         continue;
     while (at < bytes.len) {
-        assert_int_equal(backup_read(&reader,
-                                     (struct bytes){bytes.at + at, bytes.len - at},
-                                     &record, &used),
-                         BACKUP_READ);
+        assert_int_equal(
+            backup_read(&reader, (struct bytes){bytes.at + at, bytes.len - at}, &record, &used),
+            BACKUP_READ);
         at += used;
-        if (record.kind != BACKUP_KEY || !bytes_equal(record.key, bytes_of_str(key)))
-            continue;
+        if (record.kind != BACKUP_KEY || !bytes_equal(record.key, bytes_of_str(key))) continue;
         assert_true(bytes_equal(record.value, bytes_of_str(value)));
         found = true;
     }

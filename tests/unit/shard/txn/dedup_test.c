@@ -9,8 +9,8 @@
 
 enum { ANSWER_LONG = 5000 };
 
-static void expect_once(struct shards *w, uint32_t id, const char *dedup,
-                        const char *line, const char *reply)
+static void expect_once(struct shards *w, uint32_t id, const char *dedup, const char *line,
+                        const char *reply)
 {
     w->dedup = dedup;
     shards_expect(w, id, line, reply);

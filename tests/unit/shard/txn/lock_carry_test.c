@@ -38,8 +38,7 @@ static void assert_ends(struct shards *w, uint32_t id, struct instant end, long 
 {
     const long left_ms = (long)((end.ns - w->now.ns) / MS_NS);
 
-    assert_in_range(info_field(w, id, "LOCK INFO a", "left-ms"), left_ms,
-                    left_ms + late_ms);
+    assert_in_range(info_field(w, id, "LOCK INFO a", "left-ms"), left_ms, left_ms + late_ms);
 }
 
 static struct instant after_ttl(const struct shards *w)
@@ -144,8 +143,8 @@ static void a_leader_that_leaves_the_voters_logs_the_remaining_time(void **state
     struct shards *w = shards_new(3, 3);
     const uint32_t old = lead(w);
     const struct instant end = after_ttl(w);
-    const struct raft_config others = {
-        .n_voters = 2, .voters = {{old == 1 ? 2 : 1}, {old == 3 ? 2 : 3}}};
+    const struct raft_config others = {.n_voters = 2,
+                                       .voters = {{old == 1 ? 2 : 1}, {old == 3 ? 2 : 3}}};
     (void)state;
 
     acquire(w, old);
@@ -174,8 +173,7 @@ static void older_servers_get_the_remaining_time_as_the_ttl(void **state)
     w->at[old].shard->config.meta = &mixed;
     transfer(w, old);
     assert_ends(w, next, end, TRANSFER_MS);
-    assert_true(
-        store_find_system(shard_store(w->at[next].shard), BYTES_OF("\4a"), &item));
+    assert_true(store_find_system(shard_store(w->at[next].shard), BYTES_OF("\4a"), &item));
     assert_int_equal(item.value.at[0], 1);
     shards_free(w);
 }
@@ -208,8 +206,7 @@ static void many_locks_are_logged_in_batches(void **state)
     for (int i = 0; i < LOCKS; i += 37) {
         snprintf(line, sizeof line, "LOCK INFO %d", i);
         const long left_ms = 60000 - (long)((w->now.ns - granted.ns) / MS_NS);
-        assert_in_range(info_field(w, next, line, "left-ms"), left_ms,
-                        left_ms + TRANSFER_MS);
+        assert_in_range(info_field(w, next, line, "left-ms"), left_ms, left_ms + TRANSFER_MS);
     }
     shards_free(w);
 }
@@ -223,8 +220,7 @@ static void a_pass_that_cannot_commit_is_abandoned(void **state)
     /* Too many locks to fit within the limit on uncommitted entries. */
     acquire_many(w, id, 3000);
     shards_isolate(w, id, true);
-    shard_transfer(w->at[id].shard, (struct server_id){shards_follower(w, id, 0)},
-                   w->now);
+    shard_transfer(w->at[id].shard, (struct server_id){shards_follower(w, id, 0)}, w->now);
     shards_run(w, 100);
     assert_true(w->at[id].shard->locks.carry.active);
     shards_run(w, 500);

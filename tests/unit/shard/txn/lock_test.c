@@ -133,10 +133,9 @@ static void a_renewed_lease_outlives_its_leader_and_never_shrinks(void **state)
     shards_expect(w, next, "LOCK ACQUIRE a 200", "$-1\r\n");
     shards_run(w, 12000);
     assert_true(number(w, next, "LOCK ACQUIRE a 200") > token);
-    shards_expect(
-        w, next, with(line, "LOCK RENEW a %lld 100", token),
-        "-FENCED the lock is no longer held with this fencing token; nothing was "
-        "applied\r\n");
+    shards_expect(w, next, with(line, "LOCK RENEW a %lld 100", token),
+                  "-FENCED the lock is no longer held with this fencing token; nothing was "
+                  "applied\r\n");
     shards_free(w);
 }
 
@@ -150,8 +149,7 @@ static void R113_a_deposed_leader_renews_and_expires_nothing(void **state)
 
     const long long token = number(w, old, "LOCK ACQUIRE a 5000");
     shards_isolate(w, old, true);
-    assert_int_equal(shards_ask(w, old, with(line, "LOCK RENEW a %lld 5000", token)),
-                     SHARD_TAKEN);
+    assert_int_equal(shards_ask(w, old, with(line, "LOCK RENEW a %lld 5000", token)), SHARD_TAKEN);
     assert_int_equal(shards_condition(w, old), CONDITION_PENDING);
     const struct shard_reply_condition condition = w->condition;
     shards_run(w, 3000);

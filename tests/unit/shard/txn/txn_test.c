@@ -38,8 +38,7 @@ static void settle(struct shards *w, uint32_t id, const struct txn *txn, enum tx
 {
     struct shard_reply_condition condition;
 
-    assert_int_equal(shard_settle(w->at[id].shard, &txn->id, end, &condition),
-                     SHARD_TAKEN);
+    assert_int_equal(shard_settle(w->at[id].shard, &txn->id, end, &condition), SHARD_TAKEN);
 }
 
 static void expect_waits(struct shards *w, uint32_t id, const char *line)
@@ -166,17 +165,14 @@ static void what_was_said_not_to_be_here_is_not_prepared_in_this_term(void **sta
     enum txn_state told;
     (void)state;
 
-    assert_int_equal(shard_tell(w->at[id].shard, &one.id, true, &told, &condition),
-                     SHARD_TAKEN);
+    assert_int_equal(shard_tell(w->at[id].shard, &one.id, true, &told, &condition), SHARD_TAKEN);
     assert_int_equal(told, TXN_NOTHING);
     assert_int_equal(prepare(w, id, &one, lines, 1), SHARD_NOT_LEADER);
     expect_prepared(w, id, &two, lines, 1, "+OK\r\n");
-    assert_int_equal(shard_tell(w->at[id].shard, &two.id, true, &told, &condition),
-                     SHARD_TAKEN);
+    assert_int_equal(shard_tell(w->at[id].shard, &two.id, true, &told, &condition), SHARD_TAKEN);
     assert_int_equal(told, TXN_PREPARED);
     settle(w, id, &two, TXN_COMMITS);
-    assert_int_equal(shard_tell(w->at[id].shard, &two.id, false, &told, &condition),
-                     SHARD_TAKEN);
+    assert_int_equal(shard_tell(w->at[id].shard, &two.id, false, &told, &condition), SHARD_TAKEN);
     assert_int_equal(told, TXN_DONE);
     shards_free(w);
 }
@@ -345,8 +341,7 @@ static void a_script_that_lists_keys_waits_for_prepared_writes(void **state)
     shards_free(w);
 }
 
-static void wait_to_prepare(struct shards *w, uint32_t id, uint64_t ticket,
-                            const char *line)
+static void wait_to_prepare(struct shards *w, uint32_t id, uint64_t ticket, const char *line)
 {
     w->ticket = ticket;
     assert_int_equal(prepare(w, id, &two, &line, 1), SHARD_CLAIMED);
@@ -397,8 +392,8 @@ static void only_those_are_told_that_may_go(void **state)
 }
 
 /* Reserves the key b for writing and the key that `line` reads, under the id `r->id`. */
-static void reserve(struct shards *w, uint32_t id, struct reservation_request *r,
-                    const char *line, const char *reply)
+static void reserve(struct shards *w, uint32_t id, struct reservation_request *r, const char *line,
+                    const char *reply)
 {
     uint8_t claim[sizeof(uint64_t)];
 

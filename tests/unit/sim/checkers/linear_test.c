@@ -41,18 +41,16 @@ static struct linear_op reads(uint64_t call, uint64_t done, const char *out)
 
 static struct linear_op writes(uint64_t call, uint64_t done, const char *a)
 {
-    return (struct linear_op){
-        .call = call, .done = done, .kind = LINEAR_WRITE, .a = v(a)};
+    return (struct linear_op){.call = call, .done = done, .kind = LINEAR_WRITE, .a = v(a)};
 }
 
 static struct linear_op maybe_writes(uint64_t call, const char *a)
 {
-    return (struct linear_op){
-        .call = call, .unknown = true, .kind = LINEAR_WRITE, .a = v(a)};
+    return (struct linear_op){.call = call, .unknown = true, .kind = LINEAR_WRITE, .a = v(a)};
 }
 
-#define VERDICT(...)                                                                     \
-    verdict((struct linear_op[]){__VA_ARGS__},                                           \
+#define VERDICT(...)                                                                               \
+    verdict((struct linear_op[]){__VA_ARGS__},                                                     \
             sizeof((struct linear_op[]){__VA_ARGS__}) / sizeof(struct linear_op))
 
 static enum linear_result verdict(struct linear_op *ops, size_t n)
@@ -65,8 +63,7 @@ static void a_sequence_reads_what_it_wrote(void **state)
     (void)state;
     assert_int_equal(VERDICT(writes(1, 2, "a"), reads(3, 4, "a")), LINEAR_YES);
     assert_int_equal(VERDICT(writes(1, 2, "a"), reads(3, 4, NULL)), LINEAR_NO);
-    assert_int_equal(VERDICT(writes(1, 2, "a"), writes(3, 4, "b"), reads(5, 6, "a")),
-                     LINEAR_NO);
+    assert_int_equal(VERDICT(writes(1, 2, "a"), writes(3, 4, "b"), reads(5, 6, "a")), LINEAR_NO);
 }
 
 static void a_read_beside_a_write_sees_either(void **state)
@@ -79,10 +76,8 @@ static void a_read_beside_a_write_sees_either(void **state)
 static void what_one_read_saw_a_later_one_must_not_lose(void **state)
 {
     (void)state;
-    assert_int_equal(VERDICT(writes(1, 10, "a"), reads(2, 3, "a"), reads(4, 5, NULL)),
-                     LINEAR_NO);
-    assert_int_equal(VERDICT(writes(1, 10, "a"), reads(2, 5, "a"), reads(4, 6, NULL)),
-                     LINEAR_YES);
+    assert_int_equal(VERDICT(writes(1, 10, "a"), reads(2, 3, "a"), reads(4, 5, NULL)), LINEAR_NO);
+    assert_int_equal(VERDICT(writes(1, 10, "a"), reads(2, 5, "a"), reads(4, 6, NULL)), LINEAR_YES);
 }
 
 static void equal_times_count_as_overlapping(void **state)
@@ -97,8 +92,7 @@ static void a_write_of_unknown_outcome_may_happen_late_or_never(void **state)
     assert_int_equal(VERDICT(maybe_writes(1, "a"), reads(2, 3, NULL)), LINEAR_YES);
     assert_int_equal(VERDICT(maybe_writes(1, "a"), reads(2, 3, NULL), reads(4, 5, "a")),
                      LINEAR_YES);
-    assert_int_equal(VERDICT(maybe_writes(1, "a"), reads(2, 3, "a"), reads(4, 5, NULL)),
-                     LINEAR_NO);
+    assert_int_equal(VERDICT(maybe_writes(1, "a"), reads(2, 3, "a"), reads(4, 5, NULL)), LINEAR_NO);
     /* A write cannot take effect before it was sent. */
     assert_int_equal(VERDICT(reads(1, 2, "a"), maybe_writes(3, "a")), LINEAR_NO);
 }
@@ -114,8 +108,7 @@ static void a_write_of_unknown_outcome_happens_once_only(void **state)
 static void counters_must_add_up(void **state)
 {
     (void)state;
-    struct linear_op add = {
-        .call = 1, .done = 9, .kind = LINEAR_ADD, .n = 1, .number = 1};
+    struct linear_op add = {.call = 1, .done = 9, .kind = LINEAR_ADD, .n = 1, .number = 1};
     struct linear_op again = add;
 
     again.number = 2;
@@ -141,12 +134,8 @@ static void conditional_writes_are_told_the_truth(void **state)
     two.yes = false;
     assert_int_equal(VERDICT(one, two), LINEAR_YES);
 
-    struct linear_op swap = {.call = 6,
-                             .done = 7,
-                             .kind = LINEAR_WRITE_EQUAL,
-                             .a = v("x"),
-                             .b = v("z"),
-                             .yes = true};
+    struct linear_op swap = {
+        .call = 6, .done = 7, .kind = LINEAR_WRITE_EQUAL, .a = v("x"), .b = v("z"), .yes = true};
     assert_int_equal(VERDICT(one, two, swap, reads(8, 9, "z")), LINEAR_YES);
     swap.yes = false;
     assert_int_equal(VERDICT(one, two, swap), LINEAR_NO);
@@ -155,8 +144,7 @@ static void conditional_writes_are_told_the_truth(void **state)
 static void swaps_removes_and_appends_are_checked_by_their_answers(void **state)
 {
     (void)state;
-    struct linear_op swap = {
-        .call = 3, .done = 4, .kind = LINEAR_SWAP, .a = v("b"), .out = v("a")};
+    struct linear_op swap = {.call = 3, .done = 4, .kind = LINEAR_SWAP, .a = v("b"), .out = v("a")};
     assert_int_equal(VERDICT(writes(1, 2, "a"), swap), LINEAR_YES);
     swap.out = 0;
     assert_int_equal(VERDICT(writes(1, 2, "a"), swap), LINEAR_NO);
@@ -188,8 +176,7 @@ static uint32_t bank(int64_t a, int64_t b)
 {
     const int64_t balances[LINEAR_ACCOUNTS] = {a, b};
 
-    return linear_value(&values,
-                        (struct bytes){(const uint8_t *)balances, sizeof balances});
+    return linear_value(&values, (struct bytes){(const uint8_t *)balances, sizeof balances});
 }
 
 static void transfers_are_all_or_nothing(void **state)
@@ -218,15 +205,12 @@ static void transfers_are_all_or_nothing(void **state)
          .yes = false},
         {.call = 9, .done = 10, .kind = LINEAR_READ, .out = bank(8, 12)},
     };
-    assert_int_equal(linear_check(&values, ops, 5, bank(10, 10), BUDGET, NULL),
-                     LINEAR_YES);
+    assert_int_equal(linear_check(&values, ops, 5, bank(10, 10), BUDGET, NULL), LINEAR_YES);
     ops[1].out = bank(7, 10); /* The read sees only half of the transfer. */
-    assert_int_equal(linear_check(&values, ops, 5, bank(10, 10), BUDGET, NULL),
-                     LINEAR_NO);
+    assert_int_equal(linear_check(&values, ops, 5, bank(10, 10), BUDGET, NULL), LINEAR_NO);
     ops[1].out = bank(7, 13);
     ops[3].yes = true; /* The write succeeds although the watched value had changed. */
-    assert_int_equal(linear_check(&values, ops, 5, bank(10, 10), BUDGET, NULL),
-                     LINEAR_NO);
+    assert_int_equal(linear_check(&values, ops, 5, bank(10, 10), BUDGET, NULL), LINEAR_NO);
 }
 
 static void it_tells_how_far_it_came(void **state)
@@ -371,8 +355,7 @@ static void what_a_connection_pipelines_happens_in_the_order_asked(void **state)
     assert_int_equal(VERDICT(by(1, reads(1, 9, "a")), by(1, a)), LINEAR_NO);
     assert_int_equal(VERDICT(by(1, a), by(1, reads(1, 9, NULL))), LINEAR_NO);
     /* The order also holds when another connection's operation lies in between. */
-    assert_int_equal(VERDICT(by(1, a), by(2, writes(1, 9, "c")), by(1, b), then_a),
-                     LINEAR_NO);
+    assert_int_equal(VERDICT(by(1, a), by(2, writes(1, 9, "c")), by(1, b), then_a), LINEAR_NO);
     /* A write with an unknown outcome may take effect after later writes of its
      * connection. */
     assert_int_equal(VERDICT(by(1, maybe_writes(1, "a")), by(1, b), then_a), LINEAR_YES);

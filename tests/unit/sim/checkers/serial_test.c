@@ -9,28 +9,27 @@
 
 enum { X, Y, Z };
 #define NEVER UINT64_MAX
-#define READ(txn, key, version)                                                          \
-    {                                                                                    \
-        txn, key, version, false                                                         \
+#define READ(txn, key, version)                                                                    \
+    {                                                                                              \
+        txn, key, version, false                                                                   \
     }
-#define WRITE(txn, key, version)                                                         \
-    {                                                                                    \
-        txn, key, version, true                                                          \
+#define WRITE(txn, key, version)                                                                   \
+    {                                                                                              \
+        txn, key, version, true                                                                    \
     }
 
 static uint32_t circle[4];
 
-#define CIRCLE(txns, ...)                                                                \
-    check_history(                                                                       \
-        txns, sizeof(txns) / sizeof *(txns), (struct serial_access[]){__VA_ARGS__},      \
-        sizeof((struct serial_access[]){__VA_ARGS__}) / sizeof(struct serial_access))
+#define CIRCLE(txns, ...)                                                                          \
+    check_history(txns, sizeof(txns) / sizeof *(txns), (struct serial_access[]){__VA_ARGS__},      \
+                  sizeof((struct serial_access[]){__VA_ARGS__}) / sizeof(struct serial_access))
 
 static uint32_t check_history(const struct serial_txn *txns, size_t n,
                               struct serial_access *accesses, size_t n_accesses)
 {
     struct mem mem = mem_for_test();
-    const uint32_t found = serial_check(&mem, txns, (uint32_t)n, accesses,
-                                        (uint32_t)n_accesses, circle, 4);
+    const uint32_t found = serial_check(&mem, txns, (uint32_t)n, accesses, (uint32_t)n_accesses,
+                                        circle, 4);
 
     assert_int_equal(mem.used, 0);
     return found;
@@ -43,23 +42,23 @@ static void what_overlaps_may_have_any_order(void **state)
 {
     (void)state;
     assert_int_equal(CIRCLE(at_once, WRITE(0, X, 1), READ(1, X, 0), READ(2, X, 1)), 0);
-    assert_int_equal(
-        CIRCLE(at_once, WRITE(1, X, 1), WRITE(1, Y, 1), READ(0, X, 1), READ(0, Y, 1)), 0);
+    assert_int_equal(CIRCLE(at_once, WRITE(1, X, 1), WRITE(1, Y, 1), READ(0, X, 1), READ(0, Y, 1)),
+                     0);
 }
 
 static void half_of_a_transaction_is_not_to_be_seen(void **state)
 {
     (void)state;
-    assert_int_equal(
-        CIRCLE(at_once, WRITE(0, X, 1), WRITE(0, Y, 1), READ(1, X, 1), READ(1, Y, 0)), 2);
+    assert_int_equal(CIRCLE(at_once, WRITE(0, X, 1), WRITE(0, Y, 1), READ(1, X, 1), READ(1, Y, 0)),
+                     2);
     assert_int_equal(circle[0] + circle[1], 1);
 }
 
 static void each_reads_what_the_other_replaces(void **state)
 {
     (void)state;
-    assert_int_equal(
-        CIRCLE(at_once, READ(0, X, 0), WRITE(0, Y, 1), READ(1, Y, 0), WRITE(1, X, 1)), 2);
+    assert_int_equal(CIRCLE(at_once, READ(0, X, 0), WRITE(0, Y, 1), READ(1, Y, 0), WRITE(1, X, 1)),
+                     2);
 }
 
 static void a_write_between_a_read_and_its_write_is_seen(void **state)
@@ -88,8 +87,8 @@ static void what_nobody_was_told_may_come_late(void **state)
 static void a_circle_of_three_is_told_in_its_order(void **state)
 {
     (void)state;
-    assert_int_equal(CIRCLE(at_once, READ(0, X, 0), WRITE(0, Y, 1), READ(1, Y, 0),
-                            WRITE(1, Z, 1), READ(2, Z, 0), WRITE(2, X, 1)),
+    assert_int_equal(CIRCLE(at_once, READ(0, X, 0), WRITE(0, Y, 1), READ(1, Y, 0), WRITE(1, Z, 1),
+                            READ(2, Z, 0), WRITE(2, X, 1)),
                      3);
     /* The cycle is: transaction 0 before 2, 2 before 1, and 1 before 0. */
     const uint32_t next[] = {2, 0, 1};

@@ -14,8 +14,7 @@ static void a_nested_reply_comes_out_in_order(void **state)
     (void)state;
     struct parsed_reply a;
 
-    assert_int_equal(take("*3\r\n:7\r\n*2\r\n$1\r\nx\r\n$-1\r\n+OK\r\n:1\r\n", &a),
-                     PARSED_WHOLE);
+    assert_int_equal(take("*3\r\n:7\r\n*2\r\n$1\r\nx\r\n$-1\r\n+OK\r\n:1\r\n", &a), PARSED_WHOLE);
     assert_int_equal(a.n, 6);
     assert_int_equal(a.parts[1].n, 7);
     assert_int_equal(a.parts[2].type, '*');
@@ -32,8 +31,7 @@ static void every_prefix_asks_for_more(void **state)
     struct parsed_reply a;
 
     for (size_t n = 0; n < sizeof whole - 1; n++)
-        assert_int_equal(parse_reply((struct bytes){(const uint8_t *)whole, n}, &a),
-                         PARSED_MORE);
+        assert_int_equal(parse_reply((struct bytes){(const uint8_t *)whole, n}, &a), PARSED_MORE);
     assert_int_equal(take(whole, &a), PARSED_WHOLE);
     assert_int_equal(a.parts[3].type, '_');
 }

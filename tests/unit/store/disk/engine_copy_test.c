@@ -55,8 +55,7 @@ static bool has_generation(struct kv kv, uint32_t gen)
     struct ekey prefix;
 
     ekey_kind(&prefix, 'D', gen);
-    const bool has = kv.ops->seek_in(reader, ekey_bytes(&prefix), prefix.len, &key,
-                                     &value);
+    const bool has = kv.ops->seek_in(reader, ekey_bytes(&prefix), prefix.len, &key, &value);
     kv.ops->reader_close(kv.engine, reader);
     return has;
 }

@@ -43,8 +43,7 @@ static void view_emit(void *ctx, const struct effect *e)
     store_stage(s->store, s->index, e);
 }
 
-static void view_read(void *ctx, struct bytes key, uint64_t from, uint64_t len,
-                      struct buf *out)
+static void view_read(void *ctx, struct bytes key, uint64_t from, uint64_t len, struct buf *out)
 {
     store_read(((struct side *)ctx)->store, key, from, len, out);
 }
@@ -133,12 +132,10 @@ static void side_open(struct rig *r, struct side *s)
 {
     bool found;
 
-    *s = (struct side){
-        .engine = kv_memory_new(&r->mem), .index = {1}, .reply = buf_new(&r->mem)};
-    s->store = store_open(&(struct store_config){.group = {1},
-                                                 .kv = kv_memory_kv(s->engine),
-                                                 .mem = &r->mem},
-                          &found);
+    *s = (struct side){.engine = kv_memory_new(&r->mem), .index = {1}, .reply = buf_new(&r->mem)};
+    s->store = store_open(
+        &(struct store_config){.group = {1}, .kv = kv_memory_kv(s->engine), .mem = &r->mem},
+        &found);
 }
 
 static void side_close(struct side *s)
@@ -179,8 +176,8 @@ static int tear_down(void **state)
 static struct store_export *open_export(struct rig *r)
 {
     struct side *s = &r->source;
-    struct kv_job *job = store_checkpoint(
-        s->store, &(struct store_base){.index = {s->index.v - 1}});
+    struct kv_job *job = store_checkpoint(s->store,
+                                          &(struct store_base){.index = {s->index.v - 1}});
 
     store_job_done(s->store, job, kv_memory_run(s->engine, job, 0));
     return store_export_open(&r->mem, kv_memory_kv(s->engine), (struct group_id){1});

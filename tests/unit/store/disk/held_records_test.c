@@ -49,14 +49,10 @@ static void a_record_is_copied_once_and_verified(void **state)
 static void a_release_keeps_only_the_records_that_are_pointed_into(void **state)
 {
     (void)state;
-    const struct held_record *by_key = held_records_add(&held, BYTES_OF("a"),
-                                                        BYTES_OF("1"));
-    const struct held_record *empty = held_records_add(&held, BYTES_OF("b"),
-                                                       BYTES_OF(""));
-    const struct held_record *inside = held_records_add(&held, BYTES_OF("c"),
-                                                        BYTES_OF("123"));
-    const void *const keep[] = {by_key->key.at, NULL, empty->value.at,
-                                inside->value.at + 2};
+    const struct held_record *by_key = held_records_add(&held, BYTES_OF("a"), BYTES_OF("1"));
+    const struct held_record *empty = held_records_add(&held, BYTES_OF("b"), BYTES_OF(""));
+    const struct held_record *inside = held_records_add(&held, BYTES_OF("c"), BYTES_OF("123"));
+    const void *const keep[] = {by_key->key.at, NULL, empty->value.at, inside->value.at + 2};
 
     (void)held_records_add(&held, BYTES_OF("d"), BYTES_OF("4"));
     held_records_release(&held, keep, 4);
@@ -75,8 +71,7 @@ static void a_transient_record_replaces_the_previous_one(void **state)
     (void)state;
     (void)held_records_add_transient(&held, BYTES_OF("a"), BYTES_OF("1"));
     const uint64_t used = mem.used;
-    const struct held_record *r = held_records_add_transient(&held, BYTES_OF("b"),
-                                                             BYTES_OF("2"));
+    const struct held_record *r = held_records_add_transient(&held, BYTES_OF("b"), BYTES_OF("2"));
 
     assert_int_equal(mem.used, used);
     assert_true(bytes_equal(r->value, BYTES_OF("2")));

@@ -58,8 +58,7 @@ static void a_node_holds_its_record_as_the_engine_will(void **state)
             assert_int_equal((r.flags & RECORD_LONG_KEY) != 0, of.key.len > 400);
             assert_int_equal((r.flags & RECORD_PIECES) != 0, of.value.len > 1 << 20);
             if ((r.flags & RECORD_LONG_KEY) != 0) assert_true(bytes_equal(r.key, of.key));
-            if ((r.flags & RECORD_PIECES) == 0)
-                assert_true(bytes_equal(r.value, of.value));
+            if ((r.flags & RECORD_PIECES) == 0) assert_true(bytes_equal(r.value, of.value));
         }
     arena_release_all(&arena);
     grave_empty(&grave, UINT32_MAX);
@@ -99,8 +98,7 @@ static void no_bytes_make_a_decoder_read_past_them(void **state)
         const size_t len = prng_below(&rng, 60);
         uint8_t *at = malloc(len > 0 ? len : 1);
         for (size_t j = 0; j < len; j++)
-            at[j] = (uint8_t)(prng_chance(&rng, 500) ? prng_below(&rng, 4)
-                                                     : prng_next(&rng));
+            at[j] = (uint8_t)(prng_chance(&rng, 500) ? prng_below(&rng, 4) : prng_next(&rng));
         const struct bytes in = {at, len};
         struct record r = {.length = 77};
         struct root root = {.keys = 77};

@@ -82,8 +82,7 @@ struct round_job {
     uint32_t round;
 };
 
-static void put(const struct kv_job *job, struct kv_txn *txn, struct ekey key,
-                struct bytes value)
+static void put(const struct kv_job *job, struct kv_txn *txn, struct ekey key, struct bytes value)
 {
     assert_int_equal(job->ops->put(txn, ekey_bytes(&key), value), 0);
 }
@@ -94,8 +93,7 @@ static int write_round(struct kv_job *job, struct kv_txn *txn)
     uint8_t room[VALUE_BYTES_MAX];
     struct ekey key;
 
-    if (round == 0)
-        assert_int_equal(job->ops->put(txn, BYTES_OF("I"), SAMPLE_IDENTITY), 0);
+    if (round == 0) assert_int_equal(job->ops->put(txn, BYTES_OF("I"), SAMPLE_IDENTITY), 0);
     for (uint32_t n = 0; round == 0 && n < OBSOLETE_RECORDS; n++)
         put(job, txn, key_in(SAMPLE_OBSOLETE_GEN, n), BYTES_OF("obsolete"));
     for (uint32_t shard = 0; shard < SHARDS; shard++) {
@@ -117,8 +115,8 @@ static int write_round(struct kv_job *job, struct kv_txn *txn)
     return 0;
 }
 
-void sample_write(struct kv kv, int (*run)(void *engine, struct kv_job *job),
-                  uint32_t first, uint32_t end)
+void sample_write(struct kv kv, int (*run)(void *engine, struct kv_job *job), uint32_t first,
+                  uint32_t end)
 {
     for (uint32_t round = first; round < end; round++) {
         struct round_job j = {{.run = write_round, .writes = true, .ops = kv.ops}, round};
@@ -144,8 +142,7 @@ static void expect_covered(const struct checker *c, uint32_t n)
 
     ekey_kind(&key, 'U', gen_of(n));
     (void)c->ops->get(c->reader, ekey_bytes(&key), &list);
-    for (struct cursor in = cursor_of(list);
-         get_u64(&in, &r.first) && get_u64(&in, &r.last);)
+    for (struct cursor in = cursor_of(list); get_u64(&in, &r.first) && get_u64(&in, &r.last);)
         if (!needs_place || (r.first <= place_of(n) && place_of(n) <= r.last)) return;
     fail_msg("record %u is missing, and no lost range covers it", n);
 }
@@ -214,8 +211,7 @@ static void check_roots(struct checker *c)
 
 struct sample_result sample_check(struct kv kv, uint32_t rounds)
 {
-    struct checker c = {
-        .ops = kv.ops, .reader = kv.ops->reader_open(kv.engine), .rounds = rounds};
+    struct checker c = {.ops = kv.ops, .reader = kv.ops->reader_open(kv.engine), .rounds = rounds};
     struct bytes key, value;
 
     assert_true(kv.ops->get(c.reader, BYTES_OF("I"), &value));
@@ -223,8 +219,8 @@ struct sample_result sample_check(struct kv kv, uint32_t rounds)
     c.result.was_replaced = engine_was_replaced(kv.ops, c.reader);
     if (c.result.was_replaced) {
         for (const char *kind = "DPRT"; *kind != 0; kind++)
-            assert_false(kv.ops->seek_in(
-                c.reader, (struct bytes){(const uint8_t *)kind, 1}, 1, &key, &value));
+            assert_false(kv.ops->seek_in(c.reader, (struct bytes){(const uint8_t *)kind, 1}, 1,
+                                         &key, &value));
     } else {
         check_roots(&c);
         check_lookups(&c);

@@ -17,8 +17,8 @@ enum { SAMPLE_RECORDS = 4000, SAMPLE_ROUNDS = 6, SAMPLE_OBSOLETE_GEN = 2 };
 /* Returns the key of record `n`. */
 struct ekey sample_key(uint32_t n);
 /* Commits the rounds from `first` up to, but not including, `end`. */
-void sample_write(struct kv kv, int (*run)(void *engine, struct kv_job *job),
-                  uint32_t first, uint32_t end);
+void sample_write(struct kv kv, int (*run)(void *engine, struct kv_job *job), uint32_t first,
+                  uint32_t end);
 
 struct sample_result {
     uint32_t corrupt; /* Lookups that have reported a corrupt record. */

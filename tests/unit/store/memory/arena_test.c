@@ -195,8 +195,7 @@ static void a_block_is_held_as_long_as_its_piece(void **state)
     assert_int_equal(a.bytes, before - 10);
     arena_rollback(&a, third, 2);
     assert_int_equal(a.bytes, before - 30);
-    assert_true(
-        bytes_equal(buf_bytes(&blocks[1]->bytes), BYTES_OF("some bytesand more")));
+    assert_true(bytes_equal(buf_bytes(&blocks[1]->bytes), BYTES_OF("some bytesand more")));
     struct buf bytes = buf_new(&mem);
     buf_put(&bytes, "another", 7);
     struct block *another = block_take(&bytes);

@@ -62,8 +62,7 @@ static void they_are_in_order_however_they_came(void **state)
             uint32_t len = 1 + (uint32_t)prng_below(&rng, most);
             if (len > MOST - n) len = MOST - n;
             for (uint32_t i = 0; i < len; i++)
-                batch[i] = sorted[n + i] = (struct runs_item){prng_next(&rng) >> shift,
-                                                              n + i};
+                batch[i] = sorted[n + i] = (struct runs_item){prng_next(&rng) >> shift, n + i};
             n += len;
             runs_add(&r, batch, len);
         }
